@@ -32,8 +32,11 @@
 //! Feature and shared directories follow one pattern. `mod.rs` describes it, state modules hold its data and decisions,
 //! and `handler.rs` (or `handler/`), where there is one, decodes requests and connects the state to the rest of the
 //! broker. A state module returns plain values or effects (requests for side effects, in a type of its own). Only a
-//! handler names [`Action`](engine::action::Action), [`Core`](engine::core::Core) or another feature.
-//! `tests/repo/broker_features.rs` enforces this.
+//! handler names [`Action`](engine::action::Action) or another feature.
+//!
+//! A handler names the state that it touches: as parameters, or as the fields of a struct of borrows that
+//! `engine/borrows.rs` builds. Only the wiring modules and five handlers in `ha/` name [`Core`](engine::core::Core),
+//! which holds all state. `tests/repo/broker_features.rs` enforces these rules and gives the reason for each exception.
 //!
 //! The actor drains its mailbox into one batch, called a turn: many requests share one write, one fsync and one round
 //! of responses. Pulls and lookups read the store's view in separate tasks and do not pass through the append path.

@@ -82,6 +82,7 @@ pub use summary::summary;
 pub use tls::Tls;
 pub(crate) use update::rewrite_content;
 pub use update::{Change, rewrite};
+pub(crate) use update_request::BrokerUpdate;
 pub(crate) use values::Value;
 
 /// The configuration used when there is no `container.toml`: a NameServer, a master with its slave and a DLedger group

@@ -8,7 +8,6 @@
 //! to an action and has returned with its result. It says what the core does with that result.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::config::Broker;
 use crate::protocol::body::data_version::DataVersion;
@@ -21,13 +20,14 @@ use crate::quorum::epoch_log::EpochLog;
 use crate::raft;
 use crate::remoting::ConnectionId;
 use crate::replication::epochs::Epochs;
-use crate::store::{AppendError, Appended, Arrival, View};
+use crate::store::{AppendError, Arrival, View};
 
-use super::action::{Action, AfterAppend, AfterCall};
+use super::action::{Action, AfterCall};
 use super::consumption::ConsumerState;
 use super::context::BrokerContext;
 use super::event::{Event, PullCompleted};
 use super::housekeeping::HOUSEKEEPING_INTERVAL_MILLIS;
+use super::request::RequestId;
 use super::turn_budget::TurnBudget;
 use crate::broker::clients::Clients;
 use crate::broker::clients::handler::lock;
@@ -43,40 +43,39 @@ use crate::broker::ha::dledger::handler::deferred_offset_queries::deferred_queri
 use crate::broker::ha::dledger::handler::metadata::{
     append_metadata_changes, finish_dispatched_deletions, is_recreating_topics, recreate_topic,
 };
-use crate::broker::ha::dledger::handler::offsets::retry_offsets_append;
 use crate::broker::ha::replication::catch_up::CatchUp;
 use crate::broker::ha::replication::handler::new_divergence_detector;
 use crate::broker::ha::replication::links::ReplicationLinks;
 use crate::broker::ha::replication::queue_ends::QueueEndsFetcher;
 use crate::broker::ha::replication::slaves_ahead::SlavesAhead;
+use crate::broker::ha::slave_sync::handler::master::notify_table_watchers;
+use crate::broker::ha::slave_sync::handler::restore::offer_lost_entries;
 use crate::broker::lite::Lite;
 use crate::broker::metadata::Metadata;
 use crate::broker::metadata::broker_config_file::BrokerConfWrites;
 use crate::broker::metadata::groups::Groups;
-use crate::broker::metadata::handler::{record_creation_latency, tombstone};
+use crate::broker::metadata::handler::record_creation_latency;
 use crate::broker::metadata::persistence::{MetadataFile, MetadataWrites};
 use crate::broker::metadata::request_modes::RequestModes;
 use crate::broker::metadata::topics::Topics;
 use crate::broker::metrics::stats::Stats;
 use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::offsets::handler::added_queues;
-use crate::broker::pop;
 use crate::broker::pop::PopState;
 use crate::broker::pull::handler::{on_empty_pull, read_again};
-use crate::broker::responses::PendingResponses;
 use crate::broker::responses::handler::DurabilityAdvanced;
-use crate::broker::responses::slave_sync_waiters::SlaveSyncWaiters;
+use crate::broker::responses::slave_sync_waiters::{Revisions, SlaveSyncWaiters};
 use crate::broker::responses::waiters::DurabilityWaiters;
+use crate::broker::responses::{GatedReply, GatedResponse, PendingResponses};
 use crate::broker::retention;
-use crate::broker::retry::handler::send_back::{stored_response, warn_dead_letter_failed};
 use crate::broker::scheduled::ScheduledMessages;
-use crate::broker::scheduled::delay::handler::{count_delivery, on_escaped};
+use crate::broker::scheduled::delay::handler::{on_delay_level_read, on_escaped};
 use crate::broker::scheduled::delay::levels::Delays;
 use crate::broker::scheduled::delay::reader::DelayLevelScan;
-use crate::broker::scheduled::timer::handler::dequeue::{maintain_timers, on_checkpoint_response, on_timer_appended};
+use crate::broker::scheduled::timer::handler::dequeue::{maintain_timers, on_checkpoint_response};
 use crate::broker::scheduled::timer::handler::recall;
+use crate::broker::send::SendState;
 use crate::broker::send::handler::reply::on_reply_pushed;
-use crate::broker::send::light_queues::LmqReservations;
 use crate::broker::send::unique_ids::UniqueKeyGenerator;
 use crate::broker::transactions::Transactions;
 use crate::broker::{lite, transactions};
@@ -116,7 +115,7 @@ pub struct Core {
     pub(crate) transactions: Transactions,
     pub(crate) lite: Lite,
     pub(crate) retention_sweeps: retention::Sweeps,
-    pub(crate) lmq_reservations: LmqReservations,
+    pub(crate) send: SendState,
     pub(crate) consumer_state: ConsumerState,
     pub(crate) pop: PopState,
     /// The delayed and timer messages.
@@ -132,9 +131,6 @@ pub struct Core {
     pub(crate) metrics_topic_revision: Option<u64>,
     /// The offset queries and offset resets that must wait until the max offsets of the queues are up to date.
     pub(crate) deferred_queries: DeferredQueries,
-    pub(crate) unique_ids: UniqueKeyGenerator,
-    /// The round-robin counter for sends that let the broker choose the queue.
-    pub(crate) next_queue_index: i32,
     /// The version of the configuration, which advances with each runtime change.
     pub(crate) config_version: DataVersion,
     /// The reason why the store has failed, if it has.
@@ -214,81 +210,88 @@ impl Core {
             transactions: Transactions::default(),
             lite: Lite::default(),
             retention_sweeps: retention::Sweeps::default(),
-            lmq_reservations: LmqReservations::default(),
+            send: SendState::new(unique_ids),
             stats: Stats::default(),
             turn_budget: TurnBudget::default(),
             metrics_topic_revision: None,
             deferred_queries: DeferredQueries::default(),
-            unique_ids,
-            next_queue_index: 0,
             config_version: DataVersion::new(now),
             store_failure: None,
             last_housekeeping: time.steady,
         })
     }
 
+    /// Sets the current time for the calls that follow, and returns the wall clock time.
+    pub(in crate::broker) fn set_time(&mut self, now: Now) -> Millis {
+        self.context.time = now;
+        self.ha.log.set_time(now.steady);
+        if let Some(replica) = &mut self.ha.controller_replica {
+            replica.set_time(now.steady);
+        }
+        now.wall
+    }
+
     /// Applies one event.
     pub fn handle(&mut self, now: Now, event: Event, actions: &mut Vec<Action>) {
         let now = self.set_time(now);
         let first_new_action = actions.len();
+        let Core { context, metadata, clients, transactions, consumer_state, schedule, ha, responses, stats, .. } =
+            self;
         match event {
             Event::Request { id, client, command } => self.handle_request(now, id, &client, command, actions),
-            Event::HeartbeatDecoded(decoded) => heartbeat::on_decoded(self, *decoded, actions),
+            Event::HeartbeatDecoded(decoded) => heartbeat::on_decoded(metadata, clients, context, *decoded, actions),
             Event::ConnectionClosed(connection) => self.on_connection_closed(connection, actions),
             Event::CongestionCleared(connection) => self.pop.on_congestion_cleared(connection),
             Event::PullCompleted(pull) => self.on_pull_completed(&pull),
-            Event::PopScanned(scanned) => pop::handler::on_scan_result(self, scanned, actions),
-            Event::PullEmpty { pull, read } => {
-                on_empty_pull(&mut self.consumer_state, &self.ha, &mut self.stats, &self.context, pull, &read, actions)
+            Event::PopScanned(scanned) => self.pop_handler().on_scan_result(scanned, actions),
+            Event::PullEmpty { pull, read } => on_empty_pull(consumer_state, ha, stats, context, pull, &read, actions),
+            Event::SendBackRead { send_back, lookup } => {
+                self.send_back_handler().on_send_back_read(&send_back, lookup, actions)
             }
-            Event::SendBackRead { send_back, lookup } => self.on_send_back_read(&send_back, lookup, actions),
             Event::DirectMessageRead { consumption, record } => consumption.forward(record, actions),
-            Event::TransactionsRead(read_result) => transactions::handler::on_read_done(self, *read_result, actions),
-            Event::RecallLookedUp { recall, status } => recall::on_lookup_done(self, recall, status, actions),
-            Event::TraceScanned(result) => actions.push(self.on_trace_scanned(*result)),
-            Event::LiteRead(read_result) => lite::handler::on_read_result(self, *read_result, actions),
-            Event::FloorSearched(searched) => retention::handler::on_searched(self, *searched, actions),
-            Event::ReplyPushed { reply, response } => {
-                on_reply_pushed(&self.ha, &mut self.stats, &self.context, reply, response, actions)
+            Event::TransactionsRead(read) => {
+                let reply =
+                    transactions::handler::on_read_done(transactions, metadata, responses, ha, context, *read, actions);
+                self.respond_all(reply, actions);
             }
-            Event::DelayQueueRead { level, from, entries } => self.on_delay_level_read(level, from, entries, actions),
-            Event::OffsetsFound { lookup, offsets } => self.on_reset_offsets_found(now, &lookup, offsets, actions),
-            Event::ConsumersFound(results) => added_queues::on_consumers_found(self, &results),
+            Event::RecallLookedUp { recall, status } => {
+                let reply = recall::on_lookup_done(metadata, schedule, responses, ha, context, recall, status, actions);
+                self.respond_all(reply, actions);
+            }
+            Event::TraceScanned(result) => actions.push(self.tracer().on_scanned(*result)),
+            Event::LiteRead(read_result) => self.lite_handler().on_read_result(*read_result, actions),
+            Event::FloorSearched(searched) => self.retention_handler().on_searched(*searched, actions),
+            Event::ReplyPushed { reply, response } => on_reply_pushed(ha, stats, context, reply, response, actions),
+            Event::DelayQueueRead { level, from, entries } => {
+                on_delay_level_read(metadata, schedule, ha, context, level, from, entries, actions)
+            }
+            Event::OffsetsFound { lookup, offsets } => {
+                let response = self.offset_resets().on_offsets_found(now, &lookup, offsets, actions);
+                self.respond(lookup.request_id, response, actions);
+            }
+            Event::ConsumersFound(found) => added_queues::on_consumers_found(metadata, consumer_state, context, &found),
             Event::Flushed(flushed) => self.on_flushed(flushed, actions),
             Event::MessagesArrived(arrivals) => self.on_messages_arrived(now, arrivals, actions),
-            Event::MetadataRecordsDispatched(records) => self.on_metadata_changes_dispatched(now, &records, actions),
-            Event::MetadataFileSaved { file, result } => self.on_persisted(file, result, actions),
-            Event::ConfigWritten { result } => self.responses.config_file.on_written(result, actions),
+            Event::MetadataRecordsDispatched(records) => self.on_metadata_records_dispatched(&records, actions),
+            Event::MetadataFileSaved { file, result } => self.metadata_files().on_persisted(file, result, actions),
+            Event::ConfigWritten { result } => responses.config_file.on_written(result, actions),
             Event::Replication(link_event) => self.on_replication(now, link_event, actions),
             Event::EpochsSaved { result } => self.on_epochs_saved(result),
-            Event::SlaveListSaved { result } => {
-                self.ha.group.slaves.on_written(self.context.time.steady, result.is_ok())
-            }
+            Event::SlaveListSaved { result } => ha.group.slaves.on_written(context.time.steady, result.is_ok()),
             Event::ReplicaFileSaved { file, result } => self.on_controller_mode_file_saved(file, result, actions),
             Event::Raft(event) => self.handle_raft_event(now, event, actions),
             Event::StoreFailed { reason } => self.on_store_failed(now, &reason, actions),
             Event::MetadataFetched(fetched) => self.adopt_table(now, fetched, None, actions),
             Event::MetadataCompared(fetched, diff) => self.adopt_table(now, fetched, Some(diff), actions),
-            Event::MasterLogStart(start) => self.ha.on_master_log_start(&self.context, start),
-            Event::MasterStatus(upstream_status) => self.ha.on_upstream_status(upstream_status),
-            Event::MembersUpdated(members) => on_live_members_reported(
-                &mut self.consumer_state,
-                &mut self.schedule,
-                &mut self.ha,
-                &self.context,
-                members,
-                actions,
-            ),
+            Event::MasterLogStart(start) => ha.on_master_log_start(context, start),
+            Event::MasterStatus(upstream_status) => ha.on_upstream_status(upstream_status),
+            Event::MembersUpdated(members) => {
+                on_live_members_reported(consumer_state, schedule, ha, context, members, actions)
+            }
             Event::CallCompleted { then, response } => self.on_call_completed(now, then, response, actions),
-            Event::Escaped { then, result } => on_escaped(
-                &mut self.transactions,
-                &mut self.schedule,
-                &mut self.stats,
-                &self.context,
-                then,
-                result,
-                actions,
-            ),
+            Event::Escaped { then, result } => {
+                on_escaped(transactions, schedule, stats, context, then, result, actions)
+            }
             Event::AwaitingStop => self.release_long_polls(actions),
             Event::Stopping => self.on_stopping(now, actions),
         }
@@ -300,103 +303,25 @@ impl Core {
         );
     }
 
-    /// Handles the result of an append. `elapsed` is how long it took to write the batch that contained the append.
-    pub fn on_appended(
-        &mut self,
-        now: Now,
-        elapsed: Duration,
-        then: AfterAppend,
-        result: Result<Appended, AppendError>,
-        actions: &mut Vec<Action>,
-    ) {
-        let now = self.set_time(now);
-        let first_new_action = actions.len();
-        // The term marker is the first record of a newly elected leader. The broker counts as the leader only after
-        // this append, so the marker skips the leadership check.
-        let result = match then {
-            AfterAppend::TermMarker { .. } => result.map_err(Error::Append),
-            _ => self.ha.check_still_leader(&self.context, result),
-        };
-        match then {
-            AfterAppend::TermMarker { term } if self.ha.controller_replica().is_some() => {
-                self.on_epoch_marker_appended(term, actions)
-            }
-            AfterAppend::TermMarker { term } => self.on_term_marker_appended(now, term, result, actions),
-            AfterAppend::MetadataChange { sequence, responses } => {
-                self.on_metadata_change_appended(now, sequence, responses, result, actions)
-            }
-            AfterAppend::Pop(tag) => pop::handler::on_appended(self, tag, result, actions),
-            AfterAppend::LiteJournal => lite::handler::on_journal_appended(&self.context, result),
-            AfterAppend::Floor(purge) => retention::handler::on_appended(self, purge, result, actions),
-            AfterAppend::Offsets { table } => match result {
-                Ok(_) => self.consumer_state.offsets.on_offset_record_appended(),
-                Err(_) => retry_offsets_append(&mut self.consumer_state, &mut self.ha, &self.context, &table),
-            },
-            AfterAppend::Send(pending_send) => self.on_send_appended(elapsed, pending_send, result, actions),
-            AfterAppend::Transaction(write) => transactions::handler::on_write_done(self, *write, result, actions),
-            AfterAppend::ReplyMessage { reply, push_result, durability } => {
-                self.on_reply_stored(elapsed, (&reply, push_result, durability), result, actions);
-            }
-            AfterAppend::SendBack { to, group, topic, is_dead_letter, durability } => match result {
-                Ok(appended) => {
-                    self.stats.record_send_back(self.context.time.steady, &topic, &group, is_dead_letter);
-                    if durability.is_immediate() {
-                        self.stats.record_put_latency(elapsed);
-                    }
-                    self.respond(to, stored_response(&appended, durability), actions);
-                }
-                Err(error) => {
-                    if is_dead_letter {
-                        warn_dead_letter_failed(&self.context, &topic, &group, &error);
-                    }
-                    actions.push(Action::Reply { to, response: error.to_response() });
-                }
-            },
-            AfterAppend::Timer { topic } => {
-                on_timer_appended(&mut self.schedule, &mut self.stats, &self.context, &topic, result)
-            }
-            AfterAppend::Tombstones { to, topics } => {
-                let response = tombstone::on_appended(&mut self.metadata, &self.context, &topics, result);
-                if let Some(to) = to {
-                    self.respond(to, response, actions);
-                }
-            }
-            AfterAppend::Recall { recall, durability } => {
-                recall::on_appended(self, &recall, durability, result, actions)
-            }
-            AfterAppend::Delayed { level, offset, topic } => match result {
-                Ok(appended) => {
-                    self.stats.record_put_latency(elapsed);
-                    count_delivery(&self.metadata, &self.schedule, &mut self.stats, &self.context, &topic, &appended);
-                    self.schedule.delays.on_delivered(self.context.time, level, offset, appended.end);
-                }
-                Err(error) => {
-                    tracing::warn!(broker = %self.context.label, level, %offset, %error, "delayed message not delivered yet; it will be retried");
-                    self.schedule.delays.on_delivery_failed(self.context.time, level, offset);
-                }
-            },
-        }
-        append_metadata_changes(&mut self.metadata, &self.ha, &self.context, now, first_new_action, actions);
-    }
-
     /// Runs after every batch of events: handles timeouts and due work, and saves or announces changes. `day` is the
     /// number of the current day in local time; daily statistics roll over when it changes.
     pub fn run_maintenance(&mut self, now: Now, day: i64, actions: &mut Vec<Action>) {
         let now = self.set_time(now);
         let steady = self.context.time.steady;
-        self.respond_to_timed_out(actions);
+        self.responder().respond_to_timed_out(actions);
         let due_pulls = self.consumer_state.pending_pulls.release_due(steady);
         read_again(due_pulls, actions);
         advance_pre_online(&mut self.schedule, &mut self.ha, &self.context, actions);
-        self.pause_while_stepped_down(actions);
+        self.acting_master_step_down().pause_while_stepped_down(actions);
         self.tick_dledger_member(now, actions);
         self.tick_controller_replica(actions);
         self.process_deferred_queries(now, actions);
-        added_queues::start_groups(self, actions);
-        transactions::handler::maintain(self, actions);
-        pop::handler::run_maintenance(self, actions);
-        lite::handler::tick(self, actions);
-        retention::handler::tick(self, actions);
+        let Core { context, metadata, clients, transactions, consumer_state, ha, .. } = self;
+        added_queues::start_groups(metadata, consumer_state, context, actions);
+        transactions::handler::maintain(transactions, &mut consumer_state.offsets, clients, ha, context, actions);
+        self.maintain_pop(actions);
+        self.lite_handler().tick(actions);
+        self.retention_handler().tick(actions);
         self.ha.queue_ends_fetcher.query_if_due(&self.context, actions);
         maintain_timers(&self.metadata, &mut self.schedule, &self.ha, &self.context, actions);
         if self.ha.may_start_deliveries(&self.context) {
@@ -417,9 +342,11 @@ impl Core {
             self.run_housekeeping(actions);
         }
         notify_changed_groups(&self.metadata, &mut self.clients, &self.context, actions);
-        self.persist_due_files(actions);
-        self.notify_table_watchers(actions);
-        self.offer_lost_entries(actions);
+        self.metadata_files().persist_due_files(actions);
+        let revisions = self.revisions();
+        notify_table_watchers(&mut self.responses, &self.ha, &self.context, revisions, actions);
+        self.responder().release_synced_responses(actions);
+        offer_lost_entries(&mut self.metadata, &self.ha, &self.context, actions);
         if let Some(content) = self.ha.log.epoch_log.begin_write(steady) {
             actions.push(Action::SaveEpochs { content });
         }
@@ -440,7 +367,8 @@ impl Core {
             self.consumer_state.pending_pulls.next_deadline(),
             self.clients.notifier.next_deadline(),
             self.pop.next_deadline(),
-            self.next_response_deadline(),
+            self.responses.waiters.next_deadline(),
+            self.responses.slave_sync.next_deadline(self.revisions()),
             self.metadata.next_offer_at,
             self.ha.log.epoch_log.next_deadline(),
             self.ha.group.slaves.next_deadline(),
@@ -475,9 +403,35 @@ impl Core {
         }
     }
 
+    /// Sends a response as soon as its gate is satisfied.
+    pub(in crate::broker) fn respond(&mut self, to: RequestId, response: GatedResponse, actions: &mut Vec<Action>) {
+        self.responder().respond(to, response, actions);
+    }
+
+    /// Like `respond`, for the replies that a handler has returned.
+    pub(super) fn respond_all(&mut self, replies: impl IntoIterator<Item = GatedReply>, actions: &mut Vec<Action>) {
+        for GatedReply { to, response } in replies {
+            self.respond(to, response, actions);
+        }
+    }
+
+    /// Returns the revision of each metadata table: the number of times that it has changed.
+    pub(in crate::broker) fn revisions(&self) -> Revisions {
+        self.table_status().revisions(&self.ha)
+    }
+
+    fn maintain_pop(&mut self, actions: &mut Vec<Action>) {
+        let first_new_action = actions.len();
+        let Some(responses) = self.pop_handler().run_maintenance(actions) else { return };
+        self.respond_all(responses.into_replies(), actions);
+        // POP may have created groups or retry topics, which a DLedger leader must append to its log.
+        let now = self.context.time.wall;
+        append_metadata_changes(&mut self.metadata, &self.ha, &self.context, now, first_new_action, actions);
+    }
+
     fn on_connection_closed(&mut self, connection: ConnectionId, actions: &mut Vec<Action>) {
         self.clients.on_connection_closed(connection, self.context.time.steady);
-        lite::handler::on_connection_closed(self, Some(connection), actions);
+        self.lite_handler().on_connection_closed(Some(connection), actions);
         self.pop.on_connection_closed(connection, &self.context, actions);
         self.consumer_state.broadcast_resets.on_connection_closed(connection);
         for pull in self.consumer_state.pending_pulls.release_connection(connection) {
@@ -505,7 +459,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         match then {
-            AfterCall::PreOnline { request } => self.on_pre_online_response(now, request, response, actions),
+            AfterCall::PreOnline { request } => self.pre_online_sync().on_response(now, request, response, actions),
             AfterCall::LockVote { respond_to } => {
                 lock::on_vote_response(&mut self.clients, &self.ha, &self.context, respond_to, response, actions)
             }
@@ -520,7 +474,7 @@ impl Core {
     }
 
     fn on_flushed(&mut self, flushed: PhysicalOffset, actions: &mut Vec<Action>) {
-        self.on_durability_advanced(DurabilityAdvanced::Flushed(flushed), actions);
+        self.responder().on_durability_advanced(DurabilityAdvanced::Flushed(flushed), actions);
         // In DLedger and Controller mode, the delivery of a delayed message is durable only once the group has
         // committed it. In those modes, `on_committed` notifies the delay levels instead.
         if !self.context.config.uses_elections() {
@@ -531,7 +485,7 @@ impl Core {
     fn on_messages_arrived(&mut self, now: Millis, arrivals: Vec<Arrival>, actions: &mut Vec<Action>) {
         for arrival in arrivals {
             if lite::handler::is_lite_or_journal(&arrival.topic) {
-                lite::handler::on_arrival(self, &arrival);
+                self.lite_handler().on_arrival(&arrival);
                 continue;
             }
             // A store that was converted from master-slave mode to DLedger may hold messages of topics that are missing
@@ -573,23 +527,8 @@ impl Core {
     fn on_store_failed(&mut self, now: Millis, reason: &str, actions: &mut Vec<Action>) {
         self.store_failure = Some(reason.to_owned());
         self.handle_raft_event(now, raft::Event::DiskFailed { reason: reason.to_owned() }, actions);
-        self.fail_durability_waiters(&Error::Append(AppendError::StoreFailed(reason.to_owned())), actions);
+        let error = Error::Append(AppendError::StoreFailed(reason.to_owned()));
+        self.responder().fail_durability_waiters(&error, actions);
         self.stop_controller_replica(actions);
-    }
-
-    fn on_stopping(&mut self, now: Millis, actions: &mut Vec<Action>) {
-        // Raft has no event for a shutdown. A disk failure has the desired effect: a leader gives up its role.
-        self.handle_raft_event(now, raft::Event::DiskFailed { reason: "the broker stops".to_owned() }, actions);
-        self.stop_controller_replica(actions);
-        self.pop.begin_shutdown(&self.context, actions);
-        self.release_watches_and_pulls(actions);
-        self.release_long_polls(actions);
-    }
-
-    fn release_long_polls(&mut self, actions: &mut Vec<Action>) {
-        self.pop.cancel_polls(&self.context, actions);
-        // `None` stands for all connections.
-        lite::handler::on_connection_closed(self, None, actions);
-        self.release_pulls(actions);
     }
 }

@@ -19,6 +19,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::env::{Computation, Disk};
+use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, Now};
 use crate::raft;
 use crate::remoting::LazyResponse;
@@ -27,6 +28,7 @@ use crate::replication::sender::LogState;
 use crate::store::{self, Append, AppendItem, Job, JobDone, Priority, Store};
 
 use super::action::{Action, AfterAppend, CleanupTarget};
+use super::consumption::ConsumerState;
 use super::core::Core;
 use super::event::Event;
 use super::retention_pins::oldest_pending_messages;
@@ -36,8 +38,9 @@ use crate::broker::ha::replication::handler::slave::{ReplicationError, apply_rep
 use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::pop;
 use crate::broker::retention::handler::update_archive;
-use crate::broker::scheduled::timer::handler::dequeue::update_delivery_mode;
-use crate::broker::send::handler::fast_path::{AcceptedSend, FastPathSend};
+use crate::broker::scheduled::timer::handler::dequeue::{on_timers_due, update_delivery_mode};
+use crate::broker::send::SendState;
+use crate::broker::send::handler::fast_path::{self, AcceptedSend, FastPathSend};
 
 /// A disk write that must complete before a metadata file is written.
 pub type PrePersistHook = Box<dyn FnOnce(&dyn Disk) -> Result<(), store::Error> + Send>;
@@ -213,7 +216,7 @@ impl Machine {
             && let Some((mut event, fast_path)) = inputs.client_events.pop_front()
         {
             if let (Event::Request { id, command, .. }, Some(fast_path)) = (&mut event, fast_path)
-                && let Some(accepted) = self.core.accept_fast_path_send(now, *id, fast_path, command)
+                && let Some(accepted) = self.accept_fast_path_send(now, *id, fast_path, command)
             {
                 actions.push(Action::AppendFastPath(accepted));
             } else {
@@ -245,6 +248,19 @@ impl Machine {
         self.core.ha.log_state(&self.core.context, &self.store, self.rejected_writes)
     }
 
+    /// Returns `None` if the send must take the general path.
+    fn accept_fast_path_send(
+        &mut self,
+        now: Now,
+        request_id: RequestId,
+        send: Box<FastPathSend>,
+        command: &mut Command,
+    ) -> Option<AcceptedSend> {
+        self.core.set_time(now);
+        let Core { send: SendState { unique_ids, .. }, metadata, responses, ha, context, .. } = &mut self.core;
+        fast_path::accept(unique_ids, metadata, responses, ha, context, request_id, send, command)
+    }
+
     fn handle_input(&mut self, now: Now, input: Input, actions: &mut Vec<Action>, host: &mut impl Host) {
         match input {
             Input::Event(event) => self.core.handle(now, event, actions),
@@ -266,10 +282,11 @@ impl Machine {
             Input::Job(done) => {
                 if done.is_disk_check() {
                     // An earlier input of this turn may have given a topic a longer retention.
-                    update_archive(&mut self.core, &mut self.store);
+                    self.update_archive();
                     // Tell retention which part of the log POP still needs.
-                    self.store.pin_pending_work_from(pop::handler::retention_pin(&self.core));
-                    self.store.set_pin_search(pop::handler::retention_pin_search(&self.core));
+                    let Core { pop, consumer_state: ConsumerState { offsets, .. }, ha, context, .. } = &self.core;
+                    self.store.pin_pending_work_from(pop::handler::retention_pin(pop, offsets, ha, context));
+                    self.store.set_pin_search(pop::handler::retention_pin_search(offsets, ha, context));
                 }
                 for event in self.store.complete(done, now.wall) {
                     self.on_store_event(now, event, actions);
@@ -282,7 +299,11 @@ impl Machine {
         match event {
             store::Event::Flushed(flushed) => self.core.handle(now, Event::Flushed(flushed), actions),
             store::Event::Failed(error) => self.on_store_failed(now, error.to_string(), actions),
-            store::Event::TimersDue(due) => self.core.on_timers_due(now, due, actions),
+            store::Event::TimersDue(due) => {
+                self.core.set_time(now);
+                let Core { metadata, schedule, ha, context, .. } = &mut self.core;
+                on_timers_due(metadata, schedule, ha, context, due, actions);
+            }
             store::Event::Truncated(to) => {
                 tracing::warn!(broker = %self.core.context.label, %to, "truncated the commit log to match the leader");
                 self.core.metadata.pending_tombstones.truncate(to);
@@ -346,14 +367,17 @@ impl Machine {
     /// resets that wait until the acks for the affected POP messages are appended.
     fn settle_after_last_append(&mut self, now: Now, actions: &mut Vec<Action>, host: &mut impl Host) {
         self.check_store_failure(now, actions);
-        pop::handler::admin::release_responses(&mut self.core, actions);
+        for held in self.core.held_admin_responses().take_held() {
+            let reply = self.core.held_admin_responses().release(held, actions);
+            self.core.respond_all(reply, actions);
+        }
         self.execute_all(now, actions, host);
     }
 
     /// Tells the store which timers to deliver and which messages retention must keep, and submits its due jobs.
     fn submit_store_jobs(&mut self, now: Now, host: &mut impl Host) {
         self.update_timer_wheel();
-        update_archive(&mut self.core, &mut self.store);
+        self.update_archive();
         if self.store.is_disk_check_due(now.steady) {
             self.store.pin_pending_messages(oldest_pending_messages(
                 &self.core.consumer_state,
@@ -362,6 +386,11 @@ impl Machine {
             ));
         }
         self.store.take_due_jobs(now).into_iter().for_each(|job| host.submit_job(job));
+    }
+
+    fn update_archive(&mut self) {
+        let Core { retention_sweeps, metadata, ha, context, .. } = &mut self.core;
+        update_archive(retention_sweeps, metadata, ha, context, &mut self.store);
     }
 
     /// Tells the timer wheel which timer messages were delivered without a record in this commit log, for example by a
@@ -424,7 +453,7 @@ impl Machine {
         for (pending, result) in batch.drain(..).zip(results) {
             match pending {
                 PendingAppend::Messages(append, after_append) => {
-                    core.lmq_reservations.on_append_finished(&core.context, &append.messages, result.is_err());
+                    core.send.lmq_reservations.on_append_finished(&core.context, &append.messages, result.is_err());
                     core.on_appended(now, elapsed, after_append, result, actions)
                 }
                 PendingAppend::FastPath(send) => core.on_fast_path_appended(elapsed, send, result, actions),
@@ -511,7 +540,7 @@ impl Machine {
             }
             // If an admin request affects in-flight POP messages, its response waits until those effects are durable.
             Action::Reply { to, response } if self.core.pop.must_hold_admin_response(to) => {
-                if let Some(response) = pop::handler::admin::hold_response(&mut self.core, to, response) {
+                if let Some(response) = self.core.held_admin_responses().hold(to, response) {
                     host.execute(&self.core, Action::Reply { to, response });
                 }
             }

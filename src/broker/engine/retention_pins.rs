@@ -57,8 +57,8 @@ impl AfterAppend {
     /// commit (`PendingWork`). The disk usage limits never reject `Essential` records.
     pub(crate) fn priority(&self) -> Priority {
         match self {
-            // Due timer messages are exempt from the limits, because `Core::on_timers_due` has already checked the
-            // space for the whole batch.
+            // Due timer messages are exempt from the limits, because `on_timers_due` has already checked the space for
+            // the whole batch.
             AfterAppend::Timer { .. } => Priority::Essential,
             // A tombstone marks the deletion of a topic. The lite journal records the lifecycle of lite topics.
             AfterAppend::Tombstones { .. } | AfterAppend::LiteJournal => Priority::Essential,

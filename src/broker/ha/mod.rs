@@ -11,8 +11,11 @@
 //! [`HaState`] holds the state of all these modules, and its methods are defined in the modules' handlers. The
 //! modules share `member_group.rs`, `upstream.rs` and `state_error.rs`.
 //!
-//! Invariant: only these handlers change the broker's role and identity (in `BrokerContext`). `HaState` knows nothing
-//! about clients, topics, offsets, delay levels or waiting responses.
+//! The handlers that react to elections, replication links and fetched tables affect most other features, and extend
+//! `Core` for that reason. `tests/repo/broker_features.rs` lists them.
+//!
+//! Invariant: only these handlers, directly or through `engine/roles.rs`, change the broker's role and identity (in
+//! `BrokerContext`). `HaState` knows nothing about clients, topics, offsets, delay levels or waiting responses.
 
 pub mod acting_master;
 pub mod controller_mode;

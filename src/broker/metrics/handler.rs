@@ -1,10 +1,9 @@
-//! Builds a broker's metrics snapshot from its state, in chunks so that requests are served in between.
+//! Builds the per-topic and per-group part of a broker's metrics snapshot, in chunks so that requests are served in
+//! between. `broker/engine/metrics.rs` collects the broker-wide values.
 //!
 //! A pair is a topic and a consumer group. A series is one exported Prometheus time series. Only a limited number of
 //! topics and pairs get their own series, and the rest are summed under the label `(others)`. "Incoming" counts are of
 //! stored messages, and "outgoing" counts are of delivered ones.
-//!
-//! Within `Core`, `ha` is the replication state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +12,6 @@ use super::snapshot::ConsumerConnections;
 use super::snapshot::GroupCounts;
 use super::snapshot::OVERFLOW_LABEL;
 use super::snapshot::ProducerConnections;
-use super::snapshot::Snapshot;
 use super::snapshot::SnapshotChunk;
 use super::snapshot::SnapshotCursor;
 use super::snapshot::TopicCounts;
@@ -24,18 +22,17 @@ use super::stats::TOPIC_SERIES_MAX;
 use crate::broker::clients::registry::{ClientsByConnection, ConsumerGroup};
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::ha::HaState;
 use crate::broker::ha::replication::catch_up::UpstreamStatus;
 use crate::broker::metadata::Metadata;
 use crate::broker::metadata::table::Table as _;
 use crate::broker::metrics::lag::MeasuredPair;
 use crate::broker::metrics::stats::{KindCounts, Stats};
-use crate::broker::offsets::TopicGroup;
-use crate::broker::offsets::handler::progress::{group_progress, reads_lite_topics};
+use crate::broker::offsets::handler::progress::ConsumerView;
 use crate::broker::offsets::progress::GroupProgress;
+use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
 use crate::protocol::body::topic::TopicConfig;
-use crate::protocol::ids::{Moment, Now, QueueId, QueueOffset};
+use crate::protocol::ids::{Moment, QueueId, QueueOffset};
 use crate::protocol::pop::Source;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::{lite, topic_name};
@@ -47,71 +44,36 @@ pub(crate) const CHUNK_SIZE_MAX: usize = 128;
 /// The topic attribute that declares the topic's message type.
 pub(crate) const MESSAGE_TYPE_ATTRIBUTE: &str = "message.type";
 
-impl Core {
-    /// Returns the broker-wide metrics, and a cursor for fetching the per-topic and per-group metrics in chunks. If the
-    /// topic table has changed since the last call, the cursor also visits the topics that have no counters yet, so
-    /// that they are exported with the value 0 before their first message.
-    #[must_use]
-    pub fn begin_metrics_snapshot(&mut self, now: Now) -> (Snapshot, SnapshotCursor) {
-        let (rates, now) = (self.stats.recent_rates(now.steady), now.wall);
-        let remaining = self.stats.topics_with_own_series().cloned().collect();
-        let topic_revision = Some(self.metadata.topics.change_count());
-        let has_table_changed = std::mem::replace(&mut self.metrics_topic_revision, topic_revision) != topic_revision;
-        let cursor = SnapshotCursor::Topics { remaining, has_table_changed };
-        let mut transactions = self.transactions.counts();
-        transactions.retain(|(topic, _)| topic.as_ref().is_none_or(|topic| self.metadata.topics.get(topic).is_some()));
-        let snapshot = Snapshot {
-            identity: self.context.identity.clone(),
-            role: self.context.role,
-            address: self.context.store_host(),
-            taken_at: now,
-            started_at: self.context.started.wall,
-            permission: i32::from(self.context.config.requests.permission),
-            failure: self.store_failure.clone(),
-            accepts_messages: self.accepts_messages()
-                && perm::is_writable(i32::from(self.context.config.requests.permission)),
-            fulfills_role: self.fulfills_role(),
-            aggregated_series_count: self.stats.aggregated_series_count(),
-            topics: self.metadata.topics.len(),
-            groups: self.metadata.groups.len(),
-            incoming: incoming_of_other_topics(&self.metadata, &self.stats),
-            outgoing: outgoing_of_other_pairs(&self.consumer_state, &self.stats).into_iter().collect(),
-            transactions,
-            producers: producer_connections(self.clients.producers.iter().map(|(_, members)| members)),
-            consumers: Vec::new(),
-            lags: Vec::new(),
-            store: self.context.view.usage(),
-            archive: self.context.view.archive_status(),
-            timers: self.context.view.timer_metrics(),
-            timers_by_topic: Vec::new(),
-            puts_failed: self.stats.put_failed,
-            pulls_missed: self.stats.pulls_missed.total(),
-            put_latency: self.stats.put_latency().clone(),
-            creation_latency: self.metadata.creation_latency.histograms().collect(),
-            held_pulls: self.consumer_state.pending_pulls.len() + self.pop.held_poll_count(),
-            pop_metrics: self.pop.metrics(now),
-            durability_waiters: self.responses.waiters.len(),
-            replicas_in_sync: self.ha.replicas_in_sync(&self.context),
-            replicas_expected: self.ha.replicas_expected(&self.context),
-            replica_lags: self.ha.replica_lags(&self.context),
-            is_connected_to_master: self.context.is_slave().then_some(self.ha.links.leader_address.is_some()),
-            is_acting_master: self.ha.group.is_acting_master(),
-            raft: self.ha.raft_status(),
-            config: Arc::clone(&self.context.config),
-            rates,
-            rate_history: self.stats.rate_history(),
-        };
-        (snapshot, cursor)
-    }
+/// Returns the cursor of a snapshot's first chunk. `last_topic_revision` is the topic table's change count at the last
+/// snapshot. If the table has changed since, the cursor also visits the topics that have no counters yet, so that they
+/// are exported with the value 0 before their first message.
+pub(crate) fn first_cursor(
+    metadata: &Metadata,
+    stats: &Stats,
+    last_topic_revision: &mut Option<u64>,
+) -> SnapshotCursor {
+    let remaining = stats.topics_with_own_series().cloned().collect();
+    let revision = metadata.topics.change_count();
+    let has_table_changed = last_topic_revision.replace(revision) != Some(revision);
+    SnapshotCursor::Topics { remaining, has_table_changed }
+}
 
+/// The state from which the chunks of a snapshot are built.
+pub(crate) struct ChunkCollector<'a> {
+    pub stats: &'a mut Stats,
+    pub ha: &'a HaState,
+    pub consumer_view: ConsumerView<'a>,
+}
+
+impl ChunkCollector<'_> {
     /// Returns the chunk at `cursor` and the cursor of the next chunk, which is `None` after the last chunk.
-    #[must_use]
-    pub fn next_chunk(&mut self, cursor: SnapshotCursor) -> (SnapshotChunk, Option<SnapshotCursor>) {
+    pub(crate) fn next_chunk(&mut self, cursor: SnapshotCursor) -> (SnapshotChunk, Option<SnapshotCursor>) {
+        let ConsumerView { metadata, context, .. } = self.consumer_view;
         let mut chunk = SnapshotChunk::default();
         let next = match cursor {
             SnapshotCursor::Topics { mut remaining, has_table_changed } => {
                 for topic in &remaining.split_off(remaining.len().saturating_sub(CHUNK_SIZE_MAX)) {
-                    collect_incoming(&self.metadata, &self.stats, topic, &mut chunk.incoming);
+                    collect_incoming(metadata, self.stats, topic, &mut chunk.incoming);
                 }
                 match (remaining.is_empty(), has_table_changed) {
                     (false, _) => SnapshotCursor::Topics { remaining, has_table_changed },
@@ -120,11 +82,11 @@ impl Core {
                 }
             }
             SnapshotCursor::NewTopics(first) => {
-                let mut names = self.metadata.topics.names_from(first);
+                let mut names = metadata.topics.names_from(first);
                 for topic in names.by_ref().take(CHUNK_SIZE_MAX) {
                     if self.stats.topic(topic).is_none() {
-                        preregister_topic(&self.metadata, &mut self.stats, &self.context, topic);
-                        collect_incoming(&self.metadata, &self.stats, topic, &mut chunk.incoming);
+                        preregister_topic(metadata, self.stats, context, topic);
+                        collect_incoming(metadata, self.stats, topic, &mut chunk.incoming);
                     }
                 }
                 names.next().cloned().map_or(SnapshotCursor::Offsets(None), SnapshotCursor::NewTopics)
@@ -138,17 +100,17 @@ impl Core {
                 None => SnapshotCursor::Outgoing(None),
             },
             SnapshotCursor::Outgoing(after) => {
-                let now = self.context.time.steady;
-                match collect_outgoing(&self.metadata, &self.stats, now, after.as_ref(), &mut chunk.outgoing) {
+                let now = context.time.steady;
+                match collect_outgoing(metadata, self.stats, now, after.as_ref(), &mut chunk.outgoing) {
                     Some(last) => SnapshotCursor::Outgoing(Some(last)),
-                    None if self.context.view.timer_metrics().is_some_and(|wheel| wheel.has_topics()) => {
+                    None if context.view.timer_metrics().is_some_and(|wheel| wheel.has_topics()) => {
                         SnapshotCursor::Timers("".into())
                     }
                     None => return (chunk, None),
                 }
             }
             SnapshotCursor::Timers(first) => {
-                let mut names = self.metadata.topics.names_from(first).cloned();
+                let mut names = metadata.topics.names_from(first).cloned();
                 chunk.timer_topics.extend(names.by_ref().take(CHUNK_SIZE_MAX));
                 return (chunk, names.next().map(SnapshotCursor::Timers));
             }
@@ -159,13 +121,14 @@ impl Core {
     /// Collects the progress of the next pairs after `after` that have committed offsets. Returns the last pair
     /// visited, or `None` if no pairs remain or this broker does not report lag.
     fn collect_progress(&mut self, after: Option<&TopicGroup>, progress: &mut Vec<MeasuredPair>) -> Option<TopicGroup> {
-        if !self.ha.reports_lag(&self.context) {
+        let ConsumerView { metadata, clients, offsets, context, .. } = self.consumer_view;
+        if !self.ha.reports_lag(context) {
             return None;
         }
         let mut last = None;
-        for (pair, _) in self.consumer_state.offsets.iter_after(after).take(CHUNK_SIZE_MAX) {
+        for (pair, _) in offsets.iter_after(after).take(CHUNK_SIZE_MAX) {
             last = Some(pair.clone());
-            let group = self.clients.consumers.last_known(&pair.group);
+            let group = clients.consumers.last_known(&pair.group);
             // A group that now subscribes only to other topics has unsubscribed from the pair's topic. An empty
             // subscription list does not mean that, because a consumer with manually assigned queues subscribes to
             // nothing.
@@ -173,48 +136,50 @@ impl Core {
                 let topic = Source::popped_topic(lite::parent_or_self(&pair.topic), &pair.group);
                 !group.subscriptions.is_empty() && !group.subscriptions.contains_key(topic)
             });
-            if !has_unsubscribed && (group.is_some() || self.metadata.groups.get(&pair.group).is_some()) {
+            if !has_unsubscribed && (group.is_some() || metadata.groups.get(&pair.group).is_some()) {
                 progress.extend(self.measured_pair(pair.clone()));
             }
         }
-        preregister_pairs(&self.consumer_state, &mut self.stats, &self.context, progress);
+        preregister_pairs(offsets, self.stats, context, progress);
         last
     }
 
     /// Collects the connections of the next groups after `after`, and their progress in topics without committed
     /// offsets. Returns the last group visited, or `None` if no groups remain.
     fn collect_consumers(&mut self, after: Option<&Arc<str>>, chunk: &mut SnapshotChunk) -> Option<Arc<str>> {
+        let ConsumerView { metadata, clients, offsets, context, .. } = self.consumer_view;
         let mut last = None;
-        for (name, group) in self.clients.consumers.last_known_after(after).take(CHUNK_SIZE_MAX) {
+        for (name, group) in clients.consumers.last_known_after(after).take(CHUNK_SIZE_MAX) {
             last = Some(Arc::clone(name));
             chunk.consumers.extend(consumer_connections(name, group));
-            if !self.ha.reports_lag(&self.context) {
+            if !self.ha.reports_lag(context) {
                 continue;
             }
             for topic in group.subscriptions.keys() {
-                let Some((topic, _)) = self.metadata.topics.get(topic) else { continue };
+                let Some((topic, _)) = metadata.topics.get(topic) else { continue };
                 let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(name) };
-                if !self.consumer_state.offsets.contains(&pair) {
+                if !offsets.contains(&pair) {
                     chunk.progress.extend(self.measured_pair(pair));
                 }
             }
         }
-        preregister_pairs(&self.consumer_state, &mut self.stats, &self.context, &chunk.progress);
+        preregister_pairs(offsets, self.stats, context, &chunk.progress);
         last
     }
 
     /// Returns `None` if the topic does not exist, or if it is neither readable nor writable on this broker.
     fn measured_pair(&self, pair: TopicGroup) -> Option<MeasuredPair> {
-        let (name, topic) = self.metadata.topics.get(lite::parent_or_self(&pair.topic))?;
-        if topic.perm & i32::from(self.context.config.requests.permission) & (perm::READ | perm::WRITE) == 0 {
+        let ConsumerView { metadata, context, .. } = self.consumer_view;
+        let (name, topic) = metadata.topics.get(lite::parent_or_self(&pair.topic))?;
+        if topic.perm & i32::from(context.config.requests.permission) & (perm::READ | perm::WRITE) == 0 {
             return None;
         }
         // For a lite topic, `name` is the name of its parent topic.
         let is_lite_topic = *name != pair.topic;
         Some(MeasuredPair {
-            is_system: is_system_pair(&self.metadata, &pair.topic, &pair.group),
-            is_lite: is_lite_topic || reads_lite_topics(self, &pair),
-            progress: group_progress(self, pair, if is_lite_topic { 1 } else { topic.read_queue_nums }),
+            is_system: is_system_pair(metadata, &pair.topic, &pair.group),
+            is_lite: is_lite_topic || self.consumer_view.reads_lite_topics(&pair),
+            progress: self.consumer_view.group_progress(pair, if is_lite_topic { 1 } else { topic.read_queue_nums }),
         })
     }
 }
@@ -268,7 +233,7 @@ fn collect_incoming(metadata: &Metadata, stats: &Stats, topic: &Arc<str>, counts
 
 /// Returns the combined counts of topics without their own series. They are exported as soon as the number of topics
 /// reaches half the series limit, so that the combined series exist before they are first needed.
-fn incoming_of_other_topics(metadata: &Metadata, stats: &Stats) -> Vec<TopicCounts> {
+pub(crate) fn incoming_of_other_topics(metadata: &Metadata, stats: &Stats) -> Vec<TopicCounts> {
     let others = stats.other_topics();
     if metadata.topics.len() < TOPIC_SERIES_MAX / 2 && others.iter().all(|kind| kind.messages == 0) {
         return Vec::new();
@@ -305,10 +270,9 @@ fn collect_outgoing(
 
 /// Returns the combined counts of pairs without their own series. They are exported as soon as the number of pairs
 /// reaches half the series limit, so that the combined series exist before they are first needed.
-fn outgoing_of_other_pairs(consumer_state: &ConsumerState, stats: &Stats) -> Option<GroupCounts> {
+pub(crate) fn outgoing_of_other_pairs(offsets: &ConsumerOffsets, stats: &Stats) -> Option<GroupCounts> {
     let totals = stats.other_pairs();
-    let is_unneeded =
-        consumer_state.offsets.topic_group_count() < TOPIC_GROUP_SERIES_MAX / 2 && totals == GroupTotals::default();
+    let is_unneeded = offsets.topic_group_count() < TOPIC_GROUP_SERIES_MAX / 2 && totals == GroupTotals::default();
     let counts = || GroupCounts {
         topic: OVERFLOW_LABEL.into(),
         group: OVERFLOW_LABEL.into(),
@@ -322,14 +286,8 @@ fn outgoing_of_other_pairs(consumer_state: &ConsumerState, stats: &Stats) -> Opt
 
 /// Creates the series of topic-group pairs at 0. If there are more than `TOPIC_GROUP_SERIES_MAX` pairs, this is done
 /// only for those whose group has consumed a message that is still in the log.
-fn preregister_pairs(
-    consumer_state: &ConsumerState,
-    stats: &mut Stats,
-    context: &BrokerContext,
-    pairs: &[MeasuredPair],
-) {
-    let (is_within_series_limit, view) =
-        (consumer_state.offsets.topic_group_count() <= TOPIC_GROUP_SERIES_MAX, &context.view);
+fn preregister_pairs(offsets: &ConsumerOffsets, stats: &mut Stats, context: &BrokerContext, pairs: &[MeasuredPair]) {
+    let (is_within_series_limit, view) = (offsets.topic_group_count() <= TOPIC_GROUP_SERIES_MAX, &context.view);
     for GroupProgress { pair, committed, .. } in
         pairs.iter().map(|it| &it.progress).filter(|entry| lite::split(&entry.pair.topic).is_none())
     {
@@ -384,7 +342,9 @@ fn is_system_group(group: &str) -> bool {
     group.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
 }
 
-fn producer_connections<'a>(groups: impl Iterator<Item = &'a ClientsByConnection>) -> Vec<ProducerConnections> {
+pub(crate) fn producer_connections<'a>(
+    groups: impl Iterator<Item = &'a ClientsByConnection>,
+) -> Vec<ProducerConnections> {
     let mut counts: BTreeMap<(u8, i32), usize> = BTreeMap::new();
     for members in groups {
         for (client, count) in count_by_client_version(members) {

@@ -2,8 +2,8 @@
 //!
 //! Request handlers update the counters in `stats/` and `transactions.rs`, and the broker's I/O code updates the timing
 //! histograms in `stages.rs`. For a Prometheus scrape, `collector.rs` requests a snapshot (`snapshot.rs`) from the
-//! actor (the task that owns the broker's state), which builds it in chunks (`handler.rs`). Consumer lag (`lag.rs`) is
-//! computed outside the actor.
+//! actor (the task that owns the broker's state), which builds it in chunks (`engine/metrics.rs`, `handler.rs`).
+//! Consumer lag (`lag.rs`) is computed outside the actor.
 //!
 //! Invariant: a scrape does not block the broker, and a stalled broker does not block the scrape of the other brokers.
 

@@ -39,7 +39,7 @@ pub(super) struct PendingAdminRequest {
 
 /// The response to a request that has passed steps 1 and 2, and waits for step 3.
 #[derive(Debug)]
-pub(super) struct HeldResponse {
+pub(crate) struct HeldResponse {
     pub(super) request_id: RequestId,
     pub(super) response: Command,
     /// See `PendingAdminRequest::run_id`.

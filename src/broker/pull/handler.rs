@@ -16,10 +16,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::auth::RecordScope;
+use crate::broker::clients::Clients;
 use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
 use crate::broker::filter::sql::SqlSearch;
@@ -64,7 +64,16 @@ const HEADER_BYTES: usize = 160;
 /// The `suggestWhichBrokerId` value that directs a consumer to the master.
 const MASTER_ID: i64 = BrokerId::MASTER.0;
 
-impl Core {
+/// The state that a pull request reads and changes. A pull may create its group, and may commit an offset.
+pub(crate) struct PullHandler<'a> {
+    pub metadata: &'a mut Metadata,
+    pub consumer_state: &'a mut ConsumerState,
+    pub clients: &'a Clients,
+    pub ha: &'a HaState,
+    pub context: &'a BrokerContext,
+}
+
+impl PullHandler<'_> {
     /// Validates a pull and schedules the read of its queue.
     pub(in crate::broker) fn handle_pull(
         &mut self,
@@ -78,8 +87,8 @@ impl Core {
         if !perm::is_readable(i32::from(self.context.config.requests.permission)) {
             return Err(Error::BrokerNotReadable { broker: self.context.config.addresses.client.to_string() });
         }
-        let (group, settings) = consumable_group(&mut self.metadata, &self.context, header.consumer_group)?;
-        let (topic, config) = self.metadata.topic_or_lmq(&self.context, header.topic)?;
+        let (group, settings) = consumable_group(self.metadata, self.context, header.consumer_group)?;
+        let (topic, config) = self.metadata.topic_or_lmq(self.context, header.topic)?;
         if !perm::is_readable(config.perm) {
             return Err(Error::TopicNotReadable { topic: topic.to_string() });
         }
@@ -88,11 +97,11 @@ impl Core {
             return Err(Error::QueueIllegal { queue: header.queue_id, topic, queues: config.read_queue_nums, client });
         }
         let (tags, filter) = self.resolve_subscription(client, &header, &group, &settings)?;
-        let hold_until = hold_until(&self.context, &header);
+        let hold_until = hold_until(self.context, &header);
         let search_deadline =
             hold_until.unwrap_or_else(|| self.context.time.steady.plus(sql::SHORT_POLL_SEARCH_MILLIS));
         let topic_group = TopicGroup { topic, group };
-        let retry_filter = retry::retry_filter_for(&self.metadata, &self.consumer_state.offsets, &topic_group);
+        let retry_filter = retry::retry_filter_for(self.metadata, &self.consumer_state.offsets, &topic_group);
         let TopicGroup { topic, group } = topic_group;
         let pull = Box::new(Pull {
             retry_filter,
@@ -109,13 +118,13 @@ impl Core {
             hold_until,
             topic_sys_flag: config.topic_sys_flag,
             group_sys_flag: settings.group_sys_flag,
-            response_policy: response_policy_for(&self.ha, &self.context, &settings),
+            response_policy: response_policy_for(self.ha, self.context, &settings),
         });
         if header.sys_flag & sys_flag::pull::COMMIT_OFFSET != 0 && header.commit_offset.0 >= 0 {
             self.consumer_state.offsets.commit(now, &pull.topic, &pull.group, pull.queue, header.commit_offset);
         }
         if let Some(offset) = self.consumer_state.take_reset(&pull) {
-            actions.push(Action::Reply { to, response: offset_reset_response(&self.context, &pull, offset) });
+            actions.push(Action::Reply { to, response: offset_reset_response(self.context, &pull, offset) });
             return Ok(());
         }
         actions.push(Action::Pull { pull });
@@ -235,6 +244,13 @@ pub(in crate::broker) fn on_master_online(consumer_state: &mut ConsumerState, ac
         }
     }
     read_again(pulls, actions);
+}
+
+/// Responds to all suspended pulls.
+pub(crate) fn release_pulls(consumer_state: &mut ConsumerState, context: &BrokerContext, actions: &mut Vec<Action>) {
+    for pull in consumer_state.pending_pulls.release_all(None) {
+        actions.push(Action::Reply { to: pull.request_id, response: not_found_response(context, &pull) });
+    }
 }
 
 /// Returns the name and settings of a consumer group, or an error if it may not consume.

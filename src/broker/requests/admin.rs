@@ -3,6 +3,7 @@
 //! The parameter `to` identifies the request to respond to.
 
 use crate::broker::admin::handler::cleanup::{clean_unused_topics, schedule_cleanup};
+use crate::broker::admin::handler::query_message::Query;
 use crate::broker::clients::handler::broker_to_client::{
     consume_directly, forward_consumer_status, forward_running_info,
 };
@@ -12,13 +13,15 @@ use crate::broker::error::Error;
 use crate::broker::ha::replication::handler::admin::exchange_ha_info;
 use crate::protocol::codes::{own, request};
 use crate::protocol::command::Command;
+use crate::protocol::headers::group_admin::CloneGroupOffsetRequest;
 use crate::protocol::ids::Millis;
 
 use super::Outcome;
-use crate::broker::admin::handler::{broker_config, consume_queue, group_progress, runtime_info, stats};
+use crate::broker::admin::handler::{
+    broker_config, consume_queue, group_progress, retention_info, runtime_info, stats, trace,
+};
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::metadata::handler::{groups, topics};
-use crate::broker::pop;
 use crate::broker::pop::handler::assignment;
 use crate::broker::retention;
 use crate::broker::scheduled::timer::handler as timer_handler;
@@ -46,19 +49,25 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
         if CODES_AFFECTING_IN_FLIGHT_MESSAGES.contains(&command.code) {
-            pop::handler::admin::register_for_held_response(self, to)?;
+            self.held_admin_responses().register(to)?;
         }
         match command.code {
             request::DELETE_TOPIC_IN_BROKER | request::DELETE_TOPIC_IN_BROKER_LIST => {
-                self.delete_topics(now, to, command, actions)
+                let names =
+                    topics::topics_to_delete(&self.metadata, &self.consumer_state.offsets, &self.context, command)?;
+                Ok(self.delete_topics(now, to, &names, actions))
             }
             request::DELETE_SUBSCRIPTIONGROUP | request::DELETE_SUBSCRIPTION_GROUP_LIST => {
-                Ok(groups::delete_groups(self, to, command, actions)?.into())
+                Ok(self.delete_groups(now, to, &groups::groups_to_delete(command)?, actions))
             }
-            own::PURGE_TOPIC | own::PREVIEW_PURGE => retention::handler::purge(self, to, command, actions),
-            request::CLONE_GROUP_OFFSET => Ok(groups::clone_group_offset(self, to, command, actions)?.into()),
+            own::PURGE_TOPIC | own::PREVIEW_PURGE => {
+                retention::handler::purge(&self.metadata, &self.context, to, command, actions)
+            }
+            request::CLONE_GROUP_OFFSET => self.clone_group_offset(to, command, actions),
             request::UPDATE_BROKER_CONFIG => self.update_config(now, to, client, command, actions),
-            request::INVOKE_BROKER_TO_RESET_OFFSET => self.reset_offset(now, to, client, command, actions),
+            request::INVOKE_BROKER_TO_RESET_OFFSET => {
+                self.offset_resets().reset_offset(now, to, client, command, actions)
+            }
             request::GET_CONSUMER_RUNNING_INFO => forward_running_info(&self.clients, to, command, actions),
             request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS => {
                 forward_consumer_status(&self.clients, to, command, actions)
@@ -75,7 +84,8 @@ impl Core {
                 Ok(Outcome::Deferred)
             }
             own::TRACE_MESSAGE => {
-                actions.push(self.trace_message(to, command)?);
+                let offsets = &self.consumer_state.offsets;
+                actions.push(trace::trace_message(&self.metadata, offsets, &self.context, to, command)?);
                 Ok(Outcome::Deferred)
             }
             request::GET_BROKER_HA_STATUS => Ok(self.ha.ha_status(&self.context).into()),
@@ -85,12 +95,19 @@ impl Core {
             request::RESET_MASTER_FLUSH_OFFSET => Ok(self.ha.reset_master_flush_offset(&self.context, command)?.into()),
             request::NOTIFY_BROKER_ROLE_CHANGED => Ok(self.ha.on_role_change_notification().into()),
             request::GET_BROKER_EPOCH_CACHE => Ok(self.ha.epoch_cache_response(&self.context).into()),
-            request::GET_BROKER_CONFIG => Ok(self.get_config().into()),
-            request::GET_BROKER_RUNTIME_INFO => Ok(runtime_info::runtime_info(self).into()),
-            request::GET_TOPIC_STATS_INFO => Ok(stats::topic_stats(self, command)?.into()),
-            request::GET_CONSUME_STATS => Ok(stats::consume_stats(self, command)?.into()),
-            request::GET_BROKER_CONSUME_STATS => Ok(stats::broker_consume_stats(self, command)?.into()),
-            own::GET_GROUP_PROGRESS => Ok(group_progress::build_query(self, command)?.into()),
+            request::GET_BROKER_CONFIG => Ok(broker_config::get_config(&self.config_version, &self.context).into()),
+            request::GET_BROKER_RUNTIME_INFO => Ok(self.runtime_info().into()),
+            request::GET_TOPIC_STATS_INFO => {
+                let pending_work = self.pending_work();
+                Ok(stats::topic_stats(&self.metadata, &self.stats, &pending_work, &self.context, command)?.into())
+            }
+            request::GET_CONSUME_STATS => Ok(stats::consume_stats(self.consumer_view(), &self.stats, command)?.into()),
+            request::GET_BROKER_CONSUME_STATS => {
+                Ok(stats::broker_consume_stats(self.consumer_view(), &self.stats, command)?.into())
+            }
+            own::GET_GROUP_PROGRESS => {
+                Ok(group_progress::build_query(self.consumer_view(), &self.stats, command)?.into())
+            }
             request::CLEAN_EXPIRED_CONSUMEQUEUE => Ok(schedule_cleanup(&self.context, CleanupTarget::Queues, actions)),
             request::DELETE_EXPIRED_COMMITLOG => Ok(schedule_cleanup(&self.context, CleanupTarget::Log, actions)),
             request::CLEAN_UNUSED_TOPIC => {
@@ -98,6 +115,56 @@ impl Core {
             }
             _ => self.dispatch_metadata_or_query(command),
         }
+    }
+
+    /// Copies a group's offsets in ordinary queues, and then those in lite topics.
+    fn clone_group_offset(
+        &mut self,
+        to: RequestId,
+        command: &Command,
+        actions: &mut Vec<Action>,
+    ) -> Result<Outcome, Error> {
+        let header = CloneGroupOffsetRequest::decode(&command.ext)?;
+        let Core { metadata, consumer_state, pop, clients, context, .. } = self;
+        let response = groups::clone_group_offset(metadata, consumer_state, pop, clients, context, to, &header)?;
+        if header.src_group != header.dest_group {
+            self.lite_handler().clone_offsets(&header, actions);
+        }
+        Ok(response.into())
+    }
+
+    /// Changes the broker's configuration and, on a DLedger leader, the members of its group.
+    fn update_config(
+        &mut self,
+        now: Millis,
+        to: RequestId,
+        client: &Client,
+        command: &Command,
+        actions: &mut Vec<Action>,
+    ) -> Result<Outcome, Error> {
+        let update = broker_config::plan_update(&self.context, command)?;
+        // Change the Raft voters only if the request sets `dLegerPeers` or `raft.learners`. The configured list may be
+        // outdated, so an unrelated update must not apply it. If the request does set one of these keys, apply the list
+        // even if it is unchanged: this broker may have stored it earlier as a follower, when it could not change the
+        // voters.
+        if update.has_membership_key {
+            self.change_voters(now, update.config.dledger.as_ref(), actions)?;
+        }
+        let Core { config_version, metadata, responses, context, .. } = self;
+        let topics = &mut metadata.topics;
+        let config_file = &mut responses.config_file;
+        broker_config::apply_update(config_version, topics, config_file, context, to, client, update, actions);
+        Ok(Outcome::Deferred)
+    }
+
+    fn runtime_info(&self) -> Query {
+        let Core { metadata, lite, retention_sweeps, schedule, stats, ha, context, .. } = self;
+        let status = runtime_info::OwnStatus {
+            pending_work: self.pending_work().count(None),
+            held_expiry: retention_info::held_expiry_fields(retention_sweeps, lite, metadata, context),
+            send_refusal: ha.send_refusal(context, self.store_failure.as_deref()),
+        };
+        runtime_info::runtime_info(schedule, stats, ha, context, &status)
     }
 
     /// Dispatches the requests that only change metadata tables or only read state.

@@ -18,7 +18,11 @@ mod tests;
 pub(crate) mod unsupported;
 
 use crate::broker::ha::dledger::handler::check_leadership;
-use crate::broker::ha::dledger::handler::deferred_offset_queries::must_defer_query;
+use crate::broker::ha::dledger::handler::deferred_offset_queries::{
+    must_defer_query, process_deferred_resets, reject_expired_queries, take_answerable_queries,
+};
+use crate::broker::ha::slave_sync::handler::master::watch_tables;
+use crate::broker::ha::slave_sync::handler::restore::restore_entries;
 use crate::broker::requests::slave_checks::check_allowed_on_slave;
 use crate::env::Computation;
 use crate::protocol::body::group::SubscriptionGroupConfig;
@@ -45,7 +49,7 @@ use crate::broker::offsets::handler::{
     max_offset, min_offset, query_consumer_offset, queue_ends, update_consumer_offset,
 };
 use crate::broker::scheduled::timer::handler::recall::recall;
-use crate::broker::{lite, pop, transactions};
+use crate::broker::{lite, transactions};
 
 /// The first client version that sends its own maximum number of retries (Java: `V3_4_9`).
 const CLIENT_RECONSUME_TIMES_MIN_VERSION: i32 = version::V3_4_9;
@@ -119,6 +123,16 @@ impl Core {
         }
     }
 
+    /// Continues or rejects the deferred offset resets that are due, and handles the deferred offset queries once the
+    /// max offsets are known. Until then, rejects the queries that have timed out.
+    pub(super) fn process_deferred_queries(&mut self, now: Millis, actions: &mut Vec<Action>) {
+        process_deferred_resets(&mut self.deferred_queries, &self.metadata, &self.context, actions);
+        for query in take_answerable_queries(&mut self.deferred_queries, &self.ha, &self.context) {
+            self.handle_request(now, query.request_id, &query.client, query.command, actions);
+        }
+        reject_expired_queries(&mut self.deferred_queries, &self.context, actions);
+    }
+
     fn dispatch(
         &mut self,
         now: Millis,
@@ -127,42 +141,47 @@ impl Core {
         command: &mut Command,
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
+        let Core { context, metadata, clients, transactions, consumer_state, ha, responses, .. } = self;
         let requirements = Port::Broker.policy(command.code).unwrap_or_default().needs;
-        check_requirements(&self.metadata, &self.ha, &self.responses, &self.context, command.code, requirements)?;
+        check_requirements(metadata, ha, responses, context, command.code, requirements)?;
         let response = match command.code {
             // After a startup or failover, offset queries wait until this broker knows the correct max offsets of its
             // queues.
-            _ if must_defer_query(&self.consumer_state, &self.ha, &self.context, requirements, command) => {
-                return deferred(defer_query(&mut self.deferred_queries, &self.context, to, client, command));
+            _ if must_defer_query(consumer_state, ha, context, requirements, command) => {
+                return deferred(defer_query(&mut self.deferred_queries, context, to, client, command));
             }
             request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE => {
-                return deferred(self.handle_send(now, to, client, command, actions));
+                return deferred(self.send_handler().handle_send(now, to, client, command, actions));
             }
             request::SEND_REPLY_MESSAGE | request::SEND_REPLY_MESSAGE_V2 => {
-                return deferred(self.handle_reply_message(now, to, client, command, actions));
+                return deferred(self.send_handler().handle_reply_message(now, to, client, command, actions));
             }
             _ if lite::handler::is_lite_request(command) => {
-                return lite::handler::handle_request(self, to, client.connection, command, actions);
+                return self.lite_handler().handle_request(to, client.connection, command, actions);
             }
             request::END_TRANSACTION | request::RESUME_CHECK_HALF_MESSAGE => {
-                let Core { transactions, metadata, context, .. } = self;
                 return transactions::handler::handle(transactions, metadata, context, to, command, actions);
             }
             request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => {
-                return deferred(self.handle_pull(now, to, client, command, actions));
+                return deferred(self.pull_handler().handle_pull(now, to, client, command, actions));
             }
             request::POP_MESSAGE..=request::POLLING_INFO | request::BATCH_ACK_MESSAGE => {
-                return deferred(pop::handler::handle_request(self, to, client, command, actions));
+                return deferred(self.pop_handler().handle_request(to, client, command, actions));
             }
             request::RECALL_MESSAGE => {
-                actions.push(recall(&self.metadata, &self.context, to, client, command)?);
+                actions.push(recall(metadata, context, to, client, command)?);
                 return Ok(Outcome::Deferred);
             }
             // A slave's long poll for changes of the metadata tables.
-            own::WATCH_TABLES => return deferred(self.watch_tables(to, command, actions)),
-            request::CONSUMER_SEND_MSG_BACK => return deferred(self.send_back(to, command, actions)),
+            own::WATCH_TABLES => {
+                let revisions = self.revisions();
+                let Core { responses, ha, context, .. } = self;
+                return deferred(watch_tables(responses, ha, context, revisions, to, command, actions));
+            }
+            request::CONSUMER_SEND_MSG_BACK => {
+                return deferred(self.send_back_handler().send_back(to, command, actions));
+            }
             request::LOCK_BATCH_MQ => {
-                let Core { context, clients, ha, .. } = self;
                 return deferred(lock_queues(clients, ha, context, to, command, actions));
             }
             request::QUERY_MESSAGE
@@ -170,30 +189,25 @@ impl Core {
             | request::SEARCH_OFFSET_BY_TIMESTAMP
             | request::GET_EARLIEST_MSG_STORETIME
             | own::READ_ARCHIVE => {
-                return Ok(decode_query(&self.context, command)?.into());
+                return Ok(decode_query(context, command)?.into());
             }
-            request::QUERY_CONSUMER_OFFSET => {
-                query_consumer_offset(&self.metadata, &self.consumer_state, &self.context, command)
-            }
-            request::UPDATE_CONSUMER_OFFSET => {
-                let Core { context, metadata, consumer_state, .. } = self;
-                update_consumer_offset(metadata, consumer_state, context, command)
-            }
-            request::GET_MAX_OFFSET => max_offset(&self.context, command),
-            request::GET_MIN_OFFSET => min_offset(&self.context, command),
+            request::QUERY_CONSUMER_OFFSET => query_consumer_offset(metadata, consumer_state, context, command),
+            request::UPDATE_CONSUMER_OFFSET => update_consumer_offset(metadata, consumer_state, context, command),
+            request::GET_MAX_OFFSET => max_offset(context, command),
+            request::GET_MIN_OFFSET => min_offset(context, command),
             // A query for the max offsets of all queues.
             own::QUEUE_ENDS => {
-                return Ok(Outcome::Compute(queue_ends(&self.metadata, &self.consumer_state, &self.context, command)));
+                return Ok(Outcome::Compute(queue_ends(metadata, consumer_state, context, command)));
             }
             // A returning master asks this slave to stop acting as master.
-            own::STEP_DOWN => self.handle_step_down_request(actions),
-            own::RESTORE_ENTRIES => self.restore_entries(command),
+            own::STEP_DOWN => self.acting_master_step_down().handle_request(actions),
+            own::RESTORE_ENTRIES => restore_entries(metadata, context, command),
             request::HEART_BEAT | request::UNREGISTER_CLIENT => {
-                return heartbeat::handle(self, to, client, command, actions);
+                return heartbeat::handle(metadata, clients, context, to, client, command, actions);
             }
-            request::CHECK_CLIENT_CONFIG => check_client_config(&mut self.consumer_state, &self.context, command),
-            request::GET_CONSUMER_LIST_BY_GROUP => consumer_list(&mut self.clients, &mut self.turn_budget, command),
-            request::UNLOCK_BATCH_MQ => unlock_queues(&mut self.clients, &self.ha, &self.context, command, actions),
+            request::CHECK_CLIENT_CONFIG => check_client_config(consumer_state, context, command),
+            request::GET_CONSUMER_LIST_BY_GROUP => consumer_list(clients, &mut self.turn_budget, command),
+            request::UNLOCK_BATCH_MQ => unlock_queues(clients, ha, context, command, actions),
             _ => return self.dispatch_admin(now, to, client, command, actions),
         };
         Ok(response?.into())

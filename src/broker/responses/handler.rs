@@ -17,27 +17,31 @@
 //! In this file, `to` identifies the request to respond to.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::config::Role;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
-use crate::protocol::ids::{Moment, PhysicalOffset};
+use crate::protocol::ids::PhysicalOffset;
 use crate::remoting::LazyResponse;
 use crate::replication::progress::FollowerIdentity;
 
 use super::slave_sync_waiters::{AdminQuorum, Revisions};
 use super::waiters::{Deadlines, Durability, DurabilityTimeout};
-use super::{AwaitingDurability, ChangeKind, GatedResponse, ResponseGate};
+use super::{AwaitingDurability, ChangeKind, GatedResponse, PendingResponses, ResponseGate};
 use crate::broker::engine::action::Action;
+use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::error::Error;
+use crate::broker::ha::HaState;
 use crate::broker::ha::controller_mode::handler::controller_mode_required_slaves;
-use crate::broker::metadata::persistence::MetadataFile;
+use crate::broker::metadata::Metadata;
+use crate::broker::metadata::persistence::{MetadataFile, MetadataWrites};
 use crate::broker::metadata::table::Table as _;
-use crate::broker::pull::handler::not_found_response;
+use crate::broker::metrics::stats::Stats;
 use crate::broker::responses;
+use crate::broker::scheduled::delay::levels::Delays;
 
 /// How long a producer waits for its message to be committed by a DLedger group (Java: `maxWaitAckTimeMs`).
 const COMMIT_TIMEOUT_MILLIS: i64 = 2_500;
@@ -56,20 +60,57 @@ pub(crate) enum DurabilityAdvanced {
     Replicated,
 }
 
-impl Core {
+/// The response to a request whose records have been appended.
+pub(crate) struct StoredResponse {
+    pub to: RequestId,
+    pub response: Command,
+    pub durability: Durability,
+    /// The commit log offset at which the records end.
+    pub end: PhysicalOffset,
+    /// The topic table's change count at the last change of the message's topic. With `None`, the response waits for
+    /// all topic changes so far.
+    pub topic_revision: Option<u64>,
+}
+
+/// Like [`StoredResponse`], for a response that is not built yet.
+pub(crate) struct StoredLazyResponse {
+    pub to: RequestId,
+    pub response: Box<dyn LazyResponse>,
+    pub topic: Arc<str>,
+    pub durability: Durability,
+    pub end: PhysicalOffset,
+}
+
+/// The waiting responses, and the tables and replicas whose progress they wait for.
+pub(crate) struct Responder<'a> {
+    pub responses: &'a mut PendingResponses,
+    pub metadata: &'a mut Metadata,
+    pub stats: &'a mut Stats,
+    pub consumer_state: &'a ConsumerState,
+    pub delays: &'a Delays,
+    pub ha: &'a HaState,
+    pub context: &'a BrokerContext,
+}
+
+impl Responder<'_> {
     /// Sends a response as soon as its gate is satisfied.
     pub(crate) fn respond(&mut self, to: RequestId, gated: GatedResponse, actions: &mut Vec<Action>) {
         let (GatedResponse { response, gate }, now) = (gated, self.context.time.steady);
         match gate {
             ResponseGate::Immediate => actions.push(Action::Reply { to, response }),
             ResponseGate::Stored { durability, end } => {
-                self.respond_when_stored(to, response, (durability, end), None, actions)
+                let stored = StoredResponse { to, response, durability, end, topic_revision: None };
+                self.respond_when_stored(stored, actions)
             }
-            ResponseGate::BestEffort { durability, end } => self.wait_for_log(
-                durability,
-                end,
-                AwaitingDurability { to, response, appended_at: now, is_best_effort: true, topic_revision: None },
-            ),
+            ResponseGate::BestEffort { durability, end } => {
+                if !response.body.is_empty() {
+                    // Count the waiting response towards its connection's limit of outbound bytes.
+                    actions.push(Action::ChargeResponse { to, bytes: response.body.len() });
+                }
+                let waiting =
+                    AwaitingDurability { to, response, appended_at: now, is_best_effort: true, topic_revision: None };
+                self.wait_for_log(durability, end, waiting)
+            }
             ResponseGate::MetadataChanged(file) => {
                 self.respond_when_slaves_synced(ChangeKind::Metadata(file), to, response, actions)
             }
@@ -77,38 +118,25 @@ impl Core {
     }
 
     /// Like `respond`, for a send whose response is not built yet. If there is nothing to wait for, the connection's
-    /// task builds it, which takes that work off the actor. `end` is the commit log offset at which the messages end.
-    pub(crate) fn respond_to_send(
-        &mut self,
-        to: RequestId,
-        response: Box<dyn LazyResponse>,
-        topic: &str,
-        (durability, end): (Durability, PhysicalOffset),
-        actions: &mut Vec<Action>,
-    ) {
+    /// task builds it, which takes that work off the actor.
+    pub(crate) fn respond_to_send(&mut self, send: StoredLazyResponse, actions: &mut Vec<Action>) {
+        let StoredLazyResponse { to, response, topic, durability, end } = send;
         let topics = &self.metadata.topics;
-        let is_topic_saved = || topics.revision_of(topic).is_some_and(|revision| topics.is_revision_saved(revision));
+        let is_topic_saved = || topics.revision_of(&topic).is_some_and(|revision| topics.is_revision_saved(revision));
         if durability.is_immediate()
-            && required_slaves(&self.context, ChangeKind::TopicOfSend(None)) == 0
+            && required_slaves(self.context, ChangeKind::TopicOfSend(None)) == 0
             && (self.is_saved(MetadataFile::Topics) || is_topic_saved())
         {
             return actions.push(Action::RespondLazily { to, lazy_response: response });
         }
-        let topic_revision = topics.revision_of(topic);
-        self.respond_when_stored(to, response.build(), (durability, end), topic_revision, actions);
+        let topic_revision = topics.revision_of(&topic);
+        let stored = StoredResponse { to, response: response.build(), durability, end, topic_revision };
+        self.respond_when_stored(stored, actions);
     }
 
-    /// Responds once the commit log is durable up to `end` and the topic table is durable up to `topic_revision`.
-    /// `topic_revision` is the table's change count at the last change of the message's topic. With `None`, waits for
-    /// all topic changes so far.
-    pub(crate) fn respond_when_stored(
-        &mut self,
-        to: RequestId,
-        response: Command,
-        (durability, end): (Durability, PhysicalOffset),
-        topic_revision: Option<u64>,
-        actions: &mut Vec<Action>,
-    ) {
+    /// Responds once the appended records and the topic table are durable.
+    pub(crate) fn respond_when_stored(&mut self, stored: StoredResponse, actions: &mut Vec<Action>) {
+        let StoredResponse { to, response, durability, end, topic_revision } = stored;
         if durability.is_immediate() {
             return self.respond_when_slaves_synced(ChangeKind::TopicOfSend(topic_revision), to, response, actions);
         }
@@ -175,20 +203,11 @@ impl Core {
     }
 
     /// Called when the broker stops or steps down. Responds to the slaves' metadata watches (long polls for table
-    /// changes) and to suspended pulls. Responses that were waiting for slaves to confirm metadata are treated as timed
-    /// out.
-    pub(crate) fn release_watches_and_pulls(&mut self, actions: &mut Vec<Action>) {
+    /// changes). Responses that were waiting for slaves to confirm metadata are treated as timed out.
+    pub(crate) fn release_watches(&mut self, actions: &mut Vec<Action>) {
         let watches = self.responses.slave_sync.take_all_watches();
         actions.extend(watches.into_iter().map(|to| Action::Reply { to, response: ok() }));
         self.end_slave_waits(true, actions);
-        self.release_pulls(actions);
-    }
-
-    /// Responds to all suspended pulls.
-    pub(crate) fn release_pulls(&mut self, actions: &mut Vec<Action>) {
-        for pull in self.consumer_state.pending_pulls.release_all(None) {
-            actions.push(Action::Reply { to: pull.request_id, response: not_found_response(&self.context, &pull) });
-        }
     }
 
     /// Responds once enough slaves have the current metadata (see `required_slaves`).
@@ -210,11 +229,11 @@ impl Core {
             };
         }
         let options = &self.context.config.replication;
-        let slaves = required_slaves(&self.context, change);
+        let slaves = required_slaves(self.context, change);
         let revisions = match change {
             ChangeKind::TopicOfSend(Some(revision)) => Revisions { topics: revision, ..Revisions::default() },
-            ChangeKind::TopicOfSend(None) => Revisions { offset_resets: 0, ..self.revisions() },
-            ChangeKind::Metadata(_) => self.revisions(),
+            ChangeKind::TopicOfSend(None) => Revisions { offset_resets: 0, ..self.tables().revisions(self.ha) },
+            ChangeKind::Metadata(_) => self.tables().revisions(self.ha),
         };
         let needs_quorum = matches!(change, ChangeKind::Metadata(_));
         let waiters = &self.responses.slave_sync;
@@ -258,24 +277,14 @@ impl Core {
             };
             return AdminQuorum::Each(slaves.filter(|slave| !is_java(*slave)).collect());
         }
-        if self.is_new_master_without_slaves() {
+        if self.ha.is_new_master_without_slaves(self.context) {
             return AdminQuorum::Count(0);
         }
         let wait_store_ok = true;
-        let Ok(durability) = self.ha.required_durability(&self.context, wait_store_ok) else { return unreachable };
+        let Ok(durability) = self.ha.required_durability(self.context, wait_store_ok) else { return unreachable };
         let java_slaves: BTreeSet<_> =
             links().map(|link| link.replica).filter(|replica| matches!(replica, FollowerIdentity::Host(_))).collect();
         AdminQuorum::Count(durability.replicas.saturating_sub(java_slaves.len()))
-    }
-
-    /// Returns whether this is a configured master that started with an empty log and has never had a slave. No broker
-    /// can take over from it, so it may be set up before its slaves start.
-    pub(crate) fn is_new_master_without_slaves(&self) -> bool {
-        !self.context.config.uses_elections()
-            && self.ha.log_end_at_startup == PhysicalOffset(0)
-            && self.ha.group.slaves.ids().next().is_none()
-            && self.ha.links.disconnected.is_empty()
-            && self.ha.log.progress.sessions().next().is_none()
     }
 
     /// Releases the responses whose metadata has reached enough slaves, or whose wait has timed out.
@@ -334,9 +343,27 @@ impl Core {
         actions.extend(ready.map(|response| Action::Reply { to, response }));
     }
 
+    fn is_saved(&self, file: MetadataFile) -> bool {
+        self.tables().is_saved(&self.responses.metadata_writes, file)
+    }
+
+    fn tables(&self) -> TableStatus<'_> {
+        TableStatus { metadata: self.metadata, consumer_state: self.consumer_state, delays: self.delays }
+    }
+}
+
+/// A read-only view of the tables that are saved in files and copied to slaves.
+#[derive(Clone, Copy)]
+pub(crate) struct TableStatus<'a> {
+    pub metadata: &'a Metadata,
+    pub consumer_state: &'a ConsumerState,
+    pub delays: &'a Delays,
+}
+
+impl TableStatus<'_> {
     /// Returns whether all changes to this metadata file are on disk.
-    pub(crate) fn is_saved(&self, file: MetadataFile) -> bool {
-        !self.is_dirty(file) && !self.responses.metadata_writes.has_unfinished_write(file)
+    pub(crate) fn is_saved(&self, metadata_writes: &MetadataWrites, file: MetadataFile) -> bool {
+        !self.is_dirty(file) && !metadata_writes.has_unfinished_write(file)
     }
 
     fn is_dirty(&self, file: MetadataFile) -> bool {
@@ -344,52 +371,57 @@ impl Core {
             MetadataFile::Topics => self.metadata.topics.is_dirty(),
             MetadataFile::Groups => self.metadata.groups.is_dirty(),
             MetadataFile::ConsumerOffsets | MetadataFile::LmqConsumerOffsets => self.consumer_state.offsets.is_dirty(),
-            MetadataFile::DelayOffsets => self.schedule.delays.is_dirty(),
+            MetadataFile::DelayOffsets => self.delays.is_dirty(),
             MetadataFile::RequestModes => self.metadata.groups.is_modes_file_due(),
             MetadataFile::OrderInfo => false,
         }
     }
 
     /// Returns the revision of each metadata table: the number of times that it has changed.
-    pub(crate) fn revisions(&self) -> Revisions {
+    pub(crate) fn revisions(&self, ha: &HaState) -> Revisions {
         // Members of a DLedger group get all admin changes from the commit log, so those counts stay 0.
-        let uses_slave_sync = self.ha.log.raft_member.is_none();
+        let uses_slave_sync = ha.log.raft_member.is_none();
         Revisions {
             topics: if uses_slave_sync { self.metadata.topics.change_count() } else { 0 },
             groups: if uses_slave_sync { self.metadata.groups.change_count() } else { 0 },
             consumer_offsets: self.consumer_state.offsets.change_count(),
-            delay_offsets: self.schedule.delays.change_count(),
+            delay_offsets: self.delays.change_count(),
             offset_resets: if uses_slave_sync { self.consumer_state.recent_changes.count() } else { 0 },
         }
     }
+}
 
-    /// Returns the earliest deadline of any waiting response or watch.
-    pub(crate) fn next_response_deadline(&self) -> Option<Moment> {
-        let (log_deadline, slave_sync_deadline) =
-            (self.responses.waiters.next_deadline(), self.responses.slave_sync.next_deadline(self.revisions()));
-        log_deadline.into_iter().chain(slave_sync_deadline).min()
+impl HaState {
+    /// Returns whether this is a configured master that started with an empty log and has never had a slave. No broker
+    /// can take over from it, so it may be set up before its slaves start.
+    pub(crate) fn is_new_master_without_slaves(&self, context: &BrokerContext) -> bool {
+        !context.config.uses_elections()
+            && self.log_end_at_startup == PhysicalOffset(0)
+            && self.group.slaves.ids().next().is_none()
+            && self.links.disconnected.is_empty()
+            && self.log.progress.sessions().next().is_none()
     }
 }
 
-/// Responds to a duplicate request, whose record is already in the commit log, without appending again. That record may
-/// not be durable yet, so the response waits until the log is durable up to its current end.
-pub(crate) fn respond_to_duplicate(core: &mut Core, to: RequestId, response: Command, actions: &mut Vec<Action>) {
-    let (context, ha) = (&core.context, &core.ha);
+/// Returns the response to a duplicate request, whose record is already in the commit log. That record may not be
+/// durable yet, so the response waits until the log is durable up to its current end.
+pub(crate) fn duplicate_response(
+    responses: &PendingResponses,
+    ha: &HaState,
+    context: &BrokerContext,
+    response: Command,
+) -> GatedResponse {
     let end = context.view.log_range().1;
     let wait_store_ok = true;
-    let gated = match ha.required_durability(context, wait_store_ok) {
-        Ok(durability) => {
-            let is_durable = (!durability.flush || end <= context.view.flushed())
-                && (durability.replicas == 0 || end <= ha.replicated_offset(durability.replicas))
-                && (!durability.commit || core.responses.waiters.is_committed(end));
-            GatedResponse {
-                response,
-                gate: if is_durable { ResponseGate::Immediate } else { ResponseGate::Stored { durability, end } },
-            }
-        }
-        Err(error) => error.to_response().into(),
+    let durability = match ha.required_durability(context, wait_store_ok) {
+        Ok(durability) => durability,
+        Err(error) => return error.to_response().into(),
     };
-    core.respond(to, gated, actions);
+    let is_durable = (!durability.flush || end <= context.view.flushed())
+        && (durability.replicas == 0 || end <= ha.replicated_offset(durability.replicas))
+        && (!durability.commit || responses.waiters.is_committed(end));
+    let gate = if is_durable { ResponseGate::Immediate } else { ResponseGate::Stored { durability, end } };
+    GatedResponse { response, gate }
 }
 
 /// Returns how many slaves must have the metadata before this kind of change is acknowledged.

@@ -1,8 +1,9 @@
 //! Responses that wait until their result is durable: in the commit log, on the slaves, or in a metadata file (Java:
 //! `GroupCommitService`, `GroupTransferService`).
 //!
-//! `handler.rs` decides what each response waits for, and sends it. A response passes through the rows that apply to it
-//! from top to bottom. Paths are relative to `broker/`.
+//! The handlers of other features return a response together with its gate, and the engine passes both to `handler.rs`,
+//! which holds the response and sends it. A response passes through the rows that apply to it from top to bottom. Paths
+//! are relative to `broker/`.
 //!
 //! | Response to | Waits for | At most | After that | Held in |
 //! |---|---|---|---|---|
@@ -59,6 +60,28 @@ pub struct GatedResponse {
     pub response: Command,
     /// The condition to wait for.
     pub gate: ResponseGate,
+}
+
+/// A gated response, and the request that it answers. A handler returns one when it finishes a request after a later
+/// event, such as an append.
+#[derive(Debug)]
+pub(crate) struct GatedReply {
+    pub to: RequestId,
+    pub response: GatedResponse,
+}
+
+/// The responses to several requests that wait for the same condition.
+#[derive(Debug)]
+pub(crate) struct GatedBatch {
+    pub responses: Vec<(RequestId, Command)>,
+    pub gate: ResponseGate,
+}
+
+impl GatedBatch {
+    pub(crate) fn into_replies(self) -> impl Iterator<Item = GatedReply> {
+        let GatedBatch { responses, gate } = self;
+        responses.into_iter().map(move |(to, response)| GatedReply { to, response: GatedResponse { response, gate } })
+    }
 }
 
 /// The condition that must hold before a response is sent.

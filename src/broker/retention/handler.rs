@@ -5,17 +5,17 @@ use std::sync::Arc;
 use smallvec::smallvec;
 
 use super::rules::RetentionRules;
-use super::{FloorSearch, FloorSearched, Limits, PendingPurge, Purpose, enforced_limits};
+use super::{FloorSearch, FloorSearched, Limits, PendingPurge, Purpose, Sweeps, enforced_limits};
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::error::Error;
+use crate::broker::ha::HaState;
 use crate::broker::lite::attributes::is_parent_topic;
 use crate::broker::metadata::Metadata;
 use crate::broker::requests::{Outcome, check_requirements};
-use crate::broker::responses::{GatedResponse, ResponseGate};
+use crate::broker::responses::{GatedReply, GatedResponse, PendingResponses, ResponseGate};
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::codes::own;
 use crate::protocol::command::Command;
@@ -69,11 +69,16 @@ pub(crate) fn archived_retention_millis(metadata: &Metadata, context: &BrokerCon
 }
 
 /// Gives the store's archive the broker's role and, if they have changed, the rules. Runs in every turn.
-pub(crate) fn update_archive(core: &mut Core, store: &mut Store) {
-    let Core { retention_sweeps, metadata, context, ha, .. } = core;
+pub(crate) fn update_archive(
+    sweeps: &mut Sweeps,
+    metadata: &Metadata,
+    ha: &HaState,
+    context: &BrokerContext,
+    store: &mut Store,
+) {
     let config = &context.config;
-    if retention_sweeps.rules_in_store.as_ref().is_none_or(|rules| !rules.are_current(metadata, config)) {
-        let rules = retention_sweeps.rules_in_store.insert(RetentionRules::new(metadata, config));
+    if sweeps.rules_in_store.as_ref().is_none_or(|rules| !rules.are_current(metadata, config)) {
+        let rules = sweeps.rules_in_store.insert(RetentionRules::new(metadata, config));
         store.set_archive_policy(Arc::new(rules.clone()));
     }
     store.set_archive_role(match ha.follows_matching_log() {
@@ -102,12 +107,12 @@ fn check_may_have_floor(metadata: &Metadata, topic: &str) -> Result<(), Error> {
 
 /// Handles PURGE_TOPIC and PREVIEW_PURGE.
 pub(crate) fn purge(
-    core: &Core,
+    metadata: &Metadata,
+    context: &BrokerContext,
     request_id: RequestId,
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<Outcome, Error> {
-    let Core { metadata, context, .. } = core;
     let PurgeRequest { topic, stored_before, bytes_to_keep } = PurgeRequest::decode(&command.ext)?;
     check_may_have_floor(metadata, topic)?;
     metadata.topic_or_lmq(context, topic)?;
@@ -127,106 +132,119 @@ pub(crate) fn purge(
     Ok(Outcome::Deferred)
 }
 
-/// Starts the next search of a sweep if it is due.
-pub(crate) fn tick(core: &mut Core, actions: &mut Vec<Action>) {
-    let Core { retention_sweeps, metadata, context, ha, .. } = core;
-    let is_master = || !context.is_slave() && ha.performs_master_duties(context);
-    if let Some(search) = retention_sweeps.next_search(metadata, context, is_master) {
-        actions.push(Action::Scan(Arc::new(search)));
-    }
+/// The state of the sweeps, and the parts of the broker that decide whether a floor may be appended.
+pub(crate) struct RetentionHandler<'a> {
+    pub sweeps: &'a mut Sweeps,
+    pub metadata: &'a Metadata,
+    pub responses: &'a PendingResponses,
+    pub ha: &'a HaState,
+    pub context: &'a BrokerContext,
 }
 
-pub(crate) fn on_searched(core: &mut Core, searched: FloorSearched, actions: &mut Vec<Action>) {
-    let FloorSearched { search, result, is_held_back } = searched;
-    core.retention_sweeps.has_held_back |= is_held_back;
-    let result = result.map_err(|reason| Error::Read { reason });
-    let reply = |to, response| Action::Reply { to, response };
-    actions.push(match (search.purpose, result) {
-        (Purpose::Sweep(retention), result) => return continue_sweep(core, &search, retention, result, actions),
-        (Purpose::Purge(to), Ok(Some(floor))) => {
-            // Append the floor even if it hides nothing new. It may repeat one that has not become durable.
-            let purge = PendingPurge { request_id: to, topic: Arc::clone(&search.topic), messages: floor.messages };
-            append_floor(core, &search, floor, Some(purge)).unwrap_or_else(|error| reply(to, error.to_response()))
+impl RetentionHandler<'_> {
+    /// Starts the next search of a sweep if it is due.
+    pub(crate) fn tick(&mut self, actions: &mut Vec<Action>) {
+        let RetentionHandler { metadata, ha, context, .. } = *self;
+        let is_master = || !context.is_slave() && ha.performs_master_duties(context);
+        if let Some(search) = self.sweeps.next_search(metadata, context, is_master) {
+            actions.push(Action::Scan(Arc::new(search)));
         }
-        (Purpose::Purge(to) | Purpose::Preview(to), Ok(floor)) => {
-            reply(to, purge_response(floor.map(|floor| floor.messages)))
-        }
-        (Purpose::Purge(to) | Purpose::Preview(to), Err(error)) => reply(to, error.to_response()),
-    });
-}
-
-fn continue_sweep(
-    core: &mut Core,
-    search: &FloorSearch,
-    retention: TopicRetention,
-    result: Result<Option<FoundFloor>, Error>,
-    actions: &mut Vec<Action>,
-) {
-    core.retention_sweeps.is_searching = false;
-    if enforced_limits(&core.metadata, &core.context, &search.topic) != retention {
-        return;
     }
-    let append = match result {
-        Ok(None) => {
-            // The next sweep continues to measure the topic, as soon as the other topics have had their turn.
-            core.retention_sweeps.next_sweep_at = core.context.time.steady;
+
+    pub(crate) fn on_searched(&mut self, searched: FloorSearched, actions: &mut Vec<Action>) {
+        let FloorSearched { search, result, is_held_back } = searched;
+        self.sweeps.has_held_back |= is_held_back;
+        let result = result.map_err(|reason| Error::Read { reason });
+        let reply = |to, response| Action::Reply { to, response };
+        actions.push(match (search.purpose, result) {
+            (Purpose::Sweep(retention), result) => return self.continue_sweep(&search, retention, result, actions),
+            (Purpose::Purge(to), Ok(Some(floor))) => {
+                // Append the floor even if it hides nothing new. It may repeat one that has not become durable.
+                let purge = PendingPurge { request_id: to, topic: Arc::clone(&search.topic), messages: floor.messages };
+                self.append_floor(&search, floor, Some(purge)).unwrap_or_else(|error| reply(to, error.to_response()))
+            }
+            (Purpose::Purge(to) | Purpose::Preview(to), Ok(floor)) => {
+                reply(to, purge_response(floor.map(|floor| floor.messages)))
+            }
+            (Purpose::Purge(to) | Purpose::Preview(to), Err(error)) => reply(to, error.to_response()),
+        });
+    }
+
+    fn continue_sweep(
+        &mut self,
+        search: &FloorSearch,
+        retention: TopicRetention,
+        result: Result<Option<FoundFloor>, Error>,
+        actions: &mut Vec<Action>,
+    ) {
+        self.sweeps.is_searching = false;
+        if enforced_limits(self.metadata, self.context, &search.topic) != retention {
             return;
         }
-        Ok(Some(floor)) if floor.messages == 0 => return,
-        Ok(Some(floor)) => append_floor(core, search, floor, None),
-        Err(error) => Err(error),
-    };
-    match append {
-        Ok(append) => actions.push(append),
-        // The archive reports its own failures, once.
-        Err(Error::Read { .. }) if core.context.view.archive_status().is_some_and(|status| status.is_impaired()) => {}
-        Err(error) => tracing::warn!(broker = %core.context.label, topic = %search.topic, %error,
-            "cannot remove a topic's expired messages; they stay readable until a later attempt succeeds"),
+        let append = match result {
+            Ok(None) => {
+                // The next sweep continues to measure the topic, as soon as the other topics have had their turn.
+                self.sweeps.next_sweep_at = self.context.time.steady;
+                return;
+            }
+            Ok(Some(floor)) if floor.messages == 0 => return,
+            Ok(Some(floor)) => self.append_floor(search, floor, None),
+            Err(error) => Err(error),
+        };
+        match append {
+            Ok(append) => actions.push(append),
+            // The archive reports its own failures, once.
+            Err(Error::Read { .. })
+                if self.context.view.archive_status().is_some_and(|status| status.is_impaired()) => {}
+            Err(error) => tracing::warn!(broker = %self.context.label, topic = %search.topic, %error,
+                "cannot remove a topic's expired messages; they stay readable until a later attempt succeeds"),
+        }
+    }
+
+    fn append_floor(
+        &self,
+        search: &FloorSearch,
+        floor: FoundFloor,
+        purge: Option<PendingPurge>,
+    ) -> Result<Action, Error> {
+        let RetentionHandler { metadata, responses, ha, context, .. } = *self;
+        check_may_have_floor(metadata, &search.topic)?;
+        check_requirements(metadata, ha, responses, context, own::PURGE_TOPIC, Requirement::Tables)?;
+        if context.view.truncations() != search.truncations {
+            return Err(Error::Busy { reason: "a failover has interrupted the search; try again".to_owned() });
+        }
+        if !context.view.has_space_for_floor(&search.topic) {
+            let reason = "too many topics have expired or purged messages; wait until old commit log files are deleted";
+            return Err(Error::Failed { reason: reason.to_owned() });
+        }
+        let body = TopicFloor { topic: &search.topic, position: floor.position }.to_string().into();
+        let message =
+            system_message(topic_name::TOPIC_FLOORS, context.time.wall, context.store_host(), String::new(), body);
+        Ok(Action::Append { messages: Append { messages: smallvec![message] }, then: AfterAppend::Floor(purge) })
     }
 }
 
-fn append_floor(
-    core: &Core,
-    search: &FloorSearch,
-    floor: FoundFloor,
-    purge: Option<PendingPurge>,
-) -> Result<Action, Error> {
-    let Core { metadata, context, ha, responses, .. } = core;
-    check_may_have_floor(metadata, &search.topic)?;
-    check_requirements(metadata, ha, responses, context, own::PURGE_TOPIC, Requirement::Tables)?;
-    if context.view.truncations() != search.truncations {
-        return Err(Error::Busy { reason: "a failover has interrupted the search; try again".to_owned() });
-    }
-    if !context.view.has_space_for_floor(&search.topic) {
-        let reason = "too many topics have expired or purged messages; wait until old commit log files are deleted";
-        return Err(Error::Failed { reason: reason.to_owned() });
-    }
-    let body = TopicFloor { topic: &search.topic, position: floor.position }.to_string().into();
-    let message =
-        system_message(topic_name::TOPIC_FLOORS, context.time.wall, context.store_host(), String::new(), body);
-    Ok(Action::Append { messages: Append { messages: smallvec![message] }, then: AfterAppend::Floor(purge) })
-}
-
-/// Responds to a purge once its record is durable. A sweep needs nothing: the next one repeats a failed append, and the
-/// store reports its cause.
+/// Returns the response to a purge, which waits until its record is durable. A sweep needs nothing: the next one
+/// repeats a failed append, and the store reports its cause.
 pub(crate) fn on_appended(
-    core: &mut Core,
+    ha: &HaState,
+    context: &BrokerContext,
     purge: Option<PendingPurge>,
     result: Result<Appended, Error>,
     actions: &mut Vec<Action>,
-) {
-    let Some(PendingPurge { request_id, topic, messages }) = purge else { return };
+) -> Option<GatedReply> {
+    let PendingPurge { request_id, topic, messages } = purge?;
     let response = result.and_then(|appended| {
-        tracing::info!(broker = %core.context.label, %topic, messages, "topic purged");
+        tracing::info!(broker = %context.label, %topic, messages, "topic purged");
         let wait_store_ok = true;
-        let mut durability = core.ha.required_durability(&core.context, wait_store_ok)?;
+        let mut durability = ha.required_durability(context, wait_store_ok)?;
         // Flush even with ASYNC_FLUSH, or a power failure would bring the messages back.
         durability.flush = !durability.commit;
         actions.push(Action::FlushLog);
         let gate = ResponseGate::Stored { durability, end: appended.end };
         Ok(GatedResponse { response: purge_response(Some(messages)), gate })
     });
-    core.respond(request_id, response.unwrap_or_else(|error| error.to_response().into()), actions);
+    Some(GatedReply { to: request_id, response: response.unwrap_or_else(|error| error.to_response().into()) })
 }
 
 fn purge_response(messages: Option<i64>) -> Command {

@@ -98,7 +98,7 @@ impl Handle {
 
     /// Returns the pending work of a master. Returns `None` for a slave, or if the broker has stalled or stopped.
     pub(crate) async fn pending_work(&self, env: &Env) -> Option<PendingWorkFields> {
-        self.inspect(env, |core| (!core.context.is_slave()).then(|| core.pending_work(None))).await?
+        self.inspect(env, |core| (!core.context.is_slave()).then(|| core.pending_work().count(None))).await?
     }
 
     /// Runs `read` in the actor. Returns `None` if the broker is stalled, is too slow or has stopped.
@@ -124,7 +124,7 @@ fn topic_entries(core: &Core, names: Vec<Arc<str>>) -> Vec<TopicEntry> {
         Some(TopicEntry {
             config: Arc::clone(config),
             is_system: core.metadata.is_system_topic(&name),
-            pending: core.pending_work(Some(&name)),
+            pending: core.pending_work().count(Some(&name)),
             name,
             retained_messages: 0,
             messages_per_second,

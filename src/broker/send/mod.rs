@@ -20,3 +20,40 @@ pub(crate) mod result;
 #[cfg(test)]
 mod tests;
 pub mod unique_ids;
+
+use crate::protocol::ids::QueueId;
+use light_queues::LmqReservations;
+use unique_ids::UniqueKeyGenerator;
+
+/// The state that the broker keeps from one send to the next.
+#[derive(Debug)]
+pub(crate) struct SendState {
+    pub unique_ids: UniqueKeyGenerator,
+    pub queue_picker: QueuePicker,
+    pub lmq_reservations: LmqReservations,
+}
+
+impl SendState {
+    pub(crate) fn new(unique_ids: UniqueKeyGenerator) -> SendState {
+        SendState { unique_ids, queue_picker: QueuePicker::default(), lmq_reservations: LmqReservations::default() }
+    }
+}
+
+/// Picks queues for clients that leave the choice to the broker. It uses round robin instead of a random choice, so
+/// that the broker's logic stays deterministic.
+#[derive(Debug, Default)]
+pub(crate) struct QueuePicker {
+    counter: i32,
+}
+
+impl QueuePicker {
+    pub(crate) fn pick(&mut self, queue_count: i32) -> QueueId {
+        self.counter = self.counter.wrapping_add(1) & i32::MAX;
+        QueueId(self.counter % queue_count.max(1))
+    }
+
+    /// Returns the queue that a producer has requested, or picks one if its id is negative.
+    pub(crate) fn pick_unless_chosen(&mut self, requested: QueueId, queue_count: i32) -> QueueId {
+        if requested.0 < 0 { self.pick(queue_count) } else { requested }
+    }
+}

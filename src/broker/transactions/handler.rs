@@ -5,13 +5,16 @@
 //! master to another master.
 
 use crate::auth::RecordScope;
+use crate::broker::clients::Clients;
 use crate::broker::engine::action::{Action, AfterAppend, AfterEscape};
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
+use crate::broker::ha::HaState;
 use crate::broker::metadata::Metadata;
-use crate::broker::responses::handler::respond_to_duplicate;
-use crate::broker::responses::{GatedResponse, ResponseGate};
+use crate::broker::metrics::stats::Stats;
+use crate::broker::offsets::ConsumerOffsets;
+use crate::broker::responses::handler::duplicate_response;
+use crate::broker::responses::{GatedReply, GatedResponse, PendingResponses, ResponseGate};
 use crate::broker::transactions::{
     CHECKPOINT_GROUP, CheckpointOffsets, Decision, EndRequest, Request, TransactionReadResult, TransactionRole,
     TransactionWrite, Transactions,
@@ -98,28 +101,36 @@ pub(crate) fn handle(
     ))
 }
 
-/// Handles the result of a store read.
-pub(in crate::broker) fn on_read_done(core: &mut Core, result: TransactionReadResult, actions: &mut Vec<Action>) {
-    let Core { transactions, metadata, context, .. } = core;
+/// Handles the result of a store read. Returns a response if the request repeats a decision that is already in the
+/// commit log.
+pub(in crate::broker) fn on_read_done(
+    transactions: &mut Transactions,
+    metadata: &Metadata,
+    responses: &PendingResponses,
+    ha: &HaState,
+    context: &BrokerContext,
+    result: TransactionReadResult,
+    actions: &mut Vec<Action>,
+) -> Option<GatedReply> {
     let destination_queue =
         |topic: &str, queue, physical_offset| metadata.destination_queue(context, topic, queue, physical_offset);
-    match transactions.on_read_done(context, result, &destination_queue, actions) {
-        // The request repeats a decision that is already in the commit log.
-        Some(Request { request_id: to, expects_response: true, .. }) => respond_to_duplicate(core, to, ok(), actions),
-        Some(Request { request_id: to, .. }) => actions.push(Action::Reply { to, response: ok() }),
-        None => {}
-    }
+    let repeated = transactions.on_read_done(context, result, &destination_queue, actions)?;
+    let response =
+        if repeated.expects_response { duplicate_response(responses, ha, context, ok()) } else { ok().into() };
+    Some(GatedReply { to: repeated.request_id, response })
 }
 
-/// Handles the result of an append. A waiting client gets its response once the records are as durable as a sent
-/// message must be.
+/// Handles the result of an append. Returns the response for a waiting client, which gets it once the records are as
+/// durable as a sent message must be.
 pub(in crate::broker) fn on_write_done(
-    core: &mut Core,
+    transactions: &mut Transactions,
+    metadata: &mut Metadata,
+    stats: &mut Stats,
+    ha: &HaState,
+    context: &BrokerContext,
     write: TransactionWrite,
     result: Result<Appended, Error>,
-    actions: &mut Vec<Action>,
-) {
-    let Core { transactions, metadata, stats, context, .. } = core;
+) -> Option<GatedReply> {
     if let (Some(topic), Ok(appended)) = (write.committed_topic(), &result) {
         // A commit may append an op record, which marks the half message as finished, after the message itself. The
         // topic's statistics count only the message.
@@ -142,34 +153,41 @@ pub(in crate::broker) fn on_write_done(
     }
     let (to, expects_response) = (write.request_id, write.expects_response);
     transactions.on_write_done(context, write, result.as_ref().ok());
-    let Some(to) = to else { return };
+    let to = to?;
     // The gate is the condition for sending the response.
     let gate = result.and_then(|Appended { end, .. }| {
         Ok(if expects_response {
             let wait_store_ok = true;
-            ResponseGate::Stored { durability: core.ha.required_durability(&core.context, wait_store_ok)?, end }
+            ResponseGate::Stored { durability: ha.required_durability(context, wait_store_ok)?, end }
         } else {
             ResponseGate::Immediate
         })
     });
-    match gate {
-        Ok(gate) => core.respond(to, GatedResponse { response: ok(), gate }, actions),
-        Err(error) => actions.push(Action::Reply { to, response: error.to_response() }),
-    }
+    let response = match gate {
+        Ok(gate) => GatedResponse { response: ok(), gate },
+        Err(error) => error.to_response().into(),
+    };
+    Some(GatedReply { to, response })
 }
 
 /// Runs the transaction work of a turn: sends check-backs, starts reads and saves the checkpoint. The checkpoint
 /// consists of the consumer offsets of `CHECKPOINT_GROUP` in the half and op topics.
-pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
-    let role = match (core.ha.performs_master_duties(&core.context), core.context.is_slave()) {
+pub(in crate::broker) fn maintain(
+    transactions: &mut Transactions,
+    offsets: &mut ConsumerOffsets,
+    clients: &Clients,
+    ha: &HaState,
+    context: &BrokerContext,
+    actions: &mut Vec<Action>,
+) {
+    let role = match (ha.performs_master_duties(context), context.is_slave()) {
         (false, _) => TransactionRole::None,
         (true, false) => TransactionRole::Master,
         (true, true) => TransactionRole::ActingMaster,
     };
     // Without a leader lease (a period in which no other DLedger leader can be elected), another leader may already
     // have ended the transactions that this broker would check.
-    let may_check = role == TransactionRole::Master && core.ha.dledger_member().is_none_or(Member::has_leader_lease);
-    let Core { transactions, clients, consumer_state, context, .. } = core;
+    let may_check = role == TransactionRole::Master && ha.dledger_member().is_none_or(Member::has_leader_lease);
     while may_check && let Some((group, index, command)) = transactions.next_check(context) {
         if let Some(members) = clients.producers.members(&group) {
             actions.push(Action::CheckTransaction {
@@ -179,7 +197,7 @@ pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
             });
         }
     }
-    let saved_offset = |topic| consumer_state.offsets.get(topic, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default();
+    let saved_offset = |topic| offsets.get(topic, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default();
     transactions.maintain(
         context,
         role,
@@ -192,14 +210,13 @@ pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
     if !transactions.is_checkpoint_due(context.time.steady) {
         return;
     }
-    let durable_end = core.ha.durable_end_offset(&core.context);
-    let Core { transactions, consumer_state, context, .. } = core;
+    let durable_end = ha.durable_end_offset(context);
     if let Some(CheckpointOffsets { half_offset, op_offset }) = transactions.advance_checkpoint(context, durable_end) {
         for (topic, offset) in [(TRANSACTION_HALF, half_offset), (TRANSACTION_OP_HALF, op_offset)] {
             // After an operator's offset reset, offset commits are ignored until the group's next pull.
             // `CHECKPOINT_GROUP` never pulls, so discard the pending reset, or the checkpoint would never advance.
-            consumer_state.offsets.take_reset(topic, CHECKPOINT_GROUP, QueueId(0));
-            consumer_state.offsets.commit(context.time.wall, topic, CHECKPOINT_GROUP, QueueId(0), offset);
+            offsets.take_reset(topic, CHECKPOINT_GROUP, QueueId(0));
+            offsets.commit(context.time.wall, topic, CHECKPOINT_GROUP, QueueId(0), offset);
         }
     }
 }

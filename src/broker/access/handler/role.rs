@@ -15,8 +15,9 @@ use super::UserService;
 use super::slave::UserSyncState;
 use crate::auth::ACCESS_KEY_FIELD;
 use crate::broker::access::replicas::{HaMode, ReplicaGroupView, Replicas};
-use crate::broker::engine::core::Core;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::error::Error;
+use crate::broker::ha::HaState;
 use crate::broker::runtime::handle::Control;
 use crate::broker::{MasterAddresses, Members, RaftStatus, ReplicaRole, ReplicaStatus, follower_id};
 use crate::config::Role;
@@ -259,10 +260,9 @@ pub(super) fn stopping_error() -> Error {
     Error::Busy { reason: "the broker is stopping".to_owned() }
 }
 
-/// Describes the other brokers of the group and how its master is chosen, from the broker's state (`core`). The actor
-/// calls it for `Control::GroupView`.
-pub(crate) fn group_view(core: &Core) -> ReplicaGroupView {
-    let Core { ha, context, .. } = core;
+/// Describes the other brokers of the group and how its master is chosen. The actor calls it for
+/// `Control::GroupView`.
+pub(crate) fn group_view(ha: &HaState, context: &BrokerContext) -> ReplicaGroupView {
     let options = &context.config.replication;
     let mode = if let Some(member) = ha.dledger_member() {
         let others = member.raft().membership().voters.iter().filter(|voter| **voter != member.me());

@@ -8,94 +8,90 @@ use std::sync::Arc;
 use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
-use crate::broker::metadata::broker_config_file::Remarks;
+use crate::broker::metadata::broker_config_file::{BrokerConfWrites, Remarks};
+use crate::broker::metadata::topics::Topics;
 use crate::broker::scheduled::ScheduledMessages;
-use crate::config::{Change, Errors};
+use crate::config::{BrokerUpdate, Change, Errors};
 use crate::env::Computation;
+use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::command::Command;
 use crate::protocol::headers::broker_admin::BrokerConfigResponse;
 use crate::protocol::headers::slave::{OffsetsOrigin, WITH_RECORDS_FIELD};
-use crate::protocol::ids::Millis;
 use crate::protocol::json;
 
 use crate::broker::engine::request::{Client, RequestId, ok};
-use crate::broker::requests::Outcome;
 
-impl Core {
-    /// Handles UPDATE_BROKER_CONFIG. If the request is invalid, none of its keys is applied. Changes are written to the
-    /// broker's own properties file before the response is sent.
-    pub(crate) fn update_config(
-        &mut self,
-        now: Millis,
-        request_id: RequestId,
-        client: &Client,
-        command: &Command,
-        actions: &mut Vec<Action>,
-    ) -> Result<Outcome, Error> {
-        let body = command.body.to_bytes();
-        let text = std::str::from_utf8(&body)
-            .map_err(|error| Error::Body { code: command.code, reason: error.to_string() })?;
-        let update = self.context.config.plan_update(text).map_err(config_update_error)?;
-        let remarks = Remarks { on_success: update.remark(), on_failure: update.remark_on_failed_write() };
-        // Even a valid request may be applied only in part: some of its keys may be skipped or may not be saved.
-        let is_partial = update.is_partial();
-        let (config, mut changes) = (update.config, update.applied);
-        // Change the Raft voters only if the request sets `dLegerPeers` or `raft.learners`. The configured list may be
-        // outdated, so an unrelated update must not apply it. If the request does set one of these keys, apply the list
-        // even if it is unchanged: this broker may have stored it earlier as a follower, when it could not change the
-        // voters.
-        if update.has_membership_key {
-            self.change_voters(now, config.dledger.as_ref(), actions)?;
-        }
-        for Change { key, from, to, .. } in &changes {
-            tracing::info!(broker = %self.context.label, client = %client.remote, key, from, to, "configuration changed");
-        }
-        if let Some(remark) = &remarks.on_success {
-            let broker = &self.context.identity;
-            if is_partial {
-                tracing::warn!(%broker, client = %client.remote, ?remark, "update applied in part");
-            } else {
-                tracing::info!(%broker, client = %client.remote, ?remark, "configuration change needs a restart");
-            }
-        }
-        // Changes that take effect only after a restart are saved too.
-        changes.extend(update.after_restart);
-        let previous_permission = self.context.config.requests.permission;
-        if !changes.is_empty() {
-            // The configuration's `DataVersion` does not use the state version, so that part stays 0.
-            self.config_version.next(now, 0);
-            self.context.reconfigure(Arc::new(config));
-            actions.push(Action::Reconfigure { config: Arc::clone(&self.context.config) });
-            // This action also publishes the new configuration to the container, which connects to any new group
-            // members and keeps the configuration for restarting the broker after a failure.
-            actions.push(Action::PublishRegistration);
-        }
-        // `brokerPermission` restricts the permissions with which topics are registered. Bump the topic table's
-        // version, because NameServers update their routes only when the version changes.
-        if self.context.config.requests.permission != previous_permission {
-            self.metadata.topics.bump_version(now);
-        }
-        // A requested value that is already in effect is written too, because the file may have been edited.
-        changes.extend(update.unchanged_to_save);
-        self.responses.config_file.on_update(request_id, changes, remarks, actions);
-        Ok(Outcome::Deferred)
-    }
+/// Validates UPDATE_BROKER_CONFIG and returns its changes. If the request is invalid, none of its keys is applied.
+pub(crate) fn plan_update(context: &BrokerContext, command: &Command) -> Result<BrokerUpdate, Error> {
+    let body = command.body.to_bytes();
+    let text =
+        std::str::from_utf8(&body).map_err(|error| Error::Body { code: command.code, reason: error.to_string() })?;
+    context.config.plan_update(text).map_err(config_update_error)
+}
 
-    /// Handles GET_BROKER_CONFIG: returns every implemented key except secrets, with its value, in properties format.
-    /// Unlike Java's handler, it has no side effect on the configuration.
-    pub(crate) fn get_config(&self) -> Command {
-        let mut text = String::new();
-        for (key, value) in self.context.config.effective() {
-            let write_result = writeln!(text, "{key}={value}");
-            debug_assert!(write_result.is_ok(), "writing into a String does not fail");
-        }
-        let version = json::to_java(&self.config_version);
-        let mut response = Command { body: text.into_bytes().into(), ..ok() };
-        BrokerConfigResponse { version: &String::from_utf8_lossy(&version) }.encode(&mut response.ext);
-        response
+/// Applies the changes of UPDATE_BROKER_CONFIG. The response is sent once they are written to the broker's own
+/// properties file.
+pub(crate) fn apply_update(
+    config_version: &mut DataVersion,
+    topics: &mut Topics,
+    config_file: &mut BrokerConfWrites,
+    context: &mut BrokerContext,
+    request_id: RequestId,
+    client: &Client,
+    update: BrokerUpdate,
+    actions: &mut Vec<Action>,
+) {
+    let now = context.time.wall;
+    let remarks = Remarks { on_success: update.remark(), on_failure: update.remark_on_failed_write() };
+    // Even a valid request may be applied only in part: some of its keys may be skipped or may not be saved.
+    let is_partial = update.is_partial();
+    let (config, mut changes) = (update.config, update.applied);
+    for Change { key, from, to, .. } in &changes {
+        tracing::info!(broker = %context.label, client = %client.remote, key, from, to, "configuration changed");
     }
+    if let Some(remark) = &remarks.on_success {
+        let broker = &context.identity;
+        if is_partial {
+            tracing::warn!(%broker, client = %client.remote, ?remark, "update applied in part");
+        } else {
+            tracing::info!(%broker, client = %client.remote, ?remark, "configuration change needs a restart");
+        }
+    }
+    // Changes that take effect only after a restart are saved too.
+    changes.extend(update.after_restart);
+    let previous_permission = context.config.requests.permission;
+    if !changes.is_empty() {
+        // The configuration's `DataVersion` does not use the state version, so that part stays 0.
+        config_version.next(now, 0);
+        context.reconfigure(Arc::new(config));
+        actions.push(Action::Reconfigure { config: Arc::clone(&context.config) });
+        // This action also publishes the new configuration to the container, which connects to any new group
+        // members and keeps the configuration for restarting the broker after a failure.
+        actions.push(Action::PublishRegistration);
+    }
+    // `brokerPermission` restricts the permissions with which topics are registered. Bump the topic table's
+    // version, because NameServers update their routes only when the version changes.
+    if context.config.requests.permission != previous_permission {
+        topics.bump_version(now);
+    }
+    // A requested value that is already in effect is written too, because the file may have been edited.
+    changes.extend(update.unchanged_to_save);
+    config_file.on_update(request_id, changes, remarks, actions);
+}
+
+/// Handles GET_BROKER_CONFIG: returns every implemented key except secrets, with its value, in properties format.
+/// Unlike Java's handler, it has no side effect on the configuration.
+pub(crate) fn get_config(config_version: &DataVersion, context: &BrokerContext) -> Command {
+    let mut text = String::new();
+    for (key, value) in context.config.effective() {
+        let write_result = writeln!(text, "{key}={value}");
+        debug_assert!(write_result.is_ok(), "writing into a String does not fail");
+    }
+    let version = json::to_java(config_version);
+    let mut response = Command { body: text.into_bytes().into(), ..ok() };
+    BrokerConfigResponse { version: &String::from_utf8_lossy(&version) }.encode(&mut response.ext);
+    response
 }
 
 /// Handles GET_ALL_CONSUMER_OFFSET, with which a slave or a pre-online broker copies the consumer offsets.

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use super::query_message::Query;
 use super::stats::{StatsQuery, connected_consumers, consume_tps, listed_topics};
 use crate::auth::RecordScope;
-use crate::broker::engine::core::Core;
 use crate::broker::engine::request::ok_json;
 use crate::broker::error::Error;
-use crate::broker::offsets::handler::progress::{group_progress, reads_lite_topics};
+use crate::broker::metrics::stats::Stats;
+use crate::broker::offsets::handler::progress::ConsumerView;
 use crate::broker::offsets::progress::{GroupProgress, Lag, Tracking};
 use crate::broker::offsets::start::Start;
 use crate::broker::offsets::{ConsumerOffsets, InFlight, TopicGroup};
@@ -47,27 +47,33 @@ struct LiteTopics {
 
 impl GroupProgressQuery {
     /// Selects those of `names` that exist. The name of a lite topic stands for its parent.
-    pub(super) fn new(core: &Core, group: &str, names: &BTreeSet<String>) -> GroupProgressQuery {
+    pub(super) fn new(
+        consumer_view: ConsumerView<'_>,
+        stats: &Stats,
+        group: &str,
+        names: &BTreeSet<String>,
+    ) -> GroupProgressQuery {
+        let ConsumerView { metadata, offsets, context, .. } = consumer_view;
         let names: BTreeSet<&str> = names.iter().map(|name| lite::parent_or_self(name)).collect();
         let mut body = progress::GroupProgress::default();
         let mut topics = Vec::new();
         let mut parents = Vec::new();
-        for (topic, config) in names.iter().filter_map(|name| core.metadata.topic_or_lmq(&core.context, name).ok()) {
-            body.consume_tps += consume_tps(&core.stats, group, &topic);
+        for (topic, config) in names.iter().filter_map(|name| metadata.topic_or_lmq(context, name).ok()) {
+            body.consume_tps += consume_tps(stats, group, &topic);
             let pair = TopicGroup { topic, group: group.into() };
-            if reads_lite_topics(core, &pair) {
+            if consumer_view.reads_lite_topics(&pair) {
                 parents.push(pair);
             } else {
-                topics.push(group_progress(core, pair, config.read_queue_nums));
+                topics.push(consumer_view.group_progress(pair, config.read_queue_nums));
             }
         }
         let lite_topics = (!parents.is_empty()).then(|| LiteTopics {
             parents,
-            offsets: Arc::new(core.consumer_state.offsets.snapshot()),
-            in_flight: core.lite.in_flight_of_group(group),
+            offsets: Arc::new(offsets.snapshot()),
+            in_flight: consumer_view.lite.in_flight_of_group(group),
         });
-        let broker_name = core.context.identity.name.clone();
-        GroupProgressQuery { body, topics, lite_topics, broker_name, now: core.context.time.wall }
+        let broker_name = context.identity.name.clone();
+        GroupProgressQuery { body, topics, lite_topics, broker_name, now: context.time.wall }
     }
 
     /// Returns the number of queues that the query reads at most.
@@ -145,19 +151,20 @@ impl GroupProgressQuery {
 
 /// Handles GET_GROUP_PROGRESS for the topics in which the group has offsets, to which it subscribes, or that the field
 /// `topicList` names. It never creates the group.
-pub(crate) fn build_query(core: &Core, command: &Command) -> Result<Query, Error> {
+pub(crate) fn build_query(consumer_view: ConsumerView<'_>, stats: &Stats, command: &Command) -> Result<Query, Error> {
+    let ConsumerView { metadata, clients, offsets, .. } = consumer_view;
     let group = GroupRequest::decode(&command.ext)?.group;
     let mut names = listed_topics(command.ext.get(progress::TOPIC_LIST_FIELD));
     // A group that is asked about by topic consumes on other brokers, and need not have reached this one yet.
-    let retry_max_times = match core.metadata.group(group) {
+    let retry_max_times = match metadata.group(group) {
         Ok((_, config)) => config.retry_max_times,
         Err(error) if names.is_empty() => return Err(error),
         Err(_) => 0,
     };
     let scope = RecordScope::of(command);
-    names.extend(core.consumer_state.offsets.topics_of(group).map(ToString::to_string));
+    names.extend(offsets.topics_of(group).map(ToString::to_string));
     names.retain(|topic| scope.allows_topic_of_group(topic, group));
-    let mut consumers = connected_consumers(&core.clients, group).filter(|it| !it.connection_set.is_empty());
+    let mut consumers = connected_consumers(clients, group).filter(|it| !it.connection_set.is_empty());
     if let Some(consumers) = &mut consumers {
         consumers.subscription_table.retain(|topic, _| scope.allows_topic_of_group(topic, group));
         names.extend(consumers.subscription_table.keys().cloned());
@@ -166,7 +173,7 @@ pub(crate) fn build_query(core: &Core, command: &Command) -> Result<Query, Error
             names.clear();
         }
     }
-    let mut query = GroupProgressQuery::new(core, group, &names);
+    let mut query = GroupProgressQuery::new(consumer_view, stats, group, &names);
     query.body.retry_max_times = retry_max_times;
     query.body.consumers = consumers;
     Ok(Query::Stats(StatsQuery::GroupProgress(Box::new(query))))

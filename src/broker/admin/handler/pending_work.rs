@@ -3,15 +3,25 @@
 use std::iter;
 use std::sync::Arc;
 
-use crate::broker::engine::core::Core;
-use crate::broker::scheduled::delay::levels::queue_of;
+use crate::broker::engine::context::BrokerContext;
+use crate::broker::pop::PopState;
+use crate::broker::scheduled::delay::levels::{Delays, queue_of};
+use crate::broker::transactions::Transactions;
 use crate::protocol::headers::operations::PendingWorkFields;
 use crate::protocol::ids::QueueId;
 use crate::protocol::topic_name;
 
-impl Core {
+/// The features that can hold messages which consumers have yet to receive or acknowledge.
+pub(crate) struct PendingWork<'a> {
+    pub delays: &'a Delays,
+    pub transactions: &'a Transactions,
+    pub pop: &'a PopState,
+    pub context: &'a BrokerContext,
+}
+
+impl PendingWork<'_> {
     /// Counts the pending work of one topic, or of all topics.
-    pub(crate) fn pending_work(&self, topic: Option<&str>) -> PendingWorkFields {
+    pub(crate) fn count(&self, topic: Option<&str>) -> PendingWorkFields {
         let to_field = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         PendingWorkFields {
             timers: self.pending_timers(topic),
@@ -41,7 +51,7 @@ impl Core {
     }
 
     fn delayed_messages(&self) -> i64 {
-        let waiting = self.schedule.delays.progress().map(|(level, next)| {
+        let waiting = self.delays.progress().map(|(level, next)| {
             let stored = self.context.view.queue_range(topic_name::SCHEDULE, queue_of(level));
             (stored.max.0 - next.max(stored.min).0).max(0)
         });

@@ -1,8 +1,9 @@
 //! What a broker tells admin tools about its retention settings and its archive.
 
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
+use crate::broker::lite::Lite;
 use crate::broker::metadata::Metadata;
+use crate::broker::retention::Sweeps;
 use crate::protocol::headers::operations::{ArchiveFields, ArchiveSafetyFields, HeldExpiryFields, RetentionSettings};
 use crate::protocol::topic_name;
 use crate::store::ArchiveStatus;
@@ -18,10 +19,14 @@ pub(super) fn topic_settings(metadata: &Metadata, context: &BrokerContext, topic
 }
 
 /// Returns `None` unless something would have expired if the store believed its clock.
-pub(super) fn held_expiry_fields(core: &Core) -> Option<HeldExpiryFields> {
-    let Core { retention_sweeps, lite, metadata, context, .. } = core;
+pub(crate) fn held_expiry_fields(
+    sweeps: &Sweeps,
+    lite: &Lite,
+    metadata: &Metadata,
+    context: &BrokerContext,
+) -> Option<HeldExpiryFields> {
     let doubt = context.view.clock(context.time).doubt()?;
-    let holds_back_messages = retention_sweeps.holds_back_expiry(metadata, context) || lite.holds_back_expiry();
+    let holds_back_messages = sweeps.holds_back_expiry(metadata, context) || lite.holds_back_expiry();
     let is_held_back = context.view.holds_back_files() || holds_back_messages && !context.is_slave();
     is_held_back.then_some(HeldExpiryFields { is_held_back, remaining_millis: doubt.remaining_millis })
 }

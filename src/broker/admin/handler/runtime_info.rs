@@ -11,13 +11,14 @@ use std::fmt::Display;
 use super::query_message::Query;
 use super::retention_info;
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
+use crate::broker::ha::HaState;
 use crate::broker::metrics::stats::Stats;
 use crate::broker::metrics::stats::{PUT_MILLIS_BOUNDS, PutLatency, Totals};
+use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::delay::levels::queue_of;
 use crate::protocol::body::stats::KvTable;
 use crate::protocol::command::ExtFields;
-use crate::protocol::headers::operations::runtime_key;
+use crate::protocol::headers::operations::{HeldExpiryFields, PendingWorkFields, runtime_key};
 use crate::protocol::topic_name;
 
 use super::stats::StatsQuery;
@@ -34,16 +35,29 @@ impl RuntimeInfoTable {
     }
 }
 
+/// What other features report about the broker, for the keys that Java does not have.
+pub(crate) struct OwnStatus<'a> {
+    pub pending_work: PendingWorkFields,
+    pub held_expiry: Option<HeldExpiryFields>,
+    /// Why the broker rejects sends, if it does.
+    pub send_refusal: Option<&'a str>,
+}
+
 /// Collects the runtime statistics. One value, the store time of the oldest message, may have to be read from disk, so
 /// the result is a `Query` that adds this value and then builds the response.
-pub(crate) fn runtime_info(core: &Core) -> Query {
-    let Core { schedule, stats, context, .. } = core;
+pub(crate) fn runtime_info(
+    schedule: &ScheduledMessages,
+    stats: &Stats,
+    ha: &HaState,
+    context: &BrokerContext,
+    status: &OwnStatus<'_>,
+) -> Query {
     let mut table = RuntimeInfoTable::default();
     add_identity_keys(context, &mut table);
     add_counter_keys(stats, context, &mut table);
     add_store_keys(context, &mut table);
     add_thread_pool_keys(context, &mut table);
-    add_own_keys(core, &mut table);
+    add_own_keys(ha, context, status, &mut table);
     // For each delay level that has delivered messages, report its next offset to deliver and its queue's max offset.
     for (level, next) in schedule.delays.progress().filter(|(_, next)| next.0 > 0) {
         let end = context.view.queue_range(topic_name::SCHEDULE, queue_of(level)).max;
@@ -53,24 +67,24 @@ pub(crate) fn runtime_info(core: &Core) -> Query {
 }
 
 /// Adds the keys that Java does not have, from which `mqcontainer status` judges the broker.
-fn add_own_keys(core: &Core, table: &mut RuntimeInfoTable) {
+fn add_own_keys(ha: &HaState, context: &BrokerContext, status: &OwnStatus<'_>, table: &mut RuntimeInfoTable) {
     let mut fields = ExtFields::default();
-    core.pending_work(None).encode(&mut fields);
-    core.context.config.retention_settings().encode(&mut fields);
-    if let Some(archive) = core.context.view.archive_status() {
-        retention_info::archive_fields(&core.context, &archive).encode(&mut fields);
+    status.pending_work.encode(&mut fields);
+    context.config.retention_settings().encode(&mut fields);
+    if let Some(archive) = context.view.archive_status() {
+        retention_info::archive_fields(context, &archive).encode(&mut fields);
         retention_info::archive_safety_fields(&archive).encode(&mut fields);
     }
-    if let Some(held_expiry) = retention_info::held_expiry_fields(core) {
+    if let Some(held_expiry) = &status.held_expiry {
         held_expiry.encode(&mut fields);
     }
     fields.iter().for_each(|(key, value)| table.insert(key, value));
-    table.insert(runtime_key::SEND_REFUSAL, core.send_refusal().unwrap_or_default());
-    table.insert(runtime_key::SLAVES_EXPECTED, core.ha.replicas_expected(&core.context));
-    if let Some(reason) = core.ha.waits_for_operator(&core.context) {
+    table.insert(runtime_key::SEND_REFUSAL, status.send_refusal.unwrap_or_default());
+    table.insert(runtime_key::SLAVES_EXPECTED, ha.replicas_expected(context));
+    if let Some(reason) = ha.waits_for_operator(context) {
         table.insert(runtime_key::WAITS_FOR, reason);
     }
-    if let Some(replica) = core.ha.controller_replica() {
+    if let Some(replica) = ha.controller_replica() {
         table.insert(runtime_key::REACHES_CONTROLLER, replica.status().controller.is_some());
     }
 }

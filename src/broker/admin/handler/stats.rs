@@ -11,13 +11,12 @@ use crate::broker::clients::Clients;
 use crate::broker::clients::registry::{ClientsByConnection, Member};
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::metadata::Metadata;
 use crate::broker::metrics::stats::Stats;
 use crate::broker::metrics::stats::name;
-use crate::broker::offsets::TopicGroup;
-use crate::broker::offsets::handler::progress::tracking;
+use crate::broker::offsets::handler::progress::ConsumerView;
+use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
 use crate::broker::retention::handler::archived_retention_millis;
 use crate::protocol::body::MessageQueue;
 use crate::protocol::body::connection::{
@@ -40,6 +39,7 @@ use crate::store::{ReadError, ReadMode, View};
 use super::consume_progress::{ConsumeStatsReader, GroupTopics, ReportedTopic};
 use super::consume_queue::ConsumeQueueQuery;
 use super::group_progress::GroupProgressQuery;
+use super::pending_work::PendingWork;
 use super::query_message::Query;
 use super::retention_info;
 use crate::broker::engine::request::ok_json;
@@ -197,8 +197,13 @@ fn time_span(
 }
 
 /// Handles GET_TOPIC_STATS_INFO.
-pub(crate) fn topic_stats(core: &Core, command: &Command) -> Result<Query, Error> {
-    let Core { metadata, stats, context, .. } = core;
+pub(crate) fn topic_stats(
+    metadata: &Metadata,
+    stats: &Stats,
+    pending_work: &PendingWork<'_>,
+    context: &BrokerContext,
+    command: &Command,
+) -> Result<Query, Error> {
     let topic = TopicRequest::decode(&command.ext)?.topic;
     let (_, config) = metadata.topic_or_lmq(context, topic)?;
     let queues = config.write_queue_nums.max(config.read_queue_nums);
@@ -211,7 +216,7 @@ pub(crate) fn topic_stats(core: &Core, command: &Command) -> Result<Query, Error
     Ok(Query::Stats(StatsQuery::Topic(Box::new(TopicStatsQuery {
         topic: topic.to_owned(),
         body,
-        pending_work: core.pending_work(Some(topic)),
+        pending_work: pending_work.count(Some(topic)),
         retention: retention_info::topic_settings(metadata, context, topic),
         archived_retention: archived_retention_millis(metadata, context, topic)
             .map(|millis| ArchivedRetentionFields { millis }),
@@ -220,20 +225,21 @@ pub(crate) fn topic_stats(core: &Core, command: &Command) -> Result<Query, Error
 
 /// Handles GET_CONSUME_STATS. Reports the requested topics or, by default, all topics for which the group has offsets.
 /// Without an explicit topic list, an online group is reported only for topics that it subscribes to.
-pub(crate) fn consume_stats(core: &Core, command: &Command) -> Result<Query, Error> {
-    let Core { metadata, clients, consumer_state, context, .. } = core;
+pub(crate) fn consume_stats(consumer_view: ConsumerView<'_>, stats: &Stats, command: &Command) -> Result<Query, Error> {
+    let ConsumerView { metadata, clients, offsets, context, .. } = consumer_view;
     let header = ConsumeStatsRequest::decode(&command.ext)?;
     let group = header.consumer_group;
-    let names = topics_to_report(clients, consumer_state, &header);
+    let names = topics_to_report(clients, offsets, &header);
     if command.ext.get(WITH_LAG_FIELD).is_some() {
-        return Ok(Query::Stats(StatsQuery::GroupProgress(Box::new(GroupProgressQuery::new(core, group, &names)))));
+        let query = GroupProgressQuery::new(consumer_view, stats, group, &names);
+        return Ok(Query::Stats(StatsQuery::GroupProgress(Box::new(query))));
     }
     let topics = names.into_iter().filter_map(|topic| {
         let (topic, config) = metadata.topic_or_lmq(context, &topic).ok()?;
-        Some(reported_topic(core, TopicGroup { topic, group: group.into() }, config.read_queue_nums))
+        Some(reported_topic(consumer_view, stats, TopicGroup { topic, group: group.into() }, config.read_queue_nums))
     });
     let group = GroupTopics { group: group.into(), topics: topics.collect() };
-    Ok(Query::Stats(StatsQuery::Group(ConsumeStatsReader::new(&consumer_state.offsets, context), group)))
+    Ok(Query::Stats(StatsQuery::Group(ConsumeStatsReader::new(offsets, context), group)))
 }
 
 /// Splits the field `topicList`.
@@ -243,7 +249,7 @@ pub(super) fn listed_topics(list: Option<&str>) -> BTreeSet<String> {
 
 fn topics_to_report(
     clients: &Clients,
-    consumer_state: &ConsumerState,
+    offsets: &ConsumerOffsets,
     header: &ConsumeStatsRequest<'_>,
 ) -> BTreeSet<String> {
     let group = header.consumer_group;
@@ -253,7 +259,7 @@ fn topics_to_report(
     }
     let candidates: BTreeSet<String> = match header.topic.filter(|topic| !topic.trim().is_empty()) {
         Some(topic) => [topic.to_owned()].into_iter().collect(),
-        None => consumer_state.offsets.topics_of(group).map(ToString::to_string).collect(),
+        None => offsets.topics_of(group).map(ToString::to_string).collect(),
     };
     candidates
         .into_iter()
@@ -265,25 +271,29 @@ fn topics_to_report(
 ///
 /// This visits every topic-group pair in the broker's turn, because subscriptions and consume rates cannot be read from
 /// another thread. The returned query does the work for each queue outside the turn.
-pub(crate) fn broker_consume_stats(core: &Core, command: &Command) -> Result<Query, Error> {
-    let Core { metadata, clients, consumer_state, context, .. } = core;
+pub(crate) fn broker_consume_stats(
+    consumer_view: ConsumerView<'_>,
+    stats: &Stats,
+    command: &Command,
+) -> Result<Query, Error> {
+    let ConsumerView { metadata, clients, offsets, context, .. } = consumer_view;
     let header = BrokerConsumeStatsRequest::decode(&command.ext)?;
     let groups = metadata.groups.iter().map(|(group, _)| {
-        let topics = consumer_state.offsets.topics_of(group).filter_map(|topic| {
+        let topics = offsets.topics_of(group).filter_map(|topic| {
             let (topic, config) = metadata.topic_or_lmq(context, topic).ok()?;
             let is_reported = (config.order || !header.is_order)
                 && crate::broker::metadata::handler::groups::is_subscribed_or_offline(clients, group, &topic);
             let pair = TopicGroup { topic, group: Arc::clone(group) };
-            is_reported.then(|| reported_topic(core, pair, config.write_queue_nums))
+            is_reported.then(|| reported_topic(consumer_view, stats, pair, config.write_queue_nums))
         });
         GroupTopics { group: Arc::clone(group), topics: topics.collect() }
     });
-    Ok(Query::Stats(StatsQuery::AllGroups(ConsumeStatsReader::new(&consumer_state.offsets, context), groups.collect())))
+    Ok(Query::Stats(StatsQuery::AllGroups(ConsumeStatsReader::new(offsets, context), groups.collect())))
 }
 
-fn reported_topic(core: &Core, pair: TopicGroup, queue_count: i32) -> ReportedTopic {
-    let consume_tps = consume_tps(&core.stats, &pair.group, &pair.topic);
-    ReportedTopic { tracking: tracking(core, &pair), topic: pair.topic, queue_count, consume_tps }
+fn reported_topic(consumer_view: ConsumerView<'_>, stats: &Stats, pair: TopicGroup, queue_count: i32) -> ReportedTopic {
+    let consume_tps = consume_tps(stats, &pair.group, &pair.topic);
+    ReportedTopic { tracking: consumer_view.tracking(&pair), topic: pair.topic, queue_count, consume_tps }
 }
 
 pub(super) fn consume_tps(stats: &Stats, group: &str, topic: &str) -> f64 {

@@ -1,22 +1,26 @@
 //! TRACE_MESSAGE, which reports the stored copies of a message and how far a group has come with each of them.
 //!
-//! A scan searches the key index. The Core then adds what only it knows: offsets, leases and open transactions.
+//! A scan searches the key index. The broker then adds what only it knows: offsets, leases and open transactions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::auth::RecordScope;
+use crate::broker::clients::Clients;
 use crate::broker::engine::action::Action;
-use crate::broker::engine::core::Core;
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::{RequestId, ok_json};
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
 use crate::broker::filter::retry::{RetryFilter, retry_filter_for};
+use crate::broker::lite::Lite;
 use crate::broker::lite::attributes::{bound_topic, is_parent_topic};
-use crate::broker::offsets::TopicGroup;
+use crate::broker::metadata::Metadata;
+use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
+use crate::broker::pop::PopState;
 use crate::broker::pop::inflight::{GroupQueue, Phase};
-use crate::broker::transactions;
+use crate::broker::transactions::{self, Transactions};
 use crate::protocol::body::heartbeat::MessageModel;
 use crate::protocol::body::trace::{Place, Progress, Search, StoredCopy, TraceFacts};
 use crate::protocol::command::Command;
@@ -172,30 +176,47 @@ impl Scan for TraceScan {
     }
 }
 
-impl Core {
-    /// Returns the action that searches the index for a TRACE_MESSAGE request. `on_trace_scanned` continues.
-    pub(in crate::broker) fn trace_message(&self, request_id: RequestId, command: &Command) -> Result<Action, Error> {
-        let TraceRequest { topic, key, group } = TraceRequest::decode(&command.ext)?;
-        if !self.context.config.store.index.enabled {
-            return Err(Error::Failed { reason: "tracing a message needs messageIndexEnable = true".to_owned() });
-        }
-        let retry_filters = Search { topic, group }.topics().into_iter().filter_map(|topic| {
-            let pair = TopicGroup { topic: topic.as_str().into(), group: group?.into() };
-            Some((topic, retry_filter_for(&self.metadata, &self.consumer_state.offsets, &pair)?))
-        });
-        Ok(Action::Scan(Arc::new(TraceScan {
-            request_id,
-            broker: self.context.identity.name.clone(),
-            topic: topic.into(),
-            group: group.map(Arc::from),
-            key: key.to_owned(),
-            scope: RecordScope::of(command),
-            retry_filters: retry_filters.collect(),
-        })))
+/// Returns the action that searches the index for a TRACE_MESSAGE request. `Tracer::on_scanned` continues.
+pub(in crate::broker) fn trace_message(
+    metadata: &Metadata,
+    offsets: &ConsumerOffsets,
+    context: &BrokerContext,
+    request_id: RequestId,
+    command: &Command,
+) -> Result<Action, Error> {
+    let TraceRequest { topic, key, group } = TraceRequest::decode(&command.ext)?;
+    if !context.config.store.index.enabled {
+        return Err(Error::Failed { reason: "tracing a message needs messageIndexEnable = true".to_owned() });
     }
+    let retry_filters = Search { topic, group }.topics().into_iter().filter_map(|topic| {
+        let pair = TopicGroup { topic: topic.as_str().into(), group: group?.into() };
+        Some((topic, retry_filter_for(metadata, offsets, &pair)?))
+    });
+    Ok(Action::Scan(Arc::new(TraceScan {
+        request_id,
+        broker: context.identity.name.clone(),
+        topic: topic.into(),
+        group: group.map(Arc::from),
+        key: key.to_owned(),
+        scope: RecordScope::of(command),
+        retry_filters: retry_filters.collect(),
+    })))
+}
 
+/// The state that shows how far each group has come with a message.
+pub(crate) struct Tracer<'a> {
+    pub metadata: &'a Metadata,
+    pub clients: &'a Clients,
+    pub offsets: &'a ConsumerOffsets,
+    pub transactions: &'a Transactions,
+    pub pop: &'a PopState,
+    pub lite: &'a Lite,
+    pub context: &'a BrokerContext,
+}
+
+impl Tracer<'_> {
     /// Returns the action that responds to a TRACE_MESSAGE request.
-    pub(in crate::broker) fn on_trace_scanned(&self, TraceScanResult { scan, found }: TraceScanResult) -> Action {
+    pub(in crate::broker) fn on_scanned(&self, TraceScanResult { scan, found }: TraceScanResult) -> Action {
         let response = match found {
             Ok(found) => ok_json(&self.trace_facts(&scan, found)),
             Err(reason) => Error::Read { reason }.to_response(),
@@ -237,8 +258,7 @@ impl Core {
 
     fn groups_reading(&self, topic: &str, copies: &[FoundCopy]) -> BTreeSet<String> {
         let light_queues = copies.iter().flat_map(|found| &found.light_queues).map(|queue| &*queue.name);
-        let readers =
-            light_queues.chain([topic]).flat_map(|name| self.consumer_state.offsets.consuming_groups_of(name));
+        let readers = light_queues.chain([topic]).flat_map(|name| self.offsets.consuming_groups_of(name));
         let mut groups: BTreeSet<String> =
             readers.chain(self.clients.consumers.groups_subscribed_to(topic)).map(ToString::to_string).collect();
         if self.metadata.topics.get(topic).is_some_and(|(_, config)| is_parent_topic(config)) {
@@ -251,7 +271,7 @@ impl Core {
     /// Returns the progress in the queue through which a group reads a copy, or `None` if the copy is not for it.
     fn progress_with_copy(&self, group: &Arc<str>, FoundCopy { copy, light_queues }: &FoundCopy) -> Option<Progress> {
         let pair = |topic: &str| TopicGroup { topic: topic.into(), group: Arc::clone(group) };
-        let offsets = &self.consumer_state.offsets;
+        let offsets = self.offsets;
         let light_queue = if self.is_lite_group(group, &copy.topic) {
             let is_addressee = copy.property(key::RESENT_TO_GROUP).is_none_or(|addressee| addressee == &**group);
             Some(light_queues.iter().find(|queue| is_addressee && lite::split(&queue.name).is_some())?)
@@ -272,11 +292,11 @@ impl Core {
 
     fn queue_progress(&self, queue: &GroupQueue, offset: QueueOffset) -> Progress {
         let TopicGroup { topic, group } = &queue.topic_group;
-        let offsets = &self.consumer_state.offsets;
+        let offsets = self.offsets;
         let committed = offsets.committed(&queue.topic_group, queue.id);
         let relative_to = |next| if offset < next { Progress::Passed } else { Progress::Waiting };
         if lite::split(topic).is_some() {
-            let in_lease = self.lite.progress_in_lease(&self.context, &queue.topic_group, offset);
+            let in_lease = self.lite.progress_in_lease(self.context, &queue.topic_group, offset);
             return in_lease.unwrap_or(relative_to(committed.unwrap_or_default()));
         }
         let leases = self.pop.leases();

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use super::unregister_client;
 use crate::auth::ACCESS_KEY_FIELD;
+use crate::broker::clients::Clients;
 use crate::broker::clients::heartbeat::{DecodedHeartbeat, DeferredClientRequests, Heartbeat, OffloadedHeartbeat};
 use crate::broker::clients::registry::{GroupHeartbeat, Member};
 use crate::broker::engine::action::Action;
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::engine::request::{Client, RequestId, ok};
 use crate::broker::engine::turn_budget::TURN_JSON_BYTES_MAX;
 use crate::broker::error::Error;
@@ -25,34 +25,44 @@ use crate::protocol::{sys_flag, topic_name};
 
 /// Handles HEART_BEAT or UNREGISTER_CLIENT. A large heartbeat is decoded outside the actor first.
 pub(in crate::broker) fn handle(
-    core: &mut Core,
+    metadata: &mut Metadata,
+    clients: &mut Clients,
+    context: &BrokerContext,
     request_id: RequestId,
     client: &Client,
     command: &mut Command,
     actions: &mut Vec<Action>,
 ) -> Result<Outcome, Error> {
-    if let Some(deferred) = core.clients.deferred_requests.get_mut(&client.connection) {
+    if let Some(deferred) = clients.deferred_requests.get_mut(&client.connection) {
         deferred.waiting.push_back((request_id, std::mem::take(command)));
         return Ok(Outcome::Deferred);
     }
     if command.code == request::UNREGISTER_CLIENT {
-        return Ok(unregister_client(&mut core.clients, &core.context, client, command)?.into());
+        return Ok(unregister_client(clients, context, client, command)?.into());
     }
     if command.body.len() <= TURN_JSON_BYTES_MAX {
-        return Ok(register(core, client, command, Heartbeat::decode(command)?).into());
+        return Ok(register(metadata, clients, context, client, command, Heartbeat::decode(command)?).into());
     }
-    core.clients.deferred_requests.insert(client.connection, DeferredClientRequests::default());
+    clients.deferred_requests.insert(client.connection, DeferredClientRequests::default());
     let request = OffloadedHeartbeat { request_id, client: client.clone(), command: std::mem::take(command) };
     actions.push(Action::Compute(request.decode()));
     Ok(Outcome::Deferred)
 }
 
 /// Finishes a large heartbeat once it has been decoded, and then handles the requests that have waited for it.
-pub(in crate::broker) fn on_decoded(core: &mut Core, decoded: DecodedHeartbeat, actions: &mut Vec<Action>) {
+pub(in crate::broker) fn on_decoded(
+    metadata: &mut Metadata,
+    clients: &mut Clients,
+    context: &BrokerContext,
+    decoded: DecodedHeartbeat,
+    actions: &mut Vec<Action>,
+) {
     let OffloadedHeartbeat { request_id, client, command } = decoded.request;
-    let mut deferred = core.clients.deferred_requests.remove(&client.connection).unwrap_or_default();
+    let mut deferred = clients.deferred_requests.remove(&client.connection).unwrap_or_default();
     let response = match decoded.content {
-        Ok(heartbeat) if !deferred.is_connection_closed => register(core, &client, &command, heartbeat),
+        Ok(heartbeat) if !deferred.is_connection_closed => {
+            register(metadata, clients, context, &client, &command, heartbeat)
+        }
         // The connection closed during decoding, so do not register the client. Rebalancing would otherwise assign
         // queues to it until its heartbeat times out.
         Ok(_) => ok(),
@@ -63,12 +73,12 @@ pub(in crate::broker) fn on_decoded(core: &mut Core, decoded: DecodedHeartbeat, 
         if command.code == request::HEART_BEAT && !deferred.is_connection_closed {
             // Even a small heartbeat is decoded outside the actor here, because many may be waiting, and together they
             // could exceed a turn's limit on JSON parsing.
-            core.clients.deferred_requests.insert(client.connection, deferred);
+            clients.deferred_requests.insert(client.connection, deferred);
             return actions.push(Action::Compute(OffloadedHeartbeat { request_id, client, command }.decode()));
         }
         let response = match deferred.is_connection_closed {
             true => Ok(ok()),
-            false => unregister_client(&mut core.clients, &core.context, &client, &command),
+            false => unregister_client(clients, context, &client, &command),
         };
         actions.push(Action::Reply { to: request_id, response: response.unwrap_or_else(|error| error.to_response()) });
     }
@@ -76,8 +86,14 @@ pub(in crate::broker) fn on_decoded(core: &mut Core, decoded: DecodedHeartbeat, 
 
 /// Registers the client in the groups of its heartbeat, and returns the response. A consumer group that does not exist
 /// and cannot be created is skipped.
-fn register(core: &mut Core, client: &Client, command: &Command, heartbeat: Heartbeat) -> Command {
-    let Core { context, metadata, clients, .. } = core;
+fn register(
+    metadata: &mut Metadata,
+    clients: &mut Clients,
+    context: &BrokerContext,
+    client: &Client,
+    command: &Command,
+    heartbeat: Heartbeat,
+) -> Command {
     let member = Member {
         client_id: heartbeat.client_id,
         // With access control, the signature of a request that has an access key has already been verified. Without

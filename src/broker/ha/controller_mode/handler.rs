@@ -135,7 +135,7 @@ impl Core {
             if confirm_offset > previously_confirmed {
                 actions.push(Action::Commit { end: confirm_offset });
             }
-            self.on_durability_advanced(DurabilityAdvanced::Replicated, actions);
+            self.responder().on_durability_advanced(DurabilityAdvanced::Replicated, actions);
             // Progress that the broker saves outside the commit log, such as delay offsets, must refer only to records
             // that survive both a power failure and an election. An offset therefore counts as committed only once it
             // is flushed and confirmed.

@@ -38,10 +38,10 @@ struct DeferredReset {
 }
 
 #[derive(Debug)]
-pub(super) struct DeferredQuery {
-    pub(super) request_id: RequestId,
-    pub(super) client: Client,
-    pub(super) command: Command,
+pub(crate) struct DeferredQuery {
+    pub request_id: RequestId,
+    pub client: Client,
+    pub command: Command,
     received_at: Moment,
 }
 

@@ -5,9 +5,8 @@
 
 use std::sync::Arc;
 
-use super::lite_and_context;
+use super::LiteHandler;
 use crate::broker::engine::action::Action;
-use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::lite::ack::InheritedHandles;
 use crate::broker::lite::evictions::LITE_EVICTIONS_QUEUE;
@@ -40,48 +39,46 @@ pub(in crate::broker) fn offset_reset_action(lookup: ResetLookup) -> Action {
     Action::Scan(Arc::new(ResetScan(lookup)))
 }
 
-/// Handles the lite topic part of CLONE_GROUP_OFFSET, after the offsets of ordinary queues were copied.
-pub(in crate::broker) fn clone_offsets(
-    core: &mut Core,
-    header: &CloneGroupOffsetRequest<'_>,
-    actions: &mut Vec<Action>,
-) {
-    let (lite, context) = &mut lite_and_context(core, actions);
-    let parent = header.topic.filter(|topic| !topic.trim().is_empty());
-    lite.clone_offsets(context, parent, header.src_group, &header.dest_group.into());
-}
-
-/// Handles the lite topic part of DELETE_SUBSCRIPTIONGROUP, before the group is removed from the group table. A group
-/// that is later created with the same name starts without the old group's state.
-pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mut Vec<Action>) {
-    let (lite, context) = &mut lite_and_context(core, actions);
-    lite.polls.release(context, |consumer, _| *consumer.group == *group);
-    lite.subscriptions.remove_group(group);
-    lite.leases.revoke_matching(|topic_group| *topic_group.group == *group);
-    lite.evictions.clear_group(group);
-    journal::write(context, LITE_EVICTIONS_QUEUE, lite.evictions.take_pending_lines());
-    // If the group consumes lite topics, stop accepting inherited receipt handles (those issued before the last restart
-    // or failover), so that an old handle cannot acknowledge a message for a recreated group. This invalidates the
-    // inherited handles of all other groups too.
-    if context.metadata.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config).is_some()) {
-        lite.inherited_handles = InheritedHandles::default();
+impl LiteHandler<'_> {
+    /// Handles the lite topic part of CLONE_GROUP_OFFSET, after the offsets of ordinary queues were copied.
+    pub(in crate::broker) fn clone_offsets(&mut self, header: &CloneGroupOffsetRequest<'_>, actions: &mut Vec<Action>) {
+        let (lite, context) = &mut self.lite_and_context(actions);
+        let parent = header.topic.filter(|topic| !topic.trim().is_empty());
+        lite.clone_offsets(context, parent, header.src_group, &header.dest_group.into());
     }
-}
 
-/// Handles the lite topic part of DELETE_TOPIC_IN_BROKER, before the topic is removed from the topic table.
-///
-/// Outside a DLedger group, metadata and offsets are replicated separately from the commit log. A slave could miss the
-/// deletion of a topic that is recreated immediately, and a crash could bring back the deleted topic's offsets. A
-/// journal record therefore marks the point in the commit log at which the topic's lite topics were deleted.
-pub(in crate::broker) fn delete_lite_topics_of(core: &mut Core, topic: &str, actions: &mut Vec<Action>) {
-    let is_parent = core.metadata.topics.get(topic).is_some_and(|(_, config)| attributes::is_parent_topic(config));
-    if is_parent {
-        let (lite, context) = &mut lite_and_context(core, actions);
-        lite.evictions.clear_parent(topic);
+    /// Handles the lite topic part of DELETE_SUBSCRIPTIONGROUP, before the group is removed from the group table. A
+    /// group that is later created with the same name starts without the old group's state.
+    pub(in crate::broker) fn delete_group(&mut self, group: &str, actions: &mut Vec<Action>) {
+        let (lite, context) = &mut self.lite_and_context(actions);
+        lite.polls.release(context, |consumer, _| *consumer.group == *group);
+        lite.subscriptions.remove_group(group);
+        lite.leases.revoke_matching(|topic_group| *topic_group.group == *group);
+        lite.evictions.clear_group(group);
         journal::write(context, LITE_EVICTIONS_QUEUE, lite.evictions.take_pending_lines());
+        // If the group consumes lite topics, stop accepting inherited receipt handles (those issued before the last
+        // restart or failover), so that an old handle cannot acknowledge a message for a recreated group. This
+        // invalidates the inherited handles of all other groups too.
+        if context.metadata.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config).is_some()) {
+            lite.inherited_handles = InheritedHandles::default();
+        }
     }
-    if is_parent && core.ha.dledger_member().is_none() {
-        let (_, context) = &mut lite_and_context(core, actions);
-        journal::write(context, LITE_DELETIONS_QUEUE, [LiteDeletion::Parent(topic).to_string()]);
+
+    /// Handles the lite topic part of DELETE_TOPIC_IN_BROKER, before the topic is removed from the topic table.
+    ///
+    /// Outside a DLedger group, metadata and offsets are replicated separately from the commit log. A slave could miss
+    /// the deletion of a topic that is recreated immediately, and a crash could bring back the deleted topic's offsets.
+    /// A journal record therefore marks the point in the commit log at which the topic's lite topics were deleted.
+    pub(in crate::broker) fn delete_lite_topics_of(&mut self, topic: &str, actions: &mut Vec<Action>) {
+        let is_parent = self.metadata.topics.get(topic).is_some_and(|(_, config)| attributes::is_parent_topic(config));
+        if is_parent {
+            let (lite, context) = &mut self.lite_and_context(actions);
+            lite.evictions.clear_parent(topic);
+            journal::write(context, LITE_EVICTIONS_QUEUE, lite.evictions.take_pending_lines());
+        }
+        if is_parent && self.ha.dledger_member().is_none() {
+            let (_, context) = &mut self.lite_and_context(actions);
+            journal::write(context, LITE_DELETIONS_QUEUE, [LiteDeletion::Parent(topic).to_string()]);
+        }
     }
 }

@@ -21,9 +21,11 @@ use super::{Lite, LiteContext, LiteReadResult, ReadOutcome};
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
+use crate::broker::ha::HaState;
+use crate::broker::metadata::Metadata;
+use crate::broker::metrics::stats::Stats;
 use crate::broker::offsets::TopicGroup;
 use crate::broker::requests::{Outcome, body};
 use crate::protocol::body::lite::LiteSubscriptions;
@@ -40,21 +42,186 @@ use crate::store::{Appended, Arrival, LMQ_QUEUE_ID};
 /// The longest time for which a long poll is suspended.
 const POLL_MILLIS_MAX: i64 = 120_000;
 
-/// Returns the lite topic state, and a context that borrows the other parts of the broker that lite topics use. Only a
-/// master or acting master serves lite consumers. If the broker has started or stopped serving them since the last
-/// call, the lite topic state is reset first.
-pub(super) fn lite_and_context<'a>(
-    core: &'a mut Core,
-    actions: &'a mut Vec<Action>,
-) -> (&'a mut Lite, LiteContext<'a>) {
-    let Core { lite, context: broker, metadata, consumer_state, stats, ha, .. } = core;
-    let is_serving = ha.may_start_deliveries(broker);
-    let ConsumerState { offsets, recent_changes, .. } = consumer_state;
-    let mut context = LiteContext { broker, metadata, offsets, recent_changes, stats, effects: actions };
-    if lite.is_serving != is_serving {
-        lite.reset_for_serving_change(&mut context, is_serving);
+/// The lite topic state, and the other parts of the broker that lite topics use.
+pub(crate) struct LiteHandler<'a> {
+    pub lite: &'a mut Lite,
+    pub consumer_state: &'a mut ConsumerState,
+    pub stats: &'a mut Stats,
+    pub metadata: &'a Metadata,
+    pub ha: &'a HaState,
+    pub context: &'a BrokerContext,
+}
+
+impl LiteHandler<'_> {
+    /// Returns the lite topic state, and the context that its methods take. Only a master or acting master serves lite
+    /// consumers. If the broker has started or stopped serving them since the last call, the state is reset first.
+    pub(super) fn lite_and_context<'a>(&'a mut self, actions: &'a mut Vec<Action>) -> (&'a mut Lite, LiteContext<'a>) {
+        let LiteHandler { lite, consumer_state, stats, metadata, ha, context: broker } = self;
+        let is_serving = ha.may_start_deliveries(broker);
+        let ConsumerState { offsets, recent_changes, .. } = consumer_state;
+        let mut context = LiteContext { broker, metadata, offsets, recent_changes, stats, effects: actions };
+        if lite.is_serving != is_serving {
+            lite.reset_for_serving_change(&mut context, is_serving);
+        }
+        (lite, context)
     }
-    (lite, context)
+
+    /// Handles a request that `is_lite_request` has accepted.
+    pub(in crate::broker) fn handle_request(
+        &mut self,
+        request_id: RequestId,
+        connection: ConnectionId,
+        command: &Command,
+        actions: &mut Vec<Action>,
+    ) -> Result<Outcome, Error> {
+        let (lite, context) = &mut self.lite_and_context(actions);
+        match command.code {
+            request::GET_BROKER_LITE_INFO..=request::TRIGGER_LITE_DISPATCH => {
+                lite.handle_admin_query(context, request_id, command).map(respond_or_defer)
+            }
+            _ if !lite.is_serving => Err(not_serving_error(context.broker)),
+            request::POP_LITE_MESSAGE | request::NOTIFICATION => {
+                let (consumer, poll) = validated_poll(context, request_id, connection, &poll_header(command)?)?;
+                lite.register_poll(context, consumer, poll);
+                Ok(Outcome::Deferred)
+            }
+            request::ACK_MESSAGE => {
+                lite.acknowledge(context, request_id, &AckRequest::decode(&command.ext)?).map(respond_or_defer)
+            }
+            request::CHANGE_MESSAGE_INVISIBLETIME => Ok(lite.change_invisible_time(context, command)?.into()),
+            // LITE_SUBSCRIPTION_CTL.
+            _ => {
+                let changes = body::decode_body::<LiteSubscriptions>(command)?.subscription_set;
+                lite.apply_subscription_request(
+                    context,
+                    SubscriptionRequest { request_id, connection, changes, start_offsets: Vec::new() },
+                );
+                Ok(Outcome::Deferred)
+            }
+        }
+    }
+
+    /// Handles a message that has become readable in a lite topic's queue or in the journal.
+    pub(in crate::broker) fn on_arrival(&mut self, arrival: &Arrival) {
+        if *arrival.topic == *topic_name::LITE_JOURNAL {
+            if self.lite.is_serving {
+                self.lite.journal.on_arrival(arrival.queue, self.context.time.steady);
+            }
+            return;
+        }
+        if !self.ha.performs_master_duties(self.context) {
+            return;
+        }
+        // After a queue has expired or the commit log was truncated, queue offsets are reused, so an old consumer
+        // offset may point past this new message. Move such stale offsets back to the message, so that it is not
+        // skipped.
+        //
+        // Normally no group can have consumed the message yet, so every offset beyond it is stale. But if an earlier
+        // master wrote it, groups may have consumed it there, and only offsets beyond the end of the queue are stale.
+        let epoch = self.ha.log.epoch_log.epochs().newest();
+        let is_from_earlier_master = epoch.is_some_and(|epoch| arrival.physical_offset < epoch.start);
+        let max_valid_offset = if is_from_earlier_master {
+            self.context.view.next_queue_offset(&arrival.topic, LMQ_QUEUE_ID)
+        } else {
+            arrival.queue_offset
+        };
+        // The offset table is sorted by topic and then by group, so this topic's entries follow the key with an empty
+        // group name.
+        let start_key = TopicGroup { topic: Arc::clone(&arrival.topic), group: Arc::default() };
+        let pairs = self
+            .consumer_state
+            .offsets
+            .iter_after(Some(&start_key))
+            .take_while(|(pair, ..)| pair.topic == arrival.topic);
+        let stale_pairs = pairs.filter(|(_, offsets)| offsets.get(&LMQ_QUEUE_ID) > Some(&max_valid_offset));
+        for pair in stale_pairs.map(|(pair, ..)| pair.clone()).collect::<Vec<_>>() {
+            self.consumer_state.offsets.commit(
+                self.context.time.wall,
+                &pair.topic,
+                &pair.group,
+                LMQ_QUEUE_ID,
+                arrival.queue_offset,
+            );
+            self.lite.leases.revoke(&pair);
+        }
+        self.lite.subscriptions.mark_ready(&arrival.topic, None);
+    }
+
+    /// Handles the result of a store read.
+    pub(in crate::broker) fn on_read_result(
+        &mut self,
+        LiteReadResult(read_outcome): LiteReadResult,
+        actions: &mut Vec<Action>,
+    ) {
+        let (lite, context) = &mut self.lite_and_context(actions);
+        match read_outcome {
+            ReadOutcome::Popped(popped) => lite.on_pop_result(context, popped),
+            // An ack is inherited if its receipt handle was issued before a restart or failover.
+            ReadOutcome::InheritedAck(ack, is_same_message) => {
+                lite.acknowledge_inherited(context, ack, is_same_message)
+            }
+            ReadOutcome::Response(request_id, response) => {
+                context.effects.push(LiteEffect::Reply { to: request_id, response: *response })
+            }
+            ReadOutcome::Subscription(request) if lite.is_serving => lite.apply_subscription_request(context, request),
+            ReadOutcome::Subscription(SubscriptionRequest { request_id, .. }) => {
+                context.effects.push(LiteEffect::Reply {
+                    to: request_id,
+                    response: not_serving_error(context.broker).to_response(),
+                });
+            }
+            ReadOutcome::Reset(search, result) => {
+                let request_id = search.request_id;
+                let reset_result = match result {
+                    Ok(result) if lite.is_serving => lite.reset(context, search, result),
+                    Ok(_) => Err(not_serving_error(context.broker)),
+                    Err(reason) => Err(Error::Read { reason }),
+                };
+                context.effects.extend(
+                    reset_result.err().map(|error| LiteEffect::Reply { to: request_id, response: error.to_response() }),
+                );
+            }
+            // Ignore the result if the broker has started or stopped serving consumers since the read began.
+            ReadOutcome::ExpiredQueues(generation, _)
+            | ReadOutcome::JournalBatch(generation, _)
+            | ReadOutcome::WildcardQueues(generation, ..)
+                if generation != lite.generation => {}
+            ReadOutcome::ExpiredQueues(_, result) => lite.append_expiries_to_journal(context, result),
+            ReadOutcome::JournalBatch(_, result) => lite.on_replay_batch(context, result),
+            ReadOutcome::WildcardQueues(_, wildcard, queues) => {
+                lite.wildcard_lookups_in_flight -= 1;
+                lite.subscriptions.on_wildcard_listed(&wildcard, queues);
+            }
+        }
+    }
+
+    /// Continues the journal replay and serves suspended polls. Once the journal is replayed, also handles the
+    /// subscription requests that waited for it, and starts the periodic sweep for expired lite topics if it is due.
+    pub(in crate::broker) fn tick(&mut self, actions: &mut Vec<Action>) {
+        let (lite, context) = &mut self.lite_and_context(actions);
+        if !lite.is_serving {
+            return;
+        }
+        lite.continue_replay(context);
+        if lite.journal.is_replayed() {
+            for request in std::mem::take(&mut lite.deferred_subscriptions) {
+                lite.apply_subscription_request(context, request);
+            }
+            lite.start_sweep_if_due(context);
+        }
+        lite.serve_polls(context);
+    }
+
+    /// Responds to the waiting requests of a closed connection. At shutdown, `connection` is `None`, which selects all
+    /// connections.
+    pub(in crate::broker) fn on_connection_closed(
+        &mut self,
+        connection: Option<ConnectionId>,
+        actions: &mut Vec<Action>,
+    ) {
+        let (lite, context) = &mut self.lite_and_context(actions);
+        lite.respond_to_waiting_requests(context, connection);
+    }
 }
 
 /// Returns whether a request concerns lite topics.
@@ -68,41 +235,6 @@ pub(in crate::broker) fn is_lite_request(command: &Command) -> bool {
         | request::LITE_SUBSCRIPTION_CTL
         | request::GET_BROKER_LITE_INFO..=request::TRIGGER_LITE_DISPATCH => true,
         _ => false,
-    }
-}
-
-/// Handles a request that `is_lite_request` has accepted.
-pub(in crate::broker) fn handle_request(
-    core: &mut Core,
-    request_id: RequestId,
-    connection: ConnectionId,
-    command: &Command,
-    actions: &mut Vec<Action>,
-) -> Result<Outcome, Error> {
-    let (lite, context) = &mut lite_and_context(core, actions);
-    match command.code {
-        request::GET_BROKER_LITE_INFO..=request::TRIGGER_LITE_DISPATCH => {
-            lite.handle_admin_query(context, request_id, command).map(respond_or_defer)
-        }
-        _ if !lite.is_serving => Err(not_serving_error(context.broker)),
-        request::POP_LITE_MESSAGE | request::NOTIFICATION => {
-            let (consumer, poll) = validated_poll(context, request_id, connection, &poll_header(command)?)?;
-            lite.register_poll(context, consumer, poll);
-            Ok(Outcome::Deferred)
-        }
-        request::ACK_MESSAGE => {
-            lite.acknowledge(context, request_id, &AckRequest::decode(&command.ext)?).map(respond_or_defer)
-        }
-        request::CHANGE_MESSAGE_INVISIBLETIME => Ok(lite.change_invisible_time(context, command)?.into()),
-        // LITE_SUBSCRIPTION_CTL.
-        _ => {
-            let changes = body::decode_body::<LiteSubscriptions>(command)?.subscription_set;
-            lite.apply_subscription_request(
-                context,
-                SubscriptionRequest { request_id, connection, changes, start_offsets: Vec::new() },
-            );
-            Ok(Outcome::Deferred)
-        }
     }
 }
 
@@ -166,96 +298,9 @@ fn validated_poll(
     Ok((LiteConsumer { group: Arc::clone(group.name), client: header.client_id.into() }, poll))
 }
 
-/// Returns whether new messages in a topic must be passed to [`on_arrival`].
+/// Returns whether new messages in a topic must be passed to [`LiteHandler::on_arrival`].
 pub(in crate::broker) fn is_lite_or_journal(topic: &str) -> bool {
     lite::split(topic).is_some() || topic == topic_name::LITE_JOURNAL
-}
-
-/// Handles a message that has become readable in a lite topic's queue or in the journal.
-pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
-    if *arrival.topic == *topic_name::LITE_JOURNAL {
-        if core.lite.is_serving {
-            core.lite.journal.on_arrival(arrival.queue, core.context.time.steady);
-        }
-        return;
-    }
-    if !core.ha.performs_master_duties(&core.context) {
-        return;
-    }
-    // After a queue has expired or the commit log was truncated, queue offsets are reused, so an old consumer offset
-    // may point past this new message. Move such stale offsets back to the message, so that it is not skipped.
-    //
-    // Normally no group can have consumed the message yet, so every offset beyond it is stale. But if an earlier master
-    // wrote it, groups may have consumed it there, and only offsets beyond the end of the queue are stale.
-    let epoch = core.ha.log.epoch_log.epochs().newest();
-    let is_from_earlier_master = epoch.is_some_and(|epoch| arrival.physical_offset < epoch.start);
-    let max_valid_offset = if is_from_earlier_master {
-        core.context.view.next_queue_offset(&arrival.topic, LMQ_QUEUE_ID)
-    } else {
-        arrival.queue_offset
-    };
-    // The offset table is sorted by topic and then by group, so this topic's entries follow the key with an empty group
-    // name.
-    let start_key = TopicGroup { topic: Arc::clone(&arrival.topic), group: Arc::default() };
-    let pairs =
-        core.consumer_state.offsets.iter_after(Some(&start_key)).take_while(|(pair, ..)| pair.topic == arrival.topic);
-    let stale_pairs = pairs.filter(|(_, offsets)| offsets.get(&LMQ_QUEUE_ID) > Some(&max_valid_offset));
-    for pair in stale_pairs.map(|(pair, ..)| pair.clone()).collect::<Vec<_>>() {
-        core.consumer_state.offsets.commit(
-            core.context.time.wall,
-            &pair.topic,
-            &pair.group,
-            LMQ_QUEUE_ID,
-            arrival.queue_offset,
-        );
-        core.lite.leases.revoke(&pair);
-    }
-    core.lite.subscriptions.mark_ready(&arrival.topic, None);
-}
-
-/// Handles the result of a store read.
-pub(in crate::broker) fn on_read_result(
-    core: &mut Core,
-    LiteReadResult(read_outcome): LiteReadResult,
-    actions: &mut Vec<Action>,
-) {
-    let (lite, context) = &mut lite_and_context(core, actions);
-    match read_outcome {
-        ReadOutcome::Popped(popped) => lite.on_pop_result(context, popped),
-        // An ack is inherited if its receipt handle was issued before a restart or failover.
-        ReadOutcome::InheritedAck(ack, is_same_message) => lite.acknowledge_inherited(context, ack, is_same_message),
-        ReadOutcome::Response(request_id, response) => {
-            context.effects.push(LiteEffect::Reply { to: request_id, response: *response })
-        }
-        ReadOutcome::Subscription(request) if lite.is_serving => lite.apply_subscription_request(context, request),
-        ReadOutcome::Subscription(SubscriptionRequest { request_id, .. }) => {
-            context
-                .effects
-                .push(LiteEffect::Reply { to: request_id, response: not_serving_error(context.broker).to_response() });
-        }
-        ReadOutcome::Reset(search, result) => {
-            let request_id = search.request_id;
-            let reset_result = match result {
-                Ok(result) if lite.is_serving => lite.reset(context, search, result),
-                Ok(_) => Err(not_serving_error(context.broker)),
-                Err(reason) => Err(Error::Read { reason }),
-            };
-            context.effects.extend(
-                reset_result.err().map(|error| LiteEffect::Reply { to: request_id, response: error.to_response() }),
-            );
-        }
-        // Ignore the result if the broker has started or stopped serving consumers since the read began.
-        ReadOutcome::ExpiredQueues(generation, _)
-        | ReadOutcome::JournalBatch(generation, _)
-        | ReadOutcome::WildcardQueues(generation, ..)
-            if generation != lite.generation => {}
-        ReadOutcome::ExpiredQueues(_, result) => lite.append_expiries_to_journal(context, result),
-        ReadOutcome::JournalBatch(_, result) => lite.on_replay_batch(context, result),
-        ReadOutcome::WildcardQueues(_, wildcard, queues) => {
-            lite.wildcard_lookups_in_flight -= 1;
-            lite.subscriptions.on_wildcard_listed(&wildcard, queues);
-        }
-    }
 }
 
 /// Logs a warning if appending a journal record failed.
@@ -264,34 +309,6 @@ pub(in crate::broker) fn on_journal_appended(context: &BrokerContext, result: Re
         tracing::warn!(broker = %context.label, %error, "cannot write the lite topic journal; an expiry will be retried, but an eviction lasts only until the \
              next restart or failover");
     }
-}
-
-/// Continues the journal replay and serves suspended polls. Once the journal is replayed, also handles the subscription
-/// requests that waited for it, and starts the periodic sweep for expired lite topics if it is due.
-pub(in crate::broker) fn tick(core: &mut Core, actions: &mut Vec<Action>) {
-    let (lite, context) = &mut lite_and_context(core, actions);
-    if !lite.is_serving {
-        return;
-    }
-    lite.continue_replay(context);
-    if lite.journal.is_replayed() {
-        for request in std::mem::take(&mut lite.deferred_subscriptions) {
-            lite.apply_subscription_request(context, request);
-        }
-        lite.start_sweep_if_due(context);
-    }
-    lite.serve_polls(context);
-}
-
-/// Responds to the waiting requests of a closed connection. At shutdown, `connection` is `None`, which selects all
-/// connections.
-pub(in crate::broker) fn on_connection_closed(
-    core: &mut Core,
-    connection: Option<ConnectionId>,
-    actions: &mut Vec<Action>,
-) {
-    let (lite, context) = &mut lite_and_context(core, actions);
-    lite.respond_to_waiting_requests(context, connection);
 }
 
 /// Converts a handler's result, in which `None` means that the response is sent later.

@@ -14,7 +14,6 @@ mod replicas;
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 
-use super::handler::lite_and_context;
 use super::journal;
 use super::pop::QUEUES_EXAMINED_PER_TURN_MAX;
 use crate::broker::FetchedTable;

@@ -81,7 +81,8 @@ fn a_message_that_races_with_the_expiry_of_its_lite_topic_is_kept() {
         send(master, "a");
         let (mut actions, now) = (Vec::new(), master.now.wall);
         let deletion = LiteDeletion::Expired { queue: "%LMQ%$t$a", end: QueueOffset(1) }.to_string();
-        let (_, mut context) = lite_and_context(&mut master.machine.core, &mut actions);
+        let mut handler = master.machine.core.lite_handler();
+        let (_, mut context) = handler.lite_and_context(&mut actions);
         journal::write(&mut context, LITE_DELETIONS_QUEUE, [deletion]);
         let Some(Action::Append { messages, .. }) = actions.pop() else {
             panic!("the journal must append a deletion record")

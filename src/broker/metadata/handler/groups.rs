@@ -1,23 +1,21 @@
 //! Handlers of the consumer group admin requests (Java: `AdminBrokerProcessor`, `SubscriptionGroupManager`).
 //!
-//! The handlers that update or delete a group return a `GatedResponse`, which is held back until the change is durable.
+//! The handlers that update a group return a `GatedResponse`, which is held back until the change is durable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::broker::clients::Clients;
-use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
-use crate::broker::lite;
 use crate::broker::metadata::Metadata;
 use crate::broker::metadata::groups::GROUPS_MAX;
 use crate::broker::metadata::request_modes::RequestModes;
 use crate::broker::metadata::snapshot::Page;
 use crate::broker::offsets::TopicGroup;
 use crate::broker::offsets::reset_plan::ResetTarget;
+use crate::broker::pop::PopState;
 use crate::broker::responses::GatedResponse;
 use crate::broker::retry::handler::admin::RetryTopics;
 use crate::env::Computation;
@@ -33,7 +31,7 @@ use crate::protocol::headers::slave::WITH_RECORDS_FIELD;
 use crate::protocol::ids::QueueId;
 use crate::protocol::topic_name;
 
-use super::topics::{QUEUES_MAX, check_names_to_delete, remove_retry_topic, requested_page};
+use super::topics::{QUEUES_MAX, check_names_to_delete, requested_page};
 use crate::broker::engine::request::{RequestId, ok, ok_json};
 use crate::broker::metadata::attributes::apply_group_attribute_changes;
 use crate::broker::metadata::persistence::MetadataFile;
@@ -90,49 +88,27 @@ pub(crate) fn check_group(group: &SubscriptionGroupConfig) -> Result<(), Error> 
     Ok(())
 }
 
-/// DELETE_SUBSCRIPTIONGROUP and DELETE_SUBSCRIPTION_GROUP_LIST.
-pub(crate) fn delete_groups(
-    core: &mut Core,
-    request_id: RequestId,
-    command: &Command,
-    actions: &mut Vec<Action>,
-) -> Result<GatedResponse, Error> {
+/// Validates DELETE_SUBSCRIPTIONGROUP or DELETE_SUBSCRIPTION_GROUP_LIST, and returns the groups to delete
+/// (`broker/engine/deletions.rs`).
+pub(crate) fn groups_to_delete(command: &Command) -> Result<GroupDeletions, Error> {
     if command.code == request::DELETE_SUBSCRIPTION_GROUP_LIST {
         let list: GroupDeletions = decode_body(command)?;
         check_names_to_delete("group name", &list.group_name_list)?;
-        for group in &list.group_name_list {
-            delete_group(core, request_id, group, list.clean_offset, actions);
-        }
-    } else {
-        let header = DeleteGroupRequest::decode(&command.ext)?;
-        delete_group(core, request_id, header.group_name, header.clean_offset, actions);
+        return Ok(list);
     }
-    Ok(GatedResponse::after_metadata_change(MetadataFile::Groups, ok()))
+    let header = DeleteGroupRequest::decode(&command.ext)?;
+    Ok(GroupDeletions { clean_offset: header.clean_offset, group_name_list: [header.group_name.to_owned()].into() })
 }
 
-/// Deletes a group and, with `clean_offset`, its offsets, in-flight messages and retries.
-fn delete_group(core: &mut Core, request_id: RequestId, group: &str, clean_offset: bool, actions: &mut Vec<Action>) {
-    let now = core.context.time.wall;
-    // As in Java, a lite group (one bound to a parent topic by `lite.bind.topic`) always loses its offsets, even
-    // without `cleanOffset`. It has offsets in very many queues, and once the group is gone they could no longer be
-    // found for cleanup.
+/// Returns whether a group that is about to be deleted keeps its offsets.
+///
+/// As in Java, a lite group (one bound to a parent topic by `lite.bind.topic`) always loses its offsets, even without
+/// `cleanOffset`. It has offsets in very many queues, and once the group is gone they could no longer be found for
+/// cleanup.
+pub(crate) fn keeps_offsets(metadata: &Metadata, group: &str, clean_offset: bool) -> bool {
     let is_lite =
-        core.metadata.groups.get(group).is_some_and(|(_, config)| config.attributes.contains_key("lite.bind.topic"));
-    lite::handler::admin::delete_group(core, group, actions);
-    let keeps_offsets = !clean_offset && !is_lite;
-    // `RetryTopics` updates the group's pending retries and returns the retry topics to delete with it.
-    for topic in RetryTopics::new(core).before_group_deletion(&group.into(), keeps_offsets) {
-        remove_retry_topic(core, now, topic, actions);
-    }
-    if core.metadata.groups.remove(now, group) {
-        tracing::info!(broker = %core.context.label, group, clean_offset, "group deleted");
-    }
-    if !keeps_offsets {
-        core.consumer_state.offsets.remove_group(now, group);
-    }
-    core.consumer_state.recent_changes.record_offsets_replaced_or_deleted(request_id, Some(group), None);
-    core.clients.consumers.remove_offline_group(group);
-    core.stats.remove_group(group);
+        metadata.groups.get(group).is_some_and(|(_, config)| config.attributes.contains_key("lite.bind.topic"));
+    !clean_offset && !is_lite
 }
 
 /// GET_ALL_SUBSCRIPTIONGROUP_CONFIG: returns all groups, or one page if the client uses pagination.
@@ -209,14 +185,16 @@ pub(crate) fn update_and_get_group_forbidden(
 }
 
 /// CLONE_GROUP_OFFSET: copies the offsets of one topic, or of all the source group's topics. (Java copies nothing if
-/// the header names no topic.)
+/// the header names no topic.) The offsets of lite topics are copied separately.
 pub(crate) fn clone_group_offset(
-    core: &mut Core,
+    metadata: &mut Metadata,
+    consumer_state: &mut ConsumerState,
+    pop: &mut PopState,
+    clients: &Clients,
+    context: &BrokerContext,
     request_id: RequestId,
-    command: &Command,
-    actions: &mut Vec<Action>,
+    header: &CloneGroupOffsetRequest<'_>,
 ) -> Result<GatedResponse, Error> {
-    let header = CloneGroupOffsetRequest::decode(&command.ext)?;
     let (source, target) = (header.src_group, header.dest_group);
     topic_name::check_group(target).map_err(|_| Error::GroupIllegal { group: target.to_owned() })?;
     let named_topic = header.topic.filter(|topic| !topic.trim().is_empty());
@@ -224,40 +202,36 @@ pub(crate) fn clone_group_offset(
         Some(topic) => vec![topic.into()],
         // Skip retry topics: the target group normally does not read the source group's retry topic. If the two do
         // share one, copying its offset would make the target skip its own retries.
-        None => core
-            .consumer_state
-            .offsets
-            .topics_of(source)
-            .filter(|topic| !topic_name::is_retry(topic))
-            .cloned()
-            .collect(),
+        None => {
+            consumer_state.offsets.topics_of(source).filter(|topic| !topic_name::is_retry(topic)).cloned().collect()
+        }
     };
     for topic in topics {
         let source_topic_group = TopicGroup { topic: Arc::clone(&topic), group: source.into() };
         // The request's `offline` flag turns off the check of the source group's subscriptions.
-        let may_copy = header.offline || is_subscribed_or_offline(&core.clients, source, &topic);
-        if !may_copy || source == target || !core.consumer_state.offsets.contains(&source_topic_group) {
+        let may_copy = header.offline || is_subscribed_or_offline(clients, source, &topic);
+        if !may_copy || source == target || !consumer_state.offsets.contains(&source_topic_group) {
             continue;
         }
-        let Ok((_, config)) = core.metadata.topic_or_lmq(&core.context, &topic) else { continue };
+        let Ok((_, config)) = metadata.topic_or_lmq(context, &topic) else { continue };
         let offset_in = |id| {
-            core.consumer_state
+            consumer_state
                 .offsets
                 .committed(&source_topic_group, id)
-                .unwrap_or_else(|| core.context.view.queue_range(&topic, id).max)
+                .unwrap_or_else(|| context.view.queue_range(&topic, id).max)
         };
         let offsets: Vec<_> = (0..config.read_queue_nums).map(QueueId).map(|id| (id, offset_in(id))).collect();
         let target_topic_group = TopicGroup { topic, group: target.into() };
         // For the target group, the copy is an offset reset: retries are discarded from queues that it skips forward.
-        RetryTopics::new(core).before_offset_reset(&target_topic_group, ResetTarget::Offsets, &offsets);
-        core.consumer_state.offsets.clone_group(core.context.time.wall, &target_topic_group.topic, source, target);
+        let mut retry_topics = RetryTopics::new(metadata, &mut consumer_state.offsets, pop, context);
+        retry_topics.before_offset_reset(&target_topic_group, ResetTarget::Offsets, &offsets);
+        consumer_state.offsets.clone_group(context.time.wall, &target_topic_group.topic, source, target);
     }
-    core.pop.on_offsets_replaced();
+    pop.on_offsets_replaced();
     if source != target {
-        core.consumer_state.recent_changes.record_offsets_replaced_or_deleted(request_id, Some(target), named_topic);
-        lite::handler::admin::clone_offsets(core, &header, actions);
+        consumer_state.recent_changes.record_offsets_replaced_or_deleted(request_id, Some(target), named_topic);
     }
-    Ok(GatedResponse::after_metadata_change(MetadataFile::offsets(&core.context.config.store), ok()))
+    Ok(GatedResponse::after_metadata_change(MetadataFile::offsets(&context.config.store), ok()))
 }
 
 /// Returns whether the group subscribes to the topic. Returns true for an offline group, because its subscriptions are

@@ -1,32 +1,22 @@
 //! Handlers of the topic admin requests (Java: `AdminBrokerProcessor`, `TopicConfigManager`).
 //!
-//! A handler that changes a topic returns a `GatedResponse`, which is held back until the change is durable. A
-//! tombstone is the commit log record that marks the deletion of a topic (`tombstone.rs`). In a DLedger group, the
-//! tombstone is not appended here, but by the code that writes topic table changes to the commit log
-//! (`broker/ha/dledger/handler/metadata.rs`).
+//! A handler that changes a topic returns a `GatedResponse`, which is held back until the change is durable.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::auth::RecordScope;
 use crate::broker::clients::Clients;
-use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::filter::retry::{check_may_manage, may_hold_pull_retries};
-use crate::broker::lite;
 use crate::broker::metadata::Metadata;
-use crate::broker::metadata::handler::tombstone::Tombstones;
 use crate::broker::metadata::snapshot::Page;
 use crate::broker::metadata::topics::{TOPICS_MAX, TopicsFile};
 use crate::broker::offsets::ConsumerOffsets;
-use crate::broker::pull::handler::not_found_response;
-use crate::broker::requests::Outcome;
 use crate::broker::responses::GatedResponse;
 use crate::broker::retention::handler::{check_new_retention, note_former_retention, warn_about_lite_retention};
-use crate::broker::retry::handler::admin::RetryTopics;
 use crate::env::Computation;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::group::{GroupList, QuerySubscription};
@@ -40,13 +30,12 @@ use crate::protocol::headers::slave::{AFTER_NAME_FIELD, WITH_RECORDS_FIELD};
 use crate::protocol::headers::topic_admin::{
     AllTopicConfigRequest, AllTopicConfigResponse, CreateTopicRequest, TopicConfigRequest, TopicRequest,
 };
-use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::json;
 use crate::protocol::retention::FORMER_RETENTION;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 
-use crate::broker::engine::request::{RequestId, ok, ok_json};
+use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::metadata::attributes::{apply_topic_attribute_changes, parse_changes};
 use crate::broker::metadata::lookup::TOPICS_FULL;
 use crate::broker::metadata::persistence::MetadataFile;
@@ -62,81 +51,31 @@ pub(super) const PAGE_SIZE_MAX: usize = 2_000;
 /// Maximum number of topics or groups that one request deletes. The broker deletes them within one turn.
 const DELETIONS_PER_REQUEST_MAX: usize = 1_000;
 
-impl Core {
-    /// DELETE_TOPIC_IN_BROKER and DELETE_TOPIC_IN_BROKER_LIST: deletes topics with their queues, consumer offsets and
-    /// stats, and the groups' settings for them. If one name is refused, nothing is deleted. As in Java, a deletion runs
-    /// even if the topic is not in the topic table, because the topic may still have queues.
-    pub(crate) fn delete_topics(
-        &mut self,
-        now: Millis,
-        request_id: RequestId,
-        command: &Command,
-        actions: &mut Vec<Action>,
-    ) -> Result<Outcome, Error> {
-        let names = match command.code {
-            request::DELETE_TOPIC_IN_BROKER_LIST => decode_body::<TopicList>(command)?.topic_list,
-            _ => [TopicRequest::decode(&command.ext)?.topic.to_owned()].into(),
-        };
-        check_names_to_delete("topic", &names)?;
-        let names: Vec<Arc<str>> = names.into_iter().map(Arc::from).collect();
-        let scope = RecordScope::of(command);
-        for name in &names {
-            check_not_system_topic(&self.metadata, name)?;
-            self.metadata.check_not_being_deleted(&self.context, name)?;
-            // A shared retry topic that has a pull group loses only that group's retries, which needs no further right.
-            if !may_hold_pull_retries(&self.metadata, &self.consumer_state.offsets, name) {
-                check_may_manage(&self.consumer_state.offsets, &scope, name)?;
-            }
-        }
-        let mut tombstones = Tombstones::default();
-        for name in &names {
-            self.consumer_state.recent_changes.record_offsets_replaced_or_deleted(request_id, None, Some(name));
-            lite::handler::admin::delete_lite_topics_of(self, name, actions);
-            // The result lists the topics to delete now: normally the requested one and its POP retry topics. It is
-            // empty if the requested topic must stay because two groups share it. For example, `%RETRY%a_b` is both the
-            // pull retry topic of group `a_b` and the POP retry topic of group `a` for topic `b`.
-            for topic in RetryTopics::new(self).prepare_topics_to_delete(name) {
-                match topic == *name {
-                    true => remove_topic(self, now, topic, Some(&mut tombstones), actions),
-                    false => remove_retry_topic(self, now, topic, actions),
-                }
-            }
-        }
-        if let Some(append) = tombstones.into_action(Some(request_id)) {
-            actions.push(append);
-            return Ok(Outcome::Deferred);
-        }
-        Ok(GatedResponse::after_metadata_change(MetadataFile::Topics, ok()).into())
-    }
-
-    /// Deletes a topic's queues and consumer offsets, and clears its state with `clear_topic_state`. The caller is
-    /// responsible for the entry in the topic table and for the tombstone. If a failover can still discard that
-    /// tombstone, the queues stay until the store dispatches it.
-    pub(in crate::broker) fn purge_topic(&mut self, now: Millis, topic: Arc<str>, actions: &mut Vec<Action>) {
-        self.consumer_state.offsets.remove_topic(now, &topic);
-        self.clear_topic_state(&topic, None, actions);
-        if !self.metadata.has_unconfirmed_tombstone(&self.context, &topic) {
-            actions.push(Action::DeleteTopic { topic });
+/// Validates DELETE_TOPIC_IN_BROKER or DELETE_TOPIC_IN_BROKER_LIST, and returns the topics to delete
+/// (`broker/engine/deletions.rs`). If one name is refused, nothing is deleted. As in Java, a topic need not be in the
+/// topic table, because it may still have queues.
+pub(crate) fn topics_to_delete(
+    metadata: &Metadata,
+    offsets: &ConsumerOffsets,
+    context: &BrokerContext,
+    command: &Command,
+) -> Result<Vec<Arc<str>>, Error> {
+    let names = match command.code {
+        request::DELETE_TOPIC_IN_BROKER_LIST => decode_body::<TopicList>(command)?.topic_list,
+        _ => [TopicRequest::decode(&command.ext)?.topic.to_owned()].into(),
+    };
+    check_names_to_delete("topic", &names)?;
+    let names: Vec<Arc<str>> = names.into_iter().map(Arc::from).collect();
+    let scope = RecordScope::of(command);
+    for name in &names {
+        check_not_system_topic(metadata, name)?;
+        metadata.check_not_being_deleted(context, name)?;
+        // A shared retry topic that has a pull group loses only that group's retries, which needs no further right.
+        if !may_hold_pull_retries(metadata, offsets, name) {
+            check_may_manage(offsets, &scope, name)?;
         }
     }
-
-    /// Clears a topic's stats and its transaction, POP and lite state, and ends its long polls. Keeps its queues and
-    /// consumer offsets. In a DLedger group, `record_offset` is the commit log offset of the deletion.
-    pub(in crate::broker) fn clear_topic_state(
-        &mut self,
-        topic: &Arc<str>,
-        record_offset: Option<PhysicalOffset>,
-        actions: &mut Vec<Action>,
-    ) {
-        self.stats.remove_topic(topic);
-        self.transactions.reset_counts(topic);
-        self.pop.on_topic_deleted(topic, record_offset);
-        self.lite.forget_topic(topic);
-        self.consumer_state.broadcast_resets.remove_topic(topic);
-        for pull in self.consumer_state.pending_pulls.release_all(Some(topic)) {
-            actions.push(Action::Reply { to: pull.request_id, response: not_found_response(&self.context, &pull) });
-        }
-    }
+    Ok(names)
 }
 
 /// Checks the list of a request that deletes topics or groups. `kind` is the word for one entry in Java's remarks.
@@ -151,34 +90,6 @@ pub(super) fn check_names_to_delete(kind: &str, names: &BTreeSet<String>) -> Res
         return Ok(());
     };
     Err(Error::InvalidParameter { reason })
-}
-
-/// Deletes a retry topic of a deleted topic or group. Its tombstone deletes the queues on the slaves.
-pub(super) fn remove_retry_topic(core: &mut Core, now: Millis, topic: Arc<str>, actions: &mut Vec<Action>) {
-    let mut tombstones = Tombstones::default();
-    let exists = core.metadata.topics.get(&topic).is_some();
-    remove_topic(core, now, topic, exists.then_some(&mut tombstones), actions);
-    actions.extend(tombstones.into_action(None));
-}
-
-/// Deletes a topic with its queues and offsets, and adds its tombstone to `tombstones`, which the caller must append.
-fn remove_topic(
-    core: &mut Core,
-    now: Millis,
-    topic: Arc<str>,
-    tombstones: Option<&mut Tombstones>,
-    actions: &mut Vec<Action>,
-) {
-    core.metadata.topics.remove(now, &topic);
-    core.metadata.groups.remove_topic(now, &topic);
-    // In a DLedger group, the queues and offsets are deleted only when the deletion is committed.
-    if core.ha.dledger_member().is_none() {
-        if let Some(tombstones) = tombstones {
-            tombstones.add(&mut core.metadata, &core.context, &topic);
-        }
-        tracing::info!(broker = %core.context.label, %topic, "topic deleted");
-        core.purge_topic(now, topic, actions);
-    }
 }
 
 /// UPDATE_AND_CREATE_TOPIC.

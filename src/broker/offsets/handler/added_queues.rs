@@ -5,7 +5,7 @@ use std::ops::Range;
 use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
+use crate::broker::metadata::Metadata;
 use crate::broker::metadata::topics::NewQueues;
 use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::offsets::added_queues::ConsumersElsewhere;
@@ -13,8 +13,12 @@ use crate::protocol::ids::QueueId;
 use crate::protocol::topic_name;
 
 /// Starts this broker's groups in the queues that this turn has added, and looks for the groups of other brokers.
-pub(crate) fn start_groups(core: &mut Core, actions: &mut Vec<Action>) {
-    let Core { metadata, consumer_state, context, .. } = core;
+pub(crate) fn start_groups(
+    metadata: &mut Metadata,
+    consumer_state: &mut ConsumerState,
+    context: &BrokerContext,
+    actions: &mut Vec<Action>,
+) {
     let ConsumerState { offsets, added_queues, .. } = consumer_state;
     for NewQueues { topic, ids } in metadata.topics.take_new_queues() {
         // Every group starts at the first message of its retry topics anyway.
@@ -31,8 +35,12 @@ pub(crate) fn start_groups(core: &mut Core, actions: &mut Vec<Action>) {
 
 /// Starts the groups of other brokers in the new queues. A late result may name a group that is newer than a queue and has
 /// not reached it yet. It too gets all messages, because that is the lesser harm.
-pub(crate) fn on_consumers_found(core: &mut Core, results: &[ConsumersElsewhere]) {
-    let Core { metadata, consumer_state, context, .. } = core;
+pub(crate) fn on_consumers_found(
+    metadata: &Metadata,
+    consumer_state: &mut ConsumerState,
+    context: &BrokerContext,
+    results: &[ConsumersElsewhere],
+) {
     let ConsumerState { offsets, added_queues, .. } = consumer_state;
     for found in results {
         let ConsumersElsewhere { topic, groups, .. } = found;

@@ -2,7 +2,7 @@
 
 pub(crate) mod added_queues;
 pub(crate) mod progress;
-mod reset;
+pub(crate) mod reset;
 
 use super::start::QueueHistory;
 use super::{ConsumerOffsets, TOPIC_GROUPS_MAX};

@@ -25,7 +25,6 @@ use std::sync::Arc;
 
 use crate::auth::possible_group_topic_pairs;
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::filter::retry::{Discard, PULL_GROUP_DELETED, RetryOwner, may_hold_pull_retries};
 use crate::broker::metadata::Metadata;
 use crate::broker::offsets::reset_plan;
@@ -54,9 +53,13 @@ pub(crate) struct RetryTopics<'a> {
 }
 
 impl<'a> RetryTopics<'a> {
-    pub fn new(core: &'a mut Core) -> RetryTopics<'a> {
-        let Core { metadata, consumer_state, pop, context, .. } = core;
-        RetryTopics { metadata, offsets: &mut consumer_state.offsets, pop, context }
+    pub fn new(
+        metadata: &'a mut Metadata,
+        offsets: &'a mut ConsumerOffsets,
+        pop: &'a mut PopState,
+        context: &'a BrokerContext,
+    ) -> RetryTopics<'a> {
+        RetryTopics { metadata, offsets, pop, context }
     }
 
     /// Prepares for an operator's reset of a group to `offsets`, which are sorted by queue. Notifies POP, and discards

@@ -14,19 +14,21 @@
 //! `ha` is the broker's replication state.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::auth::RecordScope;
 use crate::broker::engine::action::{Action, AfterAppend, AfterEscape};
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
 use crate::broker::filter::retry::check_may_store;
 use crate::broker::ha::HaState;
 use crate::broker::metadata::Metadata;
+use crate::broker::metrics::stats::Stats;
+use crate::broker::pop::PopState;
 use crate::broker::pop::inflight::LeaseTable;
 use crate::broker::responses::waiters::Durability;
 use crate::broker::responses::{GatedResponse, ResponseGate};
@@ -34,7 +36,7 @@ use crate::broker::retry::origin::set_origin;
 use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::delay::handler::escape_action;
 use crate::broker::send::handler::apply_delay_level;
-use crate::broker::send::property_limit;
+use crate::broker::send::{QueuePicker, property_limit};
 use crate::protocol::command::Command;
 use crate::protocol::headers::send::{SendBackRequest, SendBackResponse};
 use crate::protocol::ids::{PhysicalOffset, QueueId};
@@ -136,7 +138,17 @@ struct FoundMessage<'a> {
     stored_in: &'a str,
 }
 
-impl Core {
+/// The state that a send-back reads and changes. It may create its group, and the retry or dead letter topic.
+pub(crate) struct SendBackHandler<'a> {
+    pub metadata: &'a mut Metadata,
+    pub queue_picker: &'a mut QueuePicker,
+    pub schedule: &'a ScheduledMessages,
+    pub pop: &'a PopState,
+    pub ha: &'a HaState,
+    pub context: &'a BrokerContext,
+}
+
+impl SendBackHandler<'_> {
     /// Validates a send-back and starts to read its message from the commit log. `on_send_back_read` continues.
     pub(in crate::broker) fn send_back(
         &mut self,
@@ -145,7 +157,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = SendBackRequest::decode(&command.ext)?;
-        let (group, settings) = self.metadata.get_or_create_group_despite_low_memory(&self.context, header.group)?;
+        let (group, settings) = self.metadata.get_or_create_group_despite_low_memory(self.context, header.group)?;
         // The name of a `%LMQ%` group may contain characters that are illegal in the name of its retry topic.
         if self.context.serves_lmq_group(&group) && topic_name::check_group(&group).is_err() {
             return Err(Error::GroupIllegal { group: group.to_string() });
@@ -162,7 +174,7 @@ impl Core {
             scope: RecordScope::with_named_topic(command, header.origin_topic),
             group,
             retry_queue_count: settings.retry_queue_nums,
-            retry_queue: self.pick_queue(settings.retry_queue_nums),
+            retry_queue: self.queue_picker.pick(settings.retry_queue_nums),
             unit_mode: header.unit_mode,
             delay_level: header.delay_level,
             max_reconsume_times: crate::broker::requests::reconsume_times_max(
@@ -207,7 +219,7 @@ impl Core {
             return Err(not_found().concealing_message());
         }
         let found = FoundMessage { record: &record, message, stored_in };
-        on_send_back_record(&mut self.metadata, &self.schedule, &self.ha, &self.context, send_back, found, actions)
+        on_send_back_record(self.metadata, self.schedule, self.ha, self.context, send_back, found, actions)
     }
 }
 
@@ -316,8 +328,43 @@ fn on_send_back_record(
     Ok(())
 }
 
+/// A send-back whose copy the store has appended or rejected.
+pub(in crate::broker) struct AppendedSendBack<'a> {
+    pub group: &'a Arc<str>,
+    /// The topic from which the group first received the message.
+    pub topic: &'a Arc<str>,
+    pub is_dead_letter: bool,
+    pub durability: Durability,
+}
+
+/// Handles the result of appending the copy, and returns the response to the send-back.
+pub(in crate::broker) fn on_appended(
+    stats: &mut Stats,
+    context: &BrokerContext,
+    elapsed: Duration,
+    send_back: &AppendedSendBack<'_>,
+    result: Result<Appended, Error>,
+) -> GatedResponse {
+    let AppendedSendBack { group, topic, is_dead_letter, durability } = *send_back;
+    match result {
+        Ok(appended) => {
+            stats.record_send_back(context.time.steady, topic, group, is_dead_letter);
+            if durability.is_immediate() {
+                stats.record_put_latency(elapsed);
+            }
+            stored_response(&appended, durability)
+        }
+        Err(error) => {
+            if is_dead_letter {
+                warn_dead_letter_failed(context, topic, group, &error);
+            }
+            error.to_response().into()
+        }
+    }
+}
+
 /// Returns the response to a send-back whose copy has been appended.
-pub(in crate::broker) fn stored_response(appended: &Appended, durability: Durability) -> GatedResponse {
+fn stored_response(appended: &Appended, durability: Durability) -> GatedResponse {
     let gate = match durability.is_immediate() {
         true => ResponseGate::Immediate,
         false => ResponseGate::Stored { durability, end: appended.end },

@@ -354,7 +354,9 @@ impl Actor {
                 let _send_result = response.send(SnapshotStart { snapshot, cursor, pair_count, readers });
             }
             Control::NextMetricsChunk(cursor, response) => drop(response.send(self.machine.core.next_chunk(cursor))),
-            Control::GroupView(response) => drop(response.send(group_view(&self.machine.core))),
+            Control::GroupView(response) => {
+                drop(response.send(group_view(&self.machine.core.ha, &self.machine.core.context)))
+            }
             Control::Inspect(inspect) => inspect(&self.machine.core),
             Control::ConnectionClosed(connection) => self.on_connections_closed(&[connection.id()]),
         }

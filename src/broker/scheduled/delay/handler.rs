@@ -20,7 +20,6 @@ use crate::store::{Append, Appended, NewMessage, timers};
 use super::levels::Due;
 use crate::broker::engine::action::{Action, AfterAppend, AfterEscape};
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::engine::internal_messages::schedule_as_timer;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
@@ -37,92 +36,91 @@ use crate::broker::transactions::Transactions;
 /// Delay before a level is read again if the read failed or its next message waits for a topic deletion to finish.
 const RETRY_MILLIS: i64 = 1_000;
 
-impl Core {
-    /// Handles the entries read from a delay level. Due messages are delivered, and the first one that is not due sets
-    /// the time of the next read.
-    pub(crate) fn on_delay_level_read(
-        &mut self,
-        level: usize,
-        from: QueueOffset,
-        entries: Result<Vec<DelayedEntry>, String>,
-        actions: &mut Vec<Action>,
-    ) {
-        let entries = match entries {
-            Ok(entries) => entries,
-            Err(reason) => {
-                tracing::warn!(broker = %self.context.label, level, reason, "cannot read a delay level; the read will be retried");
-                self.schedule.delays.on_read_done(level, from, &[], Some(self.context.time.plus(RETRY_MILLIS)));
-                return;
-            }
-        };
-        let mut next_offset = entries.first().map_or(from, |entry| entry.offset);
-        // A gap before the first entry means that the messages from `from` on are no longer stored here.
-        if next_offset > from {
-            mark_missing_if_others_may_have_it(&mut self.schedule, &self.ha, &self.context, level, from);
+/// Handles the entries read from a delay level. Due messages are delivered, and the first one that is not due sets
+/// the time of the next read.
+pub(crate) fn on_delay_level_read(
+    metadata: &Metadata,
+    schedule: &mut ScheduledMessages,
+    ha: &mut HaState,
+    context: &BrokerContext,
+    level: usize,
+    from: QueueOffset,
+    entries: Result<Vec<DelayedEntry>, String>,
+    actions: &mut Vec<Action>,
+) {
+    let entries = match entries {
+        Ok(entries) => entries,
+        Err(reason) => {
+            tracing::warn!(broker = %context.label, level, reason, "cannot read a delay level; the read will be retried");
+            schedule.delays.on_read_done(level, from, &[], Some(context.time.plus(RETRY_MILLIS)));
+            return;
         }
-        let mut offsets_in_delivery = Vec::new();
-        let mut next_read_at = None;
-        for entry in entries {
-            // Skip a message that was copied forward, because its timer delivers it.
-            if entry.is_copied_forward == Some(true) && self.context.config.timers.enabled && !self.context.is_slave() {
-                next_offset = entry.offset + 1;
-                continue;
-            }
-            let due = self.schedule.delays.due(self.context.time, level, entry.offset, entry.due);
-            let replacement_timer = entry
-                .record
-                .as_ref()
-                .and_then(|record| to_replacement_timer(&self.metadata, &self.context, record, due));
-            // Stop at a message that is not due yet, unless it can be copied forward or dropped as cancelled now.
-            if let (
-                Due::At(due),
-                None | Some(Err(UndeliveredReason::TopicDeletionPending | UndeliveredReason::Unreadable)),
-            ) = (due, &replacement_timer)
-            {
-                next_read_at = Some(due);
-                break;
-            }
-            // It is unknown whether this message already has a copy. The task that read the level did not check,
-            // because retention had not yet selected the file for deletion. Read again to avoid a second copy.
-            if matches!(replacement_timer, Some(Ok(_))) && entry.is_copied_forward.is_none() {
-                next_read_at = Some(self.context.time);
-                break;
-            }
-            if !self.ha.may_start_deliveries(&self.context) {
-                break;
-            }
-            let to_deliver = entry.record.as_ref().map(|record| due_message(&self.metadata, &self.context, record));
-            if matches!(to_deliver, Some(Err(UndeliveredReason::TopicDeletionPending))) {
-                next_read_at = Some(self.context.time.plus(RETRY_MILLIS));
-                break;
-            }
-            next_offset = entry.offset + 1;
-            if matches!(to_deliver, Some(Err(UndeliveredReason::Cancelled))) {
-                continue;
-            }
-            // A message that retention has deleted or that cannot be parsed is undeliverable, and must not block the
-            // level.
-            let Some(Ok(message)) = to_deliver else {
-                tracing::warn!(broker = %self.context.label, level, offset = %entry.offset, "delayed message is gone");
-                // Make a DLedger leader hand over leadership when it can, because another member may have an intact
-                // copy.
-                if let Some(member) = self.ha.log.raft_member.as_mut().filter(|_| entry.is_corrupt) {
-                    member.mark_message_missing();
-                }
-                mark_missing_if_others_may_have_it(&mut self.schedule, &self.ha, &self.context, level, entry.offset);
-                continue;
-            };
-            offsets_in_delivery.push(entry.offset);
-            actions.push(delivery_action(
-                &self.metadata,
-                &self.context,
-                level,
-                entry.offset,
-                replacement_timer.and_then(Result::ok).unwrap_or(message),
-            ));
-        }
-        self.schedule.delays.on_read_done(level, next_offset, &offsets_in_delivery, next_read_at);
+    };
+    let mut next_offset = entries.first().map_or(from, |entry| entry.offset);
+    // A gap before the first entry means that the messages from `from` on are no longer stored here.
+    if next_offset > from {
+        mark_missing_if_others_may_have_it(schedule, ha, context, level, from);
     }
+    let mut offsets_in_delivery = Vec::new();
+    let mut next_read_at = None;
+    for entry in entries {
+        // Skip a message that was copied forward, because its timer delivers it.
+        if entry.is_copied_forward == Some(true) && context.config.timers.enabled && !context.is_slave() {
+            next_offset = entry.offset + 1;
+            continue;
+        }
+        let due = schedule.delays.due(context.time, level, entry.offset, entry.due);
+        let replacement_timer =
+            entry.record.as_ref().and_then(|record| to_replacement_timer(metadata, context, record, due));
+        // Stop at a message that is not due yet, unless it can be copied forward or dropped as cancelled now.
+        if let (
+            Due::At(due),
+            None | Some(Err(UndeliveredReason::TopicDeletionPending | UndeliveredReason::Unreadable)),
+        ) = (due, &replacement_timer)
+        {
+            next_read_at = Some(due);
+            break;
+        }
+        // It is unknown whether this message already has a copy. The task that read the level did not check,
+        // because retention had not yet selected the file for deletion. Read again to avoid a second copy.
+        if matches!(replacement_timer, Some(Ok(_))) && entry.is_copied_forward.is_none() {
+            next_read_at = Some(context.time);
+            break;
+        }
+        if !ha.may_start_deliveries(context) {
+            break;
+        }
+        let to_deliver = entry.record.as_ref().map(|record| due_message(metadata, context, record));
+        if matches!(to_deliver, Some(Err(UndeliveredReason::TopicDeletionPending))) {
+            next_read_at = Some(context.time.plus(RETRY_MILLIS));
+            break;
+        }
+        next_offset = entry.offset + 1;
+        if matches!(to_deliver, Some(Err(UndeliveredReason::Cancelled))) {
+            continue;
+        }
+        // A message that retention has deleted or that cannot be parsed is undeliverable, and must not block the
+        // level.
+        let Some(Ok(message)) = to_deliver else {
+            tracing::warn!(broker = %context.label, level, offset = %entry.offset, "delayed message is gone");
+            // Make a DLedger leader hand over leadership when it can, because another member may have an intact
+            // copy.
+            if let Some(member) = ha.log.raft_member.as_mut().filter(|_| entry.is_corrupt) {
+                member.mark_message_missing();
+            }
+            mark_missing_if_others_may_have_it(schedule, ha, context, level, entry.offset);
+            continue;
+        };
+        offsets_in_delivery.push(entry.offset);
+        actions.push(delivery_action(
+            metadata,
+            context,
+            level,
+            entry.offset,
+            replacement_timer.and_then(Result::ok).unwrap_or(message),
+        ));
+    }
+    schedule.delays.on_read_done(level, next_offset, &offsets_in_delivery, next_read_at);
 }
 
 impl HaState {

@@ -3,8 +3,7 @@
 //!
 //! 1. The connection's task decodes and validates the request and prepares properties, checksums and keys
 //!    (`FastPathSend::prepare`).
-//! 2. The actor checks the topic, assigns offsets and writes the records (`Core::accept_fast_path_send`,
-//!    `Core::on_fast_path_appended`).
+//! 2. The actor checks the topic, assigns offsets and writes the records (`accept`, `on_appended`).
 //! 3. The connection's task builds the message ids and the response (`SendResponseDraft`).
 //!
 //! A send qualifies if it is stored in the queue that it names, and the broker only has to add its usual properties and
@@ -18,11 +17,13 @@ use std::time::Duration;
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::engine::request::RequestId;
+use crate::broker::ha::HaState;
 use crate::broker::metadata::Metadata;
-use crate::broker::metrics::stats::MessageKind;
+use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::requests::check_requirements;
+use crate::broker::responses::PendingResponses;
+use crate::broker::responses::handler::StoredLazyResponse;
 use crate::broker::responses::waiters::Durability;
 use crate::broker::send::handler;
 use crate::broker::send::result::{AppendResponseFields, SendResponseDraft};
@@ -32,7 +33,7 @@ use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::send::SendRequest;
-use crate::protocol::ids::{Millis, Now, PhysicalOffset};
+use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::properties::{Directives, key};
 use crate::protocol::record::NewRecord;
 use crate::protocol::requests::Requirement;
@@ -197,52 +198,55 @@ impl AcceptedSend {
     }
 }
 
-impl Core {
-    /// Accepts the fast-path send that was prepared from `command`. Returns `None` if `command` must take the general
-    /// path instead.
-    pub(in crate::broker) fn accept_fast_path_send(
-        &mut self,
-        now: Now,
-        request_id: RequestId,
-        mut send: Box<FastPathSend>,
-        command: &mut Command,
-    ) -> Option<AcceptedSend> {
-        self.set_time(now);
-        check_requirements(&self.metadata, &self.ha, &self.responses, &self.context, command.code, Requirement::Write)
-            .ok()?;
-        let durability = self.ha.required_durability(&self.context, send.waits_for_store).ok()?;
-        let (topic, config) = send.writable_topic(&self.metadata, &self.context)?;
-        send.sys_flag = handler::stored_sys_flag(send.sys_flag, config);
-        if !send.is_batch {
-            send.add_broker_properties_and_unique_key(topic, &self.context, &mut self.unique_ids);
-        }
-        // The response header reuses the memory of the request header.
-        send.response_draft.recycled_fields = std::mem::take(&mut command.ext);
-        Some(AcceptedSend { request_id, topic: Arc::clone(topic), durability, send })
+/// Accepts the fast-path send that was prepared from `command`. Returns `None` if `command` must take the general
+/// path instead.
+pub(in crate::broker) fn accept(
+    unique_ids: &mut UniqueKeyGenerator,
+    metadata: &Metadata,
+    responses: &PendingResponses,
+    ha: &HaState,
+    context: &BrokerContext,
+    request_id: RequestId,
+    mut send: Box<FastPathSend>,
+    command: &mut Command,
+) -> Option<AcceptedSend> {
+    check_requirements(metadata, ha, responses, context, command.code, Requirement::Write).ok()?;
+    let durability = ha.required_durability(context, send.waits_for_store).ok()?;
+    let (topic, config) = send.writable_topic(metadata, context)?;
+    send.sys_flag = handler::stored_sys_flag(send.sys_flag, config);
+    if !send.is_batch {
+        send.add_broker_properties_and_unique_key(topic, context, unique_ids);
     }
+    // The response header reuses the memory of the request header.
+    send.response_draft.recycled_fields = std::mem::take(&mut command.ext);
+    Some(AcceptedSend { request_id, topic: Arc::clone(topic), durability, send })
+}
 
-    /// Handles the result of appending a fast-path send to the commit log.
-    pub(in crate::broker) fn on_fast_path_appended(
-        &mut self,
-        elapsed: Duration,
-        AcceptedSend { request_id, topic, durability, mut send }: AcceptedSend,
-        result: Result<Appended, AppendError>,
-        actions: &mut Vec<Action>,
-    ) {
-        let appended = match self.ha.check_still_leader(&self.context, result) {
-            Ok(appended) => appended,
-            Err(error) => {
-                return actions.push(handler::count_failed_append_and_reply(&mut self.stats, request_id, &error));
-            }
-        };
-        self.stats.record_append(self.context.time.steady, &topic, Some(send.kind), &appended);
-        if durability.is_immediate() {
-            self.stats.record_put_latency(elapsed);
+/// Handles the result of appending a fast-path send to the commit log. Returns the response, unless the append
+/// failed.
+pub(in crate::broker) fn on_appended(
+    stats: &mut Stats,
+    ha: &HaState,
+    context: &BrokerContext,
+    elapsed: Duration,
+    AcceptedSend { request_id, topic, durability, mut send }: AcceptedSend,
+    result: Result<Appended, AppendError>,
+    actions: &mut Vec<Action>,
+) -> Option<StoredLazyResponse> {
+    let appended = match ha.check_still_leader(context, result) {
+        Ok(appended) => appended,
+        Err(error) => {
+            actions.push(handler::count_failed_append_and_reply(stats, request_id, &error));
+            return None;
         }
-        let end = appended.end;
-        // Frees the request's memory, since the messages are stored.
-        send.messages.release();
-        send.append_fields = AppendResponseFields::new(&self.context, appended);
-        self.respond_to_send(request_id, send, &topic, (durability, end), actions);
+    };
+    stats.record_append(context.time.steady, &topic, Some(send.kind), &appended);
+    if durability.is_immediate() {
+        stats.record_put_latency(elapsed);
     }
+    let end = appended.end;
+    // Frees the request's memory, since the messages are stored.
+    send.messages.release();
+    send.append_fields = AppendResponseFields::new(context, appended);
+    Some(StoredLazyResponse { to: request_id, response: send, topic, durability, end })
 }

@@ -23,20 +23,21 @@ use crate::auth::RecordScope;
 use crate::broker::clients::Clients;
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
 use crate::broker::filter::retry::check_may_store;
+use crate::broker::ha::HaState;
 use crate::broker::metadata::Metadata;
 use crate::broker::metadata::topics::NewTopic;
 use crate::broker::metrics::stats::{MessageKind, Stats};
+use crate::broker::responses::handler::StoredResponse;
 use crate::broker::responses::waiters::Durability;
 use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::timer::enqueue;
 use crate::broker::scheduled::timer::handler::recall;
 use crate::broker::send::unique_ids::UniqueKeyGenerator;
-use crate::broker::send::{light_queues, property_limit};
-use crate::broker::transactions::PreparedHalf;
+use crate::broker::send::{SendState, light_queues, property_limit};
+use crate::broker::transactions::{PreparedHalf, Transactions};
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::command::Command;
 use crate::protocol::headers::send::SendRequest;
@@ -75,7 +76,19 @@ pub struct PendingSend {
     topic_revision: Option<u64>,
 }
 
-impl Core {
+/// The state that a send or a reply message reads and changes before it is appended.
+pub(crate) struct SendHandler<'a> {
+    pub send: &'a mut SendState,
+    pub metadata: &'a mut Metadata,
+    pub transactions: &'a mut Transactions,
+    pub stats: &'a mut Stats,
+    pub clients: &'a Clients,
+    pub schedule: &'a ScheduledMessages,
+    pub ha: &'a HaState,
+    pub context: &'a BrokerContext,
+}
+
+impl SendHandler<'_> {
     /// Validates a send and schedules its append. The response is sent after the append.
     pub(in crate::broker) fn handle_send(
         &mut self,
@@ -86,13 +99,13 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = SendRequest::decode(&command.ext)?;
-        let (topic, config) = check_send_and_resolve_topic(&mut self.metadata, &self.context, now, &header, client)?;
+        let (topic, config) = check_send_and_resolve_topic(self.metadata, self.context, now, &header, client)?;
         let (messages, mut pending) = if header.batch {
             self.prepare_batch(&header, request_id, client, command, topic, &config)?
         } else {
             self.prepare_single(now, &header, request_id, client, command, topic, &config)?
         };
-        self.lmq_reservations.reserve(&self.context, header.topic, &messages.messages)?;
+        self.send.lmq_reservations.reserve(self.context, header.topic, &messages.messages)?;
         pending.response_draft.recycled_fields = std::mem::take(&mut command.ext);
         actions.push(Action::Append { messages, then: AfterAppend::Send(Box::new(pending)) });
         Ok(())
@@ -113,23 +126,22 @@ impl Core {
         // Properties that only a broker sets show that the client is resending a message that was stored before.
         let was_stored_before = directives.has_broker_properties;
         let cleaned_properties = was_stored_before
-            .then(|| super::resend::without_stale_properties(&self.context, header, client_properties))
+            .then(|| super::resend::without_stale_properties(self.context, header, client_properties))
             .flatten();
         let (client_properties, directives) = cleaned_properties
             .as_deref()
             .map_or((client_properties, directives), |text| (text, Directives::parse(text)));
         let is_half = crate::broker::transactions::handler::begins_transaction(header, &directives)?;
         // The response reports this queue, even if the message is stored in a dead letter or internal topic.
-        let mut reported_queue =
-            if header.queue_id.0 < 0 { self.pick_queue(config.write_queue_nums) } else { header.queue_id };
-        let mut properties = copy_with_room_for_broker_properties(&self.context, client_properties);
+        let mut reported_queue = self.send.queue_picker.pick_unless_chosen(header.queue_id, config.write_queue_nums);
+        let mut properties = copy_with_room_for_broker_properties(self.context, client_properties);
         crate::broker::lite::attributes::set_lite_queue_property(config, header.producer_group, &mut properties)?;
-        light_queues::check_dispatch_list(&self.context, header.topic, &properties)?;
+        light_queues::check_dispatch_list(self.context, header.topic, &properties)?;
         let dead_letter_queue = redirect_to_dead_letter_queue(
-            &mut self.metadata,
-            &self.clients,
-            &mut self.stats,
-            &self.context,
+            self.metadata,
+            self.clients,
+            self.stats,
+            self.context,
             header,
             command,
             &mut properties,
@@ -139,15 +151,16 @@ impl Core {
         let (delay_level, is_timer) =
             if dead_letter_queue.is_some() { (0, false) } else { (directives.delay_level, directives.timed) };
         let (mut topic, mut queue) = dead_letter_queue.unwrap_or((topic, reported_queue));
-        let unique_key = complete_properties(&mut self.unique_ids, &self.context, now, &directives, &mut properties);
+        let unique_key =
+            complete_properties(&mut self.send.unique_ids, self.context, now, &directives, &mut properties);
         let mut kind = if is_half { MessageKind::Transaction } else { message_kind(&directives, delay_level) };
         if client_properties.contains(key::PRIORITY)
             && let Some(priority_queue_id) = queue_for_priority(kind, &topic, config, &mut properties)
         {
             (reported_queue, queue, kind) = (priority_queue_id, priority_queue_id, MessageKind::Priority);
         }
-        let durability = self.ha.required_durability(&self.context, directives.waits_for_store)?;
-        apply_delay_level(&self.schedule, delay_level, &mut topic, &mut queue, &mut properties);
+        let durability = self.ha.required_durability(self.context, directives.waits_for_store)?;
+        apply_delay_level(self.schedule, delay_level, &mut topic, &mut queue, &mut properties);
         let mut message = NewMessage {
             topic,
             queue,
@@ -161,18 +174,18 @@ impl Core {
             properties: properties.into(),
             body: command.body.to_bytes(),
         };
-        let timer_slot = if is_timer { enqueue::transform_timer_message(&self.context, &mut message)? } else { None };
+        let timer_slot = if is_timer { enqueue::transform_timer_message(self.context, &mut message)? } else { None };
         // A message that a consumer sends back, or that an acting master forwards, was already accepted by a broker
         // once. It must not be rejected for the size of its properties now, so remove dispensable properties until the
         // rest fit.
         if was_stored_before || topic_name::is_retry(header.topic) {
             property_limit::shrink_to_limit(&mut message);
         }
-        check_may_store(&self.metadata, &RecordScope::of(command), &message)?;
+        check_may_store(self.metadata, &RecordScope::of(command), &message)?;
         let recall_handle =
-            timer_slot.and_then(|slot| recall::encode_handle(&self.context, header.topic, slot, &unique_key));
+            timer_slot.and_then(|slot| recall::encode_handle(self.context, header.topic, slot, &unique_key));
         let half = is_half
-            .then(|| self.transactions.prepare(&self.context, header.producer_group, &mut message))
+            .then(|| self.transactions.prepare(self.context, header.producer_group, &mut message))
             .transpose()?;
         let topic = Arc::clone(&message.topic);
         let response_draft =
@@ -203,7 +216,7 @@ impl Core {
         if topic_name::is_retry(&topic) {
             return Err(Error::MessageIllegal { reason: "batch request does not support retry group".to_owned() });
         }
-        let queue = if header.queue_id.0 < 0 { self.pick_queue(config.write_queue_nums) } else { header.queue_id };
+        let queue = self.send.queue_picker.pick_unless_chosen(header.queue_id, config.write_queue_nums);
         let body = command.body.to_bytes();
         let sys_flag = stored_sys_flag(header.sys_flag, config);
         let mut messages = SmallVec::<[NewMessage; 1]>::new();
@@ -222,7 +235,7 @@ impl Core {
                 properties: body.slice_ref(element.properties),
                 body: body.slice_ref(element.body),
             };
-            batch::prepare_for_store(&self.schedule, &self.context, header, config, &mut message)?;
+            batch::prepare_for_store(self.schedule, self.context, header, config, &mut message)?;
             messages.push(message);
         }
         if messages.is_empty() {
@@ -233,7 +246,7 @@ impl Core {
             let reason = "a batch as a whole cannot be delayed or be a transaction; set the delay on its messages";
             return Err(Error::MessageIllegal { reason: reason.to_owned() });
         }
-        let durability = self.ha.required_durability(&self.context, batch_directives.waits_for_store)?;
+        let durability = self.ha.required_durability(self.context, batch_directives.waits_for_store)?;
         let batch_topics = match messages.iter().all(|message| message.topic == topic) {
             true => Vec::new(),
             false => messages.iter().map(|message| Arc::clone(&message.topic)).collect(),
@@ -252,60 +265,57 @@ impl Core {
         };
         Ok((Append { messages }, pending))
     }
+}
 
-    /// Handles the result of appending the messages of a send to the commit log.
-    pub(in crate::broker) fn on_send_appended(
-        &mut self,
-        elapsed: Duration,
-        mut pending: Box<PendingSend>,
-        result: Result<Appended, Error>,
-        actions: &mut Vec<Action>,
-    ) {
-        let request_id = pending.request_id;
-        let appended = match result {
-            Ok(appended) => appended,
-            Err(error) => {
-                if let Some(group) = pending.topic.strip_prefix(topic_name::DLQ_PREFIX) {
-                    crate::broker::retry::handler::send_back::warn_dead_letter_failed(
-                        &self.context,
-                        &pending.topic,
-                        group,
-                        &error,
-                    );
-                }
-                return actions.push(count_failed_append_and_reply(&mut self.stats, request_id, &error));
+/// Handles the result of appending the messages of a send to the commit log. Returns the response, unless the
+/// append failed.
+pub(in crate::broker) fn on_send_appended(
+    transactions: &mut Transactions,
+    stats: &mut Stats,
+    context: &BrokerContext,
+    elapsed: Duration,
+    mut pending: Box<PendingSend>,
+    result: Result<Appended, Error>,
+    actions: &mut Vec<Action>,
+) -> Option<StoredResponse> {
+    let request_id = pending.request_id;
+    let appended = match result {
+        Ok(appended) => appended,
+        Err(error) => {
+            if let Some(group) = pending.topic.strip_prefix(topic_name::DLQ_PREFIX) {
+                crate::broker::retry::handler::send_back::warn_dead_letter_failed(
+                    context,
+                    &pending.topic,
+                    group,
+                    &error,
+                );
             }
-        };
-        if let Some(half) = pending.half.take() {
-            self.transactions.on_prepared(&self.context, half, &appended);
+            actions.push(count_failed_append_and_reply(stats, request_id, &error));
+            return None;
         }
-        // As in Java, messages stored directly in a retry or dead letter topic are not counted in
-        // `rocketmq_messages_in_total`.
-        let is_retry_or_dlq = topic_name::is_retry(&pending.topic) || topic_name::is_dlq(&pending.topic);
-        if pending.batch_topics.is_empty() {
-            self.stats.record_append(
-                self.context.time.steady,
-                &pending.topic,
-                Some(pending.kind).filter(|_| !is_retry_or_dlq),
-                &appended,
-            );
-        } else {
-            batch::record_stats(&mut self.stats, &self.context, &pending.topic, &pending.batch_topics, &appended);
-        }
-        let (durability, end) = (pending.durability, appended.end);
-        let response = pending.response_draft.into_response(&AppendResponseFields::new(&self.context, appended));
-        if durability.is_immediate() {
-            self.stats.record_put_latency(elapsed);
-        }
-        self.respond_when_stored(request_id, response, (durability, end), pending.topic_revision, actions);
+    };
+    if let Some(half) = pending.half.take() {
+        transactions.on_prepared(context, half, &appended);
     }
-
-    /// Picks a queue for a producer that leaves the choice to the broker. It uses round robin instead of a random
-    /// choice, so that the broker's logic stays deterministic.
-    pub(crate) fn pick_queue(&mut self, queues: i32) -> QueueId {
-        self.next_queue_index = self.next_queue_index.wrapping_add(1) & i32::MAX;
-        QueueId(self.next_queue_index % queues.max(1))
+    // As in Java, messages stored directly in a retry or dead letter topic are not counted in
+    // `rocketmq_messages_in_total`.
+    let is_retry_or_dlq = topic_name::is_retry(&pending.topic) || topic_name::is_dlq(&pending.topic);
+    if pending.batch_topics.is_empty() {
+        stats.record_append(
+            context.time.steady,
+            &pending.topic,
+            Some(pending.kind).filter(|_| !is_retry_or_dlq),
+            &appended,
+        );
+    } else {
+        batch::record_stats(stats, context, &pending.topic, &pending.batch_topics, &appended);
     }
+    let (durability, end) = (pending.durability, appended.end);
+    let response = pending.response_draft.into_response(&AppendResponseFields::new(context, appended));
+    if durability.is_immediate() {
+        stats.record_put_latency(elapsed);
+    }
+    Some(StoredResponse { to: request_id, response, durability, end, topic_revision: pending.topic_revision })
 }
 
 /// Validates the permissions, topic and queue id of a send, creating the topic if allowed (Java:

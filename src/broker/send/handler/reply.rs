@@ -20,13 +20,12 @@ use crate::auth::RecordScope;
 use crate::broker::clients::Clients;
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::filter::retry::check_may_store;
 use crate::broker::ha::HaState;
 use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::responses::waiters::Durability;
-use crate::broker::responses::{GatedResponse, ResponseGate};
+use crate::broker::responses::{GatedReply, GatedResponse, ResponseGate};
 use crate::broker::scheduled::timer::enqueue;
 use crate::broker::send::handler::{apply_delay_level, check_send_and_resolve_topic};
 use crate::broker::send::light_queues;
@@ -39,7 +38,7 @@ use crate::protocol::properties::{self, Directives, key};
 use crate::remoting::ConnectionId;
 use crate::store::{Append, Appended, NewMessage};
 
-use super::{message_kind, stored_sys_flag};
+use super::{SendHandler, message_kind, stored_sys_flag};
 use crate::broker::engine::request::{Client, RequestId, ok};
 
 /// A reply that is being pushed to the requester, or is being stored after the push.
@@ -56,7 +55,7 @@ pub struct PendingReply {
     message: NewMessage,
 }
 
-impl Core {
+impl SendHandler<'_> {
     /// Validates a reply and pushes it to the requester.
     pub(crate) fn handle_reply_message(
         &mut self,
@@ -67,20 +66,18 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = SendRequest::decode(&command.ext)?;
-        let (mut topic, config) =
-            check_send_and_resolve_topic(&mut self.metadata, &self.context, now, &header, client)?;
+        let (mut topic, config) = check_send_and_resolve_topic(self.metadata, self.context, now, &header, client)?;
         let client_properties = header.properties.unwrap_or_default();
         let directives = Directives::parse(client_properties);
         if directives.prepares_transaction {
             return Err(Error::TransactionRejected { broker: self.context.config.addresses.client.to_string() });
         }
-        light_queues::check_dispatch_list(&self.context, header.topic, client_properties)?;
-        let reported_queue =
-            if header.queue_id.0 < 0 { self.pick_queue(config.write_queue_nums) } else { header.queue_id };
+        light_queues::check_dispatch_list(self.context, header.topic, client_properties)?;
+        let reported_queue = self.send.queue_picker.pick_unless_chosen(header.queue_id, config.write_queue_nums);
         let (mut queue, mut properties) = (reported_queue, client_properties.to_owned());
         let scope = RecordScope::of(command);
         scope.label_retry(header.topic, &mut properties);
-        apply_delay_level(&self.schedule, directives.delay_level, &mut topic, &mut queue, &mut properties);
+        apply_delay_level(self.schedule, directives.delay_level, &mut topic, &mut queue, &mut properties);
         let mut message = NewMessage {
             topic,
             queue,
@@ -94,13 +91,13 @@ impl Core {
             properties: properties.into(),
             body: command.body.to_bytes(),
         };
-        enqueue::transform_timer_message(&self.context, &mut message)?;
-        check_may_store(&self.metadata, &scope, &message)?;
+        enqueue::transform_timer_message(self.context, &mut message)?;
+        check_may_store(self.metadata, &scope, &message)?;
         if self.context.config.requests.store_replies {
-            self.lmq_reservations.reserve(&self.context, header.topic, std::slice::from_ref(&message))?;
+            self.send.lmq_reservations.reserve(self.context, header.topic, std::slice::from_ref(&message))?;
         }
         let kind = message_kind(&directives, directives.delay_level);
-        let push = build_push_request(&self.context, &header, client, message.body.clone());
+        let push = build_push_request(self.context, &header, client, message.body.clone());
         let reply = Box::new(PendingReply {
             request_id,
             queue: reported_queue,
@@ -108,41 +105,41 @@ impl Core {
             waits_for_store: directives.waits_for_store,
             message,
         });
-        match requester_connection(&self.clients, client_properties) {
+        match requester_connection(self.clients, client_properties) {
             Ok(requester) => actions.push(Action::PushReply { to: requester, command: push, reply }),
-            Err(error) => store_reply(&self.ha, &mut self.stats, &self.context, reply, Err(error), actions),
+            Err(error) => store_reply(self.ha, self.stats, self.context, reply, Err(error), actions),
         }
         Ok(())
     }
+}
 
-    /// Handles the result of appending a reply to the commit log, and responds to the replier. `elapsed` is recorded as
-    /// the put latency unless the response must wait for the flush or replication.
-    pub(in crate::broker) fn on_reply_stored(
-        &mut self,
-        elapsed: Duration,
-        (reply, push_result, durability): (&PendingReply, Result<(), Error>, Durability),
-        result: Result<Appended, Error>,
-        actions: &mut Vec<Action>,
-    ) {
-        let appended = match result {
-            Ok(appended) => appended,
-            Err(error) => {
-                return on_reply_store_failed(&mut self.stats, &self.context, reply, push_result, &error, actions);
-            }
-        };
-        self.stats.record_append(self.context.time.steady, &reply.message.topic, Some(reply.kind), &appended);
-        // Report a failed push without waiting for the flush. If that wait timed out, the push error would be replaced
-        // by FLUSH_DISK_TIMEOUT, which clients treat as success.
-        let must_wait = push_result.is_ok() && !durability.is_immediate();
-        // The gate is the condition that must hold before the response is sent.
-        let gate =
-            if must_wait { ResponseGate::Stored { durability, end: appended.end } } else { ResponseGate::Immediate };
-        if !must_wait {
-            self.stats.record_put_latency(elapsed);
+/// Handles the result of appending a reply to the commit log, and returns the response to the replier. `elapsed` is
+/// recorded as the put latency unless the response must wait for the flush or replication.
+pub(in crate::broker) fn on_reply_stored(
+    stats: &mut Stats,
+    context: &BrokerContext,
+    elapsed: Duration,
+    (reply, push_result, durability): (&PendingReply, Result<(), Error>, Durability),
+    result: Result<Appended, Error>,
+) -> GatedReply {
+    let appended = match result {
+        Ok(appended) => appended,
+        Err(error) => {
+            let response = on_reply_store_failed(stats, context, reply, push_result, &error);
+            return GatedReply { to: reply.request_id, response: response.into() };
         }
-        let response = response_to_replier(&self.context, push_result, reply.queue, Some(&appended));
-        self.respond(reply.request_id, GatedResponse { response, gate }, actions);
+    };
+    stats.record_append(context.time.steady, &reply.message.topic, Some(reply.kind), &appended);
+    // Report a failed push without waiting for the flush. If that wait timed out, the push error would be replaced
+    // by FLUSH_DISK_TIMEOUT, which clients treat as success.
+    let must_wait = push_result.is_ok() && !durability.is_immediate();
+    // The gate is the condition that must hold before the response is sent.
+    let gate = if must_wait { ResponseGate::Stored { durability, end: appended.end } } else { ResponseGate::Immediate };
+    if !must_wait {
+        stats.record_put_latency(elapsed);
     }
+    let response = response_to_replier(context, push_result, reply.queue, Some(&appended));
+    GatedReply { to: reply.request_id, response: GatedResponse { response, gate } }
 }
 
 /// Handles the requester's response to a pushed reply, or the failure of the push.
@@ -182,22 +179,24 @@ fn store_reply(
             actions
                 .push(Action::Append { messages, then: AfterAppend::ReplyMessage { reply, push_result, durability } });
         }
-        Err(error) => on_reply_store_failed(stats, context, &reply, push_result, &error, actions),
+        Err(error) => {
+            let response = on_reply_store_failed(stats, context, &reply, push_result, &error);
+            actions.push(Action::Reply { to: reply.request_id, response });
+        }
     }
 }
 
+/// Counts and logs the failure, and returns the response to the replier.
 fn on_reply_store_failed(
     stats: &mut Stats,
     context: &BrokerContext,
     reply: &PendingReply,
     push_result: Result<(), Error>,
     error: &Error,
-    actions: &mut Vec<Action>,
-) {
+) -> Command {
     stats.put_failed += 1;
     tracing::warn!(broker = %context.label, topic = %reply.message.topic, %error, "failed to store a reply message; the push to the requester is unaffected");
-    let response = response_to_replier(context, push_result, reply.queue, None);
-    actions.push(Action::Reply { to: reply.request_id, response });
+    response_to_replier(context, push_result, reply.queue, None)
 }
 
 /// Returns the connection of the requester named in the reply's properties.

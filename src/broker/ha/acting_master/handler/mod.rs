@@ -4,20 +4,19 @@
 //! In the pre-online phase, a starting broker synchronizes with the other members of its group before it serves
 //! clients. A master "leads" once it has started its own epoch and may write the commit log. A master "resyncs" if an
 //! operator has created the file `give-way`, which makes it discard its log and replicate that of a slave.
-//!
-//! `Core` is the state of the whole broker.
 
 pub(crate) mod step_down;
 
 use crate::broker::engine::action::{Action, AfterCall};
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
 use crate::broker::ha::member_group::{Members, OnlineStatus};
 use crate::broker::ha::upstream::MasterAddresses;
+use crate::broker::metadata::Metadata;
 use crate::broker::offsets::ConsumerOffsets;
+use crate::broker::pop::PopState;
 use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::timer::handler::dequeue::on_checkpoint_response;
 use crate::protocol::body::epochs::EpochEntryCache;
@@ -47,9 +46,19 @@ const EMPTY_RESYNC_SOURCE_ERROR: &str = "the slave has no commit log to replicat
 /// EXCHANGE_BROKER_HA_INFO and GET_ALL_DELAY_OFFSET).
 const RESPONSE_TIMEOUT_MILLIS: u64 = 3_000;
 
-impl Core {
+/// The state that a pre-online broker brings up to date with the responses of the other members.
+pub(crate) struct PreOnlineSync<'a> {
+    pub ha: &'a mut HaState,
+    pub metadata: &'a mut Metadata,
+    pub consumer_state: &'a mut ConsumerState,
+    pub schedule: &'a mut ScheduledMessages,
+    pub pop: &'a mut PopState,
+    pub context: &'a BrokerContext,
+}
+
+impl PreOnlineSync<'_> {
     /// Handles the response to a request of the pre-online phase, or its failure.
-    pub(in crate::broker) fn on_pre_online_response(
+    pub(in crate::broker) fn on_response(
         &mut self,
         now: Millis,
         query: PreOnlineQuery,
@@ -69,7 +78,7 @@ impl Core {
             response::REQUEST_CODE_NOT_SUPPORTED if query == PreOnlineQuery::StepDown => Ok(Command::default()),
             code => Err(format!("code {code}: {}", response.remark.as_deref().unwrap_or("no remark"))),
         });
-        let result = response.and_then(|response| self.apply_pre_online_response(now, query, &response, actions));
+        let result = response.and_then(|response| self.apply_response(now, query, &response, actions));
         if let Some(pre_online) = &mut self.ha.group.pre_online {
             pre_online.on_response(self.context.time.steady, result);
         }
@@ -78,7 +87,7 @@ impl Core {
     /// Applies a member's response. Returns the offset to catch up to if the response shows that the member has a
     /// longer commit log. Even large tables are parsed and merged here rather than on the compute pool, because the
     /// broker has no clients to delay yet.
-    fn apply_pre_online_response(
+    fn apply_response(
         &mut self,
         now: Millis,
         query: PreOnlineQuery,
@@ -86,7 +95,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<Option<PhysicalOffset>, String> {
         match query {
-            PreOnlineQuery::LogEpochs => return self.ha.fetch_if_longer_log(&self.context, response, actions),
+            PreOnlineQuery::LogEpochs => return self.ha.fetch_if_longer_log(self.context, response, actions),
             PreOnlineQuery::ExchangeHaInfo if self.context.is_slave() => {
                 let info = ExchangeHaInfo::decode(&response.ext).map_err(|error| error.to_string())?;
                 follow_master(&info, actions);
@@ -105,13 +114,13 @@ impl Core {
                 tracing::info!(broker = %self.context.label, changed, "merged the consumer groups of a slave");
             }
             PreOnlineQuery::StepDown => {
-                self.pop.receive_handover(&self.ha.group.queried_address, &response.body.to_bytes(), &self.context)?;
+                self.pop.receive_handover(&self.ha.group.queried_address, &response.body.to_bytes(), self.context)?;
             }
             PreOnlineQuery::DelayOffsets => {
                 self.schedule.delays.merge_offsets(&response.body.to_bytes()).map_err(|error| error.to_string())?;
-                resume_delays(&mut self.schedule, &self.ha, &self.context);
+                resume_delays(self.schedule, self.ha, self.context);
             }
-            PreOnlineQuery::Timers => on_checkpoint_response(&mut self.schedule, response),
+            PreOnlineQuery::Timers => on_checkpoint_response(self.schedule, response),
             PreOnlineQuery::ConsumerOffsets => {
                 let offsets = ConsumerOffsets::from_json(&oversized::decompressed_body(response)?)
                     .map_err(|error| error.to_string())?;
@@ -124,7 +133,7 @@ impl Core {
                 // A slave can receive consumer offsets before the messages that they refer to, so the merged offsets
                 // may lie beyond the ends of this master's queues.
                 if self.ha.group.pre_online.as_ref().is_some_and(|pre_online| pre_online.has_lost_power) {
-                    clamp_offsets_after_power_loss(&mut self.consumer_state, &mut self.ha, &self.context);
+                    clamp_offsets_after_power_loss(self.consumer_state, self.ha, self.context);
                 }
             }
         }

@@ -10,11 +10,13 @@
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
 use crate::broker::ha::acting_master::SteppedDown;
+use crate::broker::pop::PopState;
+use crate::broker::scheduled::ScheduledMessages;
+use crate::broker::transactions::Transactions;
 use crate::protocol::command::Command;
 
 /// A slave resumes its work if its master neither repeats the step-down request nor registers within this time.
@@ -24,11 +26,20 @@ const STEP_DOWN_TIMEOUT_MILLIS: i64 = 10_000;
 /// may be done twice. The value exceeds the 3 s timeout for forwarding a message to another master.
 const DRAIN_TIMEOUT_MILLIS: i64 = 5_000;
 
-impl Core {
+/// The features whose work an acting master stops when it steps down.
+pub(crate) struct StepDown<'a> {
+    pub ha: &'a mut HaState,
+    pub schedule: &'a mut ScheduledMessages,
+    pub transactions: &'a mut Transactions,
+    pub pop: &'a mut PopState,
+    pub context: &'a BrokerContext,
+}
+
+impl StepDown<'_> {
     /// Handles the STEP_DOWN request. A slave that is not the acting master steps down too, because it could otherwise
     /// start acting before its master has registered. The request has no effect in DLedger or Controller mode, where
     /// roles come from elections.
-    pub(in crate::broker) fn handle_step_down_request(&mut self, actions: &mut Vec<Action>) -> Result<Command, Error> {
+    pub(in crate::broker) fn handle_request(&mut self, actions: &mut Vec<Action>) -> Result<Command, Error> {
         let is_acting_master_enabled = self.context.config.group.acting_master;
         if !self.context.is_slave() || !is_acting_master_enabled || self.context.config.uses_elections() {
             return Ok(ok());
@@ -41,7 +52,7 @@ impl Core {
         if self.ha.group.is_acting_master() && !is_settled && now.since(first_request_at) < DRAIN_TIMEOUT_MILLIS {
             return Err(Error::Busy { reason: "this slave is still forwarding messages to other masters".to_owned() });
         }
-        Ok(Command { body: self.pop.hand_over(&self.context).into(), ..ok() })
+        Ok(Command { body: self.pop.hand_over(self.context).into(), ..ok() })
     }
 
     /// Keeps timers, transaction checks and POP long polls from starting new work until the step-down expires. Clears a
@@ -49,10 +60,10 @@ impl Core {
     pub(in crate::broker) fn pause_while_stepped_down(&mut self, actions: &mut Vec<Action>) {
         let now = self.context.time.steady;
         self.ha.group.stepped_down.take_if(|stepped_down| stepped_down.until <= now);
-        if self.ha.group.stepped_down.is_some() && self.ha.performs_master_duties(&self.context) {
+        if self.ha.group.stepped_down.is_some() && self.ha.performs_master_duties(self.context) {
             self.schedule.timers.pause(now);
-            self.transactions.cancel_check_round(&self.context);
-            self.pop.cancel_polls(&self.context, actions);
+            self.transactions.cancel_check_round(self.context);
+            self.pop.cancel_polls(self.context, actions);
         }
     }
 }

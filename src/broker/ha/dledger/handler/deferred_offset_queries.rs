@@ -9,20 +9,21 @@
 //! reset waits for that dispatch. Otherwise, a reset to the end of the queue would set the offset before the message,
 //! and the consumer group would still receive the message.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
 use crate::broker::ha::dledger::deferred_queries::{DeferredQueries, DeferredQuery, unknown_commit_offset_error};
 use crate::broker::lite;
+use crate::broker::metadata::Metadata;
 use crate::broker::offsets::reset_lookup::ResetLookup;
 use crate::protocol::command::Command;
 use crate::protocol::headers::offset::QueryConsumerOffsetRequest;
-use crate::protocol::ids::{Millis, Moment, PhysicalOffset};
+use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::protocol::requests::Requirement;
 
 fn reject_reset(lookup: &ResetLookup) -> Action {
@@ -30,50 +31,67 @@ fn reject_reset(lookup: &ResetLookup) -> Action {
     Action::Reply { to: lookup.request_id, response: Error::Busy { reason }.to_response() }
 }
 
-impl Core {
-    /// Looks up the target offsets of a reset, as soon as all messages acknowledged so far are in their queues.
-    pub(in crate::broker) fn look_up_reset_offsets(&mut self, lookup: ResetLookup, actions: &mut Vec<Action>) {
-        match self.ha.acknowledged_end(&self.context).filter(|end| self.context.view.dispatched() < *end) {
-            Some(_) if self.deferred_queries.is_reset_queue_full() => actions.push(reject_reset(&lookup)),
-            Some(end) => self.deferred_queries.defer_reset(lookup, end, self.context.time.steady),
-            None => actions.push(self.reset_lookup_action(lookup)),
-        }
+/// Looks up the target offsets of a reset, as soon as all messages acknowledged so far are in their queues.
+pub(in crate::broker) fn look_up_reset_offsets(
+    deferred_queries: &mut DeferredQueries,
+    metadata: &Metadata,
+    ha: &HaState,
+    context: &BrokerContext,
+    lookup: ResetLookup,
+    actions: &mut Vec<Action>,
+) {
+    match ha.acknowledged_end(context).filter(|end| context.view.dispatched() < *end) {
+        Some(_) if deferred_queries.is_reset_queue_full() => actions.push(reject_reset(&lookup)),
+        Some(end) => deferred_queries.defer_reset(lookup, end, context.time.steady),
+        None => actions.push(reset_lookup_action(metadata, lookup)),
     }
+}
 
-    fn reset_lookup_action(&self, lookup: ResetLookup) -> Action {
-        match lite::handler::admin::consumes_lite_topics(&self.metadata, &lookup.group, &lookup.topic) {
-            true => lite::handler::admin::offset_reset_action(lookup),
-            false => Action::Scan(Arc::new(lookup)),
-        }
+fn reset_lookup_action(metadata: &Metadata, lookup: ResetLookup) -> Action {
+    if lite::handler::admin::consumes_lite_topics(metadata, &lookup.group, &lookup.topic) {
+        lite::handler::admin::offset_reset_action(lookup)
+    } else {
+        Action::Scan(Arc::new(lookup))
     }
+}
 
-    fn process_deferred_resets(&mut self, actions: &mut Vec<Action>) {
-        while let Some((lookup, is_dispatched)) = self.deferred_queries.pop_due_reset(&self.context) {
-            actions.push(if is_dispatched && !self.context.is_slave() {
-                self.reset_lookup_action(lookup)
-            } else {
-                reject_reset(&lookup)
-            });
-        }
+/// Continues or rejects the waiting offset resets that are due.
+pub(in crate::broker) fn process_deferred_resets(
+    deferred_queries: &mut DeferredQueries,
+    metadata: &Metadata,
+    context: &BrokerContext,
+    actions: &mut Vec<Action>,
+) {
+    while let Some((lookup, is_dispatched)) = deferred_queries.pop_due_reset(context) {
+        actions.push(if is_dispatched && !context.is_slave() {
+            reset_lookup_action(metadata, lookup)
+        } else {
+            reject_reset(&lookup)
+        });
     }
+}
 
-    /// Handles all waiting queries once the max offsets are known. Until then, rejects those that have timed out. Also
-    /// continues or rejects the waiting offset resets that are due.
-    pub(in crate::broker) fn process_deferred_queries(&mut self, now: Millis, actions: &mut Vec<Action>) {
-        self.process_deferred_resets(actions);
-        if !self.deferred_queries.has_queries() {
-            return;
-        }
-        if self.ha.knows_max_offsets(&self.context) {
-            for DeferredQuery { request_id: to, client, command, .. } in self.deferred_queries.take_queries() {
-                self.handle_request(now, to, &client, command, actions);
-            }
-        }
-        while let Some(DeferredQuery { request_id: to, .. }) =
-            self.deferred_queries.pop_expired_query(self.context.time.steady)
-        {
-            actions.push(Action::Reply { to, response: unknown_commit_offset_error().to_response() });
-        }
+/// Removes and returns all waiting queries if the max offsets are now known. The caller must handle them.
+pub(in crate::broker) fn take_answerable_queries(
+    deferred_queries: &mut DeferredQueries,
+    ha: &HaState,
+    context: &BrokerContext,
+) -> VecDeque<DeferredQuery> {
+    if deferred_queries.has_queries() && ha.knows_max_offsets(context) {
+        deferred_queries.take_queries()
+    } else {
+        VecDeque::new()
+    }
+}
+
+/// Rejects the waiting queries that have timed out.
+pub(in crate::broker) fn reject_expired_queries(
+    deferred_queries: &mut DeferredQueries,
+    context: &BrokerContext,
+    actions: &mut Vec<Action>,
+) {
+    while let Some(query) = deferred_queries.pop_expired_query(context.time.steady) {
+        actions.push(Action::Reply { to: query.request_id, response: unknown_commit_offset_error().to_response() });
     }
 }
 
@@ -127,7 +145,7 @@ pub(crate) fn must_defer_query(
     needs_max_offset && !ha.knows_max_offsets(context)
 }
 
-/// Returns when [`Core::process_deferred_queries`] must next run. `Moment(0)` means immediately.
+/// Returns when a waiting query or reset must next be looked at. `Moment(0)` means immediately.
 pub(in crate::broker) fn deferred_queries_deadline(
     ha: &HaState,
     deferred_queries: &DeferredQueries,

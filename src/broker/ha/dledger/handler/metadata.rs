@@ -33,8 +33,7 @@
 //! - A member that does not lead has no pending changes.
 //! - The files contain only committed changes.
 //!
-//! `Core` is the state of the whole broker. The handlers of requests edit its tables, and this module turns those edits
-//! into records.
+//! The handlers of requests edit the tables, and this module turns those edits into records.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -45,173 +44,162 @@ use smallvec::smallvec;
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::consumption::ConsumerState;
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
-use crate::broker::ha::dledger::handler::offsets::{
-    advance_offsets_position, apply_if_offsets_record, init_offsets_position,
-};
+use crate::broker::ha::dledger::handler::offsets::{apply_if_offsets_record, init_offsets_position};
 use crate::broker::ha::dledger::metadata_record::{MetadataChange, RECORD_BYTES_MAX};
 use crate::broker::metadata::Metadata;
 use crate::broker::metadata::handler::tombstone;
-use crate::broker::metadata::persistence::MetadataFile;
+use crate::broker::metadata::persistence::{MetadataFile, MetadataWrites};
 use crate::broker::metadata::table::Table as _;
 use crate::broker::metadata::uncommitted::PendingChange;
 use crate::broker::responses::waiters::Durability;
-use crate::broker::responses::{GatedResponse, ResponseGate};
+use crate::broker::responses::{GatedBatch, ResponseGate};
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
 use crate::store::{Append, Appended, ReadError, ReadMode};
 
-impl Core {
-    /// Returns the offset of the oldest change that has not been saved to a metadata file. Retention must keep the log
-    /// from there on.
-    #[must_use]
-    pub fn oldest_unsaved_metadata_change(&self) -> Option<PhysicalOffset> {
-        self.metadata
-            .uncommitted
-            .unsaved_topics
-            .oldest()
-            .into_iter()
-            .chain(self.metadata.uncommitted.unsaved_groups.oldest())
-            .min()
-    }
+/// Returns the offset of the oldest change that has not been saved to a metadata file. Retention must keep the log
+/// from there on.
+pub(in crate::broker) fn oldest_unsaved_metadata_change(metadata: &Metadata) -> Option<PhysicalOffset> {
+    metadata.uncommitted.unsaved_topics.oldest().into_iter().chain(metadata.uncommitted.unsaved_groups.oldest()).min()
+}
 
-    /// Handles the result of appending the record of the pending change numbered `sequence`. On success, `responses`
-    /// are sent once the record is committed. If the append failed, all later appends failed too, so this change and
-    /// all later ones are undone.
-    pub(in crate::broker) fn on_metadata_change_appended(
-        &mut self,
-        now: Millis,
-        sequence: u64,
-        responses: Vec<(RequestId, Command)>,
-        result: Result<Appended, Error>,
-        actions: &mut Vec<Action>,
-    ) {
-        let index = self.metadata.uncommitted.pending.partition_point(|pending| pending.sequence < sequence);
-        match result {
-            Ok(appended) => {
-                if let Some(pending) = self.metadata.uncommitted.pending.get_mut(index) {
-                    pending.record_offset = appended.physical_offsets.first().copied();
-                    if let Some(topic) = &pending.deleted_topic {
-                        self.metadata.uncommitted.being_deleted.insert(Arc::clone(topic), appended.end);
-                    }
-                }
-                let durability = Durability { commit: true, ..Durability::default() };
-                let gate = ResponseGate::Stored { durability, end: appended.end };
-                for (to, response) in responses {
-                    self.respond(to, GatedResponse { response, gate }, actions);
+/// Handles the result of appending the record of the pending change numbered `sequence`. On success, `responses`
+/// are sent once the record is committed. If the append failed, all later appends failed too, so this change and
+/// all later ones are undone.
+pub(in crate::broker) fn on_metadata_change_appended(
+    metadata: &mut Metadata,
+    now: Millis,
+    sequence: u64,
+    responses: Vec<(RequestId, Command)>,
+    result: Result<Appended, Error>,
+) -> GatedBatch {
+    let index = metadata.uncommitted.pending.partition_point(|pending| pending.sequence < sequence);
+    match result {
+        Ok(appended) => {
+            if let Some(pending) = metadata.uncommitted.pending.get_mut(index) {
+                pending.record_offset = appended.physical_offsets.first().copied();
+                if let Some(topic) = &pending.deleted_topic {
+                    metadata.uncommitted.being_deleted.insert(Arc::clone(topic), appended.end);
                 }
             }
-            Err(error) => {
-                undo_changes(&mut self.metadata, now, index);
-                actions
-                    .extend(responses.iter().map(|(to, _)| Action::Reply { to: *to, response: error.to_response() }));
-            }
+            let durability = Durability { commit: true, ..Durability::default() };
+            GatedBatch { responses, gate: ResponseGate::Stored { durability, end: appended.end } }
+        }
+        Err(error) => {
+            undo_changes(metadata, now, index);
+            let responses = responses.into_iter().map(|(to, _)| (to, error.to_response())).collect();
+            GatedBatch { responses, gate: ResponseGate::Immediate }
         }
     }
+}
 
-    /// Applies committed records of metadata changes and of consumer offsets, in log order. A record may be dispatched
-    /// again after a restart. A table that already contains the change then skips it, but the record's other effects,
-    /// such as clearing the state of a deleted topic, are repeated.
-    pub(in crate::broker) fn on_metadata_changes_dispatched(
-        &mut self,
-        now: Millis,
-        records: &[(PhysicalOffset, Bytes)],
-        actions: &mut Vec<Action>,
-    ) {
-        for (start, bytes) in records {
-            if apply_if_offsets_record(&mut self.consumer_state, &self.ha, &self.context, *start, bytes) {
-                continue;
-            }
-            let is_pending =
-                self.metadata.uncommitted.pending.front().is_some_and(|oldest| oldest.record_offset == Some(*start));
-            if is_pending {
-                self.metadata.uncommitted.pending.pop_front();
-            }
-            let Some((end, change)) = parse_change(&self.context, *start, bytes) else { continue };
-            let deleted_topic = change.deleted_topic().cloned();
-            commit_change(&mut self.metadata, now, (*start, end), change, is_pending);
-            if let Some(topic) = deleted_topic {
-                tracing::info!(broker = %self.context.label, %topic, "topic deleted");
-                // Remove the topic's consumer offsets, unless `adopt_undispatched_changes` has already done so.
-                if !self.metadata.uncommitted.deletions_applied_early.remove(start) {
-                    self.consumer_state.offsets.on_topic_deleted(now, *start, &topic);
-                }
-                self.clear_topic_state(&topic, Some(*start), actions);
-            }
-        }
-        advance_offsets_position(&mut self.consumer_state, &self.context);
-        finish_dispatched_deletions(&mut self.metadata, &self.context);
+/// Applies a committed record of a metadata change or of consumer offsets. Records must be applied in log order. If
+/// the record deletes a topic, returns that topic, whose state in the other features the caller must clear.
+///
+/// A record may be dispatched again after a restart. A table that already contains the change then skips it, but
+/// the record's other effects are repeated.
+pub(in crate::broker) fn apply_dispatched_record(
+    metadata: &mut Metadata,
+    consumer_state: &mut ConsumerState,
+    ha: &HaState,
+    context: &BrokerContext,
+    start: PhysicalOffset,
+    bytes: &Bytes,
+) -> Option<Arc<str>> {
+    if apply_if_offsets_record(consumer_state, ha, context, start, bytes) {
+        return None;
     }
-
-    /// Turns the undispatched changes in the log into pending changes, as if this member had written them. Called when
-    /// the member becomes leader. `end` is the end of the log at that time.
-    pub fn adopt_undispatched_changes(
-        &mut self,
-        now: Millis,
-        records: &[(PhysicalOffset, Bytes)],
-        end: PhysicalOffset,
-    ) {
-        let dispatched = self.context.view.dispatched();
-        for (start, bytes) in records {
-            if apply_if_offsets_record(&mut self.consumer_state, &self.ha, &self.context, *start, bytes) {
-                continue;
-            }
-            let Some((_, change)) = parse_change(&self.context, *start, bytes) else { continue };
-            if let Some(topic) = change.deleted_topic() {
-                // The old leader may have recreated the topic after this deletion and stored messages for it. Until
-                // they are dispatched, the topic's next queue offsets still come from the queues that are about to be
-                // removed. The topic therefore accepts no messages until the log is dispatched up to `end`.
-                self.metadata.uncommitted.being_deleted.insert(Arc::clone(topic), end);
-                // Later consumer offset records may belong to a recreated topic, so the deleted topic's consumer
-                // offsets are removed now, before those records are applied.
-                self.consumer_state.offsets.on_topic_deleted(now, *start, topic);
-                self.metadata.uncommitted.deletions_applied_early.insert(*start);
-            }
-            if *start < dispatched {
-                // The record was dispatched while the undispatched records were being scanned.
-                continue;
-            }
-            let is_topic = match change {
-                MetadataChange::Topic { name, config } if *start >= self.metadata.topics.committed_position() => {
-                    self.metadata.topics.apply_uncommitted(now, &name, config.map(Arc::new));
-                    true
-                }
-                MetadataChange::Group { name, entry } if *start >= self.metadata.groups.committed_position() => {
-                    self.metadata.groups.apply_uncommitted(now, &name, entry);
-                    false
-                }
-                _ => continue,
-            };
-            let sequence = self.metadata.uncommitted.next_sequence;
-            self.metadata.uncommitted.next_sequence += 1;
-            self.metadata.uncommitted.pending.push_back(PendingChange {
-                sequence,
-                is_topic,
-                deleted_topic: None,
-                record_offset: Some(*start),
-            });
-        }
+    let now = context.time.wall;
+    let is_pending = metadata.uncommitted.pending.front().is_some_and(|oldest| oldest.record_offset == Some(start));
+    if is_pending {
+        metadata.uncommitted.pending.pop_front();
     }
+    let (end, change) = parse_change(context, start, bytes)?;
+    let deleted_topic = change.deleted_topic().cloned();
+    commit_change(metadata, now, (start, end), change, is_pending);
+    let topic = deleted_topic?;
+    tracing::info!(broker = %context.label, %topic, "topic deleted");
+    // Remove the topic's consumer offsets, unless `adopt_undispatched_changes` has already done so.
+    if !metadata.uncommitted.deletions_applied_early.remove(&start) {
+        consumer_state.offsets.on_topic_deleted(now, start, &topic);
+    }
+    Some(topic)
+}
 
-    /// Returns whether an empty log may start at a nonzero offset. A DLedger member whose log starts there misses the
-    /// earlier metadata records, so it must first have a leader's tables on disk. Otherwise it could be elected with
-    /// tables that no leader ever had.
-    #[must_use]
-    pub fn has_tables_for_nonzero_start(&self) -> bool {
-        let has_leader_copy_on_disk = |file: MetadataFile, is_dirty: bool| {
-            self.metadata.uncommitted.copied_from_leader.contains(&file)
-                && !is_dirty
-                && !self.responses.metadata_writes.has_unfinished_write(file)
+/// Turns the undispatched changes in the log into pending changes, as if this member had written them. Called when
+/// the member becomes leader. `end` is the end of the log at that time.
+pub(in crate::broker) fn adopt_undispatched_changes(
+    metadata: &mut Metadata,
+    consumer_state: &mut ConsumerState,
+    ha: &HaState,
+    context: &BrokerContext,
+    now: Millis,
+    records: &[(PhysicalOffset, Bytes)],
+    end: PhysicalOffset,
+) {
+    let dispatched = context.view.dispatched();
+    for (start, bytes) in records {
+        if apply_if_offsets_record(consumer_state, ha, context, *start, bytes) {
+            continue;
+        }
+        let Some((_, change)) = parse_change(context, *start, bytes) else { continue };
+        if let Some(topic) = change.deleted_topic() {
+            // The old leader may have recreated the topic after this deletion and stored messages for it. Until
+            // they are dispatched, the topic's next queue offsets still come from the queues that are about to be
+            // removed. The topic therefore accepts no messages until the log is dispatched up to `end`.
+            metadata.uncommitted.being_deleted.insert(Arc::clone(topic), end);
+            // Later consumer offset records may belong to a recreated topic, so the deleted topic's consumer
+            // offsets are removed now, before those records are applied.
+            consumer_state.offsets.on_topic_deleted(now, *start, topic);
+            metadata.uncommitted.deletions_applied_early.insert(*start);
+        }
+        if *start < dispatched {
+            // The record was dispatched while the undispatched records were being scanned.
+            continue;
+        }
+        let is_topic = match change {
+            MetadataChange::Topic { name, config } if *start >= metadata.topics.committed_position() => {
+                metadata.topics.apply_uncommitted(now, &name, config.map(Arc::new));
+                true
+            }
+            MetadataChange::Group { name, entry } if *start >= metadata.groups.committed_position() => {
+                metadata.groups.apply_uncommitted(now, &name, entry);
+                false
+            }
+            _ => continue,
         };
-        self.ha.log.raft_member.is_none()
-            || has_leader_copy_on_disk(MetadataFile::Topics, self.metadata.topics.is_dirty())
-                && has_leader_copy_on_disk(MetadataFile::Groups, self.metadata.groups.is_dirty())
+        let sequence = metadata.uncommitted.next_sequence;
+        metadata.uncommitted.next_sequence += 1;
+        metadata.uncommitted.pending.push_back(PendingChange {
+            sequence,
+            is_topic,
+            deleted_topic: None,
+            record_offset: Some(*start),
+        });
     }
+}
+
+/// Returns whether an empty log may start at a nonzero offset. A DLedger member whose log starts there misses the
+/// earlier metadata records, so it must first have a leader's tables on disk. Otherwise it could be elected with
+/// tables that no leader ever had.
+pub(in crate::broker) fn has_tables_for_nonzero_start(
+    metadata: &Metadata,
+    metadata_writes: &MetadataWrites,
+    ha: &HaState,
+) -> bool {
+    let has_leader_copy_on_disk = |file: MetadataFile, is_dirty: bool| {
+        metadata.uncommitted.copied_from_leader.contains(&file)
+            && !is_dirty
+            && !metadata_writes.has_unfinished_write(file)
+    };
+    ha.log.raft_member.is_none()
+        || has_leader_copy_on_disk(MetadataFile::Topics, metadata.topics.is_dirty())
+            && has_leader_copy_on_disk(MetadataFile::Groups, metadata.groups.is_dirty())
 }
 
 impl HaState {
@@ -314,7 +302,7 @@ fn undo_changes(metadata: &mut Metadata, now: Millis, remaining_count: usize) {
 
 /// Undoes all pending changes when this member steps down. Those that get committed are applied again when their
 /// records are dispatched.
-pub(super) fn discard_pending_changes(metadata: &mut Metadata, now: Millis) {
+pub(in crate::broker) fn discard_pending_changes(metadata: &mut Metadata, now: Millis) {
     undo_changes(metadata, now, 0);
     metadata.uncommitted.being_deleted.clear();
     metadata.uncommitted.deletions_applied_early.clear();
@@ -378,7 +366,7 @@ pub(in crate::broker) fn finish_dispatched_deletions(metadata: &mut Metadata, co
 
 /// Recreates missing topics from their consume queues. A store that was just converted from master-slave mode may
 /// contain messages of topics whose configuration this member, as a slave, never fetched from its master.
-pub(super) fn recreate_topics_from_queues(metadata: &mut Metadata, context: &BrokerContext, now: Millis) {
+pub(in crate::broker) fn recreate_topics_from_queues(metadata: &mut Metadata, context: &BrokerContext, now: Millis) {
     let is_converted_store =
         metadata.topics.committed_position() == PhysicalOffset(0) && metadata.topics.is_fully_committed();
     metadata.uncommitted.pre_conversion_log_end = is_converted_store.then(|| context.view.log_range().1);

@@ -4,7 +4,7 @@
 //! An elected member is first promoted: its store switches from replicating to accepting appends. It then appends a
 //! marker, the first record of its term. The leader's lease is the period in which no other member can be leader.
 //!
-//! `Core` is the state of the whole broker. Controller mode reuses the role changes in this file.
+//! `Core` is the state of the whole broker. The role changes themselves are in `broker/engine/roles.rs`.
 
 pub(crate) mod deferred_offset_queries;
 pub(crate) mod metadata;
@@ -17,19 +17,16 @@ use smallvec::smallvec;
 
 use super::{MARKER_TOPIC, Member, RaftStatus, UNCOMMITTED_MESSAGES_MAX};
 use crate::broker::engine::action::{Action, AfterAppend};
-use crate::broker::engine::context::{BrokerContext, initial_role};
+use crate::broker::engine::context::BrokerContext;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
-use crate::broker::ha::acting_master::handler::resume_delays;
-use crate::broker::ha::dledger::handler::metadata::{discard_pending_changes, recreate_topics_from_queues};
 use crate::broker::ha::dledger::handler::offsets::{append_changed_offsets, offsets_deadline};
 use crate::broker::metadata::Metadata;
 use crate::broker::responses::PendingResponses;
-use crate::broker::responses::handler::DurabilityAdvanced;
-use crate::config::{Dledger, Role};
-use crate::protocol::ids::{BrokerId, Millis, Moment, Now, PhysicalOffset};
+use crate::config::Dledger;
+use crate::protocol::ids::{BrokerId, Millis, Moment, PhysicalOffset};
 use crate::protocol::raft::{MemberId, Term};
 use crate::protocol::requests::Requirement;
 use crate::quorum::{Effect, LogExtent};
@@ -44,16 +41,6 @@ pub(in crate::broker) fn dledger_member_id(replica: FollowerIdentity) -> Option<
 }
 
 impl Core {
-    /// Sets the current time for the calls that follow, and returns the wall clock time.
-    pub(in crate::broker) fn set_time(&mut self, now: Now) -> Millis {
-        self.context.time = now;
-        self.ha.log.set_time(now.steady);
-        if let Some(replica) = &mut self.ha.controller_replica {
-            replica.set_time(now.steady);
-        }
-        now.wall
-    }
-
     /// Returns when `tick_dledger_member` must next be called.
     #[must_use]
     pub fn dledger_deadline(&self) -> Option<Moment> {
@@ -121,43 +108,6 @@ impl Core {
         }
     }
 
-    /// Gives up the leader role. Waiting requests fail, and uncommitted state is discarded so that it is not served.
-    /// `has_led` is false if the member was elected but was still being promoted. `is_handover` marks a planned
-    /// step-down, which is logged without a warning.
-    pub(in crate::broker) fn step_down_as_leader(
-        &mut self,
-        now: Millis,
-        (term, has_led): (Term, bool),
-        is_handover: bool,
-        actions: &mut Vec<Action>,
-    ) {
-        actions.push(Action::BecomeFollower);
-        discard_pending_changes(&mut self.metadata, now);
-        self.fail_durability_waiters(&self.ha.not_leader_error(&self.context), actions);
-        if !has_led {
-            return;
-        }
-        match self.ha.links.shutdown_deadline {
-            Some(_) => {
-                tracing::info!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "stepped down as leader because the broker is shutting down")
-            }
-            None if is_handover => {
-                tracing::info!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "stepped down as leader to hand over to another replica")
-            }
-            None => {
-                tracing::warn!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "stepped down as leader")
-            }
-        }
-        self.release_watches_and_pulls(actions);
-        self.consumer_state.offsets.set_change_logging(false);
-        self.pop.stop_service(&self.context, actions);
-        self.clients.locks.clear();
-        self.schedule.delays.rewind_to_durable();
-        let (role, id) = initial_role(&self.context.config);
-        self.context.set_role(role, self.ha.controller_replica().and_then(|replica| replica.id()).unwrap_or(id));
-        actions.push(Action::PublishRegistration);
-    }
-
     /// Handles the result of appending the first record of a term.
     pub(in crate::broker) fn on_term_marker_appended(
         &mut self,
@@ -170,19 +120,6 @@ impl Core {
         let (log_extent, mut effects) = (log_extent(&self.context), Vec::new());
         self.ha.log.on_marker_appended(log_extent, term, result, &mut effects);
         self.apply_quorum_effects(now, effects, actions);
-    }
-
-    /// Makes this broker the master, with the metadata that the group has agreed on.
-    pub(in crate::broker) fn become_master(&mut self, now: Millis, term: Term, actions: &mut Vec<Action>) {
-        self.context.set_role(Role::SyncMaster, BrokerId::MASTER);
-        tracing::info!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "now the leader of its group");
-        if self.ha.dledger_member().is_some() {
-            recreate_topics_from_queues(&mut self.metadata, &self.context, now);
-            self.consumer_state.offsets.set_change_logging(true);
-        }
-        self.schedule.delays.rewind_to_durable();
-        resume_delays(&mut self.schedule, &self.ha, &self.context);
-        actions.push(Action::PublishRegistration);
     }
 
     /// Notifies Raft that a follower has opened a new replication link. The follower may have lost data since its last
@@ -235,15 +172,6 @@ impl Core {
         let (Some(member), Some(term)) = (&self.ha.log.raft_member, link_term) else { return };
         let event = Event::Matched { member: member.me(), term, end };
         self.handle_raft_event(now, event, actions);
-    }
-
-    /// Handles the commit of everything before `end`.
-    pub(in crate::broker) fn on_committed(&mut self, end: PhysicalOffset, actions: &mut Vec<Action>) {
-        actions.push(Action::Commit { end });
-        self.on_durability_advanced(DurabilityAdvanced::Committed(end), actions);
-        // Report the committed offset as flushed: in DLedger and Controller mode, the delivery of a delayed message is
-        // durable once it is committed.
-        self.schedule.delays.on_flushed(end);
     }
 
     /// Applies a change of `dLegerPeers`. The leader makes one membership change or returns the reason why it cannot.
@@ -312,7 +240,7 @@ impl HaState {
     }
 
     /// Returns this broker's name in its DLedger group, such as `n0`. Unlike the broker id, it never changes.
-    fn member_name(&self) -> Option<String> {
+    pub(in crate::broker) fn member_name(&self) -> Option<String> {
         self.log.raft_member.as_ref().map(|member| member.me().to_string())
     }
 

@@ -73,7 +73,7 @@ pub(super) fn append_changed_offsets(
 
 /// Advances the position of the offset table to the commit log offset up to which the store has dispatched records.
 /// This is safe because dispatched records are applied before any other event is handled.
-pub(super) fn advance_offsets_position(consumer_state: &mut ConsumerState, context: &BrokerContext) {
+pub(in crate::broker) fn advance_offsets_position(consumer_state: &mut ConsumerState, context: &BrokerContext) {
     consumer_state.offsets.set_log_position(consumer_state.offsets.log_position().max(Some(context.view.dispatched())));
 }
 

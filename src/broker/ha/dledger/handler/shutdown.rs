@@ -9,10 +9,10 @@
 //!   master.
 
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::ha::HaState;
 use crate::broker::ha::dledger::PendingShutdown;
-use crate::protocol::ids::{Now, PhysicalOffset};
+use crate::broker::offsets::ConsumerOffsets;
+use crate::protocol::ids::PhysicalOffset;
 
 /// The longest that a DLedger member delays its shutdown. Without a limit, a leader could wait forever for members that
 /// are down, and a follower for a leader that is not stopping.
@@ -21,36 +21,29 @@ const MEMBER_SHUTDOWN_TIMEOUT_MILLIS: i64 = 500;
 /// The longest that a stopping master waits for its in-sync slaves to catch up.
 const SLAVE_CATCH_UP_TIMEOUT_MILLIS: i64 = 2_000;
 
-impl Core {
-    /// Starts the shutdown timeouts. The broker receives no new requests from now on.
-    pub fn begin_ha_shutdown(&mut self, now: Now) {
-        self.set_time(now);
-        self.ha.links.shutdown_deadline = Some(self.context.time.steady.plus(SLAVE_CATCH_UP_TIMEOUT_MILLIS));
-        if let Some(member) = &self.ha.log.raft_member {
-            let deadline = self.context.time.steady.plus(MEMBER_SHUTDOWN_TIMEOUT_MILLIS);
-            self.ha.pending_shutdown = Some(PendingShutdown { leader: member.raft().leader(), deadline });
-            // Append the last consumer offsets at once.
-            self.ha.next_offsets_record_at = self.context.time.steady;
-        }
+/// Starts the shutdown timeouts. The broker receives no new requests from now on.
+pub(in crate::broker) fn begin_shutdown(ha: &mut HaState, context: &BrokerContext) {
+    ha.links.shutdown_deadline = Some(context.time.steady.plus(SLAVE_CATCH_UP_TIMEOUT_MILLIS));
+    if let Some(member) = &ha.log.raft_member {
+        let deadline = context.time.steady.plus(MEMBER_SHUTDOWN_TIMEOUT_MILLIS);
+        ha.pending_shutdown = Some(PendingShutdown { leader: member.raft().leader(), deadline });
+        // Append the last consumer offsets at once.
+        ha.next_offsets_record_at = context.time.steady;
     }
+}
 
-    /// Returns whether a broker that is shutting down may stop now.
-    #[must_use]
-    pub fn may_stop(&self) -> bool {
-        let Some(member) = &self.ha.log.raft_member else { return self.ha.is_done_waiting_for_slaves(&self.context) };
-        let Some(shutdown) = self.ha.pending_shutdown else { return true };
-        let now = self.context.time.steady;
-        let (leader, end) = (member.raft().leader(), self.context.view.log_range().1);
-        let is_replicated = || {
-            // Unlogged consumer offsets are those that the leader has not appended to its log yet.
-            let is_committed = !self.consumer_state.offsets.has_unlogged() && member.raft().committed() >= end;
-            is_committed && !member.raft().has_lagging_follower(now, end)
-        };
-        now >= shutdown.deadline
-            || leader.is_none()
-            || leader != shutdown.leader
-            || member.is_leader() && is_replicated()
-    }
+/// Returns whether a broker that is shutting down may stop now.
+pub(in crate::broker) fn may_stop(offsets: &ConsumerOffsets, ha: &HaState, context: &BrokerContext) -> bool {
+    let Some(member) = &ha.log.raft_member else { return ha.is_done_waiting_for_slaves(context) };
+    let Some(shutdown) = ha.pending_shutdown else { return true };
+    let now = context.time.steady;
+    let (leader, end) = (member.raft().leader(), context.view.log_range().1);
+    let is_replicated = || {
+        // Unlogged consumer offsets are those that the leader has not appended to its log yet.
+        let is_committed = !offsets.has_unlogged() && member.raft().committed() >= end;
+        is_committed && !member.raft().has_lagging_follower(now, end)
+    };
+    now >= shutdown.deadline || leader.is_none() || leader != shutdown.leader || member.is_leader() && is_replicated()
 }
 
 impl HaState {

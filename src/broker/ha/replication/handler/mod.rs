@@ -52,12 +52,12 @@ impl Core {
                 self.ha.links.on_opened(replica);
                 self.ha.log.progress.on_opened(session, info);
                 self.report_link_opened_to_raft(now, replica, term, actions);
-                self.on_durability_advanced(DurabilityAdvanced::Replicated, actions);
+                self.responder().on_durability_advanced(DurabilityAdvanced::Replicated, actions);
                 self.on_follower_ack(now, session, actions);
             }
             LinkEvent::FollowerAcked { session, end } => {
                 self.ha.log.progress.on_report(session, end);
-                self.on_durability_advanced(DurabilityAdvanced::Replicated, actions);
+                self.responder().on_durability_advanced(DurabilityAdvanced::Replicated, actions);
                 self.on_follower_ack(now, session, actions);
             }
             LinkEvent::FollowerClosed { session } => self.ha.links.on_closed(session, &mut self.ha.log.progress),
@@ -127,29 +127,26 @@ impl Core {
             }
         }
     }
+}
 
-    /// Returns whether this broker currently accepts messages.
-    pub(crate) fn accepts_messages(&self) -> bool {
-        self.send_refusal().is_none()
-    }
-
+impl HaState {
     /// Returns why this broker rejects sends, or `None` if it accepts them.
-    pub(crate) fn send_refusal(&self) -> Option<&str> {
+    pub(crate) fn send_refusal(&self, context: &BrokerContext, store_failure: Option<&str>) -> Option<&str> {
         let wait_store_ok = true;
-        let leads = self.ha.log.raft_member.as_ref().map_or(!self.context.is_slave(), Member::has_leader_lease);
+        let leads = self.log.raft_member.as_ref().map_or(!context.is_slave(), Member::has_leader_lease);
         if !leads {
             Some("it is not the master, or has lost the majority of its DLedger group")
-        } else if self.ha.group.is_pre_online() {
+        } else if self.group.is_pre_online() {
             Some("it is still catching up with its slaves")
-        } else if let Some(reason) = self.ha.slaves_ahead.refusal() {
+        } else if let Some(reason) = self.slaves_ahead.refusal() {
             Some(reason)
-        } else if self.ha.is_fenced(&self.context) {
+        } else if self.is_fenced(context) {
             Some("it has no lease from the Controller, or is handing over its role")
-        } else if self.store_failure.is_some() {
+        } else if store_failure.is_some() {
             Some("its store has failed")
-        } else if !self.context.view.has_disk_space() {
+        } else if !context.view.has_disk_space() {
             Some("its disk is full")
-        } else if self.ha.required_durability(&self.context, wait_store_ok).is_err() {
+        } else if self.required_durability(context, wait_store_ok).is_err() {
             Some("too few replicas are in sync")
         } else {
             None
@@ -158,19 +155,16 @@ impl Core {
 
     /// Returns whether this broker fulfills its role. A master or leader must accept messages, a DLedger follower must
     /// know its leader, and a slave must be able to serve reads.
-    pub(crate) fn fulfills_role(&self) -> bool {
-        let follows = match &self.ha.log.raft_member {
+    pub(crate) fn fulfills_role(&self, context: &BrokerContext, store_failure: Option<&str>) -> bool {
+        let follows = match &self.log.raft_member {
             Some(member) => !member.is_leader() && member.raft().leader().is_some_and(|leader| leader != member.me()),
-            None => self
-                .ha
-                .controller_replica()
-                .map_or(self.context.is_slave(), |replica| replica.is_following_in(replica.term())),
+            None => {
+                self.controller_replica().map_or(context.is_slave(), |replica| replica.is_following_in(replica.term()))
+            }
         };
-        follows && self.store_failure.is_none() || self.accepts_messages()
+        follows && store_failure.is_none() || self.send_refusal(context, store_failure).is_none()
     }
-}
 
-impl HaState {
     /// Records that this follower's link to its leader is established.
     fn on_leader_connected(&mut self, context: &BrokerContext, now: Millis, leader: String, dialect: Dialect) {
         // `Dialect::Ours` is mqcontainer's replication protocol. Unlike Java's, it carries epochs.

@@ -12,7 +12,6 @@ use smallvec::smallvec;
 
 use crate::broker::engine::action::{Action, AfterAppend, AfterCall, AfterEscape};
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
@@ -23,73 +22,73 @@ use crate::broker::scheduled::delay::handler::{UndeliveredReason, due_message, e
 use crate::broker::send::property_limit;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
-use crate::protocol::ids::{Millis, Now, QueueId};
+use crate::protocol::ids::{Millis, QueueId};
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
 use crate::store::timers::{self, DeliveryMode, DueBatch, DueTimer, ExternalProgress, TimerProgress};
 use crate::store::{Append, Appended, NewMessage};
 
-impl Core {
-    /// Delivers a batch of due timers, or pauses delivery if that is not possible now.
-    pub(crate) fn on_timers_due(&mut self, now: Now, due: DueBatch, actions: &mut Vec<Action>) {
-        let now = self.set_time(now);
-        if update_delivery_mode(&mut self.schedule, &self.ha, &self.context) != Some(due.delivery_mode) {
+/// Delivers a batch of due timers, or pauses delivery if that is not possible now.
+pub(crate) fn on_timers_due(
+    metadata: &Metadata,
+    schedule: &mut ScheduledMessages,
+    ha: &mut HaState,
+    context: &BrokerContext,
+    due: DueBatch,
+    actions: &mut Vec<Action>,
+) {
+    if update_delivery_mode(schedule, ha, context) != Some(due.delivery_mode) {
+        return;
+    }
+    // If timers are corrupt in a DLedger leader's log, the leader pauses for a limited time, so that a member with
+    // an intact log can take over. Otherwise its progress record would mark the lost timers as delivered on every
+    // member.
+    if let Some(member) = &mut ha.log.raft_member {
+        if due.has_lost_timers {
+            member.mark_message_missing();
+        }
+        if member.lacks_messages_that_peers_may_have() && schedule.timers.pause_for_successor(context.time.steady) {
             return;
         }
-        // If timers are corrupt in a DLedger leader's log, the leader pauses for a limited time, so that a member with
-        // an intact log can take over. Otherwise its progress record would mark the lost timers as delivered on every
-        // member.
-        if let Some(member) = &mut self.ha.log.raft_member {
-            if due.has_lost_timers {
-                member.mark_message_missing();
-            }
-            if member.lacks_messages_that_peers_may_have()
-                && self.schedule.timers.pause_for_successor(self.context.time.steady)
-            {
-                return;
-            }
-        }
-        let messages: Vec<_> =
-            due.timers.iter().map(|timer| timer_message(&self.metadata, &self.context, timer)).collect();
-        // Disk space is checked here for the whole batch, since its progress record must not be stored without its
-        // messages. A batch that only requeues timers is exempt while retention is waiting to delete a commit log file,
-        // because requeuing allows that deletion.
-        let frees_file =
-            self.context.view.pending_deletion_end().is_some() && due.timers.iter().all(|timer| timer.should_requeue);
-        // The last timer's size is left out, because the store accepts any append that starts within the available
-        // space. Due timers count as pending work, which may still use disk space when sends are already rejected.
-        let bytes_before_last: usize = due.timers.iter().rev().skip(1).map(|timer| timer.record.len()).sum();
-        let fits = (bytes_before_last as u64) < self.context.view.bytes_available_for_pending_work();
-        let has_space = due.delivery_mode == DeliveryMode::Escape || fits || frees_file;
-        if !has_space || messages.iter().any(|message| matches!(message, Err(UndeliveredReason::TopicDeletionPending)))
-        {
-            return self.schedule.timers.pause(self.context.time.steady);
-        }
-        let messages: Vec<_> = messages.into_iter().flatten().collect();
-        if due.delivery_mode == DeliveryMode::Escape {
-            return self.schedule.timers.begin_escape(messages, due.progress_after);
-        }
-        // After a failed write, the store rejects all later writes, so the closing progress record is never stored
-        // without the messages before it.
-        let progress_record = |progress: &TimerProgress| {
-            system_message(
-                topic_name::TIMER_PROGRESS,
-                now,
-                self.context.store_host(),
-                String::new(),
-                progress.encode().into(),
-            )
-        };
-        let start_record = (!messages.is_empty())
-            .then(|| NewMessage { flag: timers::BATCH_START_FLAG, ..progress_record(&due.progress_before) });
-        actions.extend(start_record.into_iter().chain(messages).chain([progress_record(&due.progress_after)]).map(
-            |message| {
-                let then = AfterAppend::Timer { topic: Arc::clone(&message.topic) };
-                Action::Append { messages: Append { messages: smallvec![message] }, then }
-            },
-        ));
     }
+    let messages: Vec<_> = due.timers.iter().map(|timer| timer_message(metadata, context, timer)).collect();
+    // Disk space is checked here for the whole batch, since its progress record must not be stored without its
+    // messages. A batch that only requeues timers is exempt while retention is waiting to delete a commit log file,
+    // because requeuing allows that deletion.
+    let frees_file =
+        context.view.pending_deletion_end().is_some() && due.timers.iter().all(|timer| timer.should_requeue);
+    // The last timer's size is left out, because the store accepts any append that starts within the available
+    // space. Due timers count as pending work, which may still use disk space when sends are already rejected.
+    let bytes_before_last: usize = due.timers.iter().rev().skip(1).map(|timer| timer.record.len()).sum();
+    let fits = (bytes_before_last as u64) < context.view.bytes_available_for_pending_work();
+    let has_space = due.delivery_mode == DeliveryMode::Escape || fits || frees_file;
+    if !has_space || messages.iter().any(|message| matches!(message, Err(UndeliveredReason::TopicDeletionPending))) {
+        return schedule.timers.pause(context.time.steady);
+    }
+    let messages: Vec<_> = messages.into_iter().flatten().collect();
+    if due.delivery_mode == DeliveryMode::Escape {
+        return schedule.timers.begin_escape(messages, due.progress_after);
+    }
+    // After a failed write, the store rejects all later writes, so the closing progress record is never stored
+    // without the messages before it.
+    let progress_record = |progress: &TimerProgress| {
+        system_message(
+            topic_name::TIMER_PROGRESS,
+            context.time.wall,
+            context.store_host(),
+            String::new(),
+            progress.encode().into(),
+        )
+    };
+    let start_record = (!messages.is_empty())
+        .then(|| NewMessage { flag: timers::BATCH_START_FLAG, ..progress_record(&due.progress_before) });
+    actions.extend(start_record.into_iter().chain(messages).chain([progress_record(&due.progress_after)]).map(
+        |message| {
+            let then = AfterAppend::Timer { topic: Arc::clone(&message.topic) };
+            Action::Append { messages: Append { messages: smallvec![message] }, then }
+        },
+    ));
 }
 
 /// Updates the timer delivery mode for the broker's current role. Returns that mode, or `None` if the broker cannot

@@ -20,17 +20,18 @@ use smallvec::smallvec;
 
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::BrokerContext;
-use crate::broker::engine::core::Core;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::internal_messages::move_to_timer_slot;
 use crate::broker::engine::request::{Client, RequestId, ok};
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
+use crate::broker::ha::HaState;
 use crate::broker::metadata::Metadata;
 use crate::broker::requests::check_requirements;
-use crate::broker::responses::handler::respond_to_duplicate;
+use crate::broker::responses::handler::duplicate_response;
 use crate::broker::responses::waiters::Durability;
-use crate::broker::responses::{GatedResponse, ResponseGate};
+use crate::broker::responses::{GatedReply, GatedResponse, PendingResponses, ResponseGate};
+use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::timer::recent_recalls::RecallState;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -92,58 +93,63 @@ pub(crate) fn recall(
     Ok(Action::Scan(Arc::new(Recall { request_id, handle, client: client.remote, producer_group })))
 }
 
-/// Handles the result of the index lookup, and appends the recall unless it is a duplicate or too late.
+/// Handles the result of the index lookup. Appends the recall, or returns its response if it is a duplicate or too
+/// late.
 pub(in crate::broker) fn on_lookup_done(
-    core: &mut Core,
+    metadata: &Metadata,
+    schedule: &mut ScheduledMessages,
+    responses: &PendingResponses,
+    ha: &HaState,
+    context: &BrokerContext,
     recall: Box<Recall>,
     status: TimerStatus,
     actions: &mut Vec<Action>,
-) {
-    let Core { metadata, ha, responses, schedule, context, .. } = core;
-    let (to, key, recent_recalls) = (recall.request_id, recall.index_key(), &mut schedule.timers.recalls);
+) -> Option<GatedReply> {
+    let key = recall.index_key();
+    let recent_recalls = &mut schedule.timers.recalls;
     let wait_for_store = true;
     let durability = check_requirements(metadata, ha, responses, context, request::RECALL_MESSAGE, Requirement::Write)
         .and_then(|()| ha.required_durability(context, wait_for_store));
-    let rejection = match (durability, recent_recalls.get(&key)) {
-        (Err(error), _) => error,
+    let repeated = || duplicate_response(responses, ha, context, recall.response(context));
+    let response = match (durability, recent_recalls.get(&key)) {
+        (Err(error), _) => error.to_response().into(),
         // An earlier recall of this timer is being appended, and that may still fail. Repeat the lookup until the
         // outcome is known.
-        (Ok(_), Some(RecallState::Unwritten)) => return actions.push(Action::Scan(Arc::<Recall>::from(recall))),
-        (Ok(_), Some(RecallState::Written)) => return respond_to_repeated_recall(core, &recall, actions),
-        (Ok(_), None) if status == TimerStatus::Recalled => return respond_to_repeated_recall(core, &recall, actions),
+        (Ok(_), Some(RecallState::Unwritten)) => {
+            actions.push(Action::Scan(Arc::<Recall>::from(recall)));
+            return None;
+        }
+        (Ok(_), Some(RecallState::Written)) => repeated(),
+        (Ok(_), None) if status == TimerStatus::Recalled => repeated(),
         (Ok(_), None) if status == TimerStatus::Delivered || recall.handle.time <= context.time.wall => {
-            already_due_error()
+            already_due_error().to_response().into()
         }
         (Ok(durability), None) => {
             recent_recalls.on_append_started(&key);
             let messages = Append { messages: smallvec![recall.to_timer_message(context)] };
-            return actions.push(Action::Append { messages, then: AfterAppend::Recall { recall, durability } });
+            actions.push(Action::Append { messages, then: AfterAppend::Recall { recall, durability } });
+            return None;
         }
     };
-    actions.push(Action::Reply { to, response: rejection.to_response() });
+    Some(GatedReply { to: recall.request_id, response })
 }
 
-fn respond_to_repeated_recall(core: &mut Core, recall: &Recall, actions: &mut Vec<Action>) {
-    let response = recall.response(&core.context);
-    respond_to_duplicate(core, recall.request_id, response, actions);
-}
-
-/// Responds to a recall after its append has succeeded or failed.
+/// Returns the response to a recall after its append has succeeded or failed.
 pub(in crate::broker) fn on_appended(
-    core: &mut Core,
+    schedule: &mut ScheduledMessages,
+    context: &BrokerContext,
     recall: &Recall,
     durability: Durability,
     result: Result<Appended, Error>,
-    actions: &mut Vec<Action>,
-) {
-    core.schedule.timers.recalls.on_append_finished(&recall.index_key(), result.is_ok());
+) -> GatedReply {
+    schedule.timers.recalls.on_append_finished(&recall.index_key(), result.is_ok());
     let response = match result {
         Ok(Appended { end, .. }) => {
-            GatedResponse { response: recall.response(&core.context), gate: ResponseGate::Stored { durability, end } }
+            GatedResponse { response: recall.response(context), gate: ResponseGate::Stored { durability, end } }
         }
         Err(error) => error.to_response().into(),
     };
-    core.respond(recall.request_id, response, actions);
+    GatedReply { to: recall.request_id, response }
 }
 
 fn already_due_error() -> Error {

@@ -1,0 +1,76 @@
+//! The changes that an election causes in every feature, in both DLedger and Controller mode: becoming the master,
+//! stepping down, and the commit of records. The handlers of the two modes decide when these happen.
+
+use super::action::Action;
+use super::context::initial_role;
+use super::core::Core;
+use crate::broker::ha::acting_master::handler::resume_delays;
+use crate::broker::ha::dledger::handler::metadata::{discard_pending_changes, recreate_topics_from_queues};
+use crate::broker::pull::handler::release_pulls;
+use crate::broker::responses::handler::DurabilityAdvanced;
+use crate::config::Role;
+use crate::protocol::ids::{BrokerId, Millis, PhysicalOffset};
+use crate::protocol::raft::Term;
+
+impl Core {
+    /// Makes this broker the master, with the metadata that the group has agreed on.
+    pub(in crate::broker) fn become_master(&mut self, now: Millis, term: Term, actions: &mut Vec<Action>) {
+        self.context.set_role(Role::SyncMaster, BrokerId::MASTER);
+        tracing::info!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "now the leader of its group");
+        if self.ha.dledger_member().is_some() {
+            recreate_topics_from_queues(&mut self.metadata, &self.context, now);
+            self.consumer_state.offsets.set_change_logging(true);
+        }
+        self.schedule.delays.rewind_to_durable();
+        resume_delays(&mut self.schedule, &self.ha, &self.context);
+        actions.push(Action::PublishRegistration);
+    }
+
+    /// Gives up the leader role. Waiting requests fail, and uncommitted state is discarded so that it is not served.
+    /// `has_led` is false if the member was elected but was still being promoted. `is_handover` marks a planned
+    /// step-down, which is logged without a warning.
+    pub(in crate::broker) fn step_down_as_leader(
+        &mut self,
+        now: Millis,
+        (term, has_led): (Term, bool),
+        is_handover: bool,
+        actions: &mut Vec<Action>,
+    ) {
+        actions.push(Action::BecomeFollower);
+        discard_pending_changes(&mut self.metadata, now);
+        let error = self.ha.not_leader_error(&self.context);
+        self.responder().fail_durability_waiters(&error, actions);
+        if !has_led {
+            return;
+        }
+        match self.ha.links.shutdown_deadline {
+            Some(_) => {
+                tracing::info!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "stepped down as leader because the broker is shutting down")
+            }
+            None if is_handover => {
+                tracing::info!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "stepped down as leader to hand over to another replica")
+            }
+            None => {
+                tracing::warn!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "stepped down as leader")
+            }
+        }
+        self.responder().release_watches(actions);
+        release_pulls(&mut self.consumer_state, &self.context, actions);
+        self.consumer_state.offsets.set_change_logging(false);
+        self.pop.stop_service(&self.context, actions);
+        self.clients.locks.clear();
+        self.schedule.delays.rewind_to_durable();
+        let (role, id) = initial_role(&self.context.config);
+        self.context.set_role(role, self.ha.controller_replica().and_then(|replica| replica.id()).unwrap_or(id));
+        actions.push(Action::PublishRegistration);
+    }
+
+    /// Handles the commit of everything before `end`.
+    pub(in crate::broker) fn on_committed(&mut self, end: PhysicalOffset, actions: &mut Vec<Action>) {
+        actions.push(Action::Commit { end });
+        self.responder().on_durability_advanced(DurabilityAdvanced::Committed(end), actions);
+        // Report the committed offset as flushed: in DLedger and Controller mode, the delivery of a delayed message is
+        // durable once it is committed.
+        self.schedule.delays.on_flushed(end);
+    }
+}

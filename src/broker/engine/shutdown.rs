@@ -1,0 +1,56 @@
+//! The steps in which the actor stops a broker's features, and the conditions that it waits for between them.
+
+use super::action::Action;
+use super::core::Core;
+use crate::broker::ha::dledger::handler::shutdown;
+use crate::broker::metadata::handler::save;
+use crate::broker::metadata::persistence::MetadataFile;
+use crate::broker::pull::handler::release_pulls;
+use crate::env::Computation;
+use crate::protocol::ids::{Millis, Now};
+use crate::raft;
+
+impl Core {
+    /// Returns whether changes of topics or groups, or a master's offset resets, have yet to reach the disk.
+    #[must_use]
+    pub fn is_persisting_tables(&self) -> bool {
+        save::is_persisting_tables(self.table_status(), &self.responses.metadata_writes, &self.context)
+    }
+
+    /// Starts the shutdown timeouts. The broker receives no new requests from now on.
+    pub fn begin_ha_shutdown(&mut self, now: Now) {
+        self.set_time(now);
+        shutdown::begin_shutdown(&mut self.ha, &self.context);
+    }
+
+    /// Returns whether a broker that is shutting down may stop now.
+    #[must_use]
+    pub fn may_stop(&self) -> bool {
+        shutdown::may_stop(&self.consumer_state.offsets, &self.ha, &self.context)
+    }
+
+    pub(super) fn on_stopping(&mut self, now: Millis, actions: &mut Vec<Action>) {
+        // Raft has no event for a shutdown. A disk failure has the desired effect: a leader gives up its role.
+        self.handle_raft_event(now, raft::Event::DiskFailed { reason: "the broker stops".to_owned() }, actions);
+        self.stop_controller_replica(actions);
+        self.pop.begin_shutdown(&self.context, actions);
+        self.responder().release_watches(actions);
+        release_pulls(&mut self.consumer_state, &self.context, actions);
+        self.release_long_polls(actions);
+    }
+
+    pub(super) fn release_long_polls(&mut self, actions: &mut Vec<Action>) {
+        self.pop.cancel_polls(&self.context, actions);
+        // `None` stands for all connections.
+        self.lite_handler().on_connection_closed(None, actions);
+        release_pulls(&mut self.consumer_state, &self.context, actions);
+    }
+
+    /// Returns the final content of the metadata files, to be written after all earlier writes have finished.
+    pub(crate) fn files_for_shutdown(&mut self) -> Vec<(MetadataFile, Computation<Vec<u8>>)> {
+        let mut files = self.metadata_files().files_for_shutdown();
+        let order_info = self.pop.export_order_info(self.context.time.wall);
+        files.extend(order_info.map(|content| (MetadataFile::OrderInfo, Computation::ready(content))));
+        files
+    }
+}
