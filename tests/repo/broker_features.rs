@@ -1,6 +1,6 @@
 //! Check that the features of `src/broker/`, such as `send` or `pop`, are independent of each other. Only a feature's
-//! `handler` module may refer to another feature, to `Core` (the state of the whole broker) or to `Action` (the side
-//! effects that it requests).
+//! `handler` module may refer to another feature or to `Action` (the side effects that it requests). Only the wiring,
+//! and a few listed handlers, may name `Core` (the state of the whole broker).
 //!
 //! The check resolves every path in a state file (a file of a feature other than its handler) to the module that
 //! defines the item, following `super::`, brace lists, renames and re-exports.
@@ -248,4 +248,60 @@ fn the_check_detects_every_way_to_refer_to_an_item() {
     check("pop/ack.rs", "// crate::broker::Lite\npub(in crate::broker) const A: &str = \"crate::broker::Lite\";", &[]);
     check("pop/ack.rs", "use super::Pops; use crate::broker::metadata::Metadata; use bytes::Bytes;", &[]);
     check("pop/handler/mod.rs", "use crate::broker::{Broker, Lite, action::Action};", &[]);
+}
+
+/// The directories that may name `Core`.
+const CORE_OWNERS: [&str; 3] = ["engine/", "requests/", "runtime/"];
+
+/// The handlers that may name `Core` too, because they would be harder to read without it.
+const HANDLERS_WITH_CORE: [&str; 5] = [
+    // Each effect of the replica is applied before the next, and may change the role in every feature.
+    "ha/controller_mode/handler.rs",
+    // The same holds for the effects of Raft, which nearly every function in this file can cause.
+    "ha/dledger/handler/mod.rs",
+    // One event of a link reaches Raft, the waiting responses, pulls and POP, in an order that matters.
+    "ha/replication/handler/mod.rs",
+    // It writes to the store and then passes the event to the core. Its released functions take `Core`.
+    "ha/replication/handler/slave.rs",
+    // A fetched table deletes topics from every feature. The rule for what each deletion removes stays with the
+    // removal.
+    "ha/slave_sync/handler/slave.rs",
+];
+
+/// Returns the files outside the wiring whose code names `Core`, or `Machine`, which contains it. `files` are pairs of
+/// a path relative to `src/broker/` and the file's code.
+fn files_with_core<'a>(files: impl IntoIterator<Item = (&'a str, &'a str)>) -> BTreeSet<&'a str> {
+    files
+        .into_iter()
+        .filter(|(path, _)| !CORE_OWNERS.iter().any(|owner| path.starts_with(owner)))
+        .filter(|(_, code)| tokens(code).iter().any(|token| matches!(*token, "Core" | "Machine")))
+        .map(|(path, _)| path)
+        .collect()
+}
+
+#[test]
+fn only_the_wiring_and_the_listed_handlers_name_the_core() {
+    let sources = sources("src/broker");
+    let files = sources
+        .iter()
+        .filter(|source| !source.is_test())
+        .map(|source| (source.path.strip_prefix("src/broker").unwrap().to_str().unwrap(), source.code.as_str()));
+    let found = files_with_core(files);
+    let listed = BTreeSet::from(HANDLERS_WITH_CORE);
+    let unlisted = &found - &listed;
+    assert!(unlisted.is_empty(), "take the tables that the code uses instead of `Core`: {unlisted:#?}");
+    let outdated = &listed - &found;
+    assert!(outdated.is_empty(), "these files no longer name `Core`; remove them from the list: {outdated:#?}");
+}
+
+#[test]
+fn the_core_is_found_in_code_outside_the_wiring() {
+    let found = files_with_core([
+        ("engine/roles.rs", "impl Core {}"),
+        ("pull/handler.rs", "impl Core {}"),
+        ("pop/handler/mod.rs", "use crate::broker::engine::core::Core as Broker;"),
+        ("lite/handler/mod.rs", "fn tick(machine: &mut Machine) {}"),
+        ("send/handler/mod.rs", "/// Called by `Core`.\nconst NAME: &str = \"Core\"; struct CoreCount;"),
+    ]);
+    assert_eq!(found, BTreeSet::from(["lite/handler/mod.rs", "pop/handler/mod.rs", "pull/handler.rs"]));
 }
