@@ -11,9 +11,7 @@ mod faults {
     pub mod crash;
     pub mod hostile;
     pub mod hosts;
-    pub mod site_changes;
-    pub mod site_recovery;
-    pub mod site_trace;
+    pub mod site;
     pub mod soak;
     pub mod unusual_files;
 
@@ -21,7 +19,6 @@ mod faults {
     pub mod disk;
     pub mod journal;
     pub mod load;
-    pub mod site;
 }
 
 use faults::*;

@@ -1,4 +1,4 @@
-//! A replaced password that stays valid for a while. `tests/faults/site_changes.rs` covers replicas and failovers.
+//! A replaced password that stays valid for a while. `tests/faults/site/changes.rs` covers replicas and failovers.
 
 use std::fs;
 use std::sync::Arc;

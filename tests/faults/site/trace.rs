@@ -7,7 +7,7 @@ use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::message_id;
 use serde_json::Value;
 
-use crate::site::{BROKER_NAMES, Load, Site};
+use super::{BROKER_NAMES, Load, Site};
 use crate::support::{TestResult, pull_command, send_command};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,6 +5,10 @@
 //! The nodes are secured as in "Secure a new installation" in `docs/security/README.md`, whose step numbers the comments
 //! use. The site's directory stands for the administrator's machine.
 
+mod changes;
+mod recovery;
+mod trace;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;

@@ -9,7 +9,7 @@ use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;
 
-use crate::site::{BROKER_NAMES, Load, Site, writable_master};
+use super::{BROKER_NAMES, Load, Site, writable_master};
 use crate::support::{TestClient, TestResult, free_port, send_command, until};
 
 fn command(code: i32, fields: &[(&str, &str)]) -> Command {

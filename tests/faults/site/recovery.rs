@@ -1,6 +1,6 @@
 //! The procedures of `docs/operations/backup.md` on three secured nodes under load.
 
-use crate::site::{Load, Site};
+use super::{Load, Site};
 use crate::support::TestResult;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
