@@ -39,8 +39,9 @@ pub(super) struct SaturatedRuntime {
 struct Started {
     runtime: Runtime,
     main: Handle,
-    /// Whether tasks may move here. The spare worker must be set aside first, because saturated brokers leave no worker
-    /// idle. It would otherwise work for them too, beyond `serverWorkerThreads`, and their weights would not apply.
+    /// Whether tasks may run here. They keep away until the spare worker is set aside, at the start and after each hang,
+    /// because saturated brokers leave no worker idle. The spare would otherwise work for them too, beyond
+    /// `serverWorkerThreads`, and their weights would not apply.
     is_ready: Arc<AtomicBool>,
 }
 
@@ -72,8 +73,10 @@ impl SaturatedRuntime {
                 Stop::Finished(output) => return output,
                 Stop::MustMove(future) => future,
             };
-            let Some(runtime) = self.ready_runtime() else { continue };
-            let moved = runtime.spawn(poll_while(future, Arc::clone(&share), CpuShare::is_saturated));
+            let Some(started) = self.ready_runtime() else { continue };
+            let is_ready = Arc::clone(&started.is_ready);
+            let may_stay = move |share: &CpuShare| share.is_saturated() && is_ready.load(Ordering::Relaxed);
+            let moved = started.runtime.spawn(poll_while(future, Arc::clone(&share), may_stay));
             future = match AbortOnDropHandle::new(moved).await {
                 Ok(Stop::Finished(output)) => return output,
                 Ok(Stop::MustMove(future)) => future,
@@ -83,9 +86,9 @@ impl SaturatedRuntime {
     }
 
     /// Starts the runtime if necessary, and returns it once tasks may move to it.
-    fn ready_runtime(&self) -> Option<&Runtime> {
+    fn ready_runtime(&self) -> Option<&Started> {
         let started = self.started.get_or_init(|| self.start()).as_ref()?;
-        started.is_ready.load(Ordering::Relaxed).then_some(&started.runtime)
+        started.is_ready.load(Ordering::Relaxed).then_some(started)
     }
 
     fn start(&self) -> Option<Started> {
@@ -306,5 +309,49 @@ mod tests {
             has_moved()
         });
         assert!(!actor.await.unwrap().unwrap());
+    }
+
+    /// One broker never lets the only regular worker become idle, so the spare worker cannot be set aside after the hang.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_spare_worker_stops_working_for_saturated_brokers_after_a_hang() {
+        let [busy, other] = two_brokers();
+        busy.start_spare_worker();
+        let owner = Arc::from("test");
+        let (report_blocked, blocked) = oneshot::channel();
+        let (release, released) = mpsc::channel();
+        let load = busy.spawn(TaskKind::BrokerActor, &owner, async move {
+            work_until_moved().await;
+            report_blocked.send(()).unwrap();
+            released.recv().unwrap();
+        });
+        blocked.await.unwrap();
+
+        let runtime = other.saturated_runtime.clone().unwrap();
+        let (report_on_spare, on_spare) = mpsc::channel();
+        let (report_recovered, recovered) = oneshot::channel();
+        let actor = other.spawn(TaskKind::BrokerActor, &owner, async move {
+            work_until_moved().await;
+            report_on_spare.send(()).unwrap();
+            recovered.await.unwrap();
+            // These polls share their thread with the watchdog, and last for at least ten of its checks.
+            let mut polls_on_spare = 0;
+            while runtime.ready_runtime().is_some() {
+                polls_on_spare += usize::from(has_moved());
+                assert!(polls_on_spare < 2_000, "the spare worker keeps working");
+                work_for_long();
+                let_others_run().await;
+            }
+            for _ in 0..400 {
+                let_others_run().await;
+                assert!(!has_moved());
+                work_for_long();
+            }
+            release.send(()).unwrap();
+            work_until_moved().await;
+        });
+        busy.run_disk_io(|| on_spare.recv().unwrap());
+        report_recovered.send(()).unwrap();
+        actor.await.unwrap().unwrap();
+        load.await.unwrap().unwrap();
     }
 }

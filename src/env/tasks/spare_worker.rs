@@ -32,7 +32,7 @@ use super::hung_disk::{CHECK_INTERVAL, DiskWatchdog, flush_lifo_slot};
 const HAND_OVER_MILLIS: usize = 10;
 
 /// Starts the watchdog on the caller's runtime. The returned flag is set once it has taken its thread, which it can
-/// do only while another worker is idle.
+/// do only while another worker is idle. After a hang, the flag is clear until it has taken a thread again.
 pub(super) fn start(watchdog: Arc<DiskWatchdog>) -> Arc<AtomicBool> {
     // A runtime that shuts down drops its tasks and then joins its threads. The task below only holds the sender, so
     // dropping that task disconnects the channel, which releases the blocked thread.
@@ -57,6 +57,7 @@ pub(super) fn start(watchdog: Arc<DiskWatchdog>) -> Arc<AtomicBool> {
                 }
             }
             watchdog.wait_until_recovered().await;
+            flag.store(false, Ordering::Relaxed);
         }
     });
     has_thread
