@@ -61,8 +61,7 @@ thread_local! {
     static OUT_OF_BUDGET: RefCell<VecDeque<Waker>> = const { RefCell::new(VecDeque::new()) };
 }
 
-/// Bound on `OUT_OF_BUDGET`. Tokio polls the sockets after at most 61 tasks from the run queue, and each of those may
-/// be followed by three from the LIFO slot. Entries beyond the newest 61 * 4 therefore belong to tasks that tokio has
+/// Bound on `OUT_OF_BUDGET`. A full list is emptied by waking its tasks, because only tokio knows which of them it has
 /// already rescheduled.
 const OUT_OF_BUDGET_MAX: usize = 256;
 
@@ -74,14 +73,19 @@ pub(super) fn wake_out_of_budget_tasks() {
     }
 }
 
+/// Empties `OUT_OF_BUDGET`. The caller must have these tasks woken.
+pub(super) fn take_out_of_budget_tasks() -> VecDeque<Waker> {
+    OUT_OF_BUDGET.take()
+}
+
 /// Polls `task`, and adds it to `OUT_OF_BUDGET` if it has exhausted its cooperative budget.
 fn poll_task<F: Future + Unpin>(task: &mut F, waker: &Waker) -> Poll<F::Output> {
     let polled = Pin::new(task).poll(&mut Context::from_waker(waker));
     if polled.is_pending() && !tokio::task::coop::has_budget_remaining() {
-        OUT_OF_BUDGET.with_borrow_mut(|wakers| {
-            wakers.truncate(OUT_OF_BUDGET_MAX);
-            wakers.push_front(waker.clone());
-        });
+        if OUT_OF_BUDGET.with_borrow(VecDeque::len) >= OUT_OF_BUDGET_MAX {
+            wake_out_of_budget_tasks();
+        }
+        OUT_OF_BUDGET.with_borrow_mut(|wakers| wakers.push_front(waker.clone()));
     }
     polled
 }
@@ -296,5 +300,27 @@ mod tests {
         task.await.unwrap().unwrap();
         waker.recv().unwrap().wake();
         assert!(!share.has_waiting(), "a stale waker must not count the task as waiting");
+    }
+
+    #[tokio::test]
+    async fn no_task_out_of_budget_is_forgotten() {
+        #[derive(Default)]
+        struct WakeCount(AtomicU64);
+        impl Wake for WakeCount {
+            fn wake(self: Arc<WakeCount>) {
+                self.0.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+        while tokio::task::coop::has_budget_remaining() {
+            tokio::task::coop::consume_budget().await;
+        }
+        let count = Arc::new(WakeCount::default());
+        let waker = Waker::from(Arc::clone(&count));
+        for _ in 0..1_000 {
+            assert!(poll_task(&mut std::future::pending::<()>(), &waker).is_pending());
+            assert!(OUT_OF_BUDGET.with_borrow(VecDeque::len) <= OUT_OF_BUDGET_MAX);
+        }
+        wake_out_of_budget_tasks();
+        assert_eq!(count.0.load(Ordering::Relaxed), 1_000);
     }
 }

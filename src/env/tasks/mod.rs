@@ -4,6 +4,18 @@
 //! Brokers' tasks are wrapped (`fair_task.rs`) so that the brokers share the threads by weight (`cpu_shares.rs`).
 //! The tasks of a saturated broker move to a second runtime, away from its neighbors (`saturated_runtime.rs`). A hung
 //! disk stalls only the tasks of its own brokers (`hung_disk.rs`, `spare_worker.rs`).
+//!
+//! These modules are tuned to details of tokio's scheduler that any release may change. Such a change must cost only
+//! speed: every wakeup reaches tokio, and no thread blocks for good while it holds another task.
+//!
+//! | Detail | If it changes |
+//! |---|---|
+//! | The sockets are polled every 61 task polls, and a poll has a budget of 128 operations | `let_sockets_be_polled` yields too often or too seldom. |
+//! | A spawned task displaces the one in the LIFO slot | That task waits for the append on its thread, however long it takes. A test in `hung_disk.rs` notices this. |
+//! | Idle workers steal the oldest task first | The remaining tasks wait for a later steal. If none is stolen, the spare worker keeps running tasks, and appends use `block_in_place`. |
+//!
+//! Only the program starts a spare worker. A user of the library, who chooses the version of tokio, therefore depends on
+//! the first row alone.
 
 mod compute;
 mod cpu_shares;

@@ -12,7 +12,7 @@
 //!
 //! - A task that has called `yield_now`. Server code therefore never calls it.
 //! - A task that has exhausted its cooperative budget (the number of operations allowed in one poll). The hand-over
-//!   wakes such tasks, which moves them to the run queue.
+//!   has another worker wake such tasks, which moves them to that worker.
 //! - A nested future that has exhausted the budget and has its own waker, as in `FuturesUnordered`. The hand-over
 //!   cannot wake it, so server code wraps such futures in tokio's `unconstrained`, which disables the budget.
 
@@ -21,11 +21,12 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Waker;
 use std::time::Duration;
 
 use crossbeam_channel::RecvTimeoutError;
 
-use super::fair_task::wake_out_of_budget_tasks;
+use super::fair_task::take_out_of_budget_tasks;
 use super::hung_disk::{CHECK_INTERVAL, DiskWatchdog, flush_lifo_slot};
 
 /// How long the other workers may take to steal the tasks of the thread that is about to block.
@@ -64,14 +65,14 @@ pub(super) fn start(watchdog: Arc<DiskWatchdog>) -> Arc<AtomicBool> {
 }
 
 /// Offers this thread's tasks to the other workers, and returns whether they have stolen all of them, so that the
-/// caller may block the thread. Workers steal the oldest task first, so an empty task is spawned last: once it has
+/// caller may block the thread. Workers steal the oldest task first, so a marker task is spawned last: once it has
 /// finished, all earlier tasks have been stolen too. Tokio wakes another worker to steal them, and that worker polls
 /// sockets and timers from then on.
 fn try_hand_over_tasks() -> bool {
-    // Other workers steal only from the run queue. Move two kinds of tasks there: those that have exhausted their
-    // budget, and the most recently woken one, which tokio keeps in its "LIFO slot".
-    wake_out_of_budget_tasks();
-    let marker_task = tokio::spawn(async {});
+    // The marker wakes these tasks on the thread that steals it, so that none of them is left in this thread's LIFO slot.
+    let out_of_budget = take_out_of_budget_tasks();
+    let marker_task = tokio::spawn(async move { out_of_budget.into_iter().for_each(Waker::wake) });
+    // Other workers steal only from the run queue, not from the LIFO slot.
     flush_lifo_slot();
     (0..HAND_OVER_MILLIS).any(|_| {
         std::thread::sleep(Duration::from_millis(1));
