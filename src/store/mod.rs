@@ -105,6 +105,7 @@ pub use consume_queue::lmq::LMQ_QUEUE_ID;
 pub use consume_queue::queue::{ConsumeQueueEntry, QueueRange};
 pub use dispatch::dispatcher::Arrival;
 pub use error::{AppendError, Error, ReadError, TopicError};
+pub use files::file_names;
 pub(crate) use files::layout;
 pub use files::owner;
 pub use floors::TopicFloor;
@@ -125,5 +126,4 @@ pub(crate) use replica::quarantine::{quarantine_entries, quarantine_on_own_disk,
 pub(crate) use retention::clock::{Clock, Cutoff, Expiring};
 pub use retention::disk_limits::Priority;
 pub use retention::disk_usage::{OldestPendingMessages, PinSearch};
-pub(crate) use retention::saved_clock::TRUSTED_TIME_FILE;
 pub use store::{Event, Store};

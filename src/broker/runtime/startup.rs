@@ -180,7 +180,7 @@ pub async fn start(
         readers: Readers::new(store.view(), env.tasks.clone(), threads, task_result_sender.clone(), label.clone()),
         env: env.clone(),
         broker_label: label,
-        config_dir: config.store.root.join("config"),
+        config_dir: config.store.config_dir(),
         mailbox: request_receiver,
         control: control_receiver,
         has_missed_closes: Arc::new(AtomicBool::new(false)),
@@ -299,7 +299,7 @@ async fn open_on_pool(
 
 /// Returns the path of a DLedger member's Raft hard state.
 fn raft_state_file(config: &Broker) -> PathBuf {
-    config.store.root.join("raftState")
+    config.store.root.join(store::file_names::RAFT_STATE)
 }
 
 /// Opens a broker's store and metadata. This blocks, so call it on the I/O pool. `seed` makes the broker's unique ids

@@ -20,11 +20,9 @@ use crate::config::{Broker, Dledger, Peer};
 use crate::env::{Disk, Env};
 use crate::protocol::raft::{MemberId, Membership};
 use crate::raft::HardState;
+use crate::store::file_names::{RAFT_PEERS, RAFT_STATE};
 
 use crate::container::supervisor::display_name::display_name;
-
-/// File in `storePathRootDir` that stores the last effective peer list.
-const PEERS_FILE: &str = "raftPeers";
 
 /// Returns the broker's configuration with the effective peer list. A broker without DLedger is returned unchanged.
 pub(crate) async fn with_effective_peers(env: &Env, broker: &Arc<Broker>) -> Arc<Broker> {
@@ -46,7 +44,7 @@ pub(super) async fn save(env: &Env, root: &Path, peers: &[Peer]) {
 }
 
 fn write_peers_file(disk: &dyn Disk, root: &Path, text: &str) {
-    let path = root.join(PEERS_FILE);
+    let path = root.join(RAFT_PEERS);
     if disk.read(&path).is_ok_and(|content| content == text.as_bytes()) {
         return;
     }
@@ -60,7 +58,7 @@ fn write_peers_file(disk: &dyn Disk, root: &Path, text: &str) {
 /// The blocking part of `with_effective_peers`. Also saves the resulting list to `raftPeers`.
 fn load_effective_peers(disk: &dyn Disk, broker: &Arc<Broker>) -> Arc<Broker> {
     let (Some(dledger), root) = (&broker.dledger, &broker.store.root) else { return Arc::clone(broker) };
-    let state = disk.read(&root.join("raftState")).unwrap_or_default();
+    let state = disk.read(&root.join(RAFT_STATE)).unwrap_or_default();
     // Ignore a corrupt `raftState` here. The broker reports it, with advice, when it starts.
     let Ok(HardState { membership, .. }) = HardState::from_file(&String::from_utf8_lossy(&state)) else {
         return Arc::clone(broker);
@@ -68,7 +66,7 @@ fn load_effective_peers(disk: &dyn Disk, broker: &Arc<Broker>) -> Arc<Broker> {
     if let Some(warning) = describe_mismatch(dledger, &membership) {
         tracing::warn!(broker = display_name(broker), "{warning}");
     }
-    let saved_peers = disk.read(&root.join(PEERS_FILE)).unwrap_or_default();
+    let saved_peers = disk.read(&root.join(RAFT_PEERS)).unwrap_or_default();
     let saved_peers: Vec<Peer> =
         String::from_utf8_lossy(&saved_peers).trim().split(';').filter_map(Peer::parse).collect();
     let effective = match missing_peer_properties(dledger, &membership, &saved_peers).map(|text| broker.update(&text)) {

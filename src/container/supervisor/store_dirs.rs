@@ -12,6 +12,7 @@ use crate::config::{self, Config, Role};
 use crate::env::Disk;
 use crate::protocol::topic_name;
 use crate::store::check_log_not_missing;
+use crate::store::file_names::{COMMIT_LOG, CONSUME_QUEUES, LOCK};
 use crate::store::owner::{self, may_open, read_marker};
 
 use crate::container::error::StoreDirError;
@@ -78,7 +79,7 @@ pub(super) fn check_for_overlooked_store(
     let candidates = parents.iter().flat_map(|dir| subdirs(disk, dir));
     let is_used = |dir: &Path| other_roots.iter().chain([&store.root]).any(|other| is_same_dir(disk, dir, other));
     let mut unused_stores = candidates.filter(|dir| {
-        let has_messages = holds_messages(disk, &dir.join("commitlog"), &dir.join("consumequeue"));
+        let has_messages = holds_messages(disk, &dir.join(COMMIT_LOG), &dir.join(CONSUME_QUEUES));
         has_messages && belongs_to(disk, dir, broker) && !is_used(dir) && is_unlocked(disk, dir)
     });
     let Some(dir_with_messages) = unused_stores.next() else { return Ok(()) };
@@ -142,6 +143,6 @@ fn belongs_to(disk: &dyn Disk, dir: &Path, broker: &config::Broker) -> bool {
 
 /// Returns whether no broker, in this process or another, has the store open.
 fn is_unlocked(disk: &dyn Disk, dir: &Path) -> bool {
-    let lock_result = disk.lock_shared(&dir.join("lock"));
+    let lock_result = disk.lock_shared(&dir.join(LOCK));
     !lock_result.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
 }

@@ -17,7 +17,7 @@ use crate::store::Error;
 use crate::store::files::owner;
 
 /// The name of the marker in the store's root.
-pub const ARCHIVE_MARKER_FILE: &str = "archiveMarker";
+pub const ARCHIVE_MARKER_FILE: &str = crate::store::files::file_names::ARCHIVE_MARKER;
 
 /// It is written after the file `replica`, and before any commit log file that it covers is deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

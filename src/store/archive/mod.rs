@@ -69,7 +69,7 @@ use catalog::Catalog;
 use format::state::ReplicaState;
 
 /// The store's directory for the archive.
-pub const ARCHIVE_DIR: &str = "archive";
+pub const ARCHIVE_DIR: &str = crate::store::files::file_names::ARCHIVE;
 
 /// Says which topics are archived.
 pub trait ArchivePolicy: Send + Sync {

@@ -17,7 +17,7 @@ use crate::store::error::Error;
 pub(super) const SAVE_INTERVAL_BYTES: i64 = 64 << 20;
 
 pub(crate) fn path(store: &StoreOptions) -> PathBuf {
-    store.root.join("durable")
+    store.root.join(crate::store::files::file_names::DURABLE_OFFSET)
 }
 
 /// Saves the offset durably.

@@ -1,5 +1,6 @@
-//! The store's files and directories: their names (`layout`; Java: `StorePathConfigHelper`), the cache of open files
-//! (`open_files`) and the ownership marker, a file that ties a directory to one broker (`owner`).
+//! The store's files and directories: the table of those in the root (`file_names`), the names below them (`layout`;
+//! Java: `StorePathConfigHelper`), the cache of open files (`open_files`) and the ownership marker, a file that ties a
+//! directory to one broker (`owner`).
 //!
 //! Invariants:
 //!
@@ -7,6 +8,7 @@
 //! - The ownership marker is checked before recovery, so a wrong path cannot make a broker serve or truncate another
 //!   broker's log.
 
+pub mod file_names;
 pub(crate) mod layout;
 pub(super) mod open_files;
 pub mod owner;

@@ -20,19 +20,18 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::file_names;
 use crate::config::StoreOptions;
 use crate::env::Disk;
 use crate::protocol::json;
 use crate::store::error::Error;
 
-/// Name of the marker directory.
-const DIR_NAME: &str = "owner";
-/// Name of the marker file inside that directory.
+/// Name of the marker file inside the marker directory.
 const FILE_NAME: &str = "broker.json";
 
 /// Returns the marker directory of the store at `root`.
 pub(crate) fn marker_dir(root: &Path) -> PathBuf {
-    root.join(DIR_NAME)
+    root.join(file_names::OWNER)
 }
 
 /// The permanent identity of the broker that opens a store. Role and broker id are left out because they can change.
@@ -177,7 +176,7 @@ fn store_dirs(disk: &dyn Disk, store: &StoreOptions) -> Vec<StoreDir> {
 /// Reads the marker in `dir`. An unreadable marker is logged and treated as absent.
 #[must_use]
 pub fn read_marker(disk: &dyn Disk, dir: &Path) -> Option<OwnerMarker> {
-    let path = dir.join(DIR_NAME).join(FILE_NAME);
+    let path = dir.join(file_names::OWNER).join(FILE_NAME);
     if !disk.exists(&path) {
         return None;
     }
@@ -209,7 +208,7 @@ pub fn check(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner) -> Resu
 
 /// Returns the path of the file that exists while `mqcontainer restore` replaces the contents of the store.
 pub(crate) fn restore_marker(store: &StoreOptions) -> PathBuf {
-    store.root.join("restoring")
+    store.root.join(file_names::RESTORE_MARKER)
 }
 
 /// Fails if a restore is replacing the contents of the store, or was interrupted.
@@ -275,7 +274,7 @@ pub(crate) fn mark_as_copy(disk: &dyn Disk, store: &StoreOptions, owner: &StoreO
 }
 
 fn write_marker(disk: &dyn Disk, marker_root: &Path, marker: &OwnerMarker) -> Result<(), Error> {
-    let marker_dir = marker_root.join(DIR_NAME);
+    let marker_dir = marker_root.join(file_names::OWNER);
     let path = marker_dir.join(FILE_NAME);
     disk.create_dir(&marker_dir).map_err(Error::io("create", &marker_dir))?;
     disk.replace(&path, &json::to_java(marker), None).map_err(Error::io("write", &path))?;

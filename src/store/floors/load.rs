@@ -55,7 +55,7 @@ struct Snapshot {
 
 impl Snapshot {
     fn path(shared: &Shared) -> PathBuf {
-        shared.options.store.root.join("topicFloors")
+        shared.options.store.root.join(crate::store::files::file_names::TOPIC_FLOORS)
     }
 
     fn read(view: &View, disk: &dyn Disk) -> Option<Snapshot> {

@@ -33,7 +33,7 @@ use crate::store::recovery::corruption;
 use crate::store::shared::Shared;
 
 /// Name of the directory that holds all quarantined data of a store.
-const DIR_NAME: &str = "set-aside";
+const DIR_NAME: &str = crate::store::files::file_names::QUARANTINE;
 /// Name of the subdirectory for a copy in progress. It is renamed when the copy is complete.
 const UNFINISHED_DIR_NAME: &str = "unfinished";
 /// Maximum number of quarantined logs of each `QuarantineKind`.
@@ -125,7 +125,7 @@ fn check_free_space(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, pare
 
 fn copy_log_files(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, quarantine_dir: &Path) -> Result<(), Error> {
     let log = &shared.log;
-    let target = quarantine_dir.join("commitlog");
+    let target = quarantine_dir.join(crate::store::files::file_names::COMMIT_LOG);
     disk.create_dir(&target).map_err(Error::io("create", &target))?;
     let end = log.written();
     let mut file_start = log.file_start(from);
@@ -217,7 +217,9 @@ pub(crate) fn quarantine_entries(
             moved => moved.map_err(Error::io("move to set-aside", &path))?,
         }
     }
-    move_entries(disk, log_dir, &quarantine_dir.join("commitlog"), |entry| !entry.is_dir)?;
+    move_entries(disk, log_dir, &quarantine_dir.join(crate::store::files::file_names::COMMIT_LOG), |entry| {
+        !entry.is_dir
+    })?;
     for dir in [&quarantine_dir, &root.join(DIR_NAME), root] {
         disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
     }

@@ -14,7 +14,7 @@ use crate::store::shared::Shared;
 use crate::store::{Store, View};
 
 /// The name of the file in the store's root. It holds JSON followed by its CRC-32.
-pub(crate) const TRUSTED_TIME_FILE: &str = "trustedTime";
+const TRUSTED_TIME_FILE: &str = crate::store::files::file_names::TRUSTED_TIME;
 /// How far the wall clock moves before the file is written again.
 const SAVE_INTERVAL_MILLIS: i64 = 3_600_000;
 /// The same while running time is counted, of which a restart loses at most this much.

@@ -88,5 +88,5 @@ impl SnapshotHeader {
 }
 
 fn path(shared: &Shared) -> PathBuf {
-    shared.options.store.config_dir().join("timerslots")
+    shared.options.store.config_dir().join(crate::store::files::file_names::TIMER_SLOTS)
 }

@@ -20,7 +20,7 @@ use crate::store::files::layout;
 use crate::store::files::open_files::{FileId, OpenFiles};
 use crate::store::shared::Shared;
 
-pub(super) const DIR_NAME: &str = "timerlog";
+pub(super) const DIR_NAME: &str = crate::store::files::file_names::TIMER_LOG;
 /// `UNIT_BYTES` as an `i64`, for arithmetic on positions.
 const UNIT_LEN: i64 = UNIT_BYTES as i64;
 /// Size of the blank marker that ends a file.

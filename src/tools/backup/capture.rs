@@ -15,13 +15,14 @@ use super::archive_copy::{ArchiveCopy, ArchiveSnapshot, bucket_url};
 use super::error::Error;
 use super::log_copy::{LogCopy, list_log};
 use super::manifest::{SavedFile, SavedStore, StoreSummary};
-use super::state_files::{CONFIG_DIR, EPOCHS, QUEUE_ENDS, StateFiles, StorePaths};
+use super::state_files::{StateFiles, StorePaths};
 use crate::config::{Broker, Role};
 use crate::env::{Disk, create_private_dir, create_private_file};
 use crate::protocol::ids::PhysicalOffset;
 use crate::replication::epochs::Epochs;
 use crate::store;
-use crate::store::{ARCHIVE_MARKER_FILE, marker_has_messages};
+use crate::store::file_names::{ARCHIVE_MARKER, CONFIG, EPOCHS, QUEUE_ENDS};
+use crate::store::marker_has_messages;
 use crate::tools::progress::Progress;
 
 pub(super) struct Capture<'a> {
@@ -108,7 +109,7 @@ impl<'a> Capture<'a> {
         let uses_bucket = self.broker.archive.bucket.is_some();
         let is_incomplete = snapshot.archive.is_incomplete;
         let archive_files = self.archive.finish(snapshot.archive)?;
-        let expects_archive = snapshot.files.get(ARCHIVE_MARKER_FILE).is_some_and(|marker| marker_has_messages(marker));
+        let expects_archive = snapshot.files.get(ARCHIVE_MARKER).is_some_and(|marker| marker_has_messages(marker));
         let lacks_history = if uses_bucket {
             None
         } else if expects_archive && archive_files.is_empty() {
@@ -123,7 +124,7 @@ impl<'a> Capture<'a> {
         let archive_bytes = archive_files.iter().map(|file| file.bytes).sum();
         let bucket = bucket_url(self.broker).filter(|_| !archive_files.is_empty());
         files.extend(archive_files);
-        let config_dir = self.dir.join(CONFIG_DIR);
+        let config_dir = self.dir.join(CONFIG);
         create_private_dir(&config_dir).map_err(Error::io("create", &config_dir))?;
         for (name, content) in snapshot.files {
             let path = self.dir.join(&name);

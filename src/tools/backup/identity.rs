@@ -4,10 +4,11 @@
 //! marked as a copy: its broker then assumes that it has lost data and votes (`store::owner::is_copy`).
 
 use super::manifest::SavedStore;
-use super::state_files::{RAFT_PEERS, RAFT_STATE, REPLICA_HISTORY, REPLICA_ID, SLAVES, StateFiles};
+use super::state_files::StateFiles;
 use crate::broker::ha::acting_master::known_slaves::SlavesFile;
 use crate::config::Broker;
 use crate::protocol::ids::BrokerId;
+use crate::store::file_names::{RAFT_PEERS, RAFT_STATE, REPLICA_HISTORY, REPLICA_ID, SLAVES};
 
 /// The files that tie a replica to its DLedger group or its Controllers, and that `--new-group` drops.
 pub(super) const MEMBERSHIP_FILES: [&str; 4] = [RAFT_STATE, RAFT_PEERS, REPLICA_HISTORY, REPLICA_ID];

@@ -18,35 +18,16 @@ use super::error::{Error, none_if_missing};
 use super::identity::{self, MEMBERSHIP_FILES, OwnIdentity};
 use super::log_copy::list_log;
 use super::manifest::SavedStore;
-use super::state_files::{
-    CONFIG_DIR, DATA_FILES, EPOCHS, LOG_DIR, RAFT_PEERS, RAFT_STATE, REPLICA_HISTORY, REPLICA_ID, SLAVES, StateFiles,
-    StorePaths,
-};
+use super::state_files::{StateFiles, StorePaths};
 use crate::broker::store_owner;
 use crate::config::Broker;
 use crate::env::{Disk, LockGuard, OpenMode};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::BLANK_SIZE;
+use crate::store::file_names::{self, COMMIT_LOG, EPOCHS, REPLICA_ID, Restore, SLAVES};
 use crate::store::{self, ARCHIVE_DIR, CommitOffsetSource, Options, durable_offset, layout, owner};
 use crate::tools::progress::Progress;
 use crate::tools::rebuild::build_queues_and_index;
-
-/// The directories in the root that a restore replaces. It leaves alone what it does not know, such as other stores.
-const REPLACED_DIRS: [&str; 4] = [CONFIG_DIR, "consumequeue", "index", "timerlog"];
-/// The files in the root that a restore replaces, besides `DATA_FILES`.
-const REPLACED_FILES: [&str; 11] = [
-    EPOCHS,
-    "epochFileCheckpoint.bak",
-    RAFT_STATE,
-    RAFT_PEERS,
-    REPLICA_HISTORY,
-    "raftLife",
-    "inDoubt",
-    "abort",
-    "durable",
-    "timerwheel",
-    store::TRUSTED_TIME_FILE,
-];
 
 /// The content of the restore marker once `archive restore` has emptied the store.
 const ARCHIVE_RESTORE: &str = "archive";
@@ -173,8 +154,9 @@ impl<'a> Target<'a> {
         let disk = self.disk.as_ref();
         let store = &self.broker.store;
         let in_root = |name: &str| store.root.join(name);
-        let dirs = REPLACED_DIRS.map(in_root);
-        let mut files: Vec<PathBuf> = DATA_FILES.into_iter().chain(REPLACED_FILES).map(in_root).collect();
+        // Whatever the table does not name is left alone, such as other stores.
+        let dirs: Vec<_> = file_names::select(|entry| entry.restore == Restore::Emptied).map(in_root).collect();
+        let mut files: Vec<_> = file_names::select(|entry| entry.restore == Restore::Removed).map(in_root).collect();
         let mut quarantine_dir = None;
         if let Some(name) = self.read_marker()?.filter(|name| !name.is_empty() && name != ARCHIVE_RESTORE) {
             let archive = (source == Source::Backup).then(|| in_root(ARCHIVE_DIR));
@@ -205,7 +187,7 @@ impl<'a> Target<'a> {
         let mut state_files = StateFiles::new();
         restore_archive(disk, backup, saved, &store.root, &progress)?;
         for file in saved.files.iter().filter(|file| !file.is_in_archive()) {
-            let Ok(log_file_name) = Path::new(&file.name).strip_prefix(LOG_DIR) else {
+            let Ok(log_file_name) = Path::new(&file.name).strip_prefix(COMMIT_LOG) else {
                 let content = state_files.entry(file.name.clone()).or_default();
                 saved.read_file(disk, backup, file, |_, chunk| {
                     content.extend_from_slice(chunk);

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use super::error::Error;
 use super::log_source::{Next, Piece, SourceFile, advance};
 use super::manifest::SavedFile;
-use super::state_files::LOG_DIR;
 use crate::config::StoreOptions;
 use crate::env::{Disk, File, OpenMode, create_private_dir, create_private_file};
 use crate::protocol::ids::PhysicalOffset;
+use crate::store::file_names::COMMIT_LOG;
 use crate::store::{self, layout};
 use crate::tools::progress::Progress;
 
@@ -45,7 +45,7 @@ pub(super) fn list_log(disk: &dyn Disk, store: &StoreOptions) -> Result<Vec<Phys
 impl<'a> LogCopy<'a> {
     /// Starts an empty copy of the log of `store`, in a subdirectory of `parent`.
     pub(super) fn new(disk: &'a dyn Disk, store: &'a StoreOptions, parent: &Path) -> Result<LogCopy<'a>, Error> {
-        let dir = parent.join(LOG_DIR);
+        let dir = parent.join(COMMIT_LOG);
         create_private_dir(&dir).map_err(Error::io("create", &dir))?;
         Ok(LogCopy { disk, store, dir, files: VecDeque::new() })
     }
@@ -172,7 +172,7 @@ impl<'a> LogCopy<'a> {
     pub(super) fn finish(&self) -> Result<Vec<SavedFile>, Error> {
         self.disk.sync_dir(&self.dir).map_err(Error::io("sync", &self.dir))?;
         let saved = self.files.iter().map(|file| SavedFile {
-            name: format!("{LOG_DIR}/{}", layout::file_name_for_offset(file.start.0)),
+            name: format!("{COMMIT_LOG}/{}", layout::file_name_for_offset(file.start.0)),
             bytes: (file.copied_end - file.start).unsigned_abs(),
             crc32: file.checksum.clone().finalize(),
         });

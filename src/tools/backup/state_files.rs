@@ -1,4 +1,5 @@
-//! The files of a store other than its commit log: which of them a backup holds, and where a broker keeps them.
+//! The files of a store other than its commit log: where a broker keeps them, and how a backup reads them.
+//! `store/files/file_names.rs` says which of them a backup holds.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,23 +8,8 @@ use super::error::{Error, none_if_missing};
 use crate::config::{Broker, StoreOptions};
 use crate::env::Disk;
 use crate::replication::epochs::Epochs;
-use crate::store::{ARCHIVE_DIR, ARCHIVE_MARKER_FILE, quarantine_on_own_disk};
-
-pub(super) const LOG_DIR: &str = "commitlog";
-pub(super) const CONFIG_DIR: &str = "config";
-pub(super) const EPOCHS: &str = "epochFileCheckpoint";
-pub(super) const QUEUE_ENDS: &str = "queueEnds";
-pub(super) const SLAVES: &str = "slaves";
-pub(super) const RAFT_STATE: &str = "raftState";
-pub(super) const RAFT_PEERS: &str = "raftPeers";
-pub(super) const REPLICA_ID: &str = "brokerIdentity";
-pub(super) const REPLICA_HISTORY: &str = "replicaHistory";
-
-/// The files in the root that describe the data, and are the same for every replica.
-pub(super) const DATA_FILES: [&str; 5] =
-    ["checkpoint", "deletedTopics", QUEUE_ENDS, "lostMessages", ARCHIVE_MARKER_FILE];
-/// The files that describe a replica's place in its group. `identity.rs` decides which of them are restored.
-const GROUP_FILES: [&str; 5] = [SLAVES, RAFT_STATE, RAFT_PEERS, REPLICA_ID, REPLICA_HISTORY];
+use crate::store::file_names::{self, Backup, COMMIT_LOG, CONFIG, EPOCHS, REPLICA_ID, TIMER_SLOTS};
+use crate::store::{ARCHIVE_DIR, quarantine_on_own_disk};
 
 /// The content of state files, by their name in a backup.
 pub(super) type StateFiles = BTreeMap<String, Vec<u8>>;
@@ -51,7 +37,7 @@ impl StorePaths {
             let on_own_disk = root.file_name().map(|name| quarantine_on_own_disk(configured, name));
             on_own_disk.filter(|dir| disk.exists(dir)).unwrap_or_else(|| root.join(name_in_root))
         };
-        let commit_log = locate(&broker.store.commit_log, LOG_DIR);
+        let commit_log = locate(&broker.store.commit_log, COMMIT_LOG);
         let archive = locate(&broker.store.root.join(ARCHIVE_DIR), ARCHIVE_DIR);
         let store = StoreOptions { root: root.to_owned(), commit_log, ..broker.store.clone() };
         StorePaths { store, archive, epochs: root.join(EPOCHS), replica_id: root.join(REPLICA_ID) }
@@ -91,12 +77,13 @@ impl StorePaths {
             let path = config_dir.join(&dir.name);
             return Err(Error::Refused(format!("{} is a RocksDB database, which cannot be backed up", path.display())));
         }
-        // A `.new` file is still being written, and `timerslots` belongs to the timer log, which is rebuilt.
-        let is_wanted = |name: &str| !name.ends_with(".new") && name != "timerslots";
+        // A `.new` file is still being written.
+        let is_wanted = |name: &str| !name.ends_with(".new") && name != TIMER_SLOTS;
         let config_files = entries.iter().filter(|entry| !entry.is_dir && is_wanted(&entry.name));
-        let config_names = config_files.map(|entry| format!("{CONFIG_DIR}/{}", entry.name));
+        let config_names = config_files.map(|entry| format!("{CONFIG}/{}", entry.name));
+        let root_names = file_names::select(|entry| entry.backup == Backup::Copied);
         let mut files = StateFiles::new();
-        for name in config_names.chain(DATA_FILES.into_iter().chain(GROUP_FILES).map(str::to_owned)) {
+        for name in config_names.chain(root_names.map(str::to_owned)) {
             if let Some(content) = self.read(disk, &name)? {
                 files.insert(name, content);
             }

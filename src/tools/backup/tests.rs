@@ -13,6 +13,7 @@ use super::capture::{Capture, Snapshot};
 use super::identity::{OwnIdentity, adapt};
 use super::manifest::SavedStore;
 use super::state_files::{StateFiles, StorePaths};
+use crate::broker::ha::controller_mode::ReplicaFile;
 use crate::config::{Broker, Config, HostEnv};
 use crate::env::{Disk, SystemDisk};
 use crate::protocol::dledger_entry::testing::{Message, record};
@@ -20,10 +21,13 @@ use crate::protocol::ha::Epoch;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::blank;
 use crate::replication::epochs::Epochs;
+use crate::store::file_names;
 use crate::store::layout::file_name_for_offset;
 use crate::tools::progress::Progress;
 
 const FILE_BYTES: i64 = 4096;
+const CONTROLLED: &str = "enableControllerMode = true\ncontrollerAddr = \"127.0.0.1:9878\"\n";
+const MEMBER: &str = "enableDLegerCommitLog = true\ndLegerSelfId = \"n0\"\ndLegerPeers = \"n0-127.0.0.1:40911\"\n";
 
 fn broker(dir: &Path, settings: &str) -> Broker {
     let host_env = HostEnv {
@@ -243,8 +247,6 @@ fn the_log_of_a_quarantined_store_is_found_on_its_own_disk() {
 
 #[test]
 fn a_replica_gets_only_the_identity_files_that_apply_to_it() {
-    const CONTROLLED: &str = "enableControllerMode = true\ncontrollerAddr = \"127.0.0.1:9878\"\n";
-    const MEMBER: &str = "enableDLegerCommitLog = true\ndLegerSelfId = \"n0\"\ndLegerPeers = \"n0-127.0.0.1:40911\"\n";
     let store = Fixture::new();
     let saved = whole_attempt(&mut store.capture());
     let restored = |settings: &str, has_replica_id, is_new_group| {
@@ -342,4 +344,32 @@ fn the_backup_of_a_new_replica_that_knows_of_no_archive_keeps_the_mark_without_a
     let saved = whole_attempt(&mut store.capture());
     assert_eq!(saved.summary.warnings, [""; 0]);
     assert_eq!(store.saved_file(&saved, "archive/incomplete"), b"4096");
+}
+
+#[test]
+fn the_configured_paths_have_the_names_of_the_file_table() {
+    let broker = broker(Path::new("/data"), CONTROLLED);
+    let store = &broker.store;
+    let mode = broker.controller_mode.as_ref().unwrap();
+    for (path, name) in [
+        (store.commit_log.clone(), file_names::COMMIT_LOG),
+        (store.consume_queue(), file_names::CONSUME_QUEUES),
+        (store.index_dir(), file_names::INDEX),
+        (store.config_dir(), file_names::CONFIG),
+        (store.checkpoint(), file_names::CHECKPOINT),
+        (store.deleted_topics(), file_names::DELETED_TOPICS),
+        (store.queue_ends(), file_names::QUEUE_ENDS),
+        (store.lost_messages(), file_names::LOST_MESSAGES),
+        (store.reserve(), file_names::RESERVE),
+        (store.epoch_file(), file_names::EPOCHS),
+        (store.slaves_file(), file_names::SLAVES),
+        (store.resync_marker(), file_names::RESYNC_MARKER),
+        (store.abort(), file_names::ABORT),
+        (store.lock(), file_names::LOCK),
+        (broker.epoch_file(), file_names::EPOCHS),
+        (ReplicaFile::Identity.path(&store.root, mode), file_names::REPLICA_ID),
+        (ReplicaFile::TempIdentity.path(&store.root, mode), file_names::PENDING_REPLICA_ID),
+    ] {
+        assert_eq!(path, store.root.join(name));
+    }
 }

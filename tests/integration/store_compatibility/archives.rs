@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::server::{copy_dir, writer_program};
+use super::server::{assert_files_are_classified, copy_dir, writer_program};
 use super::versions;
 use crate::support::archive::{log_files, newest_log_file};
 use crate::support::minio::Minio;
@@ -236,6 +236,7 @@ fn write_store(minio: Option<&Minio>) -> TestResult<()> {
     site.write_history();
     assert_eq!(site.read("kept"), ["0:old", "1:old", "2:new"]);
     if minio.is_some() { process.kill() } else { process.stop() }?;
+    assert_files_are_classified(&site.store());
     let Some(target) = std::env::var_os("WRITE_STORES").map(PathBuf::from) else { return Ok(()) };
     copy_dir(&site.store(), &target.join(store_name(minio)))?;
     let Some(minio) = minio else { return Ok(()) };

@@ -279,6 +279,9 @@ async fn this_release_writes_the_same() -> TestResult<()> {
         pending::wait_until_saved(&dir.path().join(name)).await;
     }
     writer.stop_and_kill(&client).await?;
+    for name in ["master", "slave", "n0", "n1", "n2", "replica"] {
+        server::assert_files_are_classified(&dir.path().join(name));
+    }
     if let Some(target) = std::env::var_os("WRITE_STORES").map(PathBuf::from) {
         server::save_fixtures(dir.path(), &target)?;
         fs::write(target.join(HANDLES_FILE), serde_json::to_string_pretty(&handles)? + "\n")?;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use mqcontainer::env::{Clock, Env, SystemClock};
 use mqcontainer::observe::build_info::STORE_FORMAT;
 use mqcontainer::protocol::record::{BodyCrc, records};
+use mqcontainer::store::file_names::ENTRIES;
 use tempfile::TempDir;
 
 use super::users;
@@ -110,6 +111,17 @@ pub fn copy_dir(from: &Path, to: &Path) -> TestResult<()> {
     Ok(())
 }
 
+/// Asserts that the table of a store's files has every entry of `root`. A backup would silently omit any other.
+pub fn assert_files_are_classified(root: &Path) {
+    for entry in fs::read_dir(root).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        // A kill can interrupt the replacement of a file.
+        let name = name.strip_suffix(".new").unwrap_or(&name);
+        let is_known = ENTRIES.iter().any(|entry| entry.name == name);
+        assert!(is_known, "{} has {name}, which src/store/files/file_names.rs lacks", root.display());
+    }
+}
+
 /// The client address of each store's broker, by store name.
 type Addresses = BTreeMap<&'static str, String>;
 
@@ -189,7 +201,11 @@ impl Server {
     }
 
     pub async fn stop(self) -> StoreDirs {
-        StoreDirs { dir: self.running.stop().await, version: self.version, written_at: self.written_at }
+        let dir = self.running.stop().await;
+        for name in self.addresses.keys().filter(|name| **name != "controller") {
+            assert_files_are_classified(&dir.path().join(name));
+        }
+        StoreDirs { dir, version: self.version, written_at: self.written_at }
     }
 }
 

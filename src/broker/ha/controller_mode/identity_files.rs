@@ -10,7 +10,7 @@ use crate::env::Disk;
 use crate::protocol::headers::FieldValue;
 use crate::protocol::headers::incarnation::IdList;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, PhysicalOffset};
-use crate::store::owner;
+use crate::store::{file_names, owner};
 
 /// How many starts a store remembers. A replica can fail before it has recorded its admission. If it then starts this
 /// often without being admitted again, the Controllers take it for a copy.
@@ -39,8 +39,8 @@ impl ReplicaFile {
         match self {
             ReplicaFile::Identity => {}
             ReplicaFile::TempIdentity => identity.as_mut_os_string().push("-temp"),
-            ReplicaFile::LogLossMarker => return root.join("inDoubt"),
-            ReplicaFile::History => return root.join("replicaHistory"),
+            ReplicaFile::LogLossMarker => return root.join(file_names::LOG_LOSS_MARKER),
+            ReplicaFile::History => return root.join(file_names::REPLICA_HISTORY),
         }
         identity
     }

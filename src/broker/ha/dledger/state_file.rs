@@ -11,7 +11,7 @@ use crate::env::Disk;
 use crate::protocol::raft::{MemberId, Membership, Term};
 use crate::raft::{HardState, SuspectedLogLoss};
 use crate::replication::epochs::Epochs;
-use crate::store::owner;
+use crate::store::{file_names, owner};
 
 /// How far the first Raft term lies above the newest epoch when a store is converted from master-slave mode. A master
 /// starts an epoch at every startup, and its slaves may not know the latest ones. Terms serve as epoch numbers, so
@@ -43,7 +43,7 @@ impl BootMarker {
     /// the `abort` file, whose presence indicates a crash.
     #[must_use]
     pub fn inspect(disk: &dyn Disk, config: &Broker) -> BootMarker {
-        let path = config.store.root.join("raftLife");
+        let path = config.store.root.join(file_names::BOOT_MARKER);
         let boot_id = disk.read(Path::new(BOOT_ID_PATH)).unwrap_or_default();
         let is_async = config.store.flush.disk == FlushDiskType::Async;
         let stopped_cleanly = !disk.exists(&config.store.abort());
