@@ -1,12 +1,5 @@
-//! Replaces the contents of one store with those of a backup.
-//!
-//! The restore marker keeps brokers out of the store, and lets a repeated restore continue after an interruption:
-//!
-//! | Content of the marker | The store holds |
-//! |---|---|
-//! | The name of a quarantine directory | Old data, which is being moved to that directory |
-//! | Nothing | A part of a backup, which can be deleted |
-//! | `archive` | A part of what `archive restore` writes, and perhaps the only copy of an archive |
+//! Replaces the contents of one store with those of a backup. The restore marker (`marker.rs`) records how far that has
+//! come, so that a repeated restore continues after an interruption.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,6 +11,7 @@ use super::error::{Error, none_if_missing};
 use super::identity::{self, MEMBERSHIP_FILES, OwnIdentity};
 use super::log_copy::list_log;
 use super::manifest::SavedStore;
+use super::marker::Marker;
 use super::state_files::{StateFiles, StorePaths};
 use crate::broker::store_owner;
 use crate::config::Broker;
@@ -28,9 +22,6 @@ use crate::store::file_names::{self, COMMIT_LOG, EPOCHS, REPLICA_ID, Restore, SL
 use crate::store::{self, ARCHIVE_DIR, CommitOffsetSource, Options, durable_offset, layout, owner};
 use crate::tools::progress::Progress;
 use crate::tools::rebuild::build_queues_and_index;
-
-/// The content of the restore marker once `archive restore` has emptied the store.
-const ARCHIVE_RESTORE: &str = "archive";
 
 /// What a store is restored from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,34 +64,37 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    /// Returns the content of the restore marker, if a restore was interrupted.
-    fn read_marker(&self) -> Result<Option<String>, Error> {
+    /// Returns the restore marker, if a restore has begun and not finished.
+    fn read_marker(&self) -> Result<Option<Marker>, Error> {
         let path = owner::restore_marker(&self.broker.store);
         let content = none_if_missing(self.disk.read(&path)).map_err(Error::io("read", &path))?;
-        Ok(content.map(|content| String::from_utf8_lossy(&content).into_owned()))
+        Ok(content.map(|content| Marker::from_text(&String::from_utf8_lossy(&content))))
     }
 
-    fn write_marker(&self, content: &str) -> Result<(), Error> {
+    fn write_marker(&self, marker: &Marker) -> Result<(), Error> {
         let path = owner::restore_marker(&self.broker.store);
-        self.disk.replace(&path, content.as_bytes(), None).map_err(Error::io("write", &path))
+        self.disk.replace(&path, marker.as_text().as_bytes(), None).map_err(Error::io("write", &path))
     }
 
     /// Returns whether an interrupted restore has left a part of a backup in the store.
     pub(in crate::tools) fn has_partial_restore(&self) -> Result<bool, Error> {
-        Ok(self.read_marker()?.is_some_and(|content| content.is_empty()))
+        Ok(self.read_marker()? == Some(Marker::PartialBackup))
     }
 
     /// Returns whether the store has data that a restore must quarantine.
     pub(super) fn has_old_data(&self) -> Result<bool, Error> {
-        match self.read_marker()?.filter(|content| content != ARCHIVE_RESTORE) {
-            Some(quarantine_name) => Ok(!quarantine_name.is_empty()),
-            None => Ok(self.paths.has_data(self.disk.as_ref())? || has_archive(self.disk, &self.paths.archive)?),
+        match self.read_marker()? {
+            Some(Marker::Quarantining(_)) => Ok(true),
+            Some(Marker::PartialBackup) => Ok(false),
+            Some(Marker::PartialArchiveRestore) | None => {
+                Ok(self.paths.has_data(self.disk.as_ref())? || has_archive(self.disk, &self.paths.archive)?)
+            }
         }
     }
 
     /// Returns whether the commit log has a record that an interrupted `archive restore` has not written.
     pub(in crate::tools) fn has_messages(&self) -> Result<bool, Error> {
-        if self.read_marker()?.is_some_and(|content| content == ARCHIVE_RESTORE) {
+        if self.read_marker()? == Some(Marker::PartialArchiveRestore) {
             return Ok(false);
         }
         let store = &self.broker.store;
@@ -116,11 +110,15 @@ impl<'a> Target<'a> {
     /// Marks the store as incomplete, so that no broker opens it until [`Target::complete`].
     pub(super) fn begin(&mut self, now: Millis) -> Result<(), Error> {
         self.lock()?;
-        if self.read_marker()?.is_none_or(|content| content == ARCHIVE_RESTORE) {
-            let quarantine_name = self.has_old_data()?.then(|| store::whole_store_quarantine_name(now));
-            self.write_marker(&quarantine_name.unwrap_or_default())?;
+        match self.read_marker()? {
+            Some(Marker::Quarantining(_) | Marker::PartialBackup) => Ok(()),
+            Some(Marker::PartialArchiveRestore) | None if self.has_old_data()? => self.begin_quarantine(now),
+            Some(Marker::PartialArchiveRestore) | None => self.write_marker(&Marker::PartialBackup),
         }
-        Ok(())
+    }
+
+    fn begin_quarantine(&self, now: Millis) -> Result<(), Error> {
+        self.write_marker(&Marker::Quarantining(store::whole_store_quarantine_name(now)))
     }
 
     /// Empties the store. Returns the directory to which its old data was moved, if it had any.
@@ -134,11 +132,10 @@ impl<'a> Target<'a> {
     /// forgets its group, whose log no longer exists.
     pub(in crate::tools) fn clear_for_archive(&mut self, now: Millis) -> Result<Option<PathBuf>, Error> {
         self.lock()?;
-        if self.read_marker()?.is_none() {
-            match self.paths.has_data(self.disk.as_ref())? {
-                true => self.write_marker(&store::whole_store_quarantine_name(now))?,
-                false => self.write_marker(ARCHIVE_RESTORE)?,
-            }
+        match self.read_marker()? {
+            Some(_) => {}
+            None if self.paths.has_data(self.disk.as_ref())? => self.begin_quarantine(now)?,
+            None => self.write_marker(&Marker::PartialArchiveRestore)?,
         }
         let quarantine_dir = self.clear_for(Source::Archive)?;
         self.remove_state_files(&MEMBERSHIP_FILES)?;
@@ -158,7 +155,7 @@ impl<'a> Target<'a> {
         let dirs: Vec<_> = file_names::select(|entry| entry.restore == Restore::Emptied).map(in_root).collect();
         let mut files: Vec<_> = file_names::select(|entry| entry.restore == Restore::Removed).map(in_root).collect();
         let mut quarantine_dir = None;
-        if let Some(name) = self.read_marker()?.filter(|name| !name.is_empty() && name != ARCHIVE_RESTORE) {
+        if let Some(Marker::Quarantining(name)) = self.read_marker()? {
             let archive = (source == Source::Backup).then(|| in_root(ARCHIVE_DIR));
             let is_replaced = |path: &Path| dirs.iter().chain(&files).chain(&archive).any(|replaced| replaced == path);
             let dir = store::quarantine_entries(store, disk, &name, is_replaced)?;
@@ -166,7 +163,10 @@ impl<'a> Target<'a> {
             if let Some(epochs) = self.paths.read(disk, EPOCHS)? {
                 disk.replace(&dir.join(EPOCHS), &epochs, None).map_err(Error::io("write to", &dir))?;
             }
-            self.write_marker(if source == Source::Archive { ARCHIVE_RESTORE } else { "" })?;
+            self.write_marker(&match source {
+                Source::Backup => Marker::PartialBackup,
+                Source::Archive => Marker::PartialArchiveRestore,
+            })?;
             quarantine_dir = Some(dir);
         }
         // The directories stay, because they may be mount points or links.

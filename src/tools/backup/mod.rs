@@ -19,7 +19,7 @@
 //! Invariants:
 //! - A backup gets its name only when it is complete and durable. Only its owner can read it.
 //! - A restore changes nothing before it has verified every checksum, and quarantines the data that it replaces.
-//! - No broker opens a store whose restore has not finished (`store::owner::restore_marker`).
+//! - No broker opens a store whose restore has not finished (`marker`).
 //! - A restored store is marked as a copy, so that its broker does not trust it over the other replicas.
 
 mod archive_copy;
@@ -32,6 +32,7 @@ mod install;
 mod log_copy;
 mod log_source;
 mod manifest;
+mod marker;
 mod placement;
 mod restore;
 mod state_files;

@@ -11,6 +11,7 @@ use tempfile::TempDir;
 
 use super::capture::{Capture, Snapshot};
 use super::identity::{OwnIdentity, adapt};
+use super::install::Target;
 use super::manifest::SavedStore;
 use super::state_files::{StateFiles, StorePaths};
 use crate::broker::ha::controller_mode::ReplicaFile;
@@ -18,7 +19,7 @@ use crate::config::{Broker, Config, HostEnv};
 use crate::env::{Disk, SystemDisk};
 use crate::protocol::dledger_entry::testing::{Message, record};
 use crate::protocol::ha::Epoch;
-use crate::protocol::ids::PhysicalOffset;
+use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::blank;
 use crate::replication::epochs::Epochs;
 use crate::store::file_names;
@@ -371,5 +372,22 @@ fn the_configured_paths_have_the_names_of_the_file_table() {
         (ReplicaFile::TempIdentity.path(&store.root, mode), file_names::PENDING_REPLICA_ID),
     ] {
         assert_eq!(path, store.root.join(name));
+    }
+}
+
+#[test]
+fn a_restore_deletes_only_what_an_interrupted_one_has_copied() {
+    for (marker, is_quarantined) in [(None, true), (Some("1-whole"), true), (Some("archive"), true), (Some(""), false)]
+    {
+        let store = Fixture::new();
+        store.append(0, "old");
+        if let Some(text) = marker {
+            fs::write(store.broker.store.root.join(file_names::RESTORE_MARKER), text).unwrap();
+        }
+        let mut target = Target::new(&store.disk, &store.broker);
+        target.begin(Millis(0)).unwrap();
+        let old_log = target.clear().unwrap().map(|dir| dir.join("commitlog").join(file_name_for_offset(0)));
+        assert_eq!(old_log.is_some_and(|path| path.exists()), is_quarantined, "{marker:?}");
+        assert!(!store.log_file(0).exists() && target.has_partial_restore().unwrap(), "{marker:?}");
     }
 }
