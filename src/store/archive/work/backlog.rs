@@ -40,6 +40,10 @@ pub(super) struct Unarchived {
 }
 
 impl Backlog {
+    pub(super) fn file(&self) -> PhysicalOffset {
+        PhysicalOffset(self.base)
+    }
+
     pub(super) fn oldest_position(&self) -> PhysicalOffset {
         self.oldest_position
     }

@@ -2,10 +2,11 @@
 //!
 //! 1. `copy` gets the id and older uploads from another replica.
 //! 2. `reconcile` compares the catalog with a listing of the backend, and `objects` checks the files that matter now.
-//! 3. `backlog` finds the first commit log file that the catalog does not cover. Earlier files are released.
+//! 3. `backlog` finds the first commit log file that the catalog does not cover, and `release` decides which files
+//!    the store may delete.
 //! 4. `floors` saves and publishes the floors, and `owners` sends a sign of life.
 //! 5. `delete` removes the objects that `expiry` gives up.
-//! 6. The writer uploads that first file (`upload`).
+//! 6. The writer uploads that first file (`upload`), when `plan` says so.
 //! 7. `audit` checks some more pages of a listing of all objects.
 //!
 //! After a failure or a crash, a listing shows what has happened. `local_files` saves the rest.
@@ -20,7 +21,9 @@ mod local_files;
 mod objects;
 mod owners;
 mod pace;
+mod plan;
 mod reconcile;
+mod release;
 mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +44,8 @@ use crate::protocol::ids::{Millis, Moment, PhysicalOffset, millis};
 use crate::store::View;
 use crate::store::shared::Shared;
 use backlog::Backlog;
+use plan::{MissingUpload, UploadTime};
+use release::Decision;
 
 /// The number of cleaning intervals between audits, which list every object: an hour by default.
 const AUDIT_INTERVALS: i64 = 360;
@@ -224,25 +229,21 @@ impl Work<'_> {
         self.advance_waits();
         self.save_state()?;
         self.result.checked_truncations = Some(self.step.truncations);
-        let mut backlog = self.find_backlog()?;
+
+        let backlog = self.find_backlog()?;
         self.give_up_interrupted_upload_unless_for(backlog.as_ref());
-        let is_due = backlog.as_ref().is_some_and(|backlog| backlog.is_due);
-        let reached = self.reconcile_if_needed(is_due);
-        let older_master_end = self.archive.knowledge().state.older_master_end;
-        if reached.is_ok() && is_due && backlog.as_ref().is_some_and(|backlog| backlog.base >= older_master_end) {
-            self.worker.covered.end = self.worker.covered.end.max(self.master_log_start.min(self.step.closed_end));
+        let due_file = backlog.as_ref().filter(|backlog| backlog.is_due).map(Backlog::file);
+        let reconciled = self.reconcile_if_needed(due_file.is_some());
+        if let (Ok(()), Some(file)) = (&reconciled, due_file) {
+            self.stop_waiting_for_files_that_master_deleted(file);
         }
-        if is_due || self.worker.covered.end < backlog.as_ref().map_or(self.due_end(), Backlog::oldest_position) {
-            backlog = self.find_backlog()?;
-        }
-        self.publish_backlog(backlog.as_ref());
-        if !self.is_writer() && backlog.as_ref().is_some_and(|backlog| backlog.base < self.step.wanted_end.0) {
-            // The master may have deleted the file before the topic was archived, so the next step asks it.
-            self.result.peer_sync_unfinished_since = Some(self.step.now);
-        }
-        let has_failed = reached.is_err() || self.archive.knowledge().status.failure.is_some();
-        let has_released_more = self.release(backlog.as_ref(), has_failed)?;
-        reached?;
+        let backlog = self.update_backlog(backlog)?;
+
+        // The release needs no backend, so it happens during an outage too.
+        let is_archive_failing = reconciled.is_err() || self.archive.knowledge().status.failure.is_some();
+        let has_released_more = self.release(backlog.as_ref(), is_archive_failing)?;
+        reconciled?;
+
         if self.worker.is_audit_requested {
             // The catalog is still being loaded.
             self.result.has_more = true;
@@ -256,18 +257,43 @@ impl Work<'_> {
         changed.and(self.continue_audit())
     }
 
+    fn stop_waiting_for_files_that_master_deleted(&mut self, due_file: PhysicalOffset) {
+        let missing = MissingUpload {
+            file: due_file,
+            master_log_start: self.master_log_start,
+            older_master_end: PhysicalOffset(self.archive.knowledge().state.older_master_end),
+            closed_end: self.step.closed_end,
+        };
+        if let Some(end) = missing.stop_waiting_before() {
+            self.worker.covered.end = self.worker.covered.end.max(end);
+        }
+    }
+
+    /// Returns and publishes the backlog that remains after the listing, which may have added or removed uploads.
+    fn update_backlog(&mut self, before: Option<Backlog>) -> io::Result<Option<Backlog>> {
+        let was_due = before.as_ref().is_some_and(|backlog| backlog.is_due);
+        let covered_end_before = before.as_ref().map_or(self.due_end(), Backlog::oldest_position);
+        let has_lost_uploads = self.worker.covered.end < covered_end_before;
+        let backlog = if was_due || has_lost_uploads { self.find_backlog()? } else { before };
+        self.publish_backlog(backlog.as_ref());
+        if !self.is_writer() && backlog.as_ref().is_some_and(|backlog| backlog.file() < self.step.wanted_end) {
+            // The master may have deleted the file before the topic was archived, so the next step asks it.
+            self.result.peer_sync_unfinished_since = Some(self.step.now);
+        }
+        Ok(backlog)
+    }
+
     fn change_backend(&mut self, backlog: Option<Backlog>, has_released_more: bool) -> io::Result<()> {
         self.apply_floors();
         self.publish_state(backlog.is_some())?;
         self.send_sign_of_life()?;
         self.delete_expired()?;
         let Some(backlog) = backlog.filter(|_| self.is_writer()) else { return Ok(()) };
-        if has_released_more {
-            // The release reaches the store only with the result, so it does not wait for an upload.
-            self.result.has_more = true;
-        } else if backlog.base >= self.result.release.end.0 {
-            self.result.has_more |= self.upload(&backlog)?;
-        }
+        self.result.has_more |= match plan::upload_time(backlog.file(), self.result.release.end, has_released_more) {
+            UploadTime::Now => self.upload(&backlog)?,
+            UploadTime::NextStep => true,
+            UploadTime::Never => false,
+        };
         Ok(())
     }
 
@@ -326,21 +352,28 @@ impl Work<'_> {
         }
     }
 
-    /// Releases the wanted files that are covered, or all of them if the operator prefers that to a full disk. Returns
-    /// whether that is more than the last step released.
-    fn release(&mut self, backlog: Option<&Backlog>, has_failed: bool) -> io::Result<bool> {
-        let wanted_end = self.step.wanted_end;
-        let mut end = backlog.map_or(wanted_end, |backlog| wanted_end.min(PhysicalOffset(backlog.base)));
-        end = end.min(self.first_unverified_file().unwrap_or(end));
-        let is_urgent = self.step.pressure == Pressure::Full || self.step.pressure == Pressure::Low && has_failed;
-        if end < wanted_end && is_urgent && self.shared.options.drops_unarchived_on_full_disk {
-            self.note_dropped_files(end);
-            end = wanted_end;
-        }
-        if end <= self.log_start {
-            self.worker.last_release = Release::default();
-            return Ok(false);
-        }
+    /// Releases the files that [`release::decide`] gives up. Returns whether that is more than the last step released.
+    fn release(&mut self, backlog: Option<&Backlog>, is_archive_failing: bool) -> io::Result<bool> {
+        let facts = release::Facts {
+            log_start: self.log_start,
+            wanted_end: self.step.wanted_end,
+            first_unarchived_file: backlog.map(Backlog::file),
+            first_unverified_file: self.first_unverified_file(),
+            pressure: self.step.pressure,
+            is_archive_failing,
+            may_drop: self.shared.options.drops_unarchived_on_full_disk,
+        };
+        let end = match release::decide(&facts) {
+            Decision::KeepAll => {
+                self.worker.last_release = Release::default();
+                return Ok(false);
+            }
+            Decision::Release { end } => end,
+            Decision::Drop { safe_end, end } => {
+                self.note_dropped_files(safe_end);
+                end
+            }
+        };
         let mut knowledge = self.archive.knowledge();
         knowledge.state.released_end = knowledge.state.released_end.max(Some(end.0));
         drop(knowledge);

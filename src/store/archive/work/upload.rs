@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::Work;
 use super::backlog::{Backlog, Unarchived};
 use super::pace::Pace;
+use super::release::is_disk_beyond_cleaning;
 use crate::env::ObjectStore;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::java_hash;
@@ -155,8 +156,8 @@ impl Work<'_> {
         let space = self.disk.space(&dir)?;
         let shares_disk = self.disk.device(&dir)? == self.disk.device(&settings.commit_log)?;
         let closed_bytes = (self.step.closed_end - self.log_start - self.shared.log.segment_bytes()).max(0);
-        let kept = (space.total - space.available).saturating_sub(closed_bytes.unsigned_abs());
-        if shares_disk && kept > space.total / 100 * u64::from(settings.retention.disk_clean_forcibly_percent) {
+        let forced_percent = settings.retention.disk_clean_forcibly_percent;
+        if shares_disk && is_disk_beyond_cleaning(space, closed_bytes.unsigned_abs(), forced_percent) {
             return Err(io::Error::new(io::ErrorKind::StorageFull, "the archive has filled the disk"));
         }
         Ok(())
