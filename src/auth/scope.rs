@@ -4,6 +4,15 @@
 //! A message belongs to its topic, also while it is delayed or uncommitted and so is stored in a system topic. A retry
 //! belongs to its group and to its original topic, whatever the retry topic is called: `%RETRY%a_b` holds the pull
 //! retries of group `a_b` (its *pull group*) and the POP retries of group `a` from topic `b`.
+//!
+//! | The message | The caller needs the right on |
+//! |---|---|
+//! | Belongs to a topic | That topic, or one of the message's light message queues |
+//! | Is a retry that names its original topic | Its group, and also that topic or one of those queues |
+//! | Is a retry that does not | Its group |
+//! | Is a POP retry that does not name its group | A group and a topic that would have this retry topic |
+//!
+//! For a message that is held in a system topic, the right on that topic is enough too.
 
 use std::sync::Arc;
 
@@ -110,6 +119,18 @@ fn light_queues(properties: &[u8]) -> impl Iterator<Item = &str> {
     lmq::dispatch_list(properties).into_iter().flat_map(lmq::split_list).filter(|name| lmq::is_non_lite_lmq(name))
 }
 
+/// Returns whether a request that names the topic `named` can mean this message.
+fn belongs_to(named: &str, owner: Owner<'_>, stored_in: &str, properties: &[u8]) -> bool {
+    let is_original_topic = match owner {
+        Owner::Topic(topic) => topic == named,
+        Owner::Retry { topic, .. } => topic == Some(named),
+        Owner::PopRetryIn(retry_topic) => possible_group_topic_pairs(retry_topic).any(|(_, topic)| topic == named),
+    };
+    is_original_topic
+        || [stored_in, destination(stored_in, properties)].contains(&named)
+        || light_queues(properties).any(|queue| queue == named)
+}
+
 /// What a consumer's read does with a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Selection {
@@ -181,23 +202,22 @@ impl RecordScope {
             return true;
         }
         let owner = Owner::of(stored_in, properties);
-        let is_of_topic = |named: &str| {
-            [stored_in, destination(stored_in, properties)].contains(&named)
-                || light_queues(properties).any(|queue| queue == named)
-                || match owner {
-                    Owner::Topic(topic) => topic == named,
-                    Owner::Retry { topic, .. } => topic == Some(named),
-                    Owner::PopRetryIn(retry) => possible_group_topic_pairs(retry).any(|(_, topic)| topic == named),
-                }
-        };
+        self.has_rights_on(owner, stored_in, properties)
+            && self.bound_topic.as_deref().is_none_or(|topic| belongs_to(topic, owner, stored_in, properties))
+    }
+
+    /// Applies the table in the module's comment.
+    fn has_rights_on(&self, owner: Owner<'_>, stored_in: &str, properties: &[u8]) -> bool {
+        if HOLDING_TOPICS.contains(&stored_in) && self.allows_topic(stored_in) {
+            return true;
+        }
         let may_read = |topic| self.allows_topic(topic) || light_queues(properties).any(|it| self.allows_topic(it));
-        let has_rights = match owner {
-            _ if HOLDING_TOPICS.contains(&stored_in) && self.allows_topic(stored_in) => true,
+        match owner {
             Owner::Topic(topic) => may_read(topic),
-            Owner::Retry { group, topic } => self.allows_group(group) && topic.is_none_or(may_read),
+            Owner::Retry { group, topic: Some(topic) } => self.allows_group(group) && may_read(topic),
+            Owner::Retry { group, topic: None } => self.allows_group(group),
             Owner::PopRetryIn(retry_topic) => possible_group_topic_pairs(retry_topic).any(|it| self.allows_pair(it)),
-        };
-        has_rights && self.bound_topic.as_deref().is_none_or(is_of_topic)
+        }
     }
 
     /// Decides what a read by the consumer group `reader` does with a message that it has found in `stored_in`.

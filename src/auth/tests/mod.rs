@@ -3,6 +3,7 @@
 mod plain;
 mod plain_forms;
 mod rights;
+mod scope;
 mod signature;
 mod table;
 
