@@ -67,16 +67,23 @@ impl<C: Clone + PartialEq> TableSnapshot<C> {
 }
 
 impl<V: Clone> VersionState<V> {
-    /// Takes the version and the records of the master's table, except the records of the `kept` entries. Leaves the
-    /// previous records in `records`, so that the caller can free them outside the actor.
-    pub(super) fn adopt(&mut self, version: DataVersion, records: &mut Option<ChangeRecords>, kept: &[Arc<str>]) {
-        let previous = records.get_or_insert_with(|| ChangeRecords::starting_at(version, self.undo_log.is_enabled()));
-        std::mem::swap(&mut self.records, previous);
-        kept.iter().for_each(|name| self.records.copy_record(name, previous));
+    /// Takes the version and the records of the master's table, except the records of the `kept` entries. Returns the
+    /// previous records, so that the caller can free them outside the actor.
+    #[must_use]
+    pub(super) fn adopt(
+        &mut self,
+        version: DataVersion,
+        records: Option<ChangeRecords>,
+        kept: &[Arc<str>],
+    ) -> ChangeRecords {
+        let records = records.unwrap_or_else(|| ChangeRecords::starting_at(version, self.undo_log.is_enabled()));
+        let previous = std::mem::replace(&mut self.records, records);
+        kept.iter().for_each(|name| self.records.copy_record(name, &previous));
         self.mark_ahead(kept);
         self.own_changes.clear();
         self.version = version;
         self.changes.record_change();
+        previous
     }
 
     /// Notes the entries to offer to the master.
@@ -117,4 +124,36 @@ pub(super) enum OfferOutcome {
     Overruled,
     /// The caller must store the offered entry.
     Accepted,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::ids::Millis;
+
+    fn stamp(millis: i64) -> Stamp {
+        Stamp::at(0, Millis(millis))
+    }
+
+    /// Returns records in which the entries `kept` and `copied` were both changed at `millis`.
+    fn changed_at(millis: i64) -> ChangeRecords {
+        let mut records = ChangeRecords::default();
+        ["kept", "copied"].into_iter().for_each(|name| records.record_change(name, stamp(millis)));
+        records
+    }
+
+    #[test]
+    fn a_replica_keeps_its_own_records_only_for_the_entries_that_it_keeps() {
+        for (master_records, expected) in [(Some(changed_at(5)), stamp(5)), (None, Stamp::default())] {
+            let mut state = VersionState::<()>::default();
+            state.records = changed_at(7);
+            let version = DataVersion { counter: 3, ..DataVersion::default() };
+            let previous = state.adopt(version, master_records, &["kept".into()]);
+            assert_eq!(state.version, version);
+            assert_eq!(state.records.stamp("copied"), expected);
+            assert_eq!(state.records.stamp("kept"), stamp(7));
+            assert_eq!(Vec::from_iter(state.entries_ahead()), [(&"kept".to_owned(), &stamp(7))]);
+            assert_eq!(previous.stamp("copied"), stamp(7));
+        }
+    }
 }

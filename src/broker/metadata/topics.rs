@@ -379,7 +379,9 @@ impl Topics {
             }
         }
         adoption.deleted.iter().for_each(|name| _ = self.table.remove(name));
-        self.versioning.adopt(master.data_version, &mut master.change_records, &adoption.kept);
+        let previous = self.versioning.adopt(master.data_version, master.change_records.take(), &adoption.kept);
+        // The caller drops `master` outside the actor.
+        master.change_records = Some(previous);
         self.table_wide_revision = self.change_count();
         self.is_registered = false;
         adoption

@@ -58,7 +58,9 @@ impl Groups {
             std::mem::swap(&mut self.request_modes, modes);
         }
         kept.into_iter().for_each(|(name, entry)| _ = self.set(name, entry));
-        self.versioning.adopt(master.data_version, &mut master.change_records, &adoption.kept);
+        let previous = self.versioning.adopt(master.data_version, master.change_records.take(), &adoption.kept);
+        // The caller drops `master` outside the actor.
+        master.change_records = Some(previous);
         adoption
     }
 
