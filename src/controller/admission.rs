@@ -1,8 +1,7 @@
 //! Decides which process may act as a replica, and whether that process has the data that the replica acknowledged.
 //!
-//! An incarnation is one run of an mqcontainer broker. The Controllers record one incarnation per replica id, the
-//! *holder*. Any other incarnation that sends heartbeats with that id is a *newcomer*, and gets no role until it is
-//! admitted.
+//! The Controllers record one incarnation per replica id, the *holder*. Any other incarnation that sends heartbeats with
+//! that id is a *newcomer*, and gets no role until it is admitted.
 //!
 //! | The newcomer finds | Result |
 //! |---|---|
@@ -39,12 +38,12 @@ impl Election<'_> {
         self.choose_log_origin();
     }
 
-    /// Returns why the incarnation `life`, which sent a heartbeat, may not act as replica `id`. A copy that is
+    /// Returns why `incarnation`, which sent a heartbeat, may not act as replica `id`. A copy that is
     /// told to apply for a new id loses its claim on this one, so that it is not admitted when the holder stops.
     pub(super) fn check_admitted(
         &mut self,
         id: i64,
-        life: i64,
+        incarnation: i64,
         report: Option<&IncarnationReport>,
     ) -> Result<(), Error> {
         let origins = report.and_then(|report| report.log_origin).zip(self.group.log_origin);
@@ -52,14 +51,14 @@ impl Election<'_> {
             return Err(Error::UnrelatedLog(self.group.name.clone()));
         }
         let replica = self.group.replica(id).ok_or_else(|| Error::Unregistered(self.group.name.clone()))?;
-        if replica.incarnation.is_none_or(|holder| holder.life == life) {
+        if replica.incarnation.is_none_or(|holder| holder.id == incarnation) {
             return Ok(());
         }
         let address = replica.address.clone();
         // With a new id, such a copy would still register the address of its original with the NameServers.
         let shares_address = self.liveness.newcomers.get(&id).is_none_or(|newcomer| newcomer.address == address);
         let holder_report = self.liveness.heartbeats.get(&id).and_then(|holder| holder.incarnation_report.as_ref());
-        if shares_address || holder_report.is_none_or(|holder| holder.rival != Some(life)) {
+        if shares_address || holder_report.is_none_or(|holder| holder.rival != Some(incarnation)) {
             return Err(Error::IdInUse { id, address });
         }
         self.liveness.newcomers.remove(&id);
@@ -84,7 +83,7 @@ impl Election<'_> {
         };
         let is_connected = heartbeat.is_connected(self.context.now);
         match (&mut replica.incarnation, heartbeat.incarnation()) {
-            (Some(holder), Some(life)) if holder.life == life => {
+            (Some(holder), Some(incarnation)) if holder.id == incarnation => {
                 holder.has_ended = heartbeat.has_ended() || holder.has_ended && !is_connected;
                 let synced_epoch = heartbeat.incarnation_report.as_ref().map(|report| report.synced_epoch);
                 replica.must_sync_in_epoch.take_if(|epoch| synced_epoch.is_none_or(|synced| synced >= *epoch));
@@ -120,7 +119,7 @@ impl Election<'_> {
             let was_admitted = holder_heartbeat.is_none()
                 && is_successor == Some(true)
                 && newcomer.report_satisfies(|report| report.known_epoch > 0);
-            holder.has_ended || is_restart || was_admitted || newcomer.incarnation() == Some(holder.life)
+            holder.has_ended || is_restart || was_admitted || newcomer.incarnation() == Some(holder.id)
         });
         let holder_deadline = holder_heartbeat.map_or(self.context.first_heartbeat_deadline, Heartbeat::expires_at);
         // A master without slaves writes without a lease. Restored Controllers do not know whether it is alone.
@@ -144,11 +143,15 @@ impl Election<'_> {
         let (epoch, has_java_master) =
             (self.group.master_epoch, self.group.master.is_some_and(|master| master.incarnation.is_none()));
         let name = self.group.name.clone();
-        let Some((replica, life)) = self.group.replica_mut(id).zip(heartbeat.incarnation()) else { return };
-        let holder = replica.incarnation.filter(|holder| holder.life != life);
+        let Some((replica, incarnation)) = self.group.replica_mut(id).zip(heartbeat.incarnation()) else { return };
+        let holder = replica.incarnation.filter(|holder| holder.id != incarnation);
         let records_starts = heartbeat.incarnation_report.is_some();
-        replica.incarnation =
-            Some(Incarnation { life, records_starts, first_log_epoch: heartbeat.log_end.epoch, has_ended: false });
+        replica.incarnation = Some(Incarnation {
+            id: incarnation,
+            records_starts,
+            first_log_epoch: heartbeat.log_end.epoch,
+            has_ended: false,
+        });
         replica.address.clone_from(&heartbeat.address);
         // A Java master cannot be asked to start a new epoch.
         let needs_new_epoch = records_starts && !has_holder_ended && !has_java_master;
@@ -199,5 +202,5 @@ fn lacks_data(newcomer: &Heartbeat, replica: &Replica) -> bool {
 /// Returns whether the holder has opened the newcomer's store, or `None` if one of them does not record its starts.
 fn is_successor(newcomer: &Heartbeat, holder: Incarnation) -> Option<bool> {
     let report = newcomer.incarnation_report.as_ref().filter(|_| holder.records_starts)?;
-    Some(report.lives.contains(&holder.life))
+    Some(report.lives.contains(&holder.id))
 }

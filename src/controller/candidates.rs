@@ -2,7 +2,7 @@
 //!
 //! A replica is *in doubt* if it may lack data that it has acknowledged. It reports this itself after a power failure,
 //! and the Controller concludes it for a restored or copied store (`admission.rs`). A native replica is an mqcontainer
-//! broker, as opposed to a Java broker. An incarnation is one run of a native replica.
+//! broker, as opposed to a Java broker.
 
 use std::cmp::Reverse;
 
@@ -44,9 +44,9 @@ impl Election<'_> {
     /// Returns a live member of the SyncStateSet whose last ping did not reach replica `id`. That member could not
     /// replicate if `id` became master. Java brokers neither ping nor are pinged, and 0.1.0 brokers do not ping.
     pub(super) fn member_that_cannot_reach(&self, id: i64) -> Option<i64> {
-        let life = self.liveness.heartbeats.get(&id)?.incarnation()?;
+        let incarnation = self.liveness.heartbeats.get(&id)?.incarnation()?;
         let mut others = self.live_replicas().filter(|(other, _)| *other != id && self.group.in_sync.contains(other));
-        others.find(|(_, heartbeat)| !heartbeat.may_have_reached(life)).map(|(other, _)| other)
+        others.find(|(_, heartbeat)| !heartbeat.may_have_reached(incarnation)).map(|(other, _)| other)
     }
 
     /// Returns the best candidate among the replicas known to have every acknowledged message. In a handover, the
@@ -108,9 +108,11 @@ impl Election<'_> {
         let after_own_start = self.has_unheard_replica().then_some(self.context.running_since);
         let restarted = self.liveness.heartbeats.get(&successor).filter(|heartbeat| heartbeat.has_never_synced());
         let after_its_start = restarted.and_then(|restarted| {
-            let life = restarted.incarnation()?;
+            let incarnation = restarted.incarnation()?;
             let has_noticed = |id: &i64| {
-                self.liveness.live_heartbeat(*id, self.context.now).is_some_and(|other| other.may_have_reached(life))
+                self.liveness
+                    .live_heartbeat(*id, self.context.now)
+                    .is_some_and(|other| other.may_have_reached(incarnation))
             };
             let all_noticed = self.group.in_sync.iter().filter(|id| **id != successor).all(has_noticed);
             (!all_noticed).then_some(restarted.first_received_at)

@@ -9,8 +9,8 @@
 //!
 //! A lease is a period, renewed by heartbeat responses, during which a mqcontainer master may accept writes and no
 //! other master is elected. "Leader" means the Raft leader of the Controllers. A native replica is a mqcontainer
-//! broker, as opposed to a Java broker. An incarnation is one run of a native replica. In a handover, the Controller
-//! stops renewing a live master's lease and asks that master to stop writing.
+//! broker, as opposed to a Java broker. In a handover, the Controller stops renewing a live master's lease and asks that
+//! master to stop writing.
 //!
 //! A native replica adds a report on its state to each heartbeat, so a heartbeat without one is from a Java broker.
 //!

@@ -81,14 +81,14 @@ pub(super) struct Replica {
     pub(super) must_sync_in_epoch: Option<i32>,
 }
 
-/// One run of an mqcontainer broker.
+/// What the Controllers record about the incarnation that holds a replica's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Incarnation {
-    /// The random id of the run.
-    pub(super) life: i64,
+    #[serde(rename = "life")]
+    pub(super) id: i64,
     /// Whether the broker records its starts in its store, which 0.1.0 does not.
     pub(super) records_starts: bool,
-    /// The last epoch in the broker's commit log when the run was admitted.
+    /// The last epoch in the broker's commit log when the incarnation was admitted.
     pub(super) first_log_epoch: i32,
     /// Whether the broker has reported its shutdown, or its process has certainly ended.
     pub(super) has_ended: bool,
@@ -111,8 +111,8 @@ impl From<ConfirmedEnd> for LogPosition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Master {
     pub(super) id: i64,
-    /// The incarnation (one run of the broker) that was elected. `None` for a Java broker, which uses no lease, and for
-    /// any master that a Java Controller elected.
+    /// The incarnation that was elected. `None` for a Java broker, which uses no lease, and for any master that a Java
+    /// Controller elected.
     #[serde(rename = "life")]
     pub(super) incarnation: Option<i64>,
     /// The longest lease that any Controller leader grants this master.

@@ -114,7 +114,7 @@ fn apply(groups: &mut Groups, kind: u16, mut event: Event) {
         ELECT_MASTER => {
             group.clear_master();
             if let Some(id) = event.new_master_broker_id {
-                // An incarnation is one run of an mqcontainer broker, so a master from a Java log has none.
+                // A Java Controller records no incarnations.
                 group.master = Some(Master { id, incarnation: None, lease_millis: LEASE_MILLIS_MAX });
                 group.set_in_sync(vec![id]);
             }

@@ -91,9 +91,9 @@ impl Heartbeat {
         self.incarnation_report.as_ref().is_some_and(|report| report.synced_epoch == 0)
     }
 
-    /// Returns whether the sender's last ping reached the incarnation `life`, or the sender does not ping.
-    pub(super) fn may_have_reached(&self, life: i64) -> bool {
-        self.incarnation_report.as_ref().is_none_or(|report| report.reached.contains(&life))
+    /// Returns whether the sender's last ping reached `incarnation`, or the sender does not ping.
+    pub(super) fn may_have_reached(&self, incarnation: i64) -> bool {
+        self.incarnation_report.as_ref().is_none_or(|report| report.reached.contains(&incarnation))
     }
 
     pub(super) fn log_origin(&self) -> Option<i64> {
@@ -105,7 +105,7 @@ impl Heartbeat {
         self.log_origin().zip(origin).is_some_and(|(own, other)| own != other)
     }
 
-    /// Returns the id of the broker's current run, which the report calls `life`.
+    /// Returns the sender's incarnation, or `None` for a Java broker.
     pub(super) fn incarnation(&self) -> Option<i64> {
         self.report.as_ref().map(|report| report.life)
     }
@@ -221,7 +221,7 @@ impl Liveness {
                 || newcomer.address != heartbeat.address
         });
         let holder = group.and_then(|group| group.replica(id)?.incarnation);
-        let heartbeats = if holder.zip(heartbeat.incarnation()).is_some_and(|(holder, life)| holder.life != life) {
+        let heartbeats = if holder.zip(heartbeat.incarnation()).is_some_and(|(holder, sender)| holder.id != sender) {
             &mut liveness.newcomers
         } else {
             // On a follower, the sender was a newcomer until the entry with its admission arrived.
@@ -233,7 +233,7 @@ impl Liveness {
         if heartbeats.len() >= REPLICAS_MAX && !heartbeats.contains_key(&id) {
             return Err(Error::LimitReached(REPLICAS_MAX, "replicas of one broker"));
         }
-        // Ignore an outdated heartbeat. Within one incarnation of the broker (`life`), `spent_epoch` (the highest
+        // Ignore an outdated heartbeat. Within one incarnation of the broker, `spent_epoch` (the highest
         // master epoch that the replica has given up) never decreases, and `stopping` never returns to false. These two
         // fields therefore show whether the stored heartbeat was sent later than this one.
         let send_order = |report: &ReplicaReport| (report.spent_epoch, report.stopping);

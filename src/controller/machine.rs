@@ -128,7 +128,7 @@ struct RoleState {
     master_epoch: i32,
     is_handing_over: bool,
     /// The admitted incarnations. The other replicas must ping a new one before it can take over.
-    lives: Vec<i64>,
+    incarnations: Vec<i64>,
 }
 
 /// The state machine of one Controller.
@@ -534,7 +534,7 @@ impl<R> Machine<R> {
         Some(RoleState {
             master_epoch: group.master_epoch,
             is_handing_over: liveness.is_some_and(|liveness| liveness.master_state.is_handing_over),
-            lives: group.replicas.iter().filter_map(|replica| Some(replica.incarnation?.life)).collect(),
+            incarnations: group.replicas.iter().filter_map(|replica| Some(replica.incarnation?.id)).collect(),
         })
     }
 

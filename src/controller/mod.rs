@@ -9,7 +9,7 @@
 //!
 //! 1001 to 1013 are RocketMQ's Controller request codes. A probe is a connection attempt that checks whether a
 //! disconnected process has ended. A lease is a period, renewed by heartbeat responses, during which an mqcontainer
-//! master may accept writes.
+//! master may accept writes. The glossary in ARCHITECTURE.md defines incarnations and epochs.
 //!
 //! The replicated state is less than a kilobyte per broker name. It changes when a broker comes or goes, and at most
 //! twice a second to record the confirmed offsets. Each log entry is therefore a snapshot of the whole state, and only

@@ -90,7 +90,6 @@ impl LeaderHandler<'_> {
 
     fn renew_lease(&mut self, heartbeat: &Command) -> Result<Command, Error> {
         let header = BrokerHeartbeatRequest::decode(&heartbeat.ext)?;
-        // The incarnation identifies one run of the broker, so it changes when the broker restarts.
         let incarnation = ReplicaReport::decode(&heartbeat.ext)?.life;
         let report = IncarnationReport::decode(&heartbeat.ext).ok();
         let mut election = self.election(header.broker_name)?;

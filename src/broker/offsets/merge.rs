@@ -37,8 +37,8 @@ impl ConsumerOffsets {
     }
 
     fn adopt_master_table(&mut self, master: &ConsumerOffsets) {
-        let life = |offsets: &ConsumerOffsets| offsets.origin.as_ref().map(|origin| origin.life);
-        if master.origin.is_some() && life(master) != life(self) {
+        let incarnation = |offsets: &ConsumerOffsets| offsets.origin.as_ref().map(|origin| origin.life);
+        if master.origin.is_some() && incarnation(master) != incarnation(self) {
             self.master_offsets_at_last_sync = OffsetsByTopicGroup::default();
             self.committed.stop_tracking_additions();
         }

@@ -1,6 +1,6 @@
 //! Extra header fields with which a replica in Controller mode proves which data it has and that it is the only process
-//! with its id. An incarnation is one run of a broker, and its random id is called a "life". Java and mqcontainer 0.1.0
-//! neither send nor read these fields. docs/operations/backup.md describes the rules.
+//! with its id. Java and mqcontainer 0.1.0 neither send nor read these fields. docs/operations/backup.md describes the
+//! rules.
 
 use std::ops::Deref;
 

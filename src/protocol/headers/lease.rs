@@ -12,8 +12,7 @@ header! {
     /// The replica's state, added to a heartbeat (904 BROKER_HEARTBEAT). A heartbeat with these fields expects a
     /// response.
     ReplicaReport = "ReplicaReport" {
-        /// The replica's incarnation id (its "life"), which identifies one run of the broker. It is chosen at random at
-        /// each start.
+        /// The replica's incarnation, a number that it chooses at random at each start.
         life: i64 => "life",
         /// The newest master epoch that the replica has accepted.
         known_epoch: i32 => "knownEpoch",
@@ -41,8 +40,8 @@ header! {
         master_id: Option<BrokerId> => "masterBrokerId",
         /// The master's address for clients.
         master_address: Option<&'a str> => "masterAddress",
-        /// The incarnation id (`ReplicaReport::life`) that the master had when it was elected. It no longer matches
-        /// once the master has restarted. Absent for a Java master.
+        /// The master's incarnation at its election, which no longer matches once it has restarted. Absent for a Java
+        /// master.
         master_life: Option<i64> => "masterLife",
         /// The lease duration, during which no other replica is elected; 0 unless the recipient is the master.
         lease_millis: i64 => "leaseMillis",

@@ -35,8 +35,7 @@ header! {
     WatchTablesRequest = "WatchTablesRequest" {
         /// The slave's broker id.
         broker_id: BrokerId => "brokerId",
-        /// The start time of the master that the change counters refer to. It identifies one run (one "life") of the
-        /// master.
+        /// The start time of the master's incarnation that the change counters refer to.
         life: Millis => "life",
         /// Change counter of the topic table.
         topics: i64 => "topics",
@@ -54,8 +53,7 @@ header! {
 header! {
     /// The master's current table versions.
     WatchTablesResponse = "WatchTablesResponse" {
-        /// The master's start time, which identifies this run (this "life") of the master. The change counters restart
-        /// with each run.
+        /// The master's start time, which identifies its incarnation. The change counters restart with each one.
         life: Millis => "life",
         /// Change counter of the topic table.
         topics: i64 => "topics",

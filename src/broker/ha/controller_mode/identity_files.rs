@@ -79,12 +79,12 @@ impl Identity {
 /// What a store records about its past.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct History {
-    /// The random ids of the last incarnations (runs of the broker) that opened the store, oldest first. A backup lacks
+    /// The random ids of the last incarnations that opened the store, oldest first. A backup lacks
     /// those that started after it was taken. Unlike a counter, the list never catches up through further restarts.
-    pub lives: IdList,
-    /// The last incarnation that received an assignment. The Controllers look for it in `lives`, so it stays there
+    pub incarnations: IdList,
+    /// The last incarnation that received an assignment. The Controllers look for it in `incarnations`, so it stays there
     /// however often the broker restarts without reaching them.
-    pub admitted_life: Option<i64>,
+    pub admitted: Option<i64>,
     /// The number by which the Controllers identify the group's commit log.
     pub log_origin: Option<i64>,
 }
@@ -92,8 +92,8 @@ pub(super) struct History {
 impl History {
     pub fn to_file_content(&self) -> String {
         let origin = self.log_origin.map(|origin| format!("logOrigin={origin}\n")).unwrap_or_default();
-        let admitted = self.admitted_life.map(|life| format!("admitted={life}\n")).unwrap_or_default();
-        format!("starts={}\n{admitted}{origin}", self.lives)
+        let admitted = self.admitted.map(|incarnation| format!("admitted={incarnation}\n")).unwrap_or_default();
+        format!("starts={}\n{admitted}{origin}", self.incarnations)
     }
 
     fn read(disk: &dyn Disk, path: &Path) -> History {
@@ -104,19 +104,19 @@ impl History {
     fn from_file_content(text: &str) -> History {
         let value = |prefix| text.lines().find_map(|line| line.strip_prefix(prefix));
         History {
-            lives: value("starts=").and_then(IdList::read).unwrap_or_default(),
-            admitted_life: value("admitted=").and_then(|life| life.parse().ok()),
+            incarnations: value("starts=").and_then(IdList::read).unwrap_or_default(),
+            admitted: value("admitted=").and_then(|incarnation| incarnation.parse().ok()),
             log_origin: value("logOrigin=").and_then(|origin| origin.parse().ok()),
         }
     }
 
-    fn add_start(&mut self, life: i64) {
-        let mut lives = self.lives.to_vec();
-        while lives.len() >= STARTS_MAX {
-            let is_oldest_admitted = lives.first().copied() == self.admitted_life;
-            lives.remove(usize::from(is_oldest_admitted));
+    fn add_start(&mut self, incarnation: i64) {
+        let mut incarnations = self.incarnations.to_vec();
+        while incarnations.len() >= STARTS_MAX {
+            let is_oldest_admitted = incarnations.first().copied() == self.admitted;
+            incarnations.remove(usize::from(is_oldest_admitted));
         }
-        self.lives = lives.into_iter().chain([life]).collect();
+        self.incarnations = incarnations.into_iter().chain([incarnation]).collect();
     }
 }
 
@@ -139,12 +139,12 @@ pub struct SavedState {
 pub fn forget_starts_if_copied(disk: &dyn Disk, config: &Broker, mode: &ControllerMode) -> Result<(), StateFileError> {
     let path = ReplicaFile::History.path(&config.store.root, mode);
     let history = History::read(disk, &path);
-    if history.lives.is_empty() || !owner::is_copy(disk, &config.store) {
+    if history.incarnations.is_empty() || !owner::is_copy(disk, &config.store) {
         return Ok(());
     }
     tracing::warn!(broker = %config.log_label(), "this store was copied or restored; if the group has other replicas, \
          this one is not elected until it has caught up with a master or they are back");
-    let content = History { lives: IdList::default(), ..history }.to_file_content();
+    let content = History { incarnations: IdList::default(), ..history }.to_file_content();
     disk.replace(&path, content.as_bytes(), None)
         .map_err(|error| StateFileError::Io { path, reason: error.to_string() })
 }
@@ -188,9 +188,9 @@ pub fn load_state(
 
 /// Adds a start to the history file, and returns the new history. A failure does not prevent the start, because a
 /// broker with a full disk must still serve its consumers.
-fn record_start(disk: &dyn Disk, path: &Path, life: i64, log_end: PhysicalOffset) -> History {
+fn record_start(disk: &dyn Disk, path: &Path, incarnation: i64, log_end: PhysicalOffset) -> History {
     let mut history = History::read(disk, path);
-    history.add_start(life);
+    history.add_start(incarnation);
     // An empty log can continue with any group's messages.
     history.log_origin.take_if(|_| log_end.0 == 0);
     if let Err(error) = disk.replace(path, history.to_file_content().as_bytes(), None) {
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn history_keeps_the_last_starts_and_ignores_malformed_content() {
         let mut history = History { log_origin: Some(-5), ..History::default() };
-        (1..=34).for_each(|life| history.add_start(life));
+        (1..=34).for_each(|incarnation| history.add_start(incarnation));
         let content = history.to_file_content();
         assert!(content.starts_with("starts=3;4;") && content.ends_with(";33;34\nlogOrigin=-5\n"), "{content}");
         assert_eq!(History::from_file_content(&history.to_file_content()), history);
@@ -216,8 +216,8 @@ mod tests {
 
     #[test]
     fn history_keeps_the_admitted_start() {
-        let mut history = History { admitted_life: Some(2), ..History::default() };
-        (1..=50).for_each(|life| history.add_start(life));
+        let mut history = History { admitted: Some(2), ..History::default() };
+        (1..=50).for_each(|incarnation| history.add_start(incarnation));
         let content = history.to_file_content();
         assert!(content.starts_with("starts=2;20;21;") && content.ends_with(";49;50\nadmitted=2\n"), "{content}");
         assert_eq!(History::from_file_content(&history.to_file_content()), history);

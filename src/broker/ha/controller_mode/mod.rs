@@ -19,9 +19,8 @@
 //! (`ha/dledger/handler/`).
 //!
 //! Invariants:
-//! - Each master epoch belongs to one incarnation (one run from start to stop) of one replica. If the Controller still
-//!   names a replica as master after that replica has restarted, the replica requests a new election to get a new
-//!   epoch.
+//! - Each master epoch belongs to one incarnation of one replica. If the Controller still names a replica as master
+//!   after that replica has restarted, the replica requests a new election to get a new epoch.
 //! - A master writes only while no other replica can become master: either it holds a lease from the Controller, or
 //!   every electable replica has given it a short-lived promise not to become master.
 //! - Every replica that the Controller may consider a member of the SyncStateSet has all confirmed messages, or its
@@ -75,7 +74,7 @@ pub enum ReplicaCall {
     /// A check of whether another replica can be reached.
     Ping {
         /// The incarnation that is expected to respond.
-        life: i64,
+        incarnation: i64,
         /// Whether the previous ping of this incarnation failed.
         has_failed_before: bool,
     },

@@ -2,7 +2,7 @@
 //!
 //! A replica that reaches its master and the Controllers may still be unreachable itself, for example while DNS caches
 //! hold its previous address. As master, it would have no slaves. Each replica therefore pings the others and reports
-//! the result in its heartbeats. An incarnation is one run of a broker.
+//! the result in its heartbeats.
 
 use std::collections::BTreeMap;
 
@@ -34,33 +34,33 @@ impl Reachability {
     pub fn ping(&mut self, now: Moment, peers: &str, effects: &mut Vec<Effect>) {
         let mut known = std::mem::take(&mut self.0);
         let listed = peers.split(';').filter_map(|peer| {
-            let (life, address) = peer.split_once('@')?;
-            Some((life.parse().ok()?, address))
+            let (incarnation, address) = peer.split_once('@')?;
+            Some((incarnation.parse().ok()?, address))
         });
-        for (life, address) in listed.take(ID_LIST_LENGTH_MAX) {
-            let peer = self.0.entry(life).or_insert_with(|| known.remove(&life).unwrap_or_default());
+        for (incarnation, address) in listed.take(ID_LIST_LENGTH_MAX) {
+            let peer = self.0.entry(incarnation).or_insert_with(|| known.remove(&incarnation).unwrap_or_default());
             if !peer.is_ping_in_flight && now >= peer.next_ping_at {
                 (peer.is_ping_in_flight, peer.next_ping_at) = (true, now.plus(PING_INTERVAL_MILLIS_MIN));
-                let call = ReplicaCall::Ping { life, has_failed_before: peer.is_reached == Some(false) };
+                let call = ReplicaCall::Ping { incarnation, has_failed_before: peer.is_reached == Some(false) };
                 effects.push(Effect::Call(address.to_owned(), request(code::EXCHANGE_BROKER_HA_INFO), call));
             }
         }
     }
 
     /// Records the result of a ping. `response` is `None` if the call failed.
-    pub fn on_response(&mut self, life: i64, response: Option<&Command>) {
-        let Some(peer) = self.0.get_mut(&life) else { return };
+    pub fn on_response(&mut self, incarnation: i64, response: Option<&Command>) {
+        let Some(peer) = self.0.get_mut(&incarnation) else { return };
         // An outdated address may lead to another broker. A 0.1.0 broker does not name its incarnation.
         let is_from_peer = |response: &Command| {
             response.code == response::SUCCESS
-                && PingResponse::decode(&response.ext).ok().is_none_or(|responder| responder.life == life)
+                && PingResponse::decode(&response.ext).ok().is_none_or(|responder| responder.life == incarnation)
         };
         (peer.is_reached, peer.is_ping_in_flight) = (Some(response.is_some_and(is_from_peer)), false);
     }
 
     /// Returns the incarnations that responded to their last ping.
     pub fn reached(&self) -> IdList {
-        self.0.iter().filter(|(_, peer)| peer.is_reached == Some(true)).map(|(life, _)| *life).collect()
+        self.0.iter().filter(|(_, peer)| peer.is_reached == Some(true)).map(|(incarnation, _)| *incarnation).collect()
     }
 }
 
@@ -71,9 +71,9 @@ mod tests {
     #[test]
     fn a_peer_is_reached_only_while_its_own_incarnation_responds() {
         let (mut reachability, mut effects) = (Reachability::default(), Vec::new());
-        let response_of = |life| {
+        let response_of = |incarnation| {
             let mut response = Command::default();
-            PingResponse { life }.encode(&mut response.ext);
+            PingResponse { life: incarnation }.encode(&mut response.ext);
             response
         };
         reachability.ping(Moment(0), "7@a:1;8@b:1;9@c:1;broken", &mut effects);

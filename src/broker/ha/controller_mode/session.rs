@@ -44,8 +44,7 @@ pub(super) struct Assignment {
     pub epoch: Term,
     /// The master's id and address.
     pub master: Option<(BrokerId, Arc<str>)>,
-    /// The master's incarnation (one run of the broker, from a start to a stop) at the time of its election. The Java
-    /// Controller does not track this.
+    /// The master's incarnation at the time of its election. The Java Controller does not track this.
     pub master_incarnation: Option<i64>,
     pub sync_state_set: SyncStateSet,
     /// When the replica sent the request that returned this assignment, and for how many milliseconds from then no
@@ -395,7 +394,6 @@ impl ControllerSession {
         Some(SessionUpdate::Assigned(Box::new(Assignment {
             epoch: Term(header.master_epoch),
             master: header.master_id.zip(header.master_address.map(Arc::from)),
-            // The header calls an incarnation a "life".
             master_incarnation: header.master_life,
             sync_state_set: json::from_java(&response.body.to_bytes()).ok()?,
             lease: (sent_at, header.lease_millis.clamp(0, self.heartbeat_timeout_millis)),

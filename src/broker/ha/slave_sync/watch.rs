@@ -2,7 +2,7 @@
 //! fetched. This module does no I/O.
 //!
 //! The tables are the master's topics, consumer groups, consumer offsets and delay offsets. A revision is a table's
-//! change count. An incarnation is one run of the master, identified by its start time (the header field `life`).
+//! change count. The master's incarnation is identified by its start time.
 
 use std::time::Duration;
 

@@ -214,7 +214,7 @@ impl Replica {
             learner: self.mode.is_learner,
         };
         let incarnation_report = IncarnationReport {
-            lives: self.history.lives.clone(),
+            lives: self.history.incarnations.clone(),
             log_origin: self.history.log_origin.filter(|_| written.0 > 0),
             synced_epoch: self.synced_epoch.0,
             rival: self.assignment.as_ref().and_then(|assignment| assignment.rival),
@@ -320,7 +320,9 @@ impl Replica {
             ReplicaCall::ControllerRequest(request) => {
                 self.session.on_request_response(now, request, response, effects)
             }
-            ReplicaCall::Ping { life, .. } => return self.reachability.on_response(life, response.ok().as_ref()),
+            ReplicaCall::Ping { incarnation, .. } => {
+                return self.reachability.on_response(incarnation, response.ok().as_ref());
+            }
             ReplicaCall::AlterSyncStateSet(term)
             | ReplicaCall::MasterHaAddress(term)
             | ReplicaCall::Promise(term, ..)
@@ -377,9 +379,9 @@ impl Replica {
 
     fn apply_assignment(&mut self, assignment: Assignment, effects: &mut Vec<Effect>) {
         let log_origin = assignment.log_origin.or(self.history.log_origin);
-        if log_origin != self.history.log_origin || self.history.admitted_life != Some(self.incarnation) {
+        if log_origin != self.history.log_origin || self.history.admitted != Some(self.incarnation) {
             self.history.log_origin = log_origin;
-            self.history.admitted_life = Some(self.incarnation);
+            self.history.admitted = Some(self.incarnation);
             effects.push(Effect::Save(ReplicaFile::History, Some(self.history.to_file_content())));
         }
         self.reachability.ping(self.now, &assignment.peers, effects);
