@@ -5,11 +5,11 @@
 //!
 //! | The newcomer finds | Result |
 //! |---|---|
+//! | The holder is alone in the SyncStateSet at another address, and had data that the newcomer lacks | It waits for the holder or an operator, even if the holder has ended. |
 //! | The holder has certainly ended | It is admitted. |
-//! | The holder responds after the newcomer has started | It is a copy, and must apply for a new id. A copy with the holder's address waits instead. |
-//! | The holder's heartbeats have timed out | It is admitted, but in doubt until it has caught up in a new epoch. |
-//! | The same, but the holder is alone in the SyncStateSet and the newcomer's store is older | It waits for the holder or an operator. |
-//! | The holder is alone in the SyncStateSet at another address, and had data that the newcomer lacks | It waits likewise, even if the holder has ended. |
+//! | The holder's heartbeats have not timed out | It waits. If the holder responds after the newcomer has started, it is a copy and must apply for a new id, unless it has the holder's address. |
+//! | They have, but the holder is alone in the SyncStateSet and the newcomer's store is older | It waits for the holder or an operator. |
+//! | They have, in any other case | It is admitted, but in doubt until it has caught up in a new epoch. |
 //!
 //! The new epoch shuts out a holder that is only cut off from the Controllers. Such a holder could otherwise keep
 //! acknowledging messages in the name of the newcomer, which lacks them. Nothing shuts out a master without slaves.
@@ -22,6 +22,52 @@ use super::error::Error;
 use super::groups::{Incarnation, Replica};
 use super::liveness::Heartbeat;
 use crate::protocol::headers::incarnation::IncarnationReport;
+use crate::protocol::ids::Moment;
+
+/// What the Controllers know about the holder of the id that a newcomer claims.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Holder {
+    Ended,
+    /// Its heartbeats have not timed out yet. If it turns out to be running, `check_admitted` refuses the newcomer.
+    MayRespond,
+    TimedOut,
+}
+
+/// A newcomer's claim on a replica id.
+#[derive(Clone, Copy, Debug)]
+struct Claim {
+    holder: Holder,
+    /// Whether the holder is alone in the SyncStateSet, and so writes without a lease. Restored Controllers do not know
+    /// that.
+    is_holder_alone: bool,
+    has_other_address: bool,
+    /// See [`is_older_copy`].
+    is_older_copy: bool,
+    /// See [`lacks_data`].
+    lacks_data: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Wait,
+    Admit,
+    /// The holder may only be cut off, so the newcomer must catch up in a new epoch.
+    AdmitInDoubt,
+}
+
+impl Claim {
+    /// Applies the table in the module's comment. The first row that matches decides.
+    fn decide(self) -> Verdict {
+        match self {
+            // Only the holder's store has the missing data, and nothing suggests that this store has replaced it.
+            Claim { is_holder_alone: true, has_other_address: true, lacks_data: true, .. } => Verdict::Wait,
+            Claim { holder: Holder::Ended, .. } => Verdict::Admit,
+            Claim { holder: Holder::MayRespond, .. } => Verdict::Wait,
+            Claim { holder: Holder::TimedOut, is_holder_alone: true, is_older_copy: true, .. } => Verdict::Wait,
+            Claim { holder: Holder::TimedOut, .. } => Verdict::AdmitInDoubt,
+        }
+    }
+}
 
 impl Election<'_> {
     /// Updates the group from the latest heartbeats. This runs before every decision about the master.
@@ -106,33 +152,28 @@ impl Election<'_> {
     /// Admits the newcomer with this id, unless the holder may still be running.
     fn review_newcomer(&mut self, id: i64) {
         let Some((replica, newcomer)) = self.group.replica(id).zip(self.liveness.newcomers.get(&id)) else { return };
-        let (now, holder_heartbeat) = (self.context.now, self.liveness.heartbeats.get(&id));
-        let has_holder_ended = replica.incarnation.is_none_or(|holder| {
-            let is_successor = is_successor(newcomer, holder);
-            // Two processes cannot listen on one address. A copy may still advertise the address of its original, so a
-            // newcomer must wait while the holder is connected. A broker that restarts within its container may keep
-            // its connection.
-            let is_holder_connected = holder_heartbeat
-                .is_some_and(|holder| holder.is_connected(now) && holder.connection_state != newcomer.connection_state);
-            let is_restart = newcomer.address == replica.address && (is_successor.is_none() || !is_holder_connected);
-            // A successor that already has an assignment was admitted before these Controllers lost that record.
-            let was_admitted = holder_heartbeat.is_none()
-                && is_successor == Some(true)
-                && newcomer.report_satisfies(|report| report.known_epoch > 0);
-            holder.has_ended || is_restart || was_admitted || newcomer.incarnation() == Some(holder.id)
-        });
+        let now = self.context.now;
+        let holder_heartbeat = self.liveness.heartbeats.get(&id);
         let holder_deadline = holder_heartbeat.map_or(self.context.first_heartbeat_deadline, Heartbeat::expires_at);
-        // A master without slaves writes without a lease. Restored Controllers do not know whether it is alone.
-        let may_write_alone = self.group.in_sync == [id] && !self.group.is_in_sync_unknown;
-        let may_holder_run = now < holder_deadline || may_write_alone && is_older_copy(newcomer, replica);
-        // Only the holder's store has the missing data, and nothing suggests that this store has replaced it.
-        let awaits_holder_data =
-            may_write_alone && newcomer.address != replica.address && lacks_data(newcomer, replica);
-        if (has_holder_ended || !may_holder_run)
-            && !awaits_holder_data
+        let holder = if has_holder_ended(replica, holder_heartbeat, newcomer, now) {
+            Holder::Ended
+        } else if now < holder_deadline {
+            Holder::MayRespond
+        } else {
+            Holder::TimedOut
+        };
+        let claim = Claim {
+            holder,
+            is_holder_alone: self.group.in_sync == [id] && !self.group.is_in_sync_unknown,
+            has_other_address: newcomer.address != replica.address,
+            is_older_copy: is_older_copy(newcomer, replica),
+            lacks_data: lacks_data(newcomer, replica),
+        };
+        let verdict = claim.decide();
+        if verdict != Verdict::Wait
             && let Some(newcomer) = self.liveness.newcomers.remove(&id)
         {
-            self.admit(id, newcomer, has_holder_ended);
+            self.admit(id, newcomer, verdict == Verdict::Admit);
         }
     }
 
@@ -186,6 +227,31 @@ impl Election<'_> {
     }
 }
 
+/// Returns whether no other process than the newcomer can still act as `replica`.
+fn has_holder_ended(
+    replica: &Replica,
+    holder_heartbeat: Option<&Heartbeat>,
+    newcomer: &Heartbeat,
+    now: Moment,
+) -> bool {
+    let Some(holder) = replica.incarnation else { return true };
+    if holder.has_ended || newcomer.incarnation() == Some(holder.id) {
+        return true;
+    }
+    let is_successor = is_successor(newcomer, holder);
+    // A broker that restarts within its container may keep its connection.
+    let is_holder_connected = holder_heartbeat
+        .is_some_and(|holder| holder.is_connected(now) && holder.connection_state != newcomer.connection_state);
+    // Two processes cannot listen on one address. A copy may still advertise the address of its original, so a newcomer
+    // must wait while the holder is connected.
+    let is_restart = newcomer.address == replica.address && (is_successor.is_none() || !is_holder_connected);
+    // A successor that already has an assignment was admitted before these Controllers lost that record.
+    let was_admitted = holder_heartbeat.is_none()
+        && is_successor == Some(true)
+        && newcomer.report_satisfies(|report| report.known_epoch > 0);
+    is_restart || was_admitted
+}
+
 /// Returns whether the newcomer's store lacks a start or data of the replica that no power failure explains.
 fn is_older_copy(newcomer: &Heartbeat, replica: &Replica) -> bool {
     let is_successor = replica.incarnation.and_then(|holder| is_successor(newcomer, holder));
@@ -203,4 +269,81 @@ fn lacks_data(newcomer: &Heartbeat, replica: &Replica) -> bool {
 fn is_successor(newcomer: &Heartbeat, holder: Incarnation) -> Option<bool> {
     let report = newcomer.incarnation_report.as_ref().filter(|_| holder.records_starts)?;
     Some(report.lives.contains(&holder.id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::groups::LogPosition;
+    use super::super::liveness::ConnectionState;
+    use super::*;
+    use crate::protocol::headers::lease::ReplicaReport;
+
+    #[test]
+    fn a_newcomer_waits_for_a_holder_that_may_run_or_has_the_only_data() {
+        use Verdict::{Admit, AdmitInDoubt, Wait};
+        let intact = Claim {
+            holder: Holder::Ended,
+            is_holder_alone: true,
+            has_other_address: true,
+            is_older_copy: false,
+            lacks_data: false,
+        };
+        let older = Claim { is_older_copy: true, ..intact };
+        let shorter = Claim { lacks_data: true, ..older };
+        for (claim, expected) in [
+            (intact, [Admit, Wait, AdmitInDoubt]),
+            (older, [Admit, Wait, Wait]),
+            (shorter, [Wait, Wait, Wait]),
+            (Claim { has_other_address: false, ..shorter }, [Admit, Wait, Wait]),
+            (Claim { is_holder_alone: false, ..shorter }, [Admit, Wait, AdmitInDoubt]),
+        ] {
+            let holders = [Holder::Ended, Holder::MayRespond, Holder::TimedOut];
+            assert_eq!(holders.map(|holder| Claim { holder, ..claim }.decide()), expected, "{claim:?}");
+        }
+    }
+
+    /// Returns a heartbeat on connection 1 from the last of the incarnations that have opened a store.
+    fn heartbeat(address: &str, starts: &[i64], known_epoch: i32) -> Heartbeat {
+        Heartbeat {
+            received_at: Moment(0),
+            first_received_at: Moment(0),
+            timeout_millis: 1_000,
+            address: address.to_owned(),
+            connection_state: ConnectionState::Open(1),
+            log_end: LogPosition { epoch: 1, offset: 0 },
+            priority: 0,
+            report: Some(ReplicaReport { life: starts[starts.len() - 1], known_epoch, ..Default::default() }),
+            incarnation_report: Some(IncarnationReport {
+                lives: starts.iter().copied().collect(),
+                ..Default::default()
+            }),
+            known_assignment: None,
+            confirmed: None,
+        }
+    }
+
+    #[test]
+    fn a_holder_has_ended_only_if_something_proves_it() {
+        let running = Incarnation { id: 1, records_starts: true, first_log_epoch: 1, has_ended: false };
+        let on = |connection_state| Some(Heartbeat { connection_state, ..heartbeat("a", &[1], 1) });
+        let connected = || on(ConnectionState::Open(9));
+        let closed = || on(ConnectionState::Closed);
+        let at = |address| heartbeat(address, &[1, 2], 0);
+        for (case, holder, holder_heartbeat, newcomer, expected) in [
+            ("a reported end", Incarnation { has_ended: true, ..running }, closed(), at("b"), true),
+            ("the holder itself", running, None, heartbeat("b", &[1], 0), true),
+            ("a restart", running, closed(), at("a"), true),
+            ("a restart on the same connection", running, on(ConnectionState::Open(1)), at("a"), true),
+            ("a restart of 0.1.0", Incarnation { records_starts: false, ..running }, connected(), at("a"), true),
+            ("a copy with the same address", running, connected(), at("a"), false),
+            ("a move", running, closed(), at("b"), false),
+            ("a move that new Controllers see", running, None, at("b"), false),
+            ("a forgotten admission", running, None, heartbeat("b", &[1, 2], 1), true),
+            ("the same, but the holder was heard", running, closed(), heartbeat("b", &[1, 2], 1), false),
+            ("the same, but from an older store", running, None, heartbeat("b", &[2], 1), false),
+        ] {
+            let replica = Replica { address: "a".to_owned(), incarnation: Some(holder), ..Replica::default() };
+            assert_eq!(has_holder_ended(&replica, holder_heartbeat.as_ref(), &newcomer, Moment(0)), expected, "{case}");
+        }
+    }
 }
