@@ -214,3 +214,71 @@ impl AdminClient {
         Ok(effects)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::QueueLag;
+
+    /// Returns a topic with ten messages.
+    fn topic(message_type: &str) -> TopicOnBroker {
+        TopicOnBroker {
+            broker: "a".to_owned(),
+            read_queues: 1,
+            write_queues: 1,
+            permission: 6,
+            is_writable: None,
+            attributes: [(MESSAGE_TYPE.to_owned(), message_type.to_owned())].into(),
+            put_rate: 0.0,
+            pending: PendingWork::default(),
+            retention: None,
+            archived_bytes: None,
+            oldest_stored_at: None,
+            archived_retention_millis: None,
+            queues: vec![QueueRange { max_offset: 10, ..QueueRange::default() }],
+            archive_delete_after_millis: 0,
+            retention_rules: None,
+        }
+    }
+
+    /// Returns a group that has consumed all messages of `t`.
+    fn finished_group() -> Group {
+        let queue = QueueLag {
+            topic: "t".to_owned(),
+            broker: "a".to_owned(),
+            queue: 0,
+            consumer_offset: 10,
+            max_offset: 10,
+            lag: 0,
+            lag_millis: None,
+            expired: 0,
+            client_id: None,
+            in_flight: 0,
+            uncovered: 0,
+        };
+        Group { name: "finished".to_owned(), queues: vec![queue], ..Group::default() }
+    }
+
+    #[test]
+    fn a_finished_group_does_not_speak_for_broadcasting_and_lite_consumers() {
+        let untracked = [(RemainingKind::Untracked, Some(10))];
+        for (message_type, is_broadcasting, subscribed, expected) in [
+            ("NORMAL", false, "t", &[][..]),
+            ("NORMAL", true, "other", &[][..]),
+            ("NORMAL", true, "t", &untracked[..]),
+            ("LITE", false, "t", &untracked[..]),
+        ] {
+            let subscriptions = [(subscribed.to_owned(), "*".to_owned())].into();
+            let contents = Contents {
+                name: "a",
+                topics: [("t".to_owned(), topic(message_type))].into(),
+                groups: vec![finished_group(), Group { is_broadcasting, subscriptions, ..Group::default() }],
+                unreadable: BTreeMap::new(),
+                dead_letters: BTreeMap::new(),
+                pending: PendingWork { timers: Some(0), delayed: Some(0), transactions: Some(0), in_flight: Some(0) },
+            };
+            let items: Vec<_> = contents.remaining().items.iter().map(|item| (item.kind, item.messages)).collect();
+            assert_eq!(items, expected, "{message_type}, broadcasting: {is_broadcasting}, subscribed to {subscribed}");
+        }
+    }
+}

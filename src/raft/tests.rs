@@ -435,3 +435,23 @@ fn a_late_vote_counts_unless_the_candidate_process_stalled() {
         assert_eq!(raft.role(), expected);
     }
 }
+
+/// If the others learned of a start that a power failure then erases, they would take the intact disk for a restored one.
+#[test]
+fn a_member_announces_its_start_only_once_that_is_on_disk() {
+    let mut raft = new_member();
+    deliver_message(&mut raft, 0, 1, heartbeat(2, 0));
+    handle_event(&mut raft, 0, Event::LeaderLinkEstablished { term: Term(2), end: LOG.end });
+    handle_event(&mut raft, 0, Event::Matched { member: MemberId(0), term: Term(2), end: LOG.end });
+    handle_event(&mut raft, 0, Event::Durable { end: LOG.end });
+    assert!(raft.has_caught_up());
+    let announced_starts = |raft: &Raft| raft.gossip(Moment(0)).marks.get(&MemberId(0)).map_or(0, |mark| mark.starts);
+
+    raft.update_marks(Moment(0), LOG.end);
+    let mut actions = Vec::new();
+    raft.tick(Moment(0), LOG, &mut actions);
+    let Some(Action::Save { hard_state }) = actions.pop() else { panic!("expected the start to be saved") };
+    assert_eq!(announced_starts(&raft), 0);
+    handle_event(&mut raft, 0, Event::Saved { hard_state });
+    assert_eq!(announced_starts(&raft), 1);
+}

@@ -19,11 +19,11 @@ use crate::config::{Broker, Config, HostEnv};
 use crate::env::{Disk, SystemDisk};
 use crate::protocol::dledger_entry::testing::{Message, record};
 use crate::protocol::ha::Epoch;
-use crate::protocol::ids::{Millis, PhysicalOffset};
+use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId};
 use crate::protocol::record::blank;
 use crate::replication::epochs::Epochs;
-use crate::store::file_names;
 use crate::store::layout::file_name_for_offset;
+use crate::store::{Checkpoint, CommitOffsetSource, Options, Store, file_names};
 use crate::tools::progress::Progress;
 
 const FILE_BYTES: i64 = 4096;
@@ -389,5 +389,37 @@ fn a_restore_deletes_only_what_an_interrupted_one_has_copied() {
         let old_log = target.clear().unwrap().map(|dir| dir.join("commitlog").join(file_name_for_offset(0)));
         assert_eq!(old_log.is_some_and(|path| path.exists()), is_quarantined, "{marker:?}");
         assert!(!store.log_file(0).exists() && target.has_partial_restore().unwrap(), "{marker:?}");
+    }
+}
+
+#[test]
+fn a_restored_replica_does_not_serve_what_its_group_had_not_committed() {
+    let store = Fixture::new();
+    let committed = store.append(0, "committed");
+    store.write(committed, &record(committed, &Message { queue_offset: 6, ..Message::default() }));
+    let checkpoint = Checkpoint { confirm_offset: committed, ..Checkpoint::default() };
+    fs::write(store.broker.store.checkpoint(), checkpoint.to_bytes()).unwrap();
+    let mut saved = whole_attempt(&mut store.capture());
+    saved.uses_elections = true;
+
+    // The two messages have the queue offsets 5 and 6. A broker without a group has nobody to wait for.
+    for (settings, expected_max_offset) in [(MEMBER, 6), (CONTROLLED, 6), ("", 7)] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut broker = broker(dir.path(), settings);
+        broker.store.commit_log_file_bytes = FILE_BYTES.unsigned_abs();
+        let now = Now { wall: Millis(10), steady: Moment(0) };
+        let mut target = Target::new(&store.disk, &broker);
+        target.begin(now.wall).unwrap();
+        target.copy(&store.dir.path().join("backup"), &saved, false).unwrap();
+        assert_eq!(target.rebuild(&saved, now.wall, &mut |_| {}).unwrap().0, saved.summary.log_end);
+        target.complete().unwrap();
+        drop(target);
+
+        let options = Options {
+            commit_offset_source: broker.uses_elections().then_some(CommitOffsetSource::InCheckpoint),
+            ..Options::new(broker.store.clone(), broker.delay_levels.clone())
+        };
+        let restored = Store::open(options, Arc::clone(&store.disk), now, &Default::default()).unwrap();
+        assert_eq!(restored.view().queue_range("TopicTest", QueueId(1)).max.0, expected_max_offset, "{settings}");
     }
 }

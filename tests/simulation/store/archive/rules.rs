@@ -24,6 +24,7 @@ const BUCKET: Scenario = Scenario {
     slow_percent: 0,
     fault_percent: 0,
     delete_after_millis: 0,
+    drops_on_full_disk: false,
     has_mistakes: false,
     bug: None,
 };
@@ -528,4 +529,68 @@ fn a_wrong_checksum_stays_reported_until_the_object_is_repaired() {
     network.state().objects.get_mut(&name).unwrap().damage = None;
     simulation.audit();
     assert_eq!(simulation.status(LEADER).damaged_objects, 0);
+}
+
+/// Lets the files expire, and runs `steps` steps. `change` happens before the store gets the result of the last one. Returns
+/// whether files are deleted before any further step.
+fn deletes_files_after(steps: usize, change: fn(&mut World)) -> bool {
+    let simulation = group(DIRECTORY);
+    fill_files(&simulation);
+    simulation.close_file();
+    for index in 0..steps {
+        let mut world = simulation.world();
+        if index > 0 {
+            // Deliver the result of the previous step.
+            world.advance_step(LEADER);
+        }
+        world.now += FILE_RESERVED_MILLIS + 1;
+        let now = world.clocks();
+        world.members[LEADER].finish_jobs(now);
+        let step = world.advance_step(LEADER).unwrap();
+        drop(world);
+        simulation.run_step(step);
+    }
+    let mut world = simulation.world();
+    let now = world.clocks();
+    change(&mut world);
+    world.members[LEADER].finish_jobs(now);
+    world.advance_step(LEADER);
+    world.members[LEADER].finish_jobs(now);
+    world.members[LEADER].view().log_range().0 > PhysicalOffset(0)
+}
+
+#[test]
+fn a_release_is_void_after_a_new_retention_or_a_truncation() {
+    let steps = (1..10).find(|steps| deletes_files_after(*steps, |_| {})).expect("a step releases the files");
+    assert!(!deletes_files_after(steps, |world| world.set_retention("filler", Some(LONG_RETENTION))));
+    assert!(!deletes_files_after(steps, |world| {
+        let end = world.members[LEADER].store().written();
+        world.fill_log(10);
+        world.flush_leader();
+        let store = world.members[LEADER].store();
+        store.follow_master();
+        store.truncate(end).unwrap();
+    }));
+}
+
+#[test]
+fn a_directory_on_the_disk_of_the_log_gives_way_to_sends_only_if_the_operator_prefers_them() {
+    // Forced cleaning begins at 85%, and sends are refused at 90%.
+    for (drops_on_full_disk, used_ratio, has_own_disk, is_dropped) in
+        [(true, 0.87, false, true), (true, 0.84, false, false), (true, 0.87, true, false), (false, 0.87, false, false)]
+    {
+        let simulation = group(Scenario { drops_on_full_disk, ..DIRECTORY });
+        if has_own_disk {
+            simulation.world().members[LEADER].disk.mount_separately(&path(ARCHIVE_DIR), 0.87);
+        }
+        simulation.pass(CLEANING_INTERVAL_MILLIS);
+        fill_files(&simulation);
+        simulation.close_file();
+        simulation.world().members[LEADER].disk.set_used_ratio(Some(used_ratio));
+        simulation.expire_files();
+        let status = simulation.status(LEADER);
+        let case = format!("drop: {drops_on_full_disk}, {used_ratio}, own disk: {has_own_disk}, {status:?}");
+        assert_eq!(status.dropped_files > 0, is_dropped, "{case}");
+        assert_eq!(status.objects == 0, is_dropped, "{case}");
+    }
 }

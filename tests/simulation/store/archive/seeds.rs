@@ -24,6 +24,7 @@ fn scenario(rng: &mut SeededRng, bug: Option<Bug>) -> Scenario {
         slow_percent: [0, 3, 10][rng.index(3)],
         fault_percent: [20, 50, 100][rng.index(3)],
         delete_after_millis: [0, 120_000][rng.index(2)],
+        drops_on_full_disk: false,
         has_mistakes: rng.percent(60),
         bug,
     }

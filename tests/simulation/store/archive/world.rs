@@ -48,6 +48,7 @@ pub struct Scenario {
     /// The share of the chosen faults that are injected.
     pub fault_percent: u64,
     pub delete_after_millis: i64,
+    pub drops_on_full_disk: bool,
     /// Whether the faults include an operator's mistakes.
     pub has_mistakes: bool,
     pub bug: Option<Bug>,
@@ -192,6 +193,7 @@ impl World {
         let mut options = Options {
             commit_offset_source: Some(CommitOffsetSource::InCheckpoint),
             may_truncate_committed: true,
+            drops_unarchived_on_full_disk: self.scenario.drops_on_full_disk,
             owner: Some((owner, self.rng.next())),
             archive: Some(ArchiveAccess { bucket, cache: ArchiveCache::new(self.scenario.cache_bytes) }),
             ..options(FlushDiskType::Async)
