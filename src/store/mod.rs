@@ -134,6 +134,7 @@ pub use consume_queue::queue::{ConsumeQueueEntry, QueueRange};
 pub use disk_space::limits::Priority;
 pub use dispatch::dispatcher::Arrival;
 pub use error::{AppendError, Error, ReadError, TopicError};
+pub use files::file_names;
 pub(crate) use files::layout;
 pub use files::owner;
 pub use floors::TopicFloor;

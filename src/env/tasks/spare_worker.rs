@@ -12,7 +12,7 @@
 //!
 //! - A task that has called `yield_now`. Server code therefore never calls it.
 //! - A task that has exhausted its cooperative budget (the number of operations allowed in one poll). The hand-over
-//!   wakes such tasks, which moves them to the run queue.
+//!   has another worker wake such tasks, which moves them to that worker.
 //! - A nested future that has exhausted the budget and has its own waker, as in `FuturesUnordered`. The hand-over
 //!   cannot wake it, so server code wraps such futures in tokio's `unconstrained`, which disables the budget.
 
@@ -21,18 +21,19 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Waker;
 use std::time::Duration;
 
 use crossbeam_channel::RecvTimeoutError;
 
-use super::fair_task::wake_out_of_budget_tasks;
+use super::fair_task::take_out_of_budget_tasks;
 use super::hung_disk::{CHECK_INTERVAL, DiskWatchdog, flush_lifo_slot};
 
 /// How long the other workers may take to steal the tasks of the thread that is about to block.
 const HAND_OVER_MILLIS: usize = 10;
 
 /// Starts the watchdog on the caller's runtime. The returned flag is set once it has taken its thread, which it can
-/// do only while another worker is idle.
+/// do only while another worker is idle. After a hang, the flag is clear until it has taken a thread again.
 pub(super) fn start(watchdog: Arc<DiskWatchdog>) -> Arc<AtomicBool> {
     // A runtime that shuts down drops its tasks and then joins its threads. The task below only holds the sender, so
     // dropping that task disconnects the channel, which releases the blocked thread.
@@ -57,20 +58,21 @@ pub(super) fn start(watchdog: Arc<DiskWatchdog>) -> Arc<AtomicBool> {
                 }
             }
             watchdog.wait_until_recovered().await;
+            flag.store(false, Ordering::Relaxed);
         }
     });
     has_thread
 }
 
 /// Offers this thread's tasks to the other workers, and returns whether they have stolen all of them, so that the
-/// caller may block the thread. Workers steal the oldest task first, so an empty task is spawned last: once it has
+/// caller may block the thread. Workers steal the oldest task first, so a marker task is spawned last: once it has
 /// finished, all earlier tasks have been stolen too. Tokio wakes another worker to steal them, and that worker polls
 /// sockets and timers from then on.
 fn try_hand_over_tasks() -> bool {
-    // Other workers steal only from the run queue. Move two kinds of tasks there: those that have exhausted their
-    // budget, and the most recently woken one, which tokio keeps in its "LIFO slot".
-    wake_out_of_budget_tasks();
-    let marker_task = tokio::spawn(async {});
+    // The marker wakes these tasks on the thread that steals it, so that none of them is left in this thread's LIFO slot.
+    let out_of_budget = take_out_of_budget_tasks();
+    let marker_task = tokio::spawn(async move { out_of_budget.into_iter().for_each(Waker::wake) });
+    // Other workers steal only from the run queue, not from the LIFO slot.
     flush_lifo_slot();
     (0..HAND_OVER_MILLIS).any(|_| {
         std::thread::sleep(Duration::from_millis(1));

@@ -54,7 +54,7 @@ struct Snapshot {
 
 impl Snapshot {
     fn path(root: &Path) -> PathBuf {
-        root.join("topicFloors")
+        root.join(crate::store::files::file_names::TOPIC_FLOORS)
     }
 
     fn read(log: &CommitLog, disk: &dyn Disk, root: &Path) -> Option<Snapshot> {

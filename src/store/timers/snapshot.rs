@@ -88,5 +88,5 @@ impl SnapshotHeader {
 }
 
 fn path(store: &StoreOptions) -> PathBuf {
-    store.config_dir().join("timerslots")
+    store.config_dir().join(crate::store::files::file_names::TIMER_SLOTS)
 }

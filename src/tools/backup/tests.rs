@@ -11,19 +11,24 @@ use tempfile::TempDir;
 
 use super::capture::{Capture, Snapshot};
 use super::identity::{OwnIdentity, adapt};
+use super::install::Target;
 use super::manifest::SavedStore;
 use super::state_files::{StateFiles, StorePaths};
+use crate::broker::ha::controller_mode::ReplicaFile;
 use crate::config::{Broker, Config, HostEnv};
 use crate::env::{Disk, SystemDisk};
 use crate::protocol::dledger_entry::testing::{Message, record};
 use crate::protocol::ha::Epoch;
-use crate::protocol::ids::PhysicalOffset;
+use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId};
 use crate::protocol::record::blank;
 use crate::replication::epochs::Epochs;
 use crate::store::layout::file_name_for_offset;
+use crate::store::{Checkpoint, CommitOffsetSource, Options, Store, file_names};
 use crate::tools::progress::Progress;
 
 const FILE_BYTES: i64 = 4096;
+const CONTROLLED: &str = "enableControllerMode = true\ncontrollerAddr = \"127.0.0.1:9878\"\n";
+const MEMBER: &str = "enableDLegerCommitLog = true\ndLegerSelfId = \"n0\"\ndLegerPeers = \"n0-127.0.0.1:40911\"\n";
 
 fn broker(dir: &Path, settings: &str) -> Broker {
     let host_env = HostEnv {
@@ -243,8 +248,6 @@ fn the_log_of_a_quarantined_store_is_found_on_its_own_disk() {
 
 #[test]
 fn a_replica_gets_only_the_identity_files_that_apply_to_it() {
-    const CONTROLLED: &str = "enableControllerMode = true\ncontrollerAddr = \"127.0.0.1:9878\"\n";
-    const MEMBER: &str = "enableDLegerCommitLog = true\ndLegerSelfId = \"n0\"\ndLegerPeers = \"n0-127.0.0.1:40911\"\n";
     let store = Fixture::new();
     let saved = whole_attempt(&mut store.capture());
     let restored = |settings: &str, has_replica_id, is_new_group| {
@@ -342,4 +345,81 @@ fn the_backup_of_a_new_replica_that_knows_of_no_archive_keeps_the_mark_without_a
     let saved = whole_attempt(&mut store.capture());
     assert_eq!(saved.summary.warnings, [""; 0]);
     assert_eq!(store.saved_file(&saved, "archive/incomplete"), b"4096");
+}
+
+#[test]
+fn the_configured_paths_have_the_names_of_the_file_table() {
+    let broker = broker(Path::new("/data"), CONTROLLED);
+    let store = &broker.store;
+    let mode = broker.controller_mode.as_ref().unwrap();
+    for (path, name) in [
+        (store.commit_log.clone(), file_names::COMMIT_LOG),
+        (store.consume_queue(), file_names::CONSUME_QUEUES),
+        (store.index_dir(), file_names::INDEX),
+        (store.config_dir(), file_names::CONFIG),
+        (store.checkpoint(), file_names::CHECKPOINT),
+        (store.deleted_topics(), file_names::DELETED_TOPICS),
+        (store.queue_ends(), file_names::QUEUE_ENDS),
+        (store.lost_messages(), file_names::LOST_MESSAGES),
+        (store.reserve(), file_names::RESERVE),
+        (store.epoch_file(), file_names::EPOCHS),
+        (store.slaves_file(), file_names::SLAVES),
+        (store.resync_marker(), file_names::RESYNC_MARKER),
+        (store.abort(), file_names::ABORT),
+        (store.lock(), file_names::LOCK),
+        (broker.epoch_file(), file_names::EPOCHS),
+        (ReplicaFile::Identity.path(&store.root, mode), file_names::REPLICA_ID),
+        (ReplicaFile::TempIdentity.path(&store.root, mode), file_names::PENDING_REPLICA_ID),
+    ] {
+        assert_eq!(path, store.root.join(name));
+    }
+}
+
+#[test]
+fn a_restore_deletes_only_what_an_interrupted_one_has_copied() {
+    for (marker, is_quarantined) in [(None, true), (Some("1-whole"), true), (Some("archive"), true), (Some(""), false)]
+    {
+        let store = Fixture::new();
+        store.append(0, "old");
+        if let Some(text) = marker {
+            fs::write(store.broker.store.root.join(file_names::RESTORE_MARKER), text).unwrap();
+        }
+        let mut target = Target::new(&store.disk, &store.broker);
+        target.begin(Millis(0)).unwrap();
+        let old_log = target.clear().unwrap().map(|dir| dir.join("commitlog").join(file_name_for_offset(0)));
+        assert_eq!(old_log.is_some_and(|path| path.exists()), is_quarantined, "{marker:?}");
+        assert!(!store.log_file(0).exists() && target.has_partial_restore().unwrap(), "{marker:?}");
+    }
+}
+
+#[test]
+fn a_restored_replica_does_not_serve_what_its_group_had_not_committed() {
+    let store = Fixture::new();
+    let committed = store.append(0, "committed");
+    store.write(committed, &record(committed, &Message { queue_offset: 6, ..Message::default() }));
+    let checkpoint = Checkpoint { confirm_offset: committed, ..Checkpoint::default() };
+    fs::write(store.broker.store.checkpoint(), checkpoint.to_bytes()).unwrap();
+    let mut saved = whole_attempt(&mut store.capture());
+    saved.uses_elections = true;
+
+    // The two messages have the queue offsets 5 and 6. A broker without a group has nobody to wait for.
+    for (settings, expected_max_offset) in [(MEMBER, 6), (CONTROLLED, 6), ("", 7)] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut broker = broker(dir.path(), settings);
+        broker.store.commit_log_file_bytes = FILE_BYTES.unsigned_abs();
+        let now = Now { wall: Millis(10), steady: Moment(0) };
+        let mut target = Target::new(&store.disk, &broker);
+        target.begin(now.wall).unwrap();
+        target.copy(&store.dir.path().join("backup"), &saved, false).unwrap();
+        assert_eq!(target.rebuild(&saved, now.wall, &mut |_| {}).unwrap().0, saved.summary.log_end);
+        target.complete().unwrap();
+        drop(target);
+
+        let options = Options {
+            commit_offset_source: broker.uses_elections().then_some(CommitOffsetSource::InCheckpoint),
+            ..Options::new(broker.store.clone(), broker.delay_levels.clone())
+        };
+        let restored = Store::open(options, Arc::clone(&store.disk), now, &Default::default()).unwrap();
+        assert_eq!(restored.view().queue_range("TopicTest", QueueId(1)).max.0, expected_max_offset, "{settings}");
+    }
 }
