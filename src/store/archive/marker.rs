@@ -14,10 +14,10 @@ use super::format::state;
 use crate::config::StoreOptions;
 use crate::env::Disk;
 use crate::store::Error;
-use crate::store::files::owner;
+use crate::store::files::{file_names, owner};
 
 /// The name of the marker in the store's root.
-pub const ARCHIVE_MARKER_FILE: &str = crate::store::files::file_names::ARCHIVE_MARKER;
+pub const ARCHIVE_MARKER_FILE: &str = file_names::ARCHIVE_MARKER;
 
 /// It is written after the file `replica`, and before any commit log file that it covers is deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

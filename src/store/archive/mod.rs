@@ -61,12 +61,13 @@ use super::archive_cache::ArchiveCache;
 use super::floors::Floors;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::retention::TopicRetention;
+use crate::store::files::file_names;
 use backend::Backend;
 use catalog::Catalog;
 use format::state::ReplicaState;
 
 /// The store's directory for the archive.
-pub const ARCHIVE_DIR: &str = crate::store::files::file_names::ARCHIVE;
+pub const ARCHIVE_DIR: &str = file_names::ARCHIVE;
 
 /// Says which topics are archived.
 pub trait ArchivePolicy: Send + Sync {

@@ -10,9 +10,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use super::Clock;
 use crate::env::Disk;
 use crate::protocol::ids::{Millis, Now, PhysicalOffset};
+use crate::store::files::file_names;
 
 /// The name of the file in the store's root. It holds JSON followed by its CRC-32.
-const TRUSTED_TIME_FILE: &str = crate::store::files::file_names::TRUSTED_TIME;
+const TRUSTED_TIME_FILE: &str = file_names::TRUSTED_TIME;
 /// How far the wall clock moves before the file is written again.
 const SAVE_INTERVAL_MILLIS: i64 = 3_600_000;
 /// The same while running time is counted, of which a restart loses at most this much.

@@ -12,12 +12,13 @@ use crate::config::StoreOptions;
 use crate::env::Disk;
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::error::Error;
+use crate::store::files::file_names;
 
 /// The offset is saved at least once per this many fsynced bytes.
 pub(super) const SAVE_INTERVAL_BYTES: i64 = 64 << 20;
 
 pub(crate) fn path(store: &StoreOptions) -> PathBuf {
-    store.root.join(crate::store::files::file_names::DURABLE_OFFSET)
+    store.root.join(file_names::DURABLE_OFFSET)
 }
 
 /// Saves the offset durably.

@@ -17,6 +17,7 @@ use crate::protocol::record::RecordView;
 use crate::store::commit_log::segments::CommitLog;
 use crate::store::consume_queue::queue::QueueFloor;
 use crate::store::consume_queue::table::QueueTable;
+use crate::store::files::file_names;
 use crate::store::read_mode::ReadMode;
 
 /// The number of records after which a new snapshot is saved. A larger table waits for as many records as it has topics.
@@ -54,7 +55,7 @@ struct Snapshot {
 
 impl Snapshot {
     fn path(root: &Path) -> PathBuf {
-        root.join(crate::store::files::file_names::TOPIC_FLOORS)
+        root.join(file_names::TOPIC_FLOORS)
     }
 
     fn read(log: &CommitLog, disk: &dyn Disk, root: &Path) -> Option<Snapshot> {

@@ -27,12 +27,12 @@ use crate::protocol::record::RECORD_SIZE_MIN;
 use crate::store::archive::ARCHIVE_DIR;
 use crate::store::commit_log::segments::CommitLog;
 use crate::store::error::{Error, ReadError};
-use crate::store::files::{layout, owner};
+use crate::store::files::{file_names, layout, owner};
 use crate::store::read_mode::ReadMode;
 use crate::store::record::corruption;
 
 /// Name of the directory that holds all quarantined data of a store.
-const DIR_NAME: &str = crate::store::files::file_names::QUARANTINE;
+const DIR_NAME: &str = file_names::QUARANTINE;
 /// Name of the subdirectory for a copy in progress. It is renamed when the copy is complete.
 const UNFINISHED_DIR_NAME: &str = "unfinished";
 /// Maximum number of quarantined logs of each `QuarantineKind`.
@@ -129,7 +129,7 @@ fn check_free_space(
 }
 
 fn copy_log_files(log: &CommitLog, disk: &dyn Disk, from: PhysicalOffset, quarantine_dir: &Path) -> Result<(), Error> {
-    let target = quarantine_dir.join(crate::store::files::file_names::COMMIT_LOG);
+    let target = quarantine_dir.join(file_names::COMMIT_LOG);
     disk.create_dir(&target).map_err(Error::io("create", &target))?;
     let end = log.written();
     let mut file_start = log.file_start(from);
@@ -221,9 +221,7 @@ pub(crate) fn quarantine_entries(
             moved => moved.map_err(Error::io("move to set-aside", &path))?,
         }
     }
-    move_entries(disk, log_dir, &quarantine_dir.join(crate::store::files::file_names::COMMIT_LOG), |entry| {
-        !entry.is_dir
-    })?;
+    move_entries(disk, log_dir, &quarantine_dir.join(file_names::COMMIT_LOG), |entry| !entry.is_dir)?;
     for dir in [&quarantine_dir, &root.join(DIR_NAME), root] {
         disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
     }

@@ -15,8 +15,9 @@ use super::unit::{SPAN_SLOTS, TimerLogOffset, TimerUnit};
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{Millis, QueueOffset};
 use crate::store::error::Error;
+use crate::store::files::file_names;
 
-const FILE_NAME: &str = crate::store::files::file_names::TIMER_WHEEL;
+const FILE_NAME: &str = file_names::TIMER_WHEEL;
 /// As in Java, the file has twice as many slots as the wheel spans (`SPAN_SLOTS`).
 const FILE_SLOT_COUNT: i64 = 2 * SPAN_SLOTS;
 const SLOT_BYTES: i64 = 32;

@@ -16,6 +16,7 @@ use super::unit::TimerLogOffset;
 use crate::config::StoreOptions;
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
+use crate::store::files::file_names;
 
 /// Size of one write. The file is not built in a single buffer, because the allocator would retain a buffer of the
 /// file's size on every thread that has written a snapshot.
@@ -88,5 +89,5 @@ impl SnapshotHeader {
 }
 
 fn path(store: &StoreOptions) -> PathBuf {
-    store.config_dir().join(crate::store::files::file_names::TIMER_SLOTS)
+    store.config_dir().join(file_names::TIMER_SLOTS)
 }

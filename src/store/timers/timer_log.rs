@@ -16,10 +16,10 @@ use super::unit::{MAGIC_AT, MAGIC_DONE, TimerLogOffset, TimerUnit, UNIT_BYTES};
 use crate::env::{Disk, File, OpenMode};
 use crate::protocol::record::BLANK_MAGIC;
 use crate::store::error::Error;
-use crate::store::files::layout;
 use crate::store::files::open_files::{FileId, OpenFiles};
+use crate::store::files::{file_names, layout};
 
-pub(super) const DIR_NAME: &str = crate::store::files::file_names::TIMER_LOG;
+pub(super) const DIR_NAME: &str = file_names::TIMER_LOG;
 /// `UNIT_BYTES` as an `i64`, for arithmetic on positions.
 const UNIT_LEN: i64 = UNIT_BYTES as i64;
 /// Size of the blank marker that ends a file.

@@ -6,7 +6,7 @@
 
 use crate::env::DiskSpace;
 use crate::protocol::ids::PhysicalOffset;
-use crate::store::archive::schedule::Pressure;
+use crate::store::archive::Pressure;
 
 /// Everything that the decision depends on.
 pub(super) struct Facts {
