@@ -92,7 +92,8 @@ resources:
     cpu: 500m
     memory: 1Gi
 
-# The pods of the Jobs that run before and after an install or upgrade.
+# The pods of the Jobs that run before and after an install or upgrade. Use the labels and annotations, for example, to
+# exclude them from a service mesh.
 hooks:
   resources: {}  # defaults to requests of 100m and 128Mi, and the servers' limits
   podAnnotations: {}
