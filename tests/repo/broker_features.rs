@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use super::imports::Modules;
+use super::imports::{Modules, tokens};
 use super::source_rules::sources;
 
 /// Directories that connect the features, and may therefore refer to all of them.
