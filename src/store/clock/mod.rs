@@ -113,7 +113,7 @@ pub(crate) struct Doubt {
 
 impl Clock {
     /// Returns a clock that was last known to show `wall`.
-    fn at(wall: Millis) -> Clock {
+    pub(super) fn at(wall: Millis) -> Clock {
         Clock { wall, ..Clock::default() }
     }
 
@@ -123,7 +123,7 @@ impl Clock {
     }
 
     /// Makes the first observation of a run. Returns the step if it exceeds a day.
-    fn start(&mut self, now: Now, log_end: PhysicalOffset) -> Option<i64> {
+    pub(super) fn start(&mut self, now: Now, log_end: PhysicalOffset) -> Option<i64> {
         self.truncate(log_end);
         self.log_end = log_end;
         self.steady = now.steady;

@@ -129,7 +129,7 @@ fn segment_start_by_time(disk_state: &DiskState) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::recovery::checkpoint::CheckpointExtension;
+    use crate::store::checkpoint::CheckpointExtension;
 
     /// Describes a crashed store with three log files of 100 bytes, the oldest of which starts at 100. `position` is
     /// the checkpoint's position. `max_offset_sum` is the value in its extension, or `None` for a Java checkpoint
