@@ -123,7 +123,6 @@ pub use archive::{
 };
 pub use archive_cache::ArchiveCache;
 pub(crate) use checkpoint::Checkpoint;
-pub(crate) use clock::saved::TRUSTED_TIME_FILE;
 pub(crate) use clock::{Clock, Cutoff, Expiring};
 pub(crate) use commit_log::durable_offset;
 pub(crate) use consume_queue::end_offsets::encode_queue_ends;
