@@ -147,6 +147,12 @@ async fn group_grows_to_five_and_shrinks_to_three_despite_stale_config() -> Test
         ];
         group.change_voters(&(0..member).collect::<Vec<_>>(), &state_files.each_ref().map(|path| path.as_path())).await;
     }
+    until("the leader expects only the remaining members", || async {
+        let (_, metrics) = first_container.http_get("/metrics").await.unwrap();
+        let expected = metrics.lines().filter(|line| line.starts_with("mqcontainer_replicas_expected{"));
+        expected.filter_map(|line| line.rsplit(' ').next()?.parse::<u32>().ok()).max() == Some(2)
+    })
+    .await;
     assert_eq!(group.peer.remove_broker_id(&first_container.admin, "g", 0).await?.code, 0);
     application.wait_for_acks("g", 20).await;
     application.finish().await;

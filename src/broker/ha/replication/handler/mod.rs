@@ -236,7 +236,12 @@ impl HaState {
             None => self.group.slaves.ids().collect(),
         };
         let mut followers: BTreeMap<_, _> = known.into_iter().map(|id| (FollowerIdentity::Broker(id), None)).collect();
-        followers.extend(self.links.disconnected.iter().map(|(replica, end)| (*replica, Some(*end))));
+        for (replica, end) in &self.links.disconnected {
+            // A DLedger group knows its members, so one that was removed is no longer expected.
+            if self.log.raft_member.is_none() || followers.contains_key(replica) {
+                followers.insert(*replica, Some(*end));
+            }
+        }
         // While a follower reconnects, its old and new links may both be open. The highest offset that it acknowledged
         // counts.
         for (_, session) in self.log.progress.sessions() {
