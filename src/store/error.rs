@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::files::owner::ForeignStore;
+use super::identity::ForeignStore;
 use crate::env::is_disk_full;
 use crate::protocol::ids::PhysicalOffset;
 

@@ -18,7 +18,7 @@
 //!
 //! - `record/`: validates a commit log record, and repairs a corrupt one.
 //! - `files/`: file names, the open file cache and the marker that records which broker owns the store.
-//! - `error.rs`, `options.rs`, `read_mode.rs`, `checkpoint.rs` and `archive_cache.rs`.
+//! - `identity.rs`, `error.rs`, `options.rs`, `read_mode.rs`, `checkpoint.rs` and `archive_cache.rs`.
 //!
 //! The *parts* hold the data:
 //!
@@ -95,6 +95,7 @@ mod dispatch;
 mod error;
 mod files;
 mod floors;
+mod identity;
 mod index;
 mod job;
 mod options;

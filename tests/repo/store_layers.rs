@@ -9,10 +9,6 @@ use std::collections::BTreeSet;
 use super::imports::Modules;
 use super::source_rules::{modules_in_layer_order, sources};
 
-/// The one reference against the order, within the lowest layer: an `Error` carries the details of a foreign store,
-/// which are public as part of `owner`.
-const EXCEPTION: &str = "error names files::owner::ForeignStore";
-
 /// Returns the position in `order` of the innermost module that contains `path`, which is relative to `store`.
 fn rank(order: &[String], path: &[String]) -> Option<usize> {
     let path = path.join("/") + "/";
@@ -51,8 +47,7 @@ fn no_module_of_the_store_depends_on_a_higher_one() {
         .iter()
         .filter(|source| !source.is_test())
         .map(|source| (source.path.strip_prefix("src/store").unwrap().to_str().unwrap(), source.code.as_str()));
-    let mut violations = violations(&Modules::parse("store", files), &modules_in_layer_order("store layers"));
-    assert!(violations.remove(EXCEPTION), "remove the exception, which is no longer needed");
+    let violations = violations(&Modules::parse("store", files), &modules_in_layer_order("store layers"));
     assert!(violations.is_empty(), "pass the data as an argument, or move the code to its layer: {violations:#?}");
 }
 
