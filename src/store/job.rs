@@ -281,6 +281,7 @@ fn truncate_store(
 ) -> Result<TruncationResult, Error> {
     let Shared { options, log, queues, index, .. } = shared;
     let end = truncate::record_boundary(log, to)?;
+    // Readers must notice the truncation before any byte changes.
     shared.truncate(end);
     let result = truncate::truncate(&options.store, log, queues, index, disk, end, checkpoint)?;
     // Undo the floors whose records are gone.
@@ -302,6 +303,7 @@ impl WriteTails {
         if written.failure.is_none()
             && let Some(checkpoint_work) = self.checkpoint_work
         {
+            // The checkpoint must not pass a topic deletion that is not yet durable.
             let saved = persist_deletions(log, queues, deleted_topics, disk)
                 .and_then(|()| checkpoint_work.run(&options.store, volume.as_ref(), queues, index, disk, &mut written));
             written.failure = saved.err();

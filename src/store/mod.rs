@@ -47,16 +47,7 @@
 //! - `view/`: [`View`], through which all reads go.
 //! - `job.rs`: the blocking work.
 //!
-//! Other files on disk include:
-//!
-//! - `checkpoint`: the offset up to which the log, the queues and the index are all durable.
-//! - `abort`: exists while a broker runs, and so also after a crash.
-//! - `lock`: keeps a second process out.
-//! - `deletedTopics`: topics that recovery must not bring back.
-//! - `reserve`: disk space held back so that the broker can start on a full disk.
-//! - `queueEnds`: the max offsets of queues that have no message in the log, because all their messages have expired or
-//!   precede the start of this replica's log.
-//! - `timerlog/`, `timerwheel` and `config/timercheck`: the timer wheel.
+//! `files/file_names.rs` lists every file of a store, and docs/reference/files.md says what each is for.
 //!
 //! One task owns the [`Store`]. Work that may block is a [`Job`], which the owner runs on the I/O pool and whose result
 //! it passes back. The store therefore runs unchanged in a simulator, which decides when and whether each job

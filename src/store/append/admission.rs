@@ -77,5 +77,5 @@ fn needs_new_queue(target: AppendTarget<'_>, record: &NewRecord<'_>) -> bool {
     let is_exempt = |topic| topic_name::is_system(topic) || topic_name::is_retry(topic) || topic_name::is_dlq(topic);
     let Some((topic, queue)) = destination.filter(|(topic, _)| !is_exempt(topic)) else { return false };
     target.queues.get(topic, queue).is_none()
-        || lmq::needs_new_lmq(target.options, target.queues, topic, record.properties)
+        || lmq::needs_new_lmq(target.at_startup, target.queues, topic, record.properties)
 }

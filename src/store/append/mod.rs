@@ -22,7 +22,7 @@ pub(super) struct AppendTarget<'a> {
     pub(super) log: &'a CommitLog,
     pub(super) queues: &'a QueueTable,
     /// The values with which the store was opened.
-    pub(super) options: &'a StoreOptions,
+    pub(super) at_startup: &'a StoreOptions,
     /// The current values.
     pub(super) settings: &'a StoreOptions,
 }

@@ -147,7 +147,7 @@ impl Writer {
         (admission, priority): (&AppendLimits, &dyn Fn(usize) -> Priority),
         now: Millis,
     ) -> AppendOutcome {
-        let AppendTarget { log, queues, options, settings } = target;
+        let AppendTarget { log, queues, at_startup, settings } = target;
         let results = Vec::with_capacity(count);
         let mut outcome = AppendOutcome { results, chunks: SmallVec::new(), failure: None, zero_sector_end: None };
         outcome.failure = self.erase_failed_write(log).err();
@@ -158,8 +158,8 @@ impl Writer {
             // `AppendItem::Copies` holds copies of messages that the log has already accepted, so `maxMessageSize` does
             // not apply to them.
             let (with_lmq_offsets, body_max) = match entry {
-                AppendItem::Messages(append) => (lmq_offsets::with_queue_offsets(options, queues, append), body_max),
-                AppendItem::Copies(append) => (lmq_offsets::with_queue_offsets(options, queues, append), usize::MAX),
+                AppendItem::Messages(append) => (lmq_offsets::with_queue_offsets(at_startup, queues, append), body_max),
+                AppendItem::Copies(append) => (lmq_offsets::with_queue_offsets(at_startup, queues, append), usize::MAX),
                 AppendItem::Prehashed { .. } => (None, body_max),
             };
             let entry = with_lmq_offsets.as_ref().map_or(entry, AppendItem::Messages);

@@ -72,6 +72,7 @@ pub const ARCHIVE_DIR: &str = file_names::ARCHIVE;
 /// Says which topics are archived.
 pub trait ArchivePolicy: Send + Sync {
     /// Returns a topic's limits if it keeps its messages longer than the commit log does, and otherwise `None`.
+    /// It must be `None` for system topics, because the store reads its own records only from the log.
     fn archived_retention(&self, topic: &str) -> Option<TopicRetention>;
 
     /// Returns whether there can be such a topic.

@@ -125,8 +125,8 @@ impl CommitLog {
         self.written.store(written.0, Ordering::Release);
     }
 
-    /// Lowers the end of the log that readers see to `end`, and invalidates reads in progress. It does not change the
-    /// files. Must be called before any byte after `end` changes.
+    /// Lowers the written, flushed and dispatched offsets to `end`, and invalidates reads in progress. It does not change
+    /// the files. Must be called before any byte after `end` changes.
     pub(crate) fn truncate_readable_range(&self, end: PhysicalOffset) {
         self.set_written(end);
         self.tail_cache.clear();

@@ -139,7 +139,7 @@ pub(crate) fn remove_deleted_queues(
 
 /// Adds a record to its queue and to the index. `offset_source` says where the record's queue offset comes from: this
 /// store, a master or recovery. `known_queue` is the record's queue if that is still known from appending the record,
-/// which saves a lookup.
+/// which saves a lookup. Recovery must leave out the records of deleted topics itself.
 pub(crate) fn dispatch(
     options: &Options,
     queues: &QueueTable,
