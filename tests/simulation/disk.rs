@@ -157,6 +157,11 @@ impl SimDisk {
         self.drop_caches();
     }
 
+    /// Makes all reads and writes through the open file handles fail, as when a network file system goes stale.
+    pub fn invalidate_open_files(&self) {
+        self.lock_state().incarnation += 1;
+    }
+
     /// Evicts every page from the page cache.
     pub fn drop_caches(&self) {
         for inode in self.lock_state().inodes.values_mut() {

@@ -72,7 +72,7 @@ fn is_unprotected(world: &World, at: i64) -> bool {
 
 /// Returns the model indexes of the messages that consumers cannot read. Unless `may_stall` is set, also checks that
 /// each read returns a next offset beyond the message, so that no consumer is stuck at it.
-fn missing_messages(world: &World, may_stall: bool) -> Vec<usize> {
+pub fn missing_messages(world: &World, may_stall: bool) -> Vec<usize> {
     let view = world.view();
     let mut missing_messages = Vec::new();
     for (index, message) in world.model.iter().enumerate() {
@@ -130,7 +130,7 @@ fn a_turned_bit_costs_one_message() {
     });
 }
 
-fn log_file(start: u64) -> PathBuf {
+pub fn log_file(start: u64) -> PathBuf {
     path(&format!("commitlog/{start:020}"))
 }
 
@@ -221,7 +221,7 @@ fn record_with_corrupt_topic_is_reported_as_lost() {
     }
 }
 
-fn delete_all_derived_files(world: &World) {
+pub fn delete_all_derived_files(world: &World) {
     let derived = |file: &&PathBuf| !file.starts_with(path("commitlog"));
     world.disk.paths().iter().filter(derived).for_each(|file| world.disk.delete_durably(file));
 }

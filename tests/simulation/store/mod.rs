@@ -6,13 +6,17 @@
 pub mod archive;
 mod clock;
 mod copy_seeds;
+mod corrupt_master;
 mod corruption;
 mod end_offsets;
+mod failed_jobs;
 mod faults;
 mod files;
 mod floors;
+mod guards;
 mod light_queues;
 mod log_loss;
+mod log_repair;
 mod quarantine;
 mod reading;
 mod replication;

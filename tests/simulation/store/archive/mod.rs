@@ -20,12 +20,14 @@
 
 mod bugs;
 pub mod coverage;
+mod damage;
 mod faults;
 mod healing;
 mod history;
 mod member;
 mod mistakes;
 pub mod network;
+mod purges;
 mod reads;
 mod rules;
 mod seeds;

@@ -15,7 +15,7 @@ use crate::disk::Crash;
 use crate::store::world::{message, path};
 
 const HOUR: i64 = 3_600_000;
-const BUCKET: Scenario = Scenario {
+pub const BUCKET: Scenario = Scenario {
     members: 1,
     starts_with_bucket: true,
     switches_to_bucket: false,
@@ -27,10 +27,10 @@ const BUCKET: Scenario = Scenario {
     has_mistakes: false,
     bug: None,
 };
-const DIRECTORY: Scenario = Scenario { starts_with_bucket: false, ..BUCKET };
+pub const DIRECTORY: Scenario = Scenario { starts_with_bucket: false, ..BUCKET };
 
 /// Returns a group that archives `a` and `b` in separate objects.
-fn group(scenario: Scenario) -> Simulation {
+pub fn group(scenario: Scenario) -> Simulation {
     let simulation = Simulation::new(1, scenario, &Coverage::default());
     simulation.world().set_retention("a", Some(LONG_RETENTION));
     simulation.world().set_retention("b", Some(TopicRetention { bytes: Some(1 << 30), ..LONG_RETENTION }));
@@ -38,7 +38,7 @@ fn group(scenario: Scenario) -> Simulation {
 }
 
 /// Returns a group whose eight messages of `a` and of `b` are only in the archive.
-fn group_with_history(scenario: Scenario) -> Simulation {
+pub fn group_with_history(scenario: Scenario) -> Simulation {
     let simulation = group(scenario);
     fill_files(&simulation);
     simulation.close_file();
@@ -47,30 +47,30 @@ fn group_with_history(scenario: Scenario) -> Simulation {
 }
 
 impl Simulation {
-    fn close_file(&self) {
+    pub fn close_file(&self) {
         (0..6).for_each(|_| self.world().fill_log(3_000));
         self.world().flush_leader();
     }
 
     /// Lets `count` times `millis` pass, for the copy too.
-    fn repeat(&self, count: usize, millis: i64) {
+    pub fn repeat(&self, count: usize, millis: i64) {
         for _ in 0..count {
             self.pass(millis);
             self.world().finish_work_of_copy();
         }
     }
 
-    fn status(&self, member: usize) -> ArchiveStatus {
+    pub fn status(&self, member: usize) -> ArchiveStatus {
         self.world().members[member].view().archive_status().unwrap()
     }
 
     /// Returns the number of messages of a topic that a member serves, or `None` if the read fails.
-    fn readable(&self, member: usize, topic: &'static str) -> Option<usize> {
+    pub fn readable(&self, member: usize, topic: &'static str) -> Option<usize> {
         self.world().reader(member, topic).walk(QueueId(0), Walk::Pull).ok().map(|messages| messages.len())
     }
 
     /// Returns the names of the objects below `dir` in the bucket, or in the leader's directory.
-    fn names(&self, dir: &str) -> Vec<String> {
+    pub fn names(&self, dir: &str) -> Vec<String> {
         let world = self.world();
         let entries = match world.uses_bucket {
             true => Connection::new(&world.network, 0, 0).list(dir),
@@ -79,11 +79,11 @@ impl Simulation {
         entries.unwrap().into_iter().map(|entry| entry.name).collect()
     }
 
-    fn purge_all(&self) {
+    pub fn purge_all(&self) {
         ["a", "b"].into_iter().for_each(|topic| self.world().purge(topic));
     }
 
-    fn restart_leader(&self, change: impl FnOnce(&mut World)) {
+    pub fn restart_leader(&self, change: impl FnOnce(&mut World)) {
         let mut world = self.world();
         change(&mut world);
         world.promote(LEADER);
