@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::queue::Queue;
+use super::queue::{Queue, is_valid_offset};
 use super::tombstones;
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};
 use crate::protocol::topic_name::TOPIC_TOMBSTONES;
@@ -82,6 +82,7 @@ pub(crate) fn scan_next_offsets(
         let is_deleted =
             |topic: &str| deleted_topics.get(topic).is_some_and(|deleted_at| record.physical_offset < *deleted_at);
         if !is_deleted(record.topic)
+            && is_valid_offset(record.queue_offset)
             && let Some(queue) = dispatcher::get_or_create_queue(shared, record)
         {
             queues.insert(queue.serial, (queue, record.queue_offset + 1, record.physical_offset));

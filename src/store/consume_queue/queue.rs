@@ -195,6 +195,12 @@ pub(crate) struct WriteLists {
 /// The largest valid queue offset. The byte position of a larger one in the queue's files would overflow.
 const QUEUE_OFFSET_MAX: i64 = i64::MAX / QUEUE_ENTRY_BYTES as i64;
 
+/// Returns whether a queue can have an entry at `offset`. No CRC covers a record's queue offset, so a corrupt log can
+/// hold any value.
+pub(crate) fn is_valid_offset(offset: QueueOffset) -> bool {
+    (0..=QUEUE_OFFSET_MAX).contains(&offset.0)
+}
+
 /// The origin of a record's queue offset, which determines how a non-consecutive offset is handled. Whatever the
 /// origin, an empty queue accepts a forward jump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use crate::protocol::topic_name;
 use crate::store::commit_log::append::{PrehashedRecord, QueueAssignment};
 use crate::store::consume_queue::lite_deletions;
 use crate::store::consume_queue::lmq;
-use crate::store::consume_queue::queue::{ConsumeQueueEntry, OffsetSource, PushOutcome, Queue};
+use crate::store::consume_queue::queue::{ConsumeQueueEntry, OffsetSource, PushOutcome, Queue, is_valid_offset};
 use crate::store::consume_queue::tombstones;
 use crate::store::files::layout;
 use crate::store::index::Key;
@@ -62,8 +62,8 @@ pub(crate) struct QueueGap {
 pub(crate) enum Dispatched {
     /// The record was added to its queue.
     Readable(Enqueued),
-    /// The record gets no queue entry: it is a half or rolled back message, its topic is deleted, or its topic is not a
-    /// valid directory name.
+    /// The record gets no queue entry: it is a half or rolled back message, its topic is deleted, its topic is not a
+    /// valid directory name, or a master sent it with an invalid queue offset.
     NotEnqueued,
 }
 
@@ -160,7 +160,14 @@ pub(crate) fn dispatch(
     }
     let props = DispatchProperties::parse(record.properties);
     let known_queue = known_queue.filter(|queue| !queue.is_deleted());
+    let is_from_master = matches!(offset_source, OffsetSource::Replicated | OffsetSource::Inherited);
     let dispatched = match known_queue.or_else(|| get_or_create_queue(shared, record)) {
+        // A queue follows any jump in a master's offsets, and would drop all its entries for this one.
+        Some(_) if is_from_master && !is_valid_offset(record.queue_offset) => {
+            tracing::error!(position = %record.physical_offset, topic = record.topic, queue = %record.queue_id,
+                "commit log corruption: one message has an invalid queue offset, so consumers of this replica skip it");
+            Dispatched::NotEnqueued
+        }
         Some(queue) => {
             Dispatched::Readable(enqueue(shared, (&queue, record.queue_offset), record, &props, offset_source)?)
         }

@@ -102,3 +102,38 @@ fn a_replica_drops_older_entries_only_if_the_queue_offset_jumps_too_far_to_fill(
         }
     }
 }
+
+/// The bits of a queue offset's first byte that make it too large and negative.
+const INVALID_OFFSET_BITS: [u8; 2] = [6, 7];
+
+#[test]
+fn an_invalid_queue_offset_costs_only_its_message() {
+    for bit in INVALID_OFFSET_BITS {
+        let master = &mut two_files();
+        flip_bit(master, 6, QUEUE_OFFSET_AT, bit);
+        let replica = &mut follower(2, FlushDiskType::Sync);
+        connect(master, replica, 1_000).unwrap();
+        replica.model = master.model.clone();
+        replica.run_until_idle();
+        assert_eq!(missing_messages(replica, false), [6], "bit {bit}");
+        rebuild(replica);
+        replica.check();
+    }
+}
+
+#[test]
+fn a_promoted_replica_does_not_continue_from_an_invalid_queue_offset() {
+    for bit in INVALID_OFFSET_BITS {
+        let master = &mut World::new(1, FlushDiskType::Sync);
+        (0..3).for_each(|_| drop(master.append_one("t", 0, 100).unwrap()));
+        flip_bit(master, 2, QUEUE_OFFSET_AT, bit);
+        let replica = &mut follower(2, FlushDiskType::Sync);
+        connect(master, replica, 1_000).unwrap();
+        assert!(!replica.store().try_promote());
+        replica.run_until_idle();
+        replica.model = master.model[..2].to_vec();
+        replica.append_one("t", 0, 100).unwrap();
+        replica.run_until_idle();
+        replica.check();
+    }
+}
