@@ -13,7 +13,7 @@ use crate::protocol::lmq::{dispatch_list, is_non_lite_lmq};
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::RecordView;
 use crate::protocol::{java_hash, lite, sys_flag, topic_name};
-use crate::store::consume_queue::queue::{ConsumeQueueEntry, OffsetSource, PushOutcome, Queue};
+use crate::store::consume_queue::queue::{ConsumeQueueEntry, OffsetSource, PushOutcome, Queue, is_valid_offset};
 use crate::store::consume_queue::table::QueueTable;
 use crate::store::consume_queue::{lite_deletions, lmq, tombstones};
 use crate::store::files::layout;
@@ -56,7 +56,8 @@ pub(crate) struct QueueGap {
 pub(crate) enum Dispatched {
     /// The record was added to its queue.
     Readable(Enqueued),
-    /// The record gets no queue entry: it is a half or rolled back message, or its topic is not a valid directory name.
+    /// The record gets no queue entry: it is a half or rolled back message, its topic is not a
+    /// valid directory name, or a master sent it with an invalid queue offset.
     NotEnqueued,
 }
 
@@ -150,7 +151,14 @@ pub(crate) fn dispatch(
 ) -> Result<Dispatched, QueueGap> {
     let props = DispatchProperties::parse(record.properties);
     let known_queue = known_queue.filter(|queue| !queue.is_deleted());
+    let is_from_master = matches!(offset_source, OffsetSource::Replicated | OffsetSource::Inherited);
     let dispatched = match known_queue.or_else(|| get_or_create_queue(queues, record)) {
+        // A queue follows any jump in a master's offsets, and would drop all its entries for this one.
+        Some(_) if is_from_master && !is_valid_offset(record.queue_offset) => {
+            tracing::error!(position = %record.physical_offset, topic = record.topic, queue = %record.queue_id,
+                "commit log corruption: one message has an invalid queue offset, so consumers of this replica skip it");
+            Dispatched::NotEnqueued
+        }
         Some(queue) => Dispatched::Readable(enqueue(
             options,
             queues,

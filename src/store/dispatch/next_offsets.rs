@@ -13,7 +13,7 @@ use crate::protocol::ids::{PhysicalOffset, QueueOffset};
 use crate::protocol::topic_name::TOPIC_TOMBSTONES;
 use crate::store::commit_log::iter::walk;
 use crate::store::commit_log::segments::CommitLog;
-use crate::store::consume_queue::queue::Queue;
+use crate::store::consume_queue::queue::{Queue, is_valid_offset};
 use crate::store::consume_queue::table::QueueTable;
 use crate::store::consume_queue::tombstones;
 use crate::store::error::Error;
@@ -88,6 +88,7 @@ pub(in crate::store) fn scan_next_offsets(
         let is_deleted =
             |topic: &str| deleted_topics.get(topic).is_some_and(|deleted_at| record.physical_offset < *deleted_at);
         if !is_deleted(record.topic)
+            && is_valid_offset(record.queue_offset)
             && let Some(queue) = dispatcher::get_or_create_queue(queues, record)
         {
             scanned.insert(queue.serial, (queue, record.queue_offset + 1, record.physical_offset));
