@@ -348,7 +348,14 @@ impl Queue {
     ) -> PushResult {
         let mut state = self.lock();
         let tail_len_before = state.tail.len();
+        let entries_before = state.min..state.max();
         let outcome = state.seek_to(offset.0, offset_source, slabs);
+        // A recreated topic starts at 0. Any other jump may be corruption, because no CRC covers a queue offset.
+        if outcome == PushOutcome::Restarted && offset.0 != 0 && !entries_before.is_empty() {
+            tracing::warn!(topic = %self.topic, queue = %self.id, expected = entries_before.end, found = %offset,
+                "a queue offset in the commit log is out of sequence, so this broker hides earlier messages of the queue; \
+                 if the master still serves them, stop this broker and delete its consumequeue directory to rebuild it");
+        }
         if matches!(outcome, PushOutcome::Gap { .. }) {
             return PushResult { outcome, write_lists: WriteLists::default(), tail_growth: 0 };
         }
