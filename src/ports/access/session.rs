@@ -117,6 +117,8 @@ struct Grants {
 /// A grant that no longer holds.
 struct Revocation {
     user: Option<String>,
+    /// False for a whitelisted address, whose requests name an account without proof.
+    is_authenticated: bool,
     resource: Option<String>,
     reason: String,
 }
@@ -168,12 +170,13 @@ impl Grants {
             } else {
                 (None, "the address is no longer listed".to_owned())
             };
-            Some(Revocation { user: caller.user().map(str::to_owned), resource, reason })
+            let user = caller.user().map(str::to_owned);
+            Some(Revocation { user, is_authenticated: caller.is_authenticated(), resource, reason })
         });
         revoked.or_else(|| {
             self.rules_at_overflow.as_ref().filter(|earlier| !earlier.is_same(rules))?;
             let reason = "the rules changed, and the connection uses too many rights to check them".to_owned();
-            Some(Revocation { user: None, resource: None, reason })
+            Some(Revocation { user: None, is_authenticated: false, resource: None, reason })
         })
     }
 }
@@ -214,7 +217,7 @@ impl Session {
         if grants.is_revoked || grants.valid_under.as_ref().is_some_and(|valid_under| valid_under.is_same(&rules)) {
             return !grants.is_revoked;
         }
-        let Some(Revocation { user, resource, reason }) = grants.find_revoked(&rules, connection.remote().ip()) else {
+        let Some(revocation) = grants.find_revoked(&rules, connection.remote().ip()) else {
             grants.valid_under = Some(rules);
             return true;
         };
@@ -222,10 +225,10 @@ impl Session {
         drop(grants);
         self.context.closed_for_revocation.fetch_add(1, Ordering::Relaxed);
         self.context.audit.record(AuditRecord {
-            authenticated: user.is_some(),
-            user,
-            resources: resource.into_iter().collect(),
-            reason: Some(reason),
+            authenticated: revocation.is_authenticated,
+            user: revocation.user,
+            resources: revocation.resource.into_iter().collect(),
+            reason: Some(revocation.reason),
             ..self.disconnection_record(connection)
         });
         connection.close("a right that it uses was revoked");

@@ -23,7 +23,7 @@ fn account(name: &str, topic_permission: &str) -> String {
     )
 }
 
-fn settings(dir: &Path) -> String {
+pub(super) fn settings(dir: &Path) -> String {
     format!("aclEnable = true\nacl.file = {:?}\nacl.directory = {:?}", dir.join("plain_acl.yml"), dir.join("acl"))
 }
 

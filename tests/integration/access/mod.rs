@@ -2,6 +2,7 @@
 
 mod access_check;
 mod acl_v1;
+mod acl_v1_whitelists;
 mod arbitrary_offsets;
 mod archive;
 mod audit;
