@@ -6,12 +6,13 @@
 use std::fs;
 use std::path::Path;
 
-use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::codes::{own, request, response};
 
 use super::explain::explain;
 use super::revocation::start_long_poll;
-use super::setup::{AccessFixture, User, password};
-use crate::support::{TestResult, create_topic_command, until};
+use super::setup::{AccessFixture, User, password, request_with_fields};
+use super::stored_messages::offset_of;
+use crate::support::{TestResult, create_topic_command, send_command, until};
 
 /// The code with which Java 4.9 refuses a request.
 const REFUSED: i32 = response::SYSTEM_ERROR;
@@ -73,4 +74,48 @@ async fn a_broker_without_usable_files_does_not_start() -> TestResult<()> {
         fixture.stop().await?;
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn an_account_views_only_messages_of_its_topics_and_queries_only_its_own_rights() -> TestResult<()> {
+    let dir = tempfile::tempdir()?;
+    let accounts = [
+        ("consumer", "topicPerms: [T=SUB]"),
+        ("stranger", "topicPerms: [Other=SUB]"),
+        ("administrator", "admin: true"),
+        ("trusted", "admin: true, whiteRemoteAddress: 127.0.0.1"),
+    ]
+    .map(|(name, keys)| format!("- {{accessKey: {name}, secretKey: {}, {keys}}}\n", password(name)));
+    let file = format!("globalWhiteRemoteAddresses: [10.0.0.1]\naccounts:\n{}", accounts.concat());
+    fs::write(dir.path().join("plain_acl.yml"), file)?;
+    let broker_settings = settings(dir.path());
+    let fixture = AccessFixture::start_in(dir, &broker_settings, "").await?;
+    let [consumer, stranger, administrator, trusted] =
+        ["consumer", "stranger", "administrator", "trusted"].map(|name| User::new(name, &fixture.broker));
+
+    fixture.operator.call(create_topic_command("T", "NORMAL", 1)).await?;
+    let offset = offset_of(&fixture.operator.call(send_command("T", None, "body".into())).await?).to_string();
+    for (viewer, may_view) in [(&consumer, true), (&administrator, true), (&stranger, false)] {
+        let view = request_with_fields(request::VIEW_MESSAGE_BY_ID, &[("offset", &offset)]);
+        let viewed = viewer.call_any_code(view).await?;
+        assert_eq!([viewed.code == response::SUCCESS, !viewed.body.is_empty()], [may_view; 2], "{viewed:?}");
+    }
+
+    // The signature of `trusted` is not verified, so it does not count as an administrator here.
+    for caller in [&stranger, &trusted] {
+        let fields = [("username", "consumer"), ("resource", "Topic:T"), ("action", "Sub")];
+        let refusal = caller.call_any_code(request_with_fields(own::EXPLAIN_ACCESS, &fields)).await?;
+        assert_eq!(refusal.code, response::NO_PERMISSION);
+    }
+    for (user, source_ip, is_allowed, reason) in [
+        ("consumer", "", true, "account has Sub"),
+        ("stranger", "", false, "account lacks Sub"),
+        ("stranger", "10.0.0.1", true, "globalWhiteRemoteAddresses"),
+        ("trusted", "", true, "the account's whiteRemoteAddress"),
+        ("unknown", "", false, "no such account"),
+    ] {
+        let answer = explain(&administrator, user, ("Topic:T", "Sub"), source_ip).await?;
+        assert!(answer.0 == is_allowed && answer.1.contains(reason), "{user}: {answer:?}");
+    }
+    fixture.stop().await.map(drop)
 }

@@ -32,3 +32,5 @@ mod stored_users;
 mod tls;
 mod trace;
 pub mod user_admin;
+mod user_sync;
+mod wrong_signatures;

@@ -7,7 +7,7 @@
 //! The registrar is the part of a container that registers its brokers with the NameServers.
 
 mod duplicate_master;
-mod harness;
+pub mod harness;
 mod missing_brokers;
 mod registrar;
 mod requests;
