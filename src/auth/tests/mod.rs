@@ -1,7 +1,9 @@
 //! Tests of access control. `tests/interop/access/verdicts.rs` compares its decisions with Java's.
 
+mod edits;
 mod plain;
 mod plain_forms;
+mod plain_rights;
 mod rights;
 mod signature;
 mod table;

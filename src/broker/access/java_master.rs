@@ -75,4 +75,19 @@ mod tests {
         user_set.delete(user_set.next_stamp(Millis(1)), "a");
         assert_eq!(poll(&mut user_set, &[listed[0].clone(), user("b", "p", &[])]), ["b:p", "own:p"]);
     }
+
+    #[test]
+    fn a_user_whose_policies_become_invalid_on_the_java_master_loses_its_access() {
+        let mut java_users = JavaUserDigests::default();
+        let mut user_set = UserSet::default();
+        let listed = [user("a", "p", &["t"]), user("b", "p", &["t"])];
+        let with_password = true;
+        let infos: Vec<_> = listed.iter().map(|user| user.to_info(with_password)).collect();
+        let mut acls: Vec<_> = listed.iter().filter_map(User::to_acl_info).collect();
+        java_users.adopt(&mut user_set, Millis(1), &infos, &acls);
+        assert_eq!(describe_users(&user_set), ["a:p Topic:t", "b:p Topic:t"]);
+        acls[0].policies[0].entries[0].source_ips = vec!["not an address".to_owned()];
+        java_users.adopt(&mut user_set, Millis(2), &infos, &acls);
+        assert_eq!(describe_users(&user_set), ["b:p Topic:t"]);
+    }
 }

@@ -367,3 +367,80 @@ fn decide_under_acl_v1(acl: &PlainAcl, command: &Command, source: IpAddr) -> Res
     // Java 4.9 reports every refusal of ACL 1.0 as a system error.
     Err(Denial::with_code(denial, response::SYSTEM_ERROR))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+    use std::path::Path;
+
+    use super::*;
+    use crate::config::{Config, HostEnv};
+    use crate::env::SystemClock;
+
+    const SOURCE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+    /// Returns the policy of a broker with ACL 2.0 and these further settings.
+    fn policy(config_lines: &str) -> BrokerPolicy {
+        let text = format!(
+            "[security]\naccess_key = \"container\"\nsecret_key = \"secret-of-container\"\n[[broker]]\n\
+             brokerName = \"b\"\nlistenPort = 10911\nstorePathRootDir = \"/store\"\n\
+             authenticationEnabled = true\n{config_lines}\n"
+        );
+        let host_env = HostEnv {
+            read: Box::new(|_| Err(std::io::ErrorKind::NotFound.into())),
+            var: Box::new(|_| None),
+            local_address: SOURCE,
+            current_dir: "/".into(),
+            cores: 2,
+        };
+        let (config, _) = Config::load(Path::new("container.toml"), text.as_bytes(), &host_env).unwrap();
+        let broker = &config.brokers[0];
+        BrokerPolicy {
+            identity: broker.identity.clone(),
+            config: broker.access.clone(),
+            security: Arc::default(),
+            table: SharedAccessTable::new(),
+            has_loaded_users: AtomicBool::new(true),
+            acl_files: AclFiles::new(),
+            proxy_credentials: None,
+            quotas: Quotas::new(&broker.access.quotas, Arc::new(SystemClock::new())),
+        }
+    }
+
+    fn user(name: &str) -> Caller {
+        Caller::User { name: name.into(), secret: "12345678".into(), is_super: false }
+    }
+
+    #[test]
+    fn a_deleted_user_and_an_anonymous_caller_have_no_rights() {
+        let policy = policy("authorizationEnabled = true");
+        let rules = policy.rules();
+        for caller in [user("deleted"), Caller::Anonymous] {
+            let rights =
+                policy.record_rights(&rules, &caller, request::PULL_MESSAGE, RecordActions::to_consume(), SOURCE);
+            assert_eq!(rights, Some(RecordRights::default()), "{caller:?}");
+            assert!(!policy.may_publish(&rules, &caller, "t", SOURCE), "{caller:?}");
+        }
+    }
+
+    #[test]
+    fn without_authorization_every_caller_that_may_send_at_all_may_publish() {
+        let open_sends = format!("authenticationWhitelist = \"{}\"", request::SEND_MESSAGE_V2);
+        for (config_lines, expected) in [("", [true, false]), (open_sends.as_str(), [true, true])] {
+            let policy = policy(config_lines);
+            let may_publish = |caller| policy.may_publish(&policy.rules(), &caller, "t", SOURCE);
+            assert_eq!([user("ann"), Caller::Anonymous].map(may_publish), expected, "{config_lines}");
+        }
+    }
+
+    #[test]
+    fn an_acl_v1_account_keeps_only_the_rights_and_the_secret_that_the_files_give_it() {
+        let file = "accounts:\n- {accessKey: shipping, secretKey: 12345678, topicPerms: [t=PUB]}\n\
+                    - {accessKey: rotated, secretKey: 87654321}";
+        let rules = Rules::AclV1(Arc::new(PlainAcl::parse([("plain_acl.yml", file)]).unwrap()));
+        let may_publish = |topic| BrokerPolicy::permits(&rules, &user("shipping"), &Right::publish(topic), SOURCE);
+        assert_eq!(["t", "other"].map(may_publish), [true, false]);
+        let is_authenticated = |name| BrokerPolicy::is_still_authenticated(&rules, &user(name), SOURCE);
+        assert_eq!(["shipping", "rotated", "deleted"].map(is_authenticated), [true, false, false]);
+    }
+}
