@@ -24,6 +24,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, Moment, Now, QueueId, QueueOffset};
 use crate::protocol::json;
 use crate::remoting::ConnectionId;
+use crate::replication::LinkEvent;
 use crate::store::{Append, GetStatus, Job, NewMessage, Options, Progress, ReadMode, Store, View};
 
 use super::engine::action::Action;
@@ -35,7 +36,7 @@ use super::metrics::collector::SnapshotBuilder;
 use super::metrics::lag::SeriesSlots;
 use super::metrics::snapshot::Snapshot;
 use super::pull::handler;
-use super::runtime::readers;
+use super::runtime::{readers, startup};
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::metrics::handler::topic_group_count;
@@ -178,6 +179,19 @@ impl TestBroker {
         broker
     }
 
+    /// Simulates a process crash and starts the broker as a container would, with other lines in its `[[broker]]`
+    /// table. This is how a test gets a broker in DLedger or Controller mode. The harness saves no metadata file.
+    pub(super) fn restart_with_config(self, config_lines: &str) -> TestBroker {
+        let TestBroker { machine: Machine { core, store, .. }, .. } = self;
+        let config = broker_config(&core.context.config.store.root, config_lines);
+        drop((core, store));
+        let (store, core) = startup::open(&config, &self.disk, self.now, 7, &Progress::default()).unwrap();
+        let machine = Machine::new(store, core);
+        let mut broker = TestBroker { machine, inputs: Inputs::default(), jobs: Vec::new(), ..self };
+        broker.run_until_idle();
+        broker
+    }
+
     /// Sends a request of any kind on connection 1 and returns its id. See `produce` for sending a message.
     pub(super) fn send(&mut self, command: Command) -> RequestId {
         self.send_from(1, command)
@@ -227,6 +241,21 @@ impl TestBroker {
     pub(super) fn handle_event(&mut self, event: Event) {
         self.inputs.push(Input::Event(event));
         self.run_until_idle();
+    }
+
+    /// Delivers an event of a replication link, including one that changes the commit log.
+    pub(super) fn handle_link_event(&mut self, event: LinkEvent) {
+        self.inputs.push(Input::Replication(event));
+        self.run_until_idle();
+    }
+
+    /// Reports the writes of a DLedger member's Raft state as successful, and discards the other recorded actions.
+    pub(super) fn complete_raft_state_writes(&mut self) {
+        for action in std::mem::take(&mut self.recorded_actions) {
+            if let Action::SaveRaftState { hard_state } = action {
+                self.handle_event(Event::Raft(crate::raft::Event::Saved { hard_state }));
+            }
+        }
     }
 
     /// Collects the broker's metrics as a scrape would.

@@ -34,6 +34,8 @@ pub(crate) mod deferred_queries;
 pub(crate) mod handler;
 pub(crate) mod metadata_record;
 mod state_file;
+#[cfg(test)]
+mod tests;
 
 use crate::protocol::ids::Moment;
 use crate::protocol::raft::MemberId;

@@ -9,7 +9,9 @@
 mod admin;
 mod notifications;
 mod ownership;
+mod permissions;
 mod replicas;
+mod unsubscribing;
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};

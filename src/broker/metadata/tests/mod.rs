@@ -7,6 +7,8 @@
 //! A turn is one batch of requests. A message is "copied forward" when retention re-appends it because its commit log
 //! file expires.
 
+mod failures;
+
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
 use crate::broker::ha::member_group::Members;

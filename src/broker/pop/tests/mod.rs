@@ -11,6 +11,8 @@ mod admin;
 mod dead_letters;
 mod long_poll;
 mod ordered;
+mod permissions;
+mod positions;
 mod recovery;
 mod retry_names;
 mod roles;

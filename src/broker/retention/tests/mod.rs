@@ -1,5 +1,7 @@
 //! Tests of retention per topic and of purges, with a broker core on a real store. Each letter is one message.
 
+mod refusals;
+
 use smallvec::smallvec;
 
 use crate::broker::engine::internal_messages::system_message;

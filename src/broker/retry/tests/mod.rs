@@ -5,6 +5,8 @@
 //! 16. `bodies` concatenates the message bodies of a topic. "Full properties" are message properties with the maximum
 //! length that the broker accepts.
 
+mod refusals;
+
 use crate::broker::testing::messages::{
     advance_seconds, bodies, broker_with_topic, messages, property, send, update_topic,
 };

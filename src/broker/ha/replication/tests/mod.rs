@@ -1,6 +1,8 @@
 //! Tests of how replication affects send responses, and of the replication status shown to operators. Response code 0
 //! is SUCCESS and 12 is FLUSH_SLAVE_TIMEOUT. A code of `None` means that there is no response yet.
 
+mod log_changes;
+
 use std::sync::Arc;
 
 use crate::broker::engine::event::Event;

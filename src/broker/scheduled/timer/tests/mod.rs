@@ -7,6 +7,7 @@
 //! milliseconds from `START`.
 
 mod recall;
+mod recall_refusals;
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
