@@ -2,6 +2,7 @@
 
 mod access_check;
 mod acl_v1;
+mod acl_v1_whitelists;
 mod arbitrary_offsets;
 mod archive;
 mod audit;
@@ -31,3 +32,5 @@ mod stored_users;
 mod tls;
 mod trace;
 pub mod user_admin;
+mod user_sync;
+mod wrong_signatures;
