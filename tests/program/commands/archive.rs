@@ -369,10 +369,27 @@ fn one_of_several_archives_is_chosen_by_its_id() -> TestResult<()> {
 
     site.run("archive restore --yes").expect(FAILED, "several archives");
     site.run("archive restore --yes --id 0000000000000001").expect(FAILED, "nothing to restore");
+
+    // A directory cannot serve only one of its archives, and its data must not give way to the bucket's catalog.
+    let objects = minio.objects(BUCKET_DIR)?;
+    let entries = objects.list("")?;
+    let local = site.path("disk/a-0/archive");
+    for entry in &entries {
+        let path = local.join(&entry.name);
+        fs::create_dir_all(path.parent().unwrap())?;
+        fs::write(path, objects.get(&entry.name, 0..entry.len)?)?;
+    }
+    fs::write(site.path("local.toml"), fs::read_to_string(&site.config)?.replace(&minio.toml(), ""))?;
+    let restore_older = format!("archive restore --id {older} --yes");
+    run_with_config(&site.path("local.toml"), &restore_older).expect(FAILED, "serves everything in its directory");
+    site.run(&restore_older).expect(FAILED, "has data in its directory archive");
+    assert!(entries.iter().all(|entry| local.join(&entry.name).exists()));
+    site.lose_disk()?;
+
     site.run(&format!("archive restore --id {older}")).expect(FAILED, "add --yes");
     assert!(site.run(&format!("archive restore --id {older} --dry-run")).ok().starts_with("Would restore"));
     assert!(!site.path("disk").exists());
-    site.run(&format!("archive restore --id {older} --yes")).ok();
+    site.run(&restore_older).ok();
     assert_eq!(site.messages()?, ["0:1", "1:2", "2:3"]);
     Ok(())
 }
@@ -502,5 +519,28 @@ fn backups_are_consistent_while_the_archive_changes() -> TestResult<()> {
         assert_eq!(messages, expected.collect::<Vec<_>>());
         site.run("archive verify").ok();
     }
+    Ok(())
+}
+
+#[test]
+fn an_archive_restore_refuses_a_part_of_a_backup_and_sets_aside_the_metadata_that_it_replaces() -> TestResult<()> {
+    let site = Site::with_three_uploads(None)?;
+    let store = site.path("disk/a-0");
+    site.run("backup saved").ok();
+    // This interrupts the restore of the backup after it has copied the archive and the log.
+    fs::create_dir(store.join("durable.new"))?;
+    site.run("restore saved --yes").expect(FAILED, "durable");
+    fs::remove_dir(store.join("durable.new"))?;
+    site.run("archive restore").expect(FAILED, "holds a part of a backup");
+    site.run("restore saved").ok();
+
+    // Only the archive and the metadata survive.
+    ["commitlog", "consumequeue"].into_iter().try_for_each(|name| fs::remove_dir_all(store.join(name)))?;
+    fs::remove_file(store.join("checkpoint"))?;
+    let topics = fs::read(store.join("config/topics.json"))?;
+    let report = site.json("archive restore");
+    let set_aside = Path::new(report["stores"][0]["set_aside"].as_str().ok_or("nothing was set aside")?);
+    assert_eq!(fs::read(set_aside.join("config/topics.json"))?, topics);
+    assert_eq!(site.messages()?, ["0:1", "1:2", "2:3"]);
     Ok(())
 }

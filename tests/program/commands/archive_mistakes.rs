@@ -4,6 +4,8 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
+use serde_json::{Value, json};
+
 use super::archive::{BUCKET_DIR, Layout, Site, names};
 use super::{FAILED, INCOMPLETE, UNHEALTHY};
 use crate::support::archive::log_files;
@@ -11,6 +13,9 @@ use crate::support::minio::Minio;
 use crate::support::{DEADLINE, TestResult};
 
 const HISTORY: [&str; 3] = ["0:1", "1:2", "2:3"];
+/// What `archive list` can advise about the objects of an archive.
+const KEEP: &str = "Do not delete its objects";
+const DELETE: &str = "You can delete them";
 
 #[track_caller]
 fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
@@ -26,6 +31,14 @@ impl Site {
         self.close_log_file();
         let store = self.path("disk/a-0");
         wait_until("the closed files are deleted", || log_files(&store).len() == 1);
+    }
+
+    /// Returns the advice that `archive list` prints for `archive`, which is an entry of its JSON output.
+    fn advice_on(&self, archive: &Value) -> Vec<&'static str> {
+        let printed = self.run("archive list --broker a").ok();
+        let id = archive["id"].as_str().unwrap();
+        let section = printed.split("\nArchive ").find(|section| section.starts_with(id)).unwrap();
+        [KEEP, DELETE].into_iter().filter(|advice| section.contains(advice)).collect()
     }
 
     /// Returns a stopped, separate broker whose store has what `archive restore` needs of this site.
@@ -153,6 +166,8 @@ fn a_copy_that_deletes_a_topic_leaves_the_original_and_its_recovery_intact() -> 
         let ended = listing["superseded_archives"].as_array().unwrap();
         assert!(ended.iter().all(|archive| archive["is_removable"] == true), "{listing:#}");
         assert_eq!(listing["archives"][0]["is_removable"], false);
+        assert_eq!(site.advice_on(&ended[0]), [DELETE]);
+        assert_eq!(site.advice_on(&listing["archives"][0]), [KEEP]);
         original.stop()?;
         assert_eq!(site.messages()?, HISTORY, "{method}");
     }
@@ -167,8 +182,9 @@ fn a_copy_that_deletes_a_topic_leaves_the_original_and_its_recovery_intact() -> 
     process.stop()?;
     let listing = site.json("archive list --broker a")["brokers"][0].take();
     let mut archives = ["archives", "superseded_archives"].into_iter().flat_map(|key| listing[key].as_array().unwrap());
-    let lost = archives.find(|archive| archive["copy_of"] == serde_json::json!([])).unwrap();
+    let lost = archives.find(|archive| archive["copy_of"] == json!([])).unwrap();
     assert!(lost["is_removable"] == false && lost["needed_by"].as_array().unwrap().len() == 4, "{listing:#}");
+    assert_eq!(site.advice_on(lost), [KEEP]);
     Ok(())
 }
 

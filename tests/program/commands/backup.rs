@@ -1,13 +1,14 @@
 //! `backup` and `restore` for the brokers of one container: what they keep, refuse and leave behind.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use mqcontainer::env::{Disk, SystemDisk};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{FAILED, INCOMPLETE};
@@ -75,6 +76,16 @@ impl Host {
 
     fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
+    }
+
+    fn manifest(&self, backup: &str) -> TestResult<Value> {
+        Ok(serde_json::from_slice(&fs::read(self.path(backup).join("backup.json"))?)?)
+    }
+
+    /// Makes the master's store claim that its log was flushed up to `offset`.
+    fn set_durable_offset(&self, offset: u64) -> TestResult<()> {
+        let offset = offset.to_be_bytes();
+        Ok(fs::write(self.path("a/durable"), [&offset[..], &crc32fast::hash(&offset).to_be_bytes()].concat())?)
     }
 
     /// Starts the brokers, and returns the bodies in the topic `t`.
@@ -154,6 +165,10 @@ fn a_damaged_or_unsuitable_backup_changes_nothing() -> TestResult<()> {
         fs::write(host.path("saved/backup.json"), manifest.replace(old, new))?;
         assert_refused(text);
     }
+    let mut lacks_a_file: Value = serde_json::from_str(&manifest)?;
+    lacks_a_file["stores"][0]["files"].as_array_mut().unwrap().retain(|file| file["name"] != FIRST_LOG_FILE);
+    fs::write(host.path("saved/backup.json"), lacks_a_file.to_string())?;
+    assert_refused("does not list all files");
     fs::remove_file(host.path("saved/backup.json"))?;
     assert_refused("not a complete backup");
     fs::write(host.path("saved/backup.json"), manifest)?;
@@ -318,4 +333,95 @@ async fn pending_timers_and_queue_offsets_survive_retention_during_backups() -> 
     host.shell.await_messages("t", 1);
     assert_eq!(host.shell.ok("read t"), "timer\n");
     process.stop()
+}
+
+#[test]
+fn a_restore_in_place_removes_only_the_identity_files_that_no_longer_apply() -> TestResult<()> {
+    const ALL: [&str; 5] = ["raftState", "raftPeers", "replicaHistory", "brokerIdentity", "brokerIdentity-temp"];
+    let host = Host::with_backup("storePathRootDir = \"a\"\n")?;
+    let store = host.path("a");
+    let remaining = || ALL.into_iter().filter(|name| store.join(name).exists()).collect::<Vec<_>>();
+    ALL.into_iter().try_for_each(|name| fs::write(store.join(name), ""))?;
+    host.run("restore --in-place --new-group").expect(FAILED, "as a new group");
+    host.run("restore --in-place --new-group --dry-run").ok();
+    host.run("restore --in-place --yes").ok();
+    host.run("restore --in-place --rename --yes").ok();
+    assert_eq!(remaining(), ALL);
+
+    // The Controllers gave the id for the former name.
+    fs::write(&host.config, fs::read_to_string(&host.config)?.replace("brokerName = \"a\"", "brokerName = \"b\""))?;
+    host.run("restore --in-place --rename --yes").ok();
+    assert_eq!(remaining(), ["raftState", "raftPeers", "replicaHistory"]);
+
+    ALL.into_iter().try_for_each(|name| fs::write(store.join(name), ""))?;
+    host.run("restore --in-place --new-group --yes").ok();
+    assert_eq!(remaining(), [""; 0]);
+    assert_eq!(host.messages()?, "one\ntwo\n");
+    Ok(())
+}
+
+#[test]
+fn a_store_that_is_missing_or_cannot_be_copied_whole_gets_no_backup() -> TestResult<()> {
+    let host = Host::new("")?;
+    fs::create_dir_all(host.path("a/config"))?;
+    host.run("backup saved").expect(FAILED, "holds no store");
+    host.run("restore --in-place --yes").expect(FAILED, "holds no store");
+
+    fs::write(host.path("a/config/topics.json"), "{}")?;
+    fs::create_dir(host.path("a/config/users"))?;
+    fs::write(host.path("a/config/users/CURRENT"), "")?;
+    host.run("backup saved").expect(FAILED, "is a RocksDB database");
+    assert!(!host.path("saved").exists() && !host.path("saved.unfinished-backup").exists());
+    Ok(())
+}
+
+#[test]
+fn nothing_is_copied_that_would_fill_the_disk_or_make_a_broker_delete_messages_early() -> TestResult<()> {
+    let host = Host::with_backup("")?;
+    let config = fs::read_to_string(&host.config)?;
+    let mut manifest = host.manifest("saved")?;
+    // Only the manifest grows, so a restore that finds enough space fails in its next step, the verification.
+    let mut claim_size = |bytes: u64| {
+        manifest["stores"][0]["bytes"] = json!(bytes);
+        manifest["stores"][0]["files"] = json!([{ "name": FIRST_LOG_FILE, "bytes": bytes, "crc32": 0 }]);
+        fs::write(host.path("saved/backup.json"), manifest.to_string())
+    };
+    let restore = || host.run("restore saved --broker a --yes");
+    let space = SystemDisk.space(host.dir.path())?;
+    claim_size(space.total * 2)?;
+    restore().expect(FAILED, "but its disk has only");
+
+    // This would leave the disk at least half full.
+    claim_size(space.available / 2)?;
+    let neighbor = broker_table("b", free_port()) + "diskSpaceCleanForciblyRatio = 30\n";
+    fs::write(&host.config, format!("{config}{neighbor}cleanFileForciblyEnable = true\n"))?;
+    restore().expect(FAILED, "b/0 would delete messages that have not expired");
+    // A backup estimates its size from this offset.
+    host.set_durable_offset(space.available / 2)?;
+    host.run("backup other --broker a").expect(FAILED, "b/0 would delete messages that have not expired");
+    assert!(!host.path("other").exists());
+
+    fs::write(&host.config, format!("{config}{neighbor}cleanFileForciblyEnable = false\n"))?;
+    restore().expect(FAILED, "bytes instead of");
+    assert!(!host.path("a/set-aside").exists());
+    Ok(())
+}
+
+#[test]
+fn a_restore_says_where_the_log_ends_if_its_last_flushed_bytes_cannot_be_repaired() -> TestResult<()> {
+    let host = Host::with_backup("")?;
+    let second_message = host.manifest("saved")?["stores"][0]["log_end"].as_u64().unwrap();
+    let garbage = [b'x'; 1000];
+    let flushed_end = second_message + garbage.len() as u64;
+    let log = fs::File::options().write(true).open(host.path("a").join(FIRST_LOG_FILE))?;
+    log.write_all_at(&garbage, second_message)?;
+    host.set_durable_offset(flushed_end)?;
+    // The checkpoint would tell recovery where the corrupt message ends.
+    fs::remove_file(host.path("a/checkpoint"))?;
+
+    host.run("backup damaged").expect(INCOMPLETE, "the commit log is corrupt");
+    let warning = format!("ends at offset {second_message} instead of {flushed_end}");
+    host.run("restore damaged --yes").expect(INCOMPLETE, &warning);
+    assert_eq!(host.messages()?, "one\n");
+    Ok(())
 }

@@ -74,6 +74,12 @@ async fn a_drain_waits_for_every_kind_of_remaining_message_unless_it_is_ignored(
     let others = "--ignore in-flight,delayed,transactions,dead-letters,untracked";
     shell.run(&format!("{DRAIN_AND_WAIT} 1s {others}")).expect(UNHEALTHY, "waiting for timers\n");
     shell.ok(&format!("{DRAIN_AND_WAIT} 60s {others},timers"));
+
+    // A broker that is resumed during the wait can get new messages, although none remains.
+    let waiting = shell.start(&format!("broker drain a --quiet-period 1h --wait 2h {others},timers"));
+    while !waiting.next_stderr_line().contains("waiting for the quiet period") {}
+    shell.ok("broker resume a");
+    while !waiting.next_stderr_line().contains("a is writable") {}
     Ok(())
 }
 
@@ -187,6 +193,8 @@ async fn a_lost_replica_is_reported_until_it_is_forgotten_and_lost_controllers_a
     shell.run(&format!("broker forget g --id {slave} --yes")).expect(FAILED, "is still running");
     shell.run("broker elect g --id 9").expect(FAILED, "g has no replica 9");
     shell.run(&format!("broker elect g --id {slave}")).expect(FAILED, "add --yes");
+    shell.run(&format!("broker elect g --id {slave} --dry-run")).expect(0, "Nothing was changed");
+    assert_eq!(cluster.master_and_slave(3)[0], master);
     shell.ok(&format!("broker elect g --id {slave} --yes"));
     assert_eq!(cluster.master_and_slave(3)[0], slave);
 
@@ -202,6 +210,10 @@ async fn a_lost_replica_is_reported_until_it_is_forgotten_and_lost_controllers_a
     let shown =
         shell.json_when("broker show g", |shown| column(&shown["replicas"], "is_master").to_string().contains("true"));
     let lost = &shown["replicas"].as_array().unwrap().iter().find(|it| it["is_alive"] == false).unwrap()["id"];
+    shell.run(&format!("broker elect g --id {lost} --yes")).expect(FAILED, "until it runs and is in sync");
+    shell.run(&format!("broker forget g --id {lost}")).expect(FAILED, "add --yes");
+    shell.run(&format!("broker forget g --id {lost} --dry-run")).expect(0, "Nothing was changed");
+    assert_eq!(column(&shell.json("broker show g")["replicas"], "id"), column(&shown["replicas"], "id"));
     shell.ok(&format!("broker forget g --id {lost} --yes"));
     shell.ok("status --wait 60s");
     let clean = format!("mqadmin cleanBrokerMetadata -a {controller} -c DefaultCluster -bn g");

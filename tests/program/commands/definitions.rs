@@ -213,3 +213,20 @@ async fn store_files_replace_the_tables_and_queues_of_a_store() -> TestResult<()
     assert_eq!(shell.json("group show g")["lag"], 1);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_right_is_granted_after_the_broker_has_rejected_a_denial() -> TestResult<()> {
+    const ENTRIES_PER_USER_MAX: usize = 4_096;
+    let (_running, shell, _) = one_master(ROOT_USER).await?;
+    shell.ok("user create app");
+    shell.ok("acl create app Group:g Sub");
+    // The denial is valid by itself, but too long for a user that already has an entry.
+    let deny = |number: usize| json!({ "actions": ["Sub"], "deny": true, "source_ips": [format!("10.0.{}.{}", number / 256, number % 256)] });
+    let file = json!({ "policy": [
+        { "user": "app", "resource": "Topic:*", "entries": [{ "actions": ["Sub"] }] },
+        { "user": "app", "resource": "Topic:secret", "entries": Vec::from_iter((0..ENTRIES_PER_USER_MAX).map(deny)) },
+    ] });
+    definitions(&shell, "apply - --yes", &file.to_string()).expect(FAILED, "no further change was tried on a");
+    assert_eq!(column(&shell.json("acl show app")[0]["entries"], "resource"), json!(["Group:g"]));
+    Ok(())
+}

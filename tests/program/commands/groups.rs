@@ -86,6 +86,9 @@ async fn lag_is_shown_per_queue_with_its_age_and_its_consumer() -> TestResult<()
     assert_eq!(shell.json("topic show t")["groups"], json!(["g"]));
 
     shell.run("group show typo").expect(FAILED, "group typo does not exist");
+    shell.run("group delete TOOLS_CONSUMER --yes").expect(FAILED, "is a system group");
+    shell.ok("group show TOOLS_CONSUMER");
+    shell.run("group delete typo --yes").expect(FAILED, "group typo does not exist");
     shell.run("group delete g").expect(FAILED, "(1 connected consumer)");
     assert_eq!(shell.ok("group delete a-idle --yes"), "Deleted group a-idle on a.\n");
     assert_eq!(column(&shell.json("group list"), "name"), json!(["g"]));

@@ -12,6 +12,7 @@ mod effective_retention;
 mod expiry;
 mod failures;
 mod groups;
+mod import;
 mod messages;
 mod missing_brokers;
 mod mqadmin;
