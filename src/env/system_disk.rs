@@ -210,7 +210,9 @@ impl Disk for SystemDisk {
 
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        fs::File::open(path)?.sync_all()
+        // The parent of a bare file name is the empty path, which cannot be opened.
+        let dir = if path.as_os_str().is_empty() { Path::new(".") } else { path };
+        fs::File::open(dir)?.sync_all()
     }
 
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]

@@ -19,6 +19,9 @@ use crate::support::{NO_FAST_FAILURE, TestClient, TestResult, broker_table, conf
 const FIRST_LOG_FILE: &str = "commitlog/00000000000000000000";
 /// The directory of the master in the backup `saved`.
 const SAVED_MASTER: &str = "saved/DefaultCluster_a_0";
+const EPOCH_FILE: &str = "epochFileCheckpoint";
+/// One epoch that begins at offset 0. A checksum of 0 is not compared.
+const ONE_EPOCH: &str = "1\n0\n7-0\n";
 const SLAVE: &str = "brokerRole = \"SLAVE\"\nbrokerId = 1\nstorePathRootDir = \"slave\"\nslaveReadEnable = true\n";
 
 /// A directory with a configuration, whose first broker is the master `a`. Relative paths start there.
@@ -372,6 +375,35 @@ fn a_store_that_is_missing_or_cannot_be_copied_whole_gets_no_backup() -> TestRes
     fs::write(host.path("a/config/users/CURRENT"), "")?;
     host.run("backup saved").expect(FAILED, "is a RocksDB database");
     assert!(!host.path("saved").exists() && !host.path("saved.unfinished-backup").exists());
+    Ok(())
+}
+
+#[test]
+fn the_epochs_are_backed_up_and_set_aside_with_their_log() -> TestResult<()> {
+    let host = Host::with_backup("")?;
+    let settings = format!(
+        "enableControllerMode = true\ncontrollerAddr = \"127.0.0.1:{}\"\nstorePathEpochFile = \"epochs\"\n",
+        free_port()
+    );
+    fs::write(&host.config, fs::read_to_string(&host.config)? + &settings)?;
+
+    // Java can leave an incomplete file, or none, beside an intact copy.
+    fs::write(host.path("epochs"), "1\n")?;
+    host.run("backup without-copy --local").expect(FAILED, "not a CRC");
+    fs::write(host.path("epochs.bak"), ONE_EPOCH)?;
+    host.run("backup incomplete --local").ok();
+    fs::remove_file(host.path("epochs"))?;
+    host.run("backup missing --local").ok();
+    for backup in ["incomplete", "missing"] {
+        assert_eq!(host.manifest(backup)?["stores"][0]["last_epoch"], 7, "{backup}");
+    }
+
+    fs::write(host.path("epochs"), ONE_EPOCH)?;
+    let report: Value = serde_json::from_str(&host.run("restore saved --yes --json").ok())?;
+    let set_aside = host.path(report["stores"][0]["set_aside"].as_str().unwrap());
+    assert_eq!(fs::read_to_string(set_aside.join(EPOCH_FILE))?, ONE_EPOCH);
+    assert_eq!(fs::read(host.path("epochs"))?, fs::read(host.path(SAVED_MASTER).join(EPOCH_FILE))?);
+    assert!(!host.path("epochs.bak").exists());
     Ok(())
 }
 
