@@ -286,6 +286,9 @@ fn validated_poll(
     if !group.config.consume_enable {
         return Err(Error::GroupDisabled { group: group.name.to_string() });
     }
+    if metadata.groups.is_reading_forbidden(group.name, topic) {
+        return Err(Error::GroupForbiddenForTopic { group: group.name.to_string(), topic: topic.to_string() });
+    }
     let poll = LitePoll {
         request_id,
         connection,

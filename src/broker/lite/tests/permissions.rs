@@ -38,3 +38,13 @@ fn a_disabled_group_can_neither_pop_nor_subscribe_but_can_unsubscribe() {
     send(broker, "b");
     assert_eq!(pop(broker, "one", &[]), "a0");
 }
+
+#[test]
+fn a_group_that_is_forbidden_to_read_the_parent_topic_cannot_pop() {
+    let broker = &mut fixture_with_message("");
+    for (readable, expected) in [("false", NO_PERMISSION), ("true", "a0")] {
+        let fields = [("group", "g"), ("topic", "t"), ("readable", readable)];
+        assert_eq!(broker.call(request::UPDATE_AND_GET_GROUP_FORBIDDEN, &fields, "").code, 0);
+        assert_eq!(pop(broker, "one", &[]), expected);
+    }
+}
