@@ -285,7 +285,8 @@ impl CommandChecker {
         let filter = word_after("--test").and_then(word_after).filter(|word| !word.starts_with('-'));
         let is_read_by_tests = |variable: &&str| {
             let name = variable.split('=').next().unwrap_or_default();
-            name.starts_with("CARGO_") || self.sources.iter().any(|(_, text)| text.contains(&format!("\"{name}\"")))
+            ["CARGO_", "LLVM_"].iter().any(|prefix| name.starts_with(prefix))
+                || self.sources.iter().any(|(_, text)| text.contains(&format!("\"{name}\"")))
         };
         let runs_mqcontainer = || words.get(1) == Some(&"run") && word_after("--").is_some();
         targets
