@@ -273,8 +273,9 @@ fn is_successor(newcomer: &Heartbeat, holder: Incarnation) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::groups::LogPosition;
-    use super::super::liveness::ConnectionState;
+    use super::super::election::ElectionContext;
+    use super::super::groups::{Group, LogPosition};
+    use super::super::liveness::{ConnectionState, GroupLiveness};
     use super::*;
     use crate::protocol::headers::lease::ReplicaReport;
 
@@ -344,6 +345,31 @@ mod tests {
         ] {
             let replica = Replica { address: "a".to_owned(), incarnation: Some(holder), ..Replica::default() };
             assert_eq!(has_holder_ended(&replica, holder_heartbeat.as_ref(), &newcomer, Moment(0)), expected, "{case}");
+        }
+    }
+
+    /// A newcomer replaces an ended holder at once, so a holder that is heard again must not count as ended.
+    #[test]
+    fn a_holder_counts_as_ended_until_it_connects_again() {
+        use ConnectionState::{Closed, Open, ProcessEnded};
+        let now = Moment(0);
+        let context = ElectionContext {
+            now,
+            majority_acked_at: now,
+            inherited_lease_start: now,
+            running_since: now,
+            first_heartbeat_deadline: now,
+            allows_unclean_election: false,
+            rebalance_delay_millis: None,
+        };
+        let holder = Incarnation { id: 1, records_starts: true, first_log_epoch: 1, has_ended: false };
+        let replica = Replica { id: 1, incarnation: Some(holder), ..Replica::default() };
+        let mut group = Group { replicas: vec![replica], ..Group::default() };
+        let mut liveness = GroupLiveness::default();
+        for (connection_state, expected) in [(Closed, false), (ProcessEnded, true), (Closed, true), (Open(1), false)] {
+            liveness.heartbeats.insert(1, Heartbeat { connection_state, ..heartbeat("a", &[1], 1) });
+            Election { group: &mut group, liveness: &mut liveness, context }.review_holder(1);
+            assert_eq!(group.replicas[0].incarnation.map(|holder| holder.has_ended), Some(expected));
         }
     }
 }

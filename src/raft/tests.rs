@@ -455,3 +455,27 @@ fn a_member_announces_its_start_only_once_that_is_on_disk() {
     handle_event(&mut raft, 0, Event::Saved { hard_state });
     assert_eq!(announced_starts(&raft), 1);
 }
+
+/// Tells the member that `member` has started once and holds the log up to `held`.
+fn deliver_mark(raft: &mut Raft, member: u32, held: i64) {
+    let marks = [(MemberId(member), HighWaterMark { starts: 1, held: PhysicalOffset(held) })].into();
+    handle_event(raft, 0, Event::Gossip { from: MemberId(1), gossip: Gossip { marks, ..Gossip::default() } });
+}
+
+#[test]
+fn a_new_start_is_saved_at_once_and_a_higher_offset_after_a_pause() {
+    let mut raft = new_member();
+    let pause = 2 * raft.options.election_max_millis;
+    for (now, held, expected) in [(0, 10, 10), (1, 20, 10), (pause - 1, 30, 10), (pause, 40, 40)] {
+        deliver_mark(&mut raft, 1, held);
+        raft.update_marks(Moment(now), LOG.end);
+        assert_eq!(raft.hard_state.marks[&MemberId(1)].held, PhysicalOffset(expected), "at {now}");
+    }
+}
+
+#[test]
+fn only_the_marks_of_members_are_passed_on() {
+    let mut raft = new_member();
+    [2, 7].into_iter().for_each(|member| deliver_mark(&mut raft, member, 10));
+    assert_eq!(Vec::from_iter(raft.gossip(Moment(0)).marks.into_keys()), [MemberId(2)]);
+}

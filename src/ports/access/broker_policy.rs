@@ -443,4 +443,17 @@ mod tests {
         let is_authenticated = |name| BrokerPolicy::is_still_authenticated(&rules, &user(name), SOURCE);
         assert_eq!(["shipping", "rotated", "deleted"].map(is_authenticated), [true, false, false]);
     }
+
+    /// Whoever could guess this secret could act as any user of the broker.
+    #[test]
+    fn the_secret_of_the_local_proxy_is_random_or_absent() {
+        struct Constant(u64);
+        impl Entropy for Constant {
+            fn next_u64(&self) -> u64 {
+                self.0
+            }
+        }
+        assert_eq!(random_secret(&Constant(0xab)).as_deref(), Some("00000000000000ab00000000000000ab"));
+        assert_eq!(random_secret(&Constant(0)), None);
+    }
 }

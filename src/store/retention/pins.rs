@@ -203,4 +203,19 @@ mod tests {
         assert_eq!(check_disk(pins, 1, DiskPressure::FollowerExhausted, 0), (3, None));
         assert_eq!(check_disk(pins, 1, DiskPressure::FollowerLow, 0), (3, None));
     }
+
+    #[test]
+    fn copying_resumes_after_the_pause_or_once_the_log_has_grown_by_a_file() {
+        const PAUSE_MILLIS: i64 = 1_000;
+        for (log_end, now, expected) in [(599, PAUSE_MILLIS, false), (600, 0, true), (500, PAUSE_MILLIS + 1, true)] {
+            let mut pins = RetentionPins::default();
+            let mut is_copying = |pinned_file_end, log_end, now| {
+                let pinned_file_end = Some(PhysicalOffset(pinned_file_end));
+                pins.advance_copy_pass(pinned_file_end, PhysicalOffset(log_end), 100, (Moment(now), PAUSE_MILLIS))
+            };
+            assert!(is_copying(100, 300, 0));
+            assert!(!is_copying(400, 500, 0), "the pass ends at the copies that it has written");
+            assert_eq!(is_copying(400, log_end, now), expected, "the log ends at {log_end} at time {now}");
+        }
+    }
 }

@@ -226,12 +226,16 @@ fn resync_keeps_symlinked_directories() {
     let dir = tempfile::tempdir().unwrap();
     let [root, other] = ["root", "other"].map(|name| dir.path().join(name));
     fs::create_dir(&root).unwrap();
-    for name in ["commitlog", "consumequeue"] {
+    for name in ["commitlog", "consumequeue", "archive"] {
         fs::create_dir_all(other.join(name)).unwrap();
         symlink(other.join(name), root.join(name)).unwrap();
     }
     let file = "00000000000000000000";
     fs::write(other.join("commitlog").join(file), vec![7; LOG_FILE_BYTES as usize]).unwrap();
+    for subdir in ["archive/data", "archive/set-aside"] {
+        fs::create_dir(other.join(subdir)).unwrap();
+        fs::write(other.join(subdir).join("object"), "messages").unwrap();
+    }
     fs::write(root.join("give-way"), "").unwrap();
 
     let mut options: Options = options(FlushDiskType::Async);
@@ -245,4 +249,7 @@ fn resync_keeps_symlinked_directories() {
     let quarantined = fs::read_dir(root.join("set-aside")).unwrap().next().unwrap().unwrap().path();
     assert_eq!(fs::read(quarantined.join("commitlog").join(file)).unwrap()[0], 7);
     assert!(!other.join("commitlog").join(file).exists());
+    // The archive's objects go with the log, but what was quarantined on their disk before stays there.
+    assert!(quarantined.join("archive/data/object").exists() && !other.join("archive/data/object").exists());
+    assert!(other.join("archive/set-aside/object").exists());
 }
