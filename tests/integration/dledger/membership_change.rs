@@ -147,12 +147,6 @@ async fn group_grows_to_five_and_shrinks_to_three_despite_stale_config() -> Test
         ];
         group.change_voters(&(0..member).collect::<Vec<_>>(), &state_files.each_ref().map(|path| path.as_path())).await;
     }
-    until("the leader expects only the remaining members", || async {
-        let (_, metrics) = first_container.http_get("/metrics").await.unwrap();
-        let expected = metrics.lines().filter(|line| line.starts_with("mqcontainer_replicas_expected{"));
-        expected.filter_map(|line| line.rsplit(' ').next()?.parse::<u32>().ok()).max() == Some(2)
-    })
-    .await;
     assert_eq!(group.peer.remove_broker_id(&first_container.admin, "g", 0).await?.code, 0);
     application.wait_for_acks("g", 20).await;
     application.finish().await;
@@ -191,5 +185,31 @@ async fn member_rejoins_from_another_host_with_an_empty_disk() -> TestResult<()>
     application.finish().await.assert_stored_on("g", &group.address(2)).await;
     new_container.stop().await;
     first_container.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_no_longer_expects_a_member_that_was_removed() -> TestResult<()> {
+    let (dir, container_ports) = (tempfile::tempdir()?, (free_port(), free_port()));
+    let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();
+    let tables = member_tables("g", &ports, dir.path()).concat();
+    let text = configuration(dir.path(), container_ports.0, container_ports.1, &tables);
+    let running = TestContainer::from_text(dir, &text, container_ports, |env| env).await?;
+    let group = Members { peer: TestClient::new(), namesrv: running.namesrv.clone(), ports };
+    wait_until_ready(&running).await;
+    until("the leader has registered", || async { group.leader().await.is_some() }).await;
+
+    let follower = if group.leader().await == Some(group.address(2)) { 1 } else { 2 };
+    let remaining = [0, 3 - follower];
+    assert_eq!(group.peer.remove_broker_id(&running.admin, "g", follower.try_into()?).await?.code, 0);
+    let state_files = remaining.map(|member| raft_state_file(&running, member));
+    group.change_voters(&remaining, &state_files.each_ref().map(|path| path.as_path())).await;
+    until("the leader expects one follower", || async {
+        let (_, metrics) = running.http_get("/metrics").await.unwrap();
+        let expected = metrics.lines().filter(|line| line.starts_with("mqcontainer_replicas_expected{"));
+        expected.filter_map(|line| line.rsplit(' ').next()?.parse::<u32>().ok()).max() == Some(1)
+    })
+    .await;
+    running.stop().await;
     Ok(())
 }
