@@ -112,7 +112,6 @@ fn a_dledger_member_quarantines_what_follows_the_start_of_the_leaders_log() {
     assert!(has_quarantine(&follower));
 }
 
-#[expect(clippy::disallowed_methods, reason = "the test looks at files")]
 fn has_quarantine(broker: &TestBroker) -> bool {
     let quarantine = broker.machine.core.context.config.store.root.join("set-aside");
     std::fs::read_dir(quarantine).is_ok_and(|mut entries| entries.next().is_some())
