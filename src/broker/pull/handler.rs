@@ -139,6 +139,9 @@ impl PullHandler<'_> {
         group: &str,
         settings: &SubscriptionGroupConfig,
     ) -> Result<(TagFilter, Option<Arc<Filter>>), Error> {
+        if self.metadata.groups.is_reading_forbidden(&settings.group_name, header.topic) {
+            return Err(Error::GroupForbiddenForTopic { group: group.to_owned(), topic: header.topic.to_owned() });
+        }
         let is_sql_enabled = self.context.config.requests.property_filter;
         let expression_type = header.expression_type.unwrap_or_default();
         if header.sys_flag & sys_flag::pull::SUBSCRIPTION != 0 {
@@ -158,9 +161,6 @@ impl PullHandler<'_> {
             return Err(Error::BroadcastForbidden { group: group.to_owned() });
         }
         let (topic, group) = (|| header.topic.to_owned(), || group.to_owned());
-        if self.metadata.groups.is_reading_forbidden(&settings.group_name, header.topic) {
-            return Err(Error::GroupForbiddenForTopic { group: group(), topic: topic() });
-        }
         let subscription = consumer_group.subscriptions.get(header.topic);
         let subscription =
             subscription.ok_or_else(|| Error::SubscriptionNotExist { group: group(), topic: topic() })?;

@@ -133,6 +133,9 @@ fn a_pull_without_read_permission_is_rejected() {
     broker.call(UPDATE_AND_GET_GROUP_FORBIDDEN, &[("group", "g"), ("topic", "t"), ("readable", "false")], "");
     let response = pull(&mut broker, "0", "0");
     assert_eq!((response.code, response.ext.get("forbiddenType")), (16, Some("5")));
+    let with_subscription = with_changed_fields(pull_fields("t", "0", "0", "0"), &[("sysFlag", "4")]);
+    let response = broker.call(PULL_MESSAGE, &with_subscription, "");
+    assert_eq!((response.code, response.ext.get("forbiddenType")), (16, Some("5")));
     let mut broker = TestBroker::with_config("brokerPermission = 2");
     let response = pull(&mut broker, "0", "0");
     assert_eq!((response.code, response.ext.get("forbiddenType")), (16, Some("1")));
