@@ -244,6 +244,11 @@ pub trait File: Send + Sync {
     /// Current length in bytes.
     fn size(&self) -> io::Result<u64>;
 
+    /// Returns whether the range is known to be a hole, which reads as zeros. Reading a hole would fill the page cache.
+    fn is_hole(&self, _offset: u64, _len: u64) -> bool {
+        false
+    }
+
     /// Makes a range read as zeros and gives its space back where the file system can. Recovery uses it to erase a
     /// partially written record at the end of the log.
     fn zero(&self, offset: u64, len: u64) -> io::Result<()>;

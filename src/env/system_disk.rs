@@ -10,7 +10,7 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::thread;
 use std::time::UNIX_EPOCH;
 
-use rustix::fs::{Advice, FallocateFlags, FlockOperation};
+use rustix::fs::{Advice, FallocateFlags, FlockOperation, SeekFrom};
 
 use super::disk::{DeviceId, DirEntry, Disk, DiskSpace, File, Inodes, LockGuard, OpenMode, Volume};
 use super::unit_sandbox::explain_read_error;
@@ -346,6 +346,14 @@ impl File for SystemFile {
         Ok(self.file.metadata()?.len())
     }
 
+    fn is_hole(&self, offset: u64, len: u64) -> bool {
+        match rustix::fs::seek(&self.file, SeekFrom::Data(offset)) {
+            Ok(next_data) => next_data >= offset + len,
+            // NXIO means that no data follows.
+            Err(errno) => errno == rustix::io::Errno::NXIO,
+        }
+    }
+
     fn zero(&self, offset: u64, len: u64) -> io::Result<()> {
         if len == 0 {
             return Ok(());
@@ -521,6 +529,15 @@ mod tests {
             });
             assert!(read.into_iter().all(|times| times.into_inner() == 1), "{count}");
         }
+    }
+
+    #[test]
+    fn a_range_is_no_hole_as_soon_as_one_of_its_bytes_is_written() {
+        const MIB: u64 = 1 << 20;
+        let dir = tempfile::tempdir().unwrap();
+        let file = SystemDisk.open(&dir.path().join("sparse"), OpenMode::Create { len: 12 * MIB }).unwrap();
+        file.write_all_at(8 * MIB - 1, &[1]).unwrap();
+        assert_eq!([0, 4, 8].map(|start| file.is_hole(start * MIB, 4 * MIB)), [true, false, true]);
     }
 
     #[test]

@@ -9,16 +9,14 @@
 use std::path::Path;
 
 use super::file::{Header, Item, slot_of};
+use super::slots::SlotTable;
 use super::{Index, IndexFile};
 use crate::env::{Disk, File};
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::error::Error;
 
 /// Number of items that are read at a time.
-const ITEMS_PER_READ: i32 = 64 * 1024;
-
-/// The smallest unit in which a file system allocates space.
-const SECTOR_BYTES: usize = 512;
+const ITEMS_PER_READ: i32 = 8 * 1024;
 
 /// Loads the index files and returns the names of those that it truncated and kept. A file name is a 17-digit
 /// timestamp, held as a `u64`. After a crash, keys of records at or after `durable_end` are dropped, because the log
@@ -102,7 +100,7 @@ fn remove_file(index: &Index, disk: &dyn Disk, name: u64, path: &Path) -> Result
 /// Keeps the items of records before `log_end` and rebuilds the slots. Returns the new header. If no item remains, the
 /// file is left unchanged and the caller must delete it.
 fn truncate_file(index: &Index, file: &dyn File, old: Header, log_end: PhysicalOffset) -> std::io::Result<Header> {
-    let mut newest_item_per_slot = vec![0i32.to_be_bytes(); index.slot_count() as usize];
+    let mut slots = SlotTable::new(index.slot_count());
     let mut header = Header { used_slots: 0, next_item_number: 1, ..old };
     let mut last_physical_offset = old.begin_physical_offset;
     'items: while header.next_item_number < index.item_number_limit() {
@@ -116,9 +114,9 @@ fn truncate_file(index: &Index, file: &dyn File, old: Header, log_end: PhysicalO
             if !is_ordered_and_in_log || item.hash < 0 || item.seconds_since_begin < 0 || *bytes == [0; Item::BYTES] {
                 break 'items;
             }
-            let slot = slot_of(item.hash, index.slot_count()) as usize;
-            header.used_slots += i32::from(newest_item_per_slot[slot] == [0; 4]);
-            newest_item_per_slot[slot] = header.next_item_number.to_be_bytes();
+            let slot = slot_of(item.hash, index.slot_count());
+            let was_unused = slots.insert(slot, header.next_item_number);
+            header.used_slots += i32::from(was_unused);
             header.next_item_number += 1;
             last_physical_offset = item.physical_offset;
             header.end_physical_offset = item.physical_offset;
@@ -127,7 +125,7 @@ fn truncate_file(index: &Index, file: &dyn File, old: Header, log_end: PhysicalO
         }
     }
     if header.next_item_number > 1 {
-        write_slots(file, &[&[0; Header::BYTES], newest_item_per_slot.as_flattened()].concat())?;
+        slots.write(file)?;
         file.write_all_at(0, &header.to_bytes())?;
         // Zero the stale items, which would look valid once the log has grown past the offsets that they point to. No
         // fsync is needed here, because the index is fsynced before the store's checkpoint next advances.
@@ -135,27 +133,4 @@ fn truncate_file(index: &Index, file: &dyn File, old: Header, log_end: PhysicalO
         file.zero(items_end, index.file_bytes() - items_end)?;
     }
     Ok(header)
-}
-
-/// Writes the slots from `header_and_slots`, the new content of the start of the file, without writing the header.
-/// Sectors that are zero and stay zero are skipped: writing them might allocate disk space, and the broker has to start
-/// on a full disk.
-fn write_slots(file: &dyn File, header_and_slots: &[u8]) -> std::io::Result<()> {
-    const ZEROS: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
-    let mut old = vec![0; header_and_slots.len()];
-    file.read_exact_at(0, &mut old)?;
-    let is_zero = |sector: &[u8]| *sector == ZEROS[..sector.len()];
-    let sectors = old.chunks(SECTOR_BYTES).zip(header_and_slots.chunks(SECTOR_BYTES));
-    let has_data: Vec<bool> = sectors.map(|(old, new)| !is_zero(old) || !is_zero(new)).collect();
-    let mut start = 0;
-    for sector_run in has_data.chunk_by(|one, next| one == next) {
-        let end = header_and_slots.len().min(start + sector_run.len() * SECTOR_BYTES);
-        let run_has_data = sector_run[0];
-        if run_has_data {
-            let from = start.max(Header::BYTES);
-            file.write_all_at(from as u64, &header_and_slots[from..end])?;
-        }
-        start = end;
-    }
-    Ok(())
 }

@@ -7,10 +7,12 @@
 //!
 //! An index file is a hash table: each hash slot points to a chain of items, and an item is one key. Java memory-maps
 //! its 420 MB files and touches two random pages for every key. Here keys are buffered in memory, and a job writes them
-//! in batches (`write`). `load` reads the files at startup, and truncates them.
+//! in batches (`write`). `load` reads the files at startup, and truncates them, for which `slots` rebuilds
+//! the hash slots.
 
 mod file;
 pub(super) mod load;
+mod slots;
 mod write;
 
 use std::io;
