@@ -10,6 +10,7 @@
 //! Because there are no gaps, the offsets `start` and `written` describe the log, and readers need no lock. A file's
 //! base is the offset of its first byte, which is also its name.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -48,6 +49,8 @@ pub(crate) struct CommitLog {
     last_reported_corrupt: AtomicI64,
     /// Base offset of the newest file created. The lock is held while a file is being created.
     newest_created_base: Mutex<Option<i64>>,
+    /// Whether an fsync by `sync` has failed. The lock is held during each such fsync.
+    has_sync_failed: Mutex<bool>,
     /// The bytes of the most recent write.
     pub(crate) tail_cache: TailCache,
 }
@@ -67,6 +70,7 @@ impl CommitLog {
             truncations: AtomicU64::new(0),
             last_reported_corrupt: AtomicI64::new(-1),
             newest_created_base: Mutex::default(),
+            has_sync_failed: Mutex::new(false),
             tail_cache: TailCache::default(),
         }
     }
@@ -195,10 +199,17 @@ impl CommitLog {
     }
 
     /// Fsyncs the files that hold the bytes between `from` and `to`.
+    ///
+    /// The flush and the timer wheel may both call this at once, and the kernel reports lost pages to only one of them.
+    /// The calls therefore take turns, and all fail after the first failure.
     pub(crate) fn sync(&self, from: PhysicalOffset, to: PhysicalOffset) -> Result<(), Error> {
+        let mut has_failed = self.has_sync_failed.lock().unwrap_or_else(PoisonError::into_inner);
         let mut base = self.file_start(from);
         while base < to.0 {
-            self.open_segment(base)?.sync().map_err(Error::io("sync", &self.path_of(base)))?;
+            let file = self.open_segment(base)?;
+            let result = if *has_failed { Err(io::Error::other("an earlier fsync has failed")) } else { file.sync() };
+            *has_failed = result.is_err();
+            result.map_err(Error::io("sync", &self.path_of(base)))?;
             base += self.segment_bytes();
         }
         Ok(())

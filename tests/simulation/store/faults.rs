@@ -4,13 +4,15 @@
 //! `check` compares the two. `append_one` takes a topic, a queue id and a body length. A job is a blocking disk
 //! operation of the store. A poisoned store has had a fatal disk error and rejects all further writes.
 
+use std::path::Path;
+
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::Disk;
 use mqcontainer::protocol::ids::QueueId;
-use mqcontainer::store::{AppendError, Error, Event};
+use mqcontainer::store::{AppendError, Error, Event, Options};
 
 use crate::disk::Crash;
-use crate::store::world::{LOG_FILE_BYTES, World, path};
+use crate::store::world::{LOG_FILE_BYTES, ROOT, World, message, options, path};
 
 const HOUR_MILLIS: i64 = 3_600_000;
 
@@ -76,6 +78,31 @@ fn late_create_job_does_not_hide_a_failed_fsync() {
         world.flushed < in_next_file.end.0,
         "the message counts as flushed although the only fsync of its pages failed"
     );
+}
+
+/// The timer wheel fsyncs the log too. Only that fsync learns of the lost pages, and the flush must not succeed after it.
+#[test]
+fn timer_wheel_does_not_hide_a_failed_fsync() {
+    let timers = Some(crate::support::store::broker(Path::new(ROOT), "").unwrap().timers);
+    let mut world = World::with_options(1, Options { timers, ..options(FlushDiskType::Async) });
+    let due = world.now + HOUR_MILLIS;
+    let properties = format!("TIMER_OUT_MS\u{1}{due}\u{2}REAL_TOPIC\u{1}t\u{2}REAL_QID\u{1}0\u{2}");
+    let append_timer = |world: &mut World| {
+        world.append(vec![vec![message("rmq_sys_wheel_timer", 0, b"timer", &properties)]]).remove(0).unwrap();
+        world.now += 10_000;
+    };
+    append_timer(&mut world);
+    world.run_until_idle();
+    let flushed = world.flushed;
+    append_timer(&mut world);
+    world.dispatch();
+    world.collect_jobs();
+    world.disk.fail_syncs(1);
+    for name in ["turn timer wheel", "sync log"] {
+        let index = world.pending_jobs.iter().position(|job| job.name() == name).expect(name);
+        world.run_job(index);
+    }
+    assert_eq!(world.flushed, flushed, "the flushed offset must not advance");
 }
 
 /// The kernel marks the pages of a failed fsync as clean. A store reopened on the same machine finds the message in the
