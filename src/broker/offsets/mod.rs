@@ -244,6 +244,12 @@ impl ConsumerOffsets {
         pulled.max(self.get(topic, group, queue))
     }
 
+    /// Returns whether an offset of the group in this topic was reset, and no consumer has picked it up yet.
+    #[must_use]
+    pub fn has_pending_reset(&self, pair: &TopicGroup) -> bool {
+        !self.pending_resets.is_empty() && self.pending_resets.get(pair).is_some()
+    }
+
     /// Resets a consumer offset at an operator's request. The next pull on that queue receives the new offset.
     pub fn reset(&mut self, now: Millis, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) {
         let key = TopicGroup::key(topic, group);

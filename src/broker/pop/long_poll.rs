@@ -116,6 +116,11 @@ pub(super) struct PollQueue {
 }
 
 impl PollQueue {
+    /// Returns whether a read or a fetch could be planned now.
+    pub fn needs_planning(&self) -> bool {
+        self.read_state == ReadState::Idle && !(self.waiting.is_empty() && self.obstacles.is_empty())
+    }
+
     /// Returns the number of waiting polls that name this queue or, for `None`, that read all queues.
     pub fn count_for_queue(&self, queue: Option<QueueId>) -> usize {
         self.count_by_queue.get(&queue).copied().unwrap_or_default()

@@ -57,6 +57,10 @@ pub(super) struct Obstacles {
 }
 
 impl Obstacles {
+    pub fn is_empty(&self) -> bool {
+        self.entries().next().is_none()
+    }
+
     fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.by_queue.values().flat_map(BTreeMap::values)
     }

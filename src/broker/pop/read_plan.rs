@@ -13,10 +13,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use super::Context;
 use super::PopEffect;
 use super::credit::ReadCredit;
-use super::long_poll::{Poll, PollKind, ReadState, WaitingPoll, subscribed_topic_group};
+use super::long_poll::{Poll, PollKind, PollQueue, ReadState, WaitingPoll, subscribed_topic_group};
 use super::reader::{Fetch, PollPlan, PopRead, QueueBacklog};
 use super::requests::check_readable;
 use super::service::PopService;
@@ -71,7 +73,7 @@ impl PopService {
             && let Some(topic_group) = self.polls.take_next_woken()
         {
             // A group with a read in progress is skipped. It is woken again when the read ends.
-            if self.polls.get(&topic_group).is_some_and(|poll_queue| poll_queue.read_state == ReadState::Idle) {
+            if self.polls.get(&topic_group).is_some_and(PollQueue::needs_planning) {
                 self.serve(&topic_group, cx);
             }
         }
@@ -188,8 +190,9 @@ impl PopService {
                 topic_group: TopicGroup { topic: name, group: Arc::clone(&topic_group.group) },
                 id: QueueId(0),
             };
-            for id in 0..queue_count {
-                queue.id = QueueId(id);
+            let mut drained = self.drained_queues(&queue.topic_group, cx).into_iter().peekable();
+            for id in (0..queue_count).map(QueueId).filter(|id| drained.next_if_eq(id).is_none()) {
+                queue.id = id;
                 backlogs.extend(self.prepare_backlog(topic_group, &queue, &start_positions, cx));
             }
             // In-flight messages are redelivered even if their queue has since been removed.
@@ -203,6 +206,22 @@ impl PopService {
             backlog.retry_filter = retry::retry_filter_for(cx.metadata, cx.offsets, &backlog.queue.topic_group);
         }
         backlogs
+    }
+
+    /// Returns, in ascending order, the queues that have nothing for the group and whose cursors need no correction. A
+    /// group that keeps up has many of them, and one pass over its cursors costs far less than a lookup for each queue.
+    fn drained_queues(&self, topic_group: &TopicGroup, cx: &Context<'_>) -> SmallVec<[QueueId; 32]> {
+        if cx.offsets.has_pending_reset(topic_group) {
+            return SmallVec::new();
+        }
+        let committed = cx.offsets.committed_offsets(topic_group);
+        let is_drained = |id: QueueId, cursor: &Cursor| {
+            cursor.visible_offsets().next().is_none()
+                && cursor.committed.as_ref() == committed.and_then(|offsets| offsets.get(&id))
+                && cursor.next == cx.broker.view.queue_range(&topic_group.topic, id).max
+        };
+        let cursors = self.leases.cursors_of(topic_group);
+        cursors.filter(|(queue, cursor)| is_drained(queue.id, cursor)).map(|(queue, _)| queue.id).collect()
     }
 
     /// Returns the backlog of one queue, if it has any, and first creates the group's cursor if a pop reads the queue.
