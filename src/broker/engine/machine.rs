@@ -361,6 +361,11 @@ impl Machine {
             self.core.run_maintenance(now, day, actions);
             self.execute_all(now, actions, host);
         }
+        // The host may have carried out a POP read at once, which it does only a few times in a turn.
+        while self.core.pop.has_undelivered_reads() {
+            self.core.run_maintenance(now, day, actions);
+            self.execute_all(now, actions, host);
+        }
     }
 
     /// Handles what depends on all appends of the turn: a failed write, and the responses to deletions and offset

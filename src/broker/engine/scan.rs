@@ -3,7 +3,7 @@
 //!
 //! The feature requests one with `Action::Scan`. A reader task tries it from the page cache and, if that would block,
 //! on the I/O pool. The result returns as one `Event` to the core (the broker's state and logic), in a later turn
-//! (batch of events).
+//! (batch of events). At low load, the actor may run a short scan itself (`Scan::messages_max`).
 
 use std::fmt::Debug;
 
@@ -33,6 +33,12 @@ pub trait Scan: Debug + Send + Sync {
     /// yields after each, which lets the runtime poll the sockets.
     fn is_filtering(&self) -> bool {
         false
+    }
+
+    /// Returns the most messages that the read can visit, if the actor may run it itself when they are few. The event
+    /// then returns in the same turn.
+    fn messages_max(&self) -> Option<usize> {
+        None
     }
 
     /// Returns the event that reports a failed read.

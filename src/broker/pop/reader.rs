@@ -216,6 +216,10 @@ impl Scan for PopRead {
         self.plans.iter().any(|plan| plan.poll.sql_filter.is_some())
     }
 
+    fn messages_max(&self) -> Option<usize> {
+        (!self.is_filtering()).then(|| self.backlogs.iter().map(QueueBacklog::len).sum())
+    }
+
     fn failure_event(&self, reason: String) -> Event {
         self.result_event(Err(reason), Vec::new())
     }

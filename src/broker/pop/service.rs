@@ -235,6 +235,12 @@ impl PopState {
         }
     }
 
+    /// Returns whether a read has ended whose messages the next maintenance will deliver.
+    #[must_use]
+    pub fn has_undelivered_reads(&self) -> bool {
+        self.service.as_ref().is_some_and(|service| service.is_replay_complete && !service.read_results.is_empty())
+    }
+
     /// Cancels the polls of a closed connection, so that they take no more messages.
     pub fn on_connection_closed(
         &mut self,

@@ -311,6 +311,23 @@ impl Readers {
         });
     }
 
+    /// Runs a scan on the caller's thread. Returns `None` unless its data is cached and all `recipients` have outbound
+    /// capacity for it.
+    pub(super) fn try_scan_inline<'a>(
+        &self,
+        scan: &dyn Scan,
+        recipients: impl Iterator<Item = &'a Connection>,
+    ) -> Option<TaskResult> {
+        let permits: Vec<ReadPermit> = recipients.map(Connection::try_acquire_read_permit).collect::<Option<_>>()?;
+        let event = scan.read(&self.view, ReadMode::CacheOnly).ok()?;
+        let charge = |permit: ReadPermit| {
+            let bytes = event.scanned_bytes_for(permit.connection().id());
+            permit.connection().admit_response(bytes).then(|| permit.into_charge(bytes))
+        };
+        let charges = permits.into_iter().map(charge).collect::<Option<_>>()?;
+        Some(TaskResult::ScanFinished { event, charges })
+    }
+
     /// Runs a scan if all connections that will receive its data have outbound capacity. `recipients` lists those
     /// connections, each with its read permit if it already has one. If a connection is congested, the reader reports
     /// the scan as postponed, or waits for capacity if the scan has no `postponed_event`.

@@ -56,6 +56,9 @@ impl ActorHost {
     /// Starts a scan, with the permits that were reserved for its receiving connections.
     pub(super) fn scan(&mut self, scan: Arc<dyn Scan>) {
         let recipients = scan.recipients();
+        if self.backpressure.permits.is_empty() && self.try_scan_at_low_load(&*scan, &recipients) {
+            return;
+        }
         if recipients.is_empty() {
             return self.resources.readers.scan(scan);
         }

@@ -2,9 +2,9 @@
 //! decides anew whether to use it.
 //!
 //! ```text
-//!              responses are written by    pulls are read by    while the actor writes the commit log
-//! high load    the connections' tasks      a reader task        another thread serves the sockets
-//! low load     the actor, after the turn   the actor            no other thread is woken
+//!              responses are written by    pulls and pops are read by    while the actor writes the commit log
+//! high load    the connections' tasks      a reader task                 another thread serves the sockets
+//! low load     the actor, after the turn   the actor                     no other thread is woken
 //! ```
 //!
 //! A turn that wakes two tasks also wakes a second runtime thread, which costs more than the tasks' work. Without this
@@ -16,13 +16,14 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::ActorHost;
+use super::{ActorHost, TaskResult};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::machine::Input;
+use crate::broker::engine::scan::Scan;
 use crate::broker::pull::long_poll::Pull;
 use crate::broker::runtime::readers::InlineRead;
 use crate::protocol::command::Command;
-use crate::remoting::{ReplySlot, UnsentResponse};
+use crate::remoting::{ConnectionId, ReplySlot, UnsentResponse};
 
 /// The maximum number of requests in a low-load turn when many connections are active.
 const MANY_CONNECTIONS_REQUESTS_MAX: usize = 2;
@@ -39,6 +40,8 @@ const SMALL_PULL_MESSAGES_MAX: usize = 4;
 const FULL_PULL_MESSAGES_MAX: usize = 32;
 /// The actor starts no such pull once it has read this much in a turn, which takes about a third of a millisecond.
 const FULL_PULL_BYTES_PER_TURN: usize = 512 << 10;
+/// The maximum number of POP reads that the actor carries out in one turn. A message may wake any number of groups.
+const SCANS_PER_TURN_MAX: usize = 2;
 /// A commit log write that blocks the thread this long delays other brokers.
 const SLOW_WRITE: Duration = Duration::from_millis(10);
 /// For this long after a slow write, each write lets another thread take over the runtime's tasks.
@@ -62,7 +65,8 @@ pub(super) struct LowLoadPath {
     responses_max: usize,
     /// The bytes that the actor may still read for full pulls in this turn.
     full_pull_bytes_left: usize,
-    /// Results of the pulls that the actor has read itself. The machine (the broker's logic and store) handles them in
+    scans_left: usize,
+    /// Results of the pulls and scans that the actor has read itself. The machine (the broker's logic and store) handles them in
     /// the same turn.
     events: VecDeque<Event>,
 }
@@ -71,6 +75,7 @@ impl LowLoadPath {
     /// Decides whether the new turn uses the low-load path.
     pub(super) fn begin_turn(&mut self, TurnLoad { requests, has_sends, has_many_connections }: TurnLoad) {
         self.full_pull_bytes_left = if has_sends { 0 } else { FULL_PULL_BYTES_PER_TURN };
+        self.scans_left = SCANS_PER_TURN_MAX;
         self.is_active =
             requests <= if has_many_connections { MANY_CONNECTIONS_REQUESTS_MAX } else { FEW_CONNECTIONS_REQUESTS_MAX };
         self.responses_max = requests.max(1) + EXTRA_RESPONSES_MAX;
@@ -123,6 +128,13 @@ impl LowLoadPath {
         self.full_pull_bytes_left = bytes.map_or(0, |bytes| self.full_pull_bytes_left.saturating_sub(bytes));
     }
 
+    /// Returns whether the actor may run a scan of at most `messages` messages now, and counts it if so.
+    fn admit_scan(&mut self, messages: usize) -> bool {
+        let is_admitted = self.is_active && self.scans_left > 0 && messages <= self.pull_messages_max();
+        self.scans_left -= usize::from(is_admitted);
+        is_admitted
+    }
+
     fn buffer_response(&mut self, unsent: UnsentResponse) {
         self.responses.push(unsent);
         if self.responses.len() > self.responses_max {
@@ -143,6 +155,23 @@ impl ActorHost {
         }
     }
 
+    /// Runs a short scan in this turn if possible, and returns whether it did.
+    pub(super) fn try_scan_at_low_load(&mut self, scan: &dyn Scan, recipients: &[ConnectionId]) -> bool {
+        if !scan.messages_max().is_some_and(|messages| self.low_load.admit_scan(messages)) {
+            return false;
+        }
+        let recipients = recipients.iter().filter_map(|id| self.connections.get(id));
+        let Some(result) = self.resources.readers.try_scan_inline(scan, recipients) else { return false };
+        self.handle_in_this_turn(result);
+        true
+    }
+
+    fn handle_in_this_turn(&mut self, result: TaskResult) {
+        if let Some(Input::Event(event)) = self.translate_task_result(result) {
+            self.low_load.events.push_back(event);
+        }
+    }
+
     /// Serves a pull. On the low-load path, the actor first tries to read the messages itself.
     pub(super) fn pull(&mut self, pull: Box<Pull>, slot: ReplySlot) {
         if !self.low_load.is_active {
@@ -157,9 +186,7 @@ impl ActorHost {
             }
             InlineRead::Empty(task_result) => {
                 self.low_load.record_pull(None);
-                if let Some(Input::Event(event)) = self.translate_task_result(task_result) {
-                    self.low_load.events.push_back(event);
-                }
+                self.handle_in_this_turn(task_result);
             }
             InlineRead::Deferred => self.low_load.record_pull(None),
         }
@@ -189,6 +216,17 @@ mod tests {
         low_load.record_pull(None);
         assert_eq!(low_load.backlog_max(1), SMALL_PULL_MESSAGES_MAX);
         assert_eq!(low_load.pull_messages_max(), SMALL_PULL_MESSAGES_MAX);
+    }
+
+    #[test]
+    fn only_a_few_short_scans_run_in_a_turn() {
+        let mut low_load = LowLoadPath::default();
+        let turn = |requests| TurnLoad { requests, has_sends: true, has_many_connections: true };
+        low_load.begin_turn(turn(1));
+        let messages = [SMALL_PULL_MESSAGES_MAX + 1, SMALL_PULL_MESSAGES_MAX, 1, 1];
+        assert_eq!(messages.map(|messages| low_load.admit_scan(messages)), [false, true, true, false]);
+        low_load.begin_turn(turn(MANY_CONNECTIONS_REQUESTS_MAX + 1));
+        assert!(!low_load.admit_scan(1));
     }
 
     #[test]
