@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Both endpoints are ordinary [`Connection`]s, so the same limits, budgets, timeouts and close handling apply as for
-//! sockets. Commands are just never encoded.
+//! sockets. Commands are just never encoded. At low load, responses skip the task (`connection/local_client.rs`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -62,6 +62,7 @@ struct LocalConnection {
 pub(super) fn connect(client: Endpoint, port: &Port, permit: Permit) -> Connection {
     let connection = client.connection.clone();
     let server_side = Connection::new(connection.local(), connection.remote(), &port.transport, &port.counters);
+    server_side.set_local_client(&connection);
     let link = LocalConnection {
         client,
         server: Endpoint::new(server_side, &port.service, &port.open_connections),

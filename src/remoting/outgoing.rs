@@ -48,6 +48,13 @@ impl Outgoing {
         }
     }
 
+    pub(super) fn is_response(&self) -> bool {
+        match self {
+            Outgoing::Built(command) => command.is_response(),
+            Outgoing::Lazy(..) => true,
+        }
+    }
+
     /// Returns the bytes that count against the memory limits until the frame is written.
     pub(super) fn charged_bytes(&self) -> usize {
         match self {

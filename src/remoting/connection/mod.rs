@@ -10,13 +10,14 @@
 
 mod calls;
 mod exemptions;
+mod local_client;
 mod read_permit;
 
 use std::collections::VecDeque;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::Waker;
 
 use hashbrown::HashMap;
@@ -60,6 +61,8 @@ struct Shared {
     /// Requests to such a peer name `JAVA` instead.
     peer_lacks_rust_language_code: AtomicBool,
     push_filter: OnceLock<Arc<dyn PushFilter>>,
+    /// At the server's end of a local connection, the client's end.
+    local_client: OnceLock<Weak<Shared>>,
     transport: Arc<Transport>,
     counters: Arc<Counters>,
     /// The number of requests passed to the service that have no response yet.
@@ -149,6 +152,7 @@ impl Connection {
                 local,
                 peer_lacks_rust_language_code: AtomicBool::new(false),
                 push_filter: OnceLock::new(),
+                local_client: OnceLock::new(),
                 transport: Arc::clone(transport),
                 counters: Arc::clone(counters),
                 inflight: AtomicU32::new(0),
@@ -308,6 +312,9 @@ impl Connection {
     /// for anything that the socket does not accept now, wakes the task. The outbox stays locked during the write, so
     /// use this only for a few responses at a time.
     pub(super) fn write_inline(&self) {
+        if let Some(client) = self.local_client() {
+            return self.respond_directly(&client);
+        }
         let mut outbox = self.outbox();
         let Outbox { commands, parked, socket, closing, throttle, .. } = &mut *outbox;
         let is_idle = parked.as_ref().is_some_and(|parked| parked.wake_on_commands && !parked.wake_on_capacity);
