@@ -309,12 +309,13 @@ impl Responses {
         Ok(())
     }
 
-    /// Sends the response headers unless they were already sent, then waits until the client cancels the call or its
-    /// connection is lost.
+    /// Waits until the client cancels the call or its connection is lost.
     pub async fn cancelled(&mut self) {
-        if let Ok(stream) = self.open() {
-            drop(poll_fn(|context| stream.poll_reset(context)).await);
-        }
+        let reset = poll_fn(|context| match &mut self.stream {
+            Some(stream) => stream.poll_reset(context),
+            None => self.responder.poll_reset(context),
+        });
+        drop(reset.await);
     }
 
     /// Ends the call by sending its final status or, for `GrpcFailure::Cancelled`, by resetting the stream. Does
