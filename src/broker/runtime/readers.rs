@@ -453,7 +453,12 @@ impl Readers {
             .await
             .map_err(|_| Error::Busy { reason: "too many reads are waiting for the archive; try again".to_owned() })?;
         let view = self.view.with_archive_reads();
-        let result = thread.run(move || read(&view)).await;
+        // A thread inherits the CPU priority of its creator. Unlike a reader, this task never runs with a lowered one.
+        let task = self.tasks.spawn(TaskKind::Archive, &self.broker_label, thread.run(move || read(&view)));
+        let result = match task.await {
+            Ok(Ok(result)) => result,
+            _ => Err(std::io::Error::other("the read has panicked, or the process is stopping")),
+        };
         result.map_err(|error| Error::Read { reason: error.to_string() })?.map_err(to_broker_error)
     }
 

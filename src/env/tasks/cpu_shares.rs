@@ -67,6 +67,12 @@ impl CpuShares {
         share
     }
 
+    /// Returns whether the tasks of any share belong on the second runtime.
+    pub(super) fn has_saturated(&self) -> bool {
+        let all = self.all.read().unwrap_or_else(PoisonError::into_inner);
+        all.iter().filter_map(Weak::upgrade).any(|share| share.is_saturated())
+    }
+
     /// Returns the lowest virtual time among the other shares that have waiting tasks.
     fn min_virtual_time_of_other_waiting_shares(&self, share: &CpuShare) -> Option<u64> {
         if self.waiting_shares.load(Relaxed) <= isize::from(share.has_waiting()) {

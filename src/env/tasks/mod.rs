@@ -2,8 +2,9 @@
 //! for log lines.
 //!
 //! Brokers' tasks are wrapped (`fair_task.rs`) so that the brokers share the threads by weight (`cpu_shares.rs`).
-//! The tasks of a saturated broker move to a second runtime, away from its neighbors (`saturated_runtime.rs`). A hung
-//! disk stalls only the tasks of its own brokers (`hung_disk.rs`, `spare_worker.rs`).
+//! The tasks of a saturated broker move to a second runtime, away from its neighbors (`saturated_runtime.rs`), whose
+//! threads give way to all others unless they starve (`idle_priority.rs`, `starvation.rs`). A hung disk
+//! stalls only the tasks of its own brokers (`hung_disk.rs`, `spare_worker.rs`).
 //!
 //! These modules are tuned to details of tokio's scheduler that any release may change. Such a change must cost only
 //! speed: every wakeup reaches tokio, and no thread blocks for good while it holds another task.
@@ -21,9 +22,11 @@ mod compute;
 mod cpu_shares;
 mod fair_task;
 mod hung_disk;
+mod idle_priority;
 mod saturated_runtime;
 mod saturation;
 mod spare_worker;
+mod starvation;
 mod waiting_threads;
 mod yielding;
 
@@ -71,8 +74,8 @@ pub enum TaskKind {
     /// Forwards an acting master's messages to other masters (Java: escape). Cancel: abandons the forwarding; the
     /// messages remain in the broker's store. Error: reported to the broker.
     Escape,
-    /// Waits for one step of a broker's archive. Cancel: ignored, the broker ends the step when it stops. Error: the step is
-    /// repeated.
+    /// Waits for one step of a broker's archive, or for one read from it. Cancel: ignored, the broker ends the step when it
+    /// stops. Error: the step is repeated, or the read fails.
     Archive,
     /// Reads messages for one pull. Cancel: ignored, it is short. Error: that pull gets an error response.
     Read,
@@ -160,7 +163,7 @@ impl Tasks {
     /// worker threads.
     #[must_use]
     pub fn with_saturated_runtime(self, worker_threads: usize) -> Tasks {
-        let runtime = SaturatedRuntime::new(worker_threads, Arc::clone(&self.disk_watchdog));
+        let runtime = SaturatedRuntime::new(worker_threads, Arc::clone(&self.disk_watchdog), Arc::clone(&self.shares));
         Tasks { saturated_runtime: Some(Arc::new(runtime)), ..self }
     }
 

@@ -19,9 +19,10 @@ use std::task::Poll;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::cpu_shares::CpuShare;
+use super::cpu_shares::{CpuShare, CpuShares};
 use super::fair_task::FairTask;
 use super::hung_disk::DiskWatchdog;
+use super::idle_priority::WatchedThreads;
 use super::spare_worker;
 
 const THREAD_NAME: &str = "saturated";
@@ -31,6 +32,7 @@ const THREAD_NAME: &str = "saturated";
 pub(super) struct SaturatedRuntime {
     worker_threads: usize,
     disk_watchdog: Arc<DiskWatchdog>,
+    shares: Arc<CpuShares>,
     /// Holds `None` if the threads could not be started.
     started: OnceLock<Option<Started>>,
 }
@@ -52,8 +54,12 @@ enum Stop<F: Future> {
 }
 
 impl SaturatedRuntime {
-    pub(super) fn new(worker_threads: usize, disk_watchdog: Arc<DiskWatchdog>) -> SaturatedRuntime {
-        SaturatedRuntime { worker_threads, disk_watchdog, started: OnceLock::new() }
+    pub(super) fn new(
+        worker_threads: usize,
+        disk_watchdog: Arc<DiskWatchdog>,
+        shares: Arc<CpuShares>,
+    ) -> SaturatedRuntime {
+        SaturatedRuntime { worker_threads, disk_watchdog, shares, started: OnceLock::new() }
     }
 
     /// Returns the main runtime, or `None` if no broker has been saturated yet.
@@ -96,10 +102,14 @@ impl SaturatedRuntime {
         let mut builder = Builder::new_multi_thread();
         builder.worker_threads(self.worker_threads + usize::from(has_spare_worker));
         builder.thread_name(THREAD_NAME).enable_all();
+        let threads = Arc::new(WatchedThreads::default());
+        let [started, stopped] = [&threads; 2].map(Arc::clone);
+        builder.on_thread_start(move || started.join()).on_thread_stop(move || stopped.leave());
         // Tokio panics if the system refuses a thread.
         let built = catch_unwind(AssertUnwindSafe(|| builder.build()));
         match built.unwrap_or_else(|_| Err(io::Error::other("the system refused a thread"))) {
             Ok(runtime) => {
+                threads.start_watcher(Arc::clone(&self.shares));
                 let is_ready = if has_spare_worker {
                     let _context = runtime.enter();
                     spare_worker::start(Arc::clone(&self.disk_watchdog))
