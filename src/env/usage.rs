@@ -43,6 +43,16 @@ impl ProcessUsage {
         parse_pss(&rollup).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, path))
     }
 
+    /// Returns the CPU time of the threads that a process has now. Unlike `cpu`, it is not rounded down to clock ticks,
+    /// but it omits the threads that have exited. It is zero if the kernel does not report it.
+    #[must_use]
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
+    pub fn cpu_of_live_threads(pid: u32) -> Duration {
+        let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+        let schedstats = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
+        schedstats.filter_map(|schedstat| parse_run_time(&schedstat)).sum()
+    }
+
     /// Returns whether a process has exited, even if its parent has not reaped it yet.
     #[must_use]
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
@@ -131,6 +141,11 @@ fn parse_usage(stat: &str, ticks_per_second: u64, page_bytes: u64) -> Option<Pro
     })
 }
 
+/// Returns the first field of a thread's `schedstat`, which is its time on a CPU in nanoseconds.
+fn parse_run_time(schedstat: &str) -> Option<Duration> {
+    schedstat.split_ascii_whitespace().next()?.parse().ok().map(Duration::from_nanos)
+}
+
 /// Checks the state in field 3 of proc_pid_stat(5), which is Z for a zombie and X for a dead process.
 fn is_zombie_or_dead(stat: &str) -> bool {
     stat.rsplit_once(") ").is_none_or(|(_, after_name)| after_name.starts_with(['Z', 'X']))
@@ -162,6 +177,12 @@ mod tests {
             "aaaa-ffff ---p 00000000 00:00 0    [rollup]\nRss:    5000 kB\nPss:    1234 kB\nPss_Dirty:  9 kB\n";
         assert_eq!(parse_pss(rollup), Some(1234 * 1024));
         assert_eq!(parse_pss("Rss:    5000 kB\n"), None);
+    }
+
+    #[test]
+    fn the_run_time_of_a_thread_is_parsed_from_schedstat() {
+        assert_eq!(parse_run_time("96435485 103230757 213\n"), Some(Duration::from_nanos(96_435_485)));
+        assert_eq!(parse_run_time(""), None);
     }
 
     #[test]

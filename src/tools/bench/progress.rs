@@ -119,8 +119,13 @@ impl<'r> Monitor<'r> {
     /// Runs the warm-up and the measurement, then stops the load. Returns early, with the data so far, on Ctrl-C or
     /// when a load limited by message count completes.
     pub(super) async fn measure(mut self, warmup: Warmup, duration: Duration) -> Result<Measurement, Error> {
+        let has_warmup = warmup != Warmup::Time(Duration::ZERO);
         let warmup = self.warm_up(warmup).await?;
-        let server_before = self.servers.sample();
+        let server_before = self.servers.sample_precisely();
+        if has_warmup {
+            // Sampling many processes takes CPU from the load, so the requests of that time belong to the warm-up.
+            self.load.recorders.take();
+        }
         let generator_before = ProcessUsage::of_this_process().ok();
         let mut per_second_samples = Vec::new();
         let started_at = self.env.clock.monotonic();

@@ -47,9 +47,15 @@ impl Servers {
         self.0.iter_mut().map(Process::sample).fold(ProcessUsage::default(), ProcessUsage::plus)
     }
 
-    /// Takes a sample that also includes PSS, which is slower to read.
+    /// Takes a sample with a more precise CPU time, which is slower to read. A process's total is rounded down to steps
+    /// of 10 ms, and each of many lightly loaded processes uses only a few steps during a whole run.
+    pub(super) fn sample_precisely(&mut self) -> ProcessUsage {
+        self.0.iter_mut().map(Process::sample_precisely).fold(ProcessUsage::default(), ProcessUsage::plus)
+    }
+
+    /// Takes a precise sample that also includes PSS.
     pub(super) fn sample_with_pss(&mut self) -> ResourceUsage {
-        let usage = self.sample();
+        let usage = self.sample_precisely();
         let running = self.0.iter().filter(|process| !process.has_exited);
         let pss_bytes = running.map(|process| ProcessUsage::proportional_bytes(process.pid).ok()).sum::<Option<u64>>();
         let exited_pids = self.0.iter().filter(|process| process.has_exited).map(|process| process.pid).collect();
@@ -66,6 +72,15 @@ impl Process {
             Some(usage) if !self.has_exited => usage,
             _ => ProcessUsage { cpu, ..ProcessUsage::default() },
         };
+        self.usage
+    }
+
+    fn sample_precisely(&mut self) -> ProcessUsage {
+        self.sample();
+        if !self.has_exited {
+            // Each of the two can only be too low, so the higher one is closer to the truth.
+            self.usage.cpu = self.usage.cpu.max(ProcessUsage::cpu_of_live_threads(self.pid));
+        }
         self.usage
     }
 }
