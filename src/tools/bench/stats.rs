@@ -19,6 +19,23 @@ impl Spread {
             rounds: values.len(),
         })
     }
+
+    /// Returns whether the two ranges have a value in common.
+    pub fn overlaps(self, other: Spread) -> bool {
+        self.min <= other.max && other.min <= self.max
+    }
+
+    /// Formats the median as a multiple of the median of `base`, and says so if the two are level.
+    pub fn format_relative_to(self, base: Spread) -> String {
+        let ratio = self.median / base.median;
+        let decimals = match ratio {
+            ..1.0 => 2,
+            1.0..10.0 => 1,
+            _ => 0,
+        };
+        let level = if self.overlaps(base) { " (level)" } else { "" };
+        format!("{ratio:.decimals$}×{level}")
+    }
 }
 
 /// Returns the median, or `None` if there are no values.

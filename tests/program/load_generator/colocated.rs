@@ -3,9 +3,27 @@
 
 use std::process::{Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::support::TestResult;
+use crate::support::{TestResult, until};
+
+/// Returns the text that is in the name of every temporary directory of the run with this process ID.
+fn directory_prefix(pid: u32) -> String {
+    format!("mqcontainer-bench-{pid}-")
+}
+
+fn temporary_directories(pid: u32) -> TestResult<Vec<String>> {
+    let names = std::fs::read_dir(std::env::temp_dir())?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    Ok(names.filter(|name| name.starts_with(&directory_prefix(pid))).collect())
+}
+
+/// Returns the command lines of the running servers that the run with this process ID has started.
+fn servers(pid: u32) -> Vec<String> {
+    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let commands = processes.filter_map(|process| std::fs::read_to_string(process.path().join("cmdline")).ok());
+    commands.filter(|command| command.contains(&directory_prefix(pid))).collect()
+}
 
 #[test]
 fn starts_its_own_brokers_and_writes_a_report() -> TestResult<()> {
@@ -28,7 +46,10 @@ fn starts_its_own_brokers_and_writes_a_report() -> TestResult<()> {
         "- **Memory: no verdict from fewer than 3 rounds.** MiB at 200 messages/s: ",
         "one process: 2 of 2 for ",
         "a process each: 1 of 2 for ",
+        "- **CPU: no verdict from fewer than 3 rounds with 3 brokers.**",
+        "| One process relative to a process each | 3 brokers |",
         "| 3 brokers: memory, MiB | ",
+        "| 3 brokers: brokers that a crash stops | 3.00 | 1.00 |",
         "| beside a saturated one: p50, ms | ",
         "real-time priority",
         "bench colocated --quick",
@@ -42,15 +63,54 @@ fn starts_its_own_brokers_and_writes_a_report() -> TestResult<()> {
     let neighbour = &json["verdict"][2];
     assert!(neighbour["question"] == "neighbour_p50" && neighbour["winner"] == "unknown", "{neighbour}");
     assert!(neighbour["one_process"]["median"].as_f64() > Some(0.0), "{neighbour}");
-    let mut leftovers =
-        std::fs::read_dir(std::env::temp_dir())?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-    assert_eq!(leftovers.find(|name| name.starts_with(&format!("mqcontainer-bench-{pid}-"))), None);
+    let downtime = &json["curve"][3];
+    assert!(downtime["question"] == "downtime" && downtime["step"]["hosts"] == 3, "{downtime}");
+    assert!(downtime["process_each"]["median"].as_f64() > Some(0.0), "{downtime}");
+    assert_eq!(temporary_directories(pid)?, [""; 0]);
 
     // An existing report is not overwritten, and the error is reported before anything is measured.
     let second_run = run()?.wait_with_output()?;
     let stderr = String::from_utf8(second_run.stderr)?;
     assert!(!second_run.status.success() && stderr.contains("colocated.md already exists"), "{stderr}");
     assert_eq!(std::fs::read_to_string(report_dir.join("colocated.md"))?, report);
+    Ok(())
+}
+
+/// Starts a run that would take hours, and ends it with `signal` once its brokers have started. Asserts that it leaves
+/// nothing behind, and returns its standard error.
+async fn interrupt_long_run(signal: Signal, options: &[&str]) -> TestResult<String> {
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"ulimit -n 1024 && exec "$@""#, "sh", env!("CARGO_BIN_EXE_mqcontainer")]);
+    command.args(["bench", "colocated", "--brokers", "2", "--duration", "10m"]).args(options);
+    let mut process = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
+    let pid = process.id();
+    until("a NameServer and a container run, or the command has failed", || {
+        std::future::ready(servers(pid).len() >= 2 || !matches!(process.try_wait(), Ok(None)))
+    })
+    .await;
+    if process.try_wait()?.is_none() {
+        kill_process(Pid::from_child(&process), signal)?;
+    }
+    let stderr = String::from_utf8(process.wait_with_output()?.stderr)?;
+    assert_eq!(servers(pid), [""; 0], "{stderr}");
+    assert_eq!(temporary_directories(pid)?, [""; 0], "{stderr}");
+    Ok(stderr)
+}
+
+#[tokio::test]
+async fn an_interrupted_run_leaves_no_process_or_directory() -> TestResult<()> {
+    for (signal, name) in [(Signal::INT, "Ctrl-C"), (Signal::TERM, "SIGTERM")] {
+        let stderr = interrupt_long_run(signal, &[]).await?;
+        assert!(stderr.contains(&format!("interrupted by {name}")), "{stderr}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn broker_counts_that_need_too_many_open_files_are_skipped() -> TestResult<()> {
+    let stderr = interrupt_long_run(Signal::TERM, &["--hosts", "32,128"]).await?;
+    assert!(stderr.contains("skipped 128 brokers: they need 2176 open files, but the limit is 1024"), "{stderr}");
+    assert!(!stderr.contains("skipped 32"), "{stderr}");
     Ok(())
 }
 

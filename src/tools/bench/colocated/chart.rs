@@ -5,34 +5,32 @@ use super::brokers::DeploymentKind;
 use super::results::{BenchMetric, Report, Scenario};
 use crate::tools::bench::chart::{BLUE, Chart, LIGHT_BLUE, LegendEntry, LinePanel, ORANGE};
 
-/// Renders the chart, in which three panels vary the load (the third one that of a neighbouring broker) and three vary
-/// the number of brokers.
+/// Renders the chart. The first panels vary the number of brokers, and the last three vary the load.
 pub(super) fn svg(report: &Report) -> String {
     let kinds = report.deployment_kinds();
-    let is_load_scenario = |scenario| matches!(scenario, Scenario::Rate(_) | Scenario::Saturated);
-    let is_broker_count_scenario = |scenario| matches!(scenario, Scenario::BrokerCount(_));
+    let counts = report.broker_counts();
+    let loads = report.scenarios(|scenario| matches!(scenario, Scenario::Rate(_) | Scenario::Saturated));
+    let neighbours =
+        report.scenarios(|scenario| matches!(scenario, Scenario::IdleNeighbour | Scenario::NoisyNeighbour));
+    let panel = |scenarios: &[Scenario], metric, title: &str, unit| {
+        let line = |kind| scenarios.iter().map(|scenario| report.spread(kind, *scenario, metric)).collect();
+        LinePanel {
+            title: title.to_owned(),
+            unit,
+            x_labels: scenarios.iter().copied().map(x_label).collect(),
+            lines: kinds.iter().copied().map(line).collect(),
+        }
+    };
     let panels = vec![
-        line_panel(
-            report,
-            &kinds,
-            is_load_scenario,
-            (BenchMetric::CpuUsPerMessage, "CPU per message by messages/s", "us"),
-        ),
-        line_panel(report, &kinds, is_load_scenario, (BenchMetric::P99Ms, "p99 by messages/s", "ms")),
-        line_panel(
-            report,
-            &kinds,
-            |scenario| matches!(scenario, Scenario::IdleNeighbour | Scenario::NoisyNeighbour),
-            (BenchMetric::P99Ms, "p99 beside a saturated broker", "ms"),
-        ),
-        line_panel(report, &kinds, is_broker_count_scenario, (BenchMetric::Cores, "CPU by number of brokers", "cores")),
-        line_panel(report, &kinds, is_broker_count_scenario, (BenchMetric::P99Ms, "p99 by number of brokers", "ms")),
-        line_panel(
-            report,
-            &kinds,
-            is_broker_count_scenario,
-            (BenchMetric::MemoryMib, "memory by number of brokers", "MiB (PSS)"),
-        ),
+        panel(&counts, BenchMetric::CpuUsPerMessage, "CPU per message by number of brokers", "us"),
+        panel(&counts, BenchMetric::P99Ms, "p99 by number of brokers", "ms"),
+        panel(&counts, BenchMetric::MemoryMib, "memory by number of brokers", "MiB (PSS)"),
+        panel(&counts, BenchMetric::Cores, "CPU by number of brokers", "cores"),
+        panel(&counts, BenchMetric::BrokersDown, "a crash by number of brokers", "brokers that stop"),
+        panel(&counts, BenchMetric::DowntimeSeconds, "downtime by number of brokers", "s after a crash"),
+        panel(&loads, BenchMetric::CpuUsPerMessage, "CPU per message by messages/s", "us"),
+        panel(&loads, BenchMetric::P99Ms, "p99 by messages/s", "ms"),
+        panel(&neighbours, BenchMetric::P99Ms, "p99 beside a saturated broker", "ms"),
     ];
     let legend_entry = |kind: &DeploymentKind| LegendEntry {
         name: kind.name().to_owned(),
@@ -57,26 +55,13 @@ pub(super) fn svg(report: &Report) -> String {
     chart.svg()
 }
 
-fn line_panel(
-    report: &Report,
-    kinds: &[DeploymentKind],
-    includes_scenario: fn(Scenario) -> bool,
-    (metric, title, unit): (BenchMetric, &str, &'static str),
-) -> LinePanel {
-    let scenarios = report.scenarios(includes_scenario);
-    let point = |kind, scenario| report.spread(kind, scenario, metric);
-    let x_label = |scenario: &Scenario| match scenario {
+fn x_label(scenario: Scenario) -> String {
+    match scenario {
         Scenario::Rate(number) | Scenario::BrokerCount(number) => number.to_string(),
         Scenario::Saturated => "full".to_owned(),
         Scenario::IdleNeighbour => "alone".to_owned(),
         Scenario::NoisyNeighbour => "beside".to_owned(),
         Scenario::ProcessKill => "dies".to_owned(),
-    };
-    LinePanel {
-        title: title.to_owned(),
-        unit,
-        x_labels: scenarios.iter().map(x_label).collect(),
-        lines: kinds.iter().map(|kind| scenarios.iter().map(|scenario| point(*kind, *scenario)).collect()).collect(),
     }
 }
 

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 
 use super::brokers::DeploymentKind;
 use super::results::{BenchMetric, CAPACITY_P99_MS_MAX, CAPACITY_RATE, Comparison, ROUNDS_MIN, Report, Scenario};
-use super::verdict::{Answer, Question, Winner, verdict};
+use super::verdict::{Answer, CURVE_QUESTIONS, Question, Winner, curve, verdict};
 use crate::tools::bench::stats::{Spread, format_number};
 
 const NOT_MEASURED: &str = "The run did not measure this.";
@@ -27,6 +27,8 @@ pub(super) fn render(report: &Report) -> String {
         text += "**Measured with a debug build, so the results say nothing about performance.**\n\n";
     }
     text += "## Verdict\n\n";
+    text += &curve_summary(report);
+    let _ = write!(text, "With {brokers} brokers:\n\n");
     text.extend(verdict(report).iter().map(verdict_line));
     text += "\n## Details\n\n";
     let answers = [
@@ -69,24 +71,66 @@ pub(super) fn render(report: &Report) -> String {
     text
 }
 
-fn verdict_line(answer: &Answer) -> String {
-    let load = scenario_label(answer.scenario);
-    let (subject, measure) = match answer.question {
-        Question::Memory => ("Memory", format!("MiB at {load}")),
-        Question::Cpu => ("CPU", format!("Microseconds per message at {load}")),
-        Question::NeighbourP50 => ("A neighbor's median latency", "Milliseconds beside a saturated broker".to_owned()),
-        Question::NeighbourP99 => ("A neighbor's p99 latency", "Milliseconds beside a saturated broker".to_owned()),
+/// Says from which broker count on one process is better, and shows by how much.
+fn curve_summary(report: &Report) -> String {
+    let counts: Vec<String> = report.broker_counts().into_iter().map(scenario_label).collect();
+    if counts.is_empty() {
+        return String::new();
+    }
+    let mut sentences = format!("By number of brokers, with {CAPACITY_RATE} messages/s for each:\n\n");
+    let mut table = format!(
+        "| One process relative to a process each | {} |\n|---|{}\n",
+        counts.join(" | "),
+        "---|".repeat(counts.len())
+    );
+    for question in CURVE_QUESTIONS {
+        let answers = curve(report, question);
+        let _ = writeln!(sentences, "- **{}: {}.**", question.subject(), describe_curve(&answers));
+        let ratios = answers.iter().map(|answer| match answer.one_process.zip(answer.process_each) {
+            Some((one, each)) => one.format_relative_to(each),
+            None => "-".to_owned(),
+        });
+        let _ = writeln!(table, "| {} | {} |", question.subject(), ratios.collect::<Vec<_>>().join(" | "));
+    }
+    format!("{sentences}\n{table}\n")
+}
+
+/// Names the winner at each broker count, and joins neighboring counts that have the same one.
+fn describe_curve(answers: &[Answer]) -> String {
+    let describe = |run: &[Answer]| {
+        let first = run.first()?;
+        let last = run.last()?;
+        let counts = match first.scenario {
+            Scenario::BrokerCount(lowest) if run.len() > 1 => format!("{lowest} to {}", scenario_label(last.scenario)),
+            scenario => scenario_label(scenario),
+        };
+        Some(format!("{} with {counts}", describe_winner(first.winner)))
     };
-    let winner = match answer.winner {
+    answers.chunk_by(|lower, higher| lower.winner == higher.winner).filter_map(describe).collect::<Vec<_>>().join("; ")
+}
+
+fn describe_winner(winner: Winner) -> String {
+    match winner {
         Winner::OneProcess => "one process is better".to_owned(),
         Winner::ProcessEach => "a process each is better".to_owned(),
         Winner::Level => "level".to_owned(),
         Winner::Unknown => format!("no verdict from fewer than {ROUNDS_MIN} rounds"),
+    }
+}
+
+fn verdict_line(answer: &Answer) -> String {
+    let load = scenario_label(answer.scenario);
+    let measure = match answer.question {
+        Question::Memory => format!("MiB at {load}"),
+        Question::Cpu => format!("Microseconds per message at {load}"),
+        Question::NeighbourP50 | Question::NeighbourP99 => "Milliseconds beside a saturated broker".to_owned(),
+        Question::P99 => format!("Milliseconds at {load}"),
+        Question::Downtime => "Seconds".to_owned(),
     };
     let results = answer.one_process.zip(answer.process_each).map_or_else(String::new, |(one, each)| {
         format!(" {measure}: {} in one process, {} in a process each.", format_cell(one), format_cell(each))
     });
-    format!("- **{subject}: {winner}.**{results}\n")
+    format!("- **{}: {}.**{results}\n", answer.question.subject(), describe_winner(answer.winner))
 }
 
 /// Describes the loads at which one process is better, by CPU and by p99 latency.
@@ -146,7 +190,7 @@ fn capacity_summary(report: &Report) -> String {
     let mqcontainer_kinds = [DeploymentKind::OneProcess, DeploymentKind::ProcessPerBroker]
         .into_iter()
         .filter(|kind| report.deployment_kinds().contains(kind));
-    let broker_count_scenarios = report.scenarios(|scenario| matches!(scenario, Scenario::BrokerCount(_)));
+    let broker_count_scenarios = report.broker_counts();
     let smallest_count_label =
         broker_count_scenarios.first().map_or_else(String::new, |scenario| scenario_label(*scenario));
     let describe = |kind: DeploymentKind| {
@@ -258,21 +302,51 @@ fn metrics_for_scenario(scenario: Scenario) -> &'static [(BenchMetric, &'static 
         Scenario::ProcessKill => {
             &[(BenchMetric::BrokersDown, "brokers unavailable", ""), (BenchMetric::DowntimeSeconds, "for", ", s")]
         }
-        Scenario::BrokerCount(_) => {
-            &[(BenchMetric::Cores, "CPU", ", cores"), P99, MEMORY, (BenchMetric::StartupSeconds, "ready", ", s")]
-        }
+        Scenario::BrokerCount(_) => &[
+            CPU,
+            (BenchMetric::Cores, "CPU", ", cores"),
+            P99,
+            MEMORY,
+            (BenchMetric::StartupSeconds, "ready", ", s"),
+            (BenchMetric::BrokersDown, "brokers that a crash stops", ""),
+            (BenchMetric::DowntimeSeconds, "downtime after a crash", ", s"),
+        ],
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::results::tests::{report, samples};
+    use super::super::results::tests::{both, report, samples};
     use super::*;
 
     #[test]
     fn an_interrupted_run_says_what_it_did_not_measure() {
         let first_load = samples(DeploymentKind::OneProcess, Scenario::Rate(500), BenchMetric::P99Ms, &[1.0]);
         assert_eq!(render(&report(first_load)).matches(NOT_MEASURED).count(), 3);
+    }
+
+    #[test]
+    fn the_verdict_says_from_which_broker_count_one_process_is_better() {
+        let cpu = |brokers, one_process: &[f64]| {
+            both(Scenario::BrokerCount(brokers), BenchMetric::CpuUsPerMessage, one_process, &[9.0, 10.0, 11.0])
+        };
+        let samples = [
+            cpu(2, &[9.0, 9.5, 12.0]),
+            cpu(8, &[6.0, 7.0, 8.0]),
+            cpu(32, &[4.0, 5.0, 6.0]),
+            both(Scenario::BrokerCount(8), BenchMetric::DowntimeSeconds, &[0.25; 3], &[0.1; 3]),
+            both(Scenario::BrokerCount(32), BenchMetric::DowntimeSeconds, &[1.2; 3], &[0.1; 3]),
+        ];
+        let text = render(&report(samples.concat()));
+        for expected in [
+            "- **CPU: level with 2 brokers; one process is better with 8 to 32 brokers.**\n",
+            "| One process relative to a process each | 2 brokers | 8 brokers | 32 brokers |\n",
+            "| CPU | 0.95× (level) | 0.70× | 0.50× |\n",
+            "3 rounds with 2 brokers; a process each is better with 8 to 32 brokers.**\n",
+            "| Downtime after a crash | - | 2.5× | 12× |\n",
+        ] {
+            assert!(text.contains(expected), "{expected}\n{text}");
+        }
     }
 
     #[test]
@@ -293,27 +367,15 @@ mod tests {
 
     #[test]
     fn the_report_has_conclusions_and_every_metric_with_its_range() {
-        let samples_for_both = |scenario, metric, one_process: [f64; 3], process_per_broker: [f64; 3]| {
-            [
-                samples(DeploymentKind::OneProcess, scenario, metric, &one_process),
-                samples(DeploymentKind::ProcessPerBroker, scenario, metric, &process_per_broker),
-            ]
-            .concat()
-        };
         let mut report = report(
             [
-                samples_for_both(
-                    Scenario::Rate(500),
-                    BenchMetric::CpuUsPerMessage,
-                    [10.0, 11.0, 12.0],
-                    [20.0, 21.0, 22.0],
-                ),
-                samples_for_both(Scenario::Rate(500), BenchMetric::P99Ms, [1.0, 2.0, 3.0], [2.0, 3.0, 4.0]),
-                samples_for_both(Scenario::Saturated, BenchMetric::FailedRequests, [0.0, 5.0, 0.0], [0.0; 3]),
-                samples_for_both(Scenario::IdleNeighbour, BenchMetric::P99Ms, [0.5; 3], [0.5; 3]),
-                samples_for_both(Scenario::NoisyNeighbour, BenchMetric::P99Ms, [5.0; 3], [4.0; 3]),
-                samples_for_both(Scenario::ProcessKill, BenchMetric::BrokersDown, [4.0; 3], [1.0; 3]),
-                samples_for_both(Scenario::ProcessKill, BenchMetric::DowntimeSeconds, [0.3; 3], [0.2; 3]),
+                both(Scenario::Rate(500), BenchMetric::CpuUsPerMessage, &[10.0, 11.0, 12.0], &[20.0, 21.0, 22.0]),
+                both(Scenario::Rate(500), BenchMetric::P99Ms, &[1.0, 2.0, 3.0], &[2.0, 3.0, 4.0]),
+                both(Scenario::Saturated, BenchMetric::FailedRequests, &[0.0, 5.0, 0.0], &[0.0; 3]),
+                both(Scenario::IdleNeighbour, BenchMetric::P99Ms, &[0.5; 3], &[0.5; 3]),
+                both(Scenario::NoisyNeighbour, BenchMetric::P99Ms, &[5.0; 3], &[4.0; 3]),
+                both(Scenario::ProcessKill, BenchMetric::BrokersDown, &[4.0; 3], &[1.0; 3]),
+                both(Scenario::ProcessKill, BenchMetric::DowntimeSeconds, &[0.3; 3], &[0.2; 3]),
             ]
             .concat(),
         );

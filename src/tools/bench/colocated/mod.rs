@@ -5,8 +5,8 @@
 //! 1. Each round runs both mqcontainer deployments, in alternating order. The Java rounds follow at the end.
 //! 2. `brokers.rs` starts a deployment and its NameServer on free ports, with their data in a temporary directory.
 //! 3. `trial.rs` measures increasing loads, a light load alone, full load, the light load beside a saturated broker,
-//!    and a process crash. It then tries increasing broker counts for as long as they meet the rate and latency limits.
-//!    `light_load.rs` runs the light load in a process of its own.
+//!    and a process crash. It then tries increasing broker counts for as long as they meet the rate and latency limits,
+//!    with a crash at each count. `light_load.rs` runs the light load in a process of its own.
 //! 4. `results.rs` computes the median and range of each metric from the samples, and whether the deployments differ.
 //!    `verdict.rs` names the better deployment, and `markdown.rs` and `chart.rs` render the results.
 //!
@@ -14,7 +14,7 @@
 //! - Two results are reported as different only if their ranges over all rounds do not overlap.
 //! - No failure is omitted: an aborted trial is listed, and the failed requests of all rounds are added up.
 //! - Output files go to the directory that the user names and never overwrite existing files. The processes and
-//!   temporary directories of a run are removed when it ends.
+//!   temporary directories of a run are removed when it ends, also after SIGINT, SIGTERM or SIGHUP.
 //!
 //! `results`, `verdict`, `markdown` and `chart` do no I/O.
 
@@ -31,34 +31,40 @@ use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::Error;
 use super::machine::{self, Machine};
 use super::run::{now_rfc3339, print};
-use crate::env::{ChildPriority, Env, raise_file_limit};
+use crate::env::{ChildPriority, Env, ProcessInfo, ignores_hangup, raise_file_limit};
 use crate::tools::durations::parse_duration_or_seconds;
 use crate::tools::progress::Progress;
 use brokers::{DeploymentKind, Ports, java_class_path};
 use results::{Report, Sample};
 use trial::TrialRunner;
-use verdict::{Answer, verdict};
+use verdict::{Answer, CURVE_QUESTIONS, curve, verdict};
 
 /// Required free disk space, because a run that fills the disk gives no useful result. Saturated brokers write most of
 /// the data.
 const DISK_FREE_BYTES_MIN: u64 = 4 << 30;
+/// The open files that a broker needs in a shared process, for its ports, its store and its connections. This process
+/// needs fewer for each broker.
+const OPEN_FILES_PER_BROKER: u64 = 16;
+/// The open files that a process needs apart from those of its brokers.
+const OPEN_FILES_PER_PROCESS: u64 = 128;
 /// The kernel counts CPU time in steps of 10 ms, so a shorter load would measure nothing.
 const LOAD_DURATION_MIN: Duration = Duration::from_millis(100);
 const OUTPUT_FILES: [&str; 3] = ["colocated.md", "colocated.json", "colocated.svg"];
 
 /// Measure the same brokers in one process and in a process each
 ///
-/// Says whether one process or a process each is better in memory, in CPU, and in the latency of a quiet broker beside
-/// a saturated one. They are level if the ranges of their rounds overlap. It also shows how many brokers each can host,
-/// and how long brokers are unavailable when a process dies.
+/// Says whether one process or a process each is better in CPU, p99 latency, memory and downtime after a crash, for a
+/// growing number of brokers. They are level if the ranges of their rounds overlap. With a few brokers, it also
+/// compares increasing loads, and the latency of a quiet broker beside a saturated one.
 ///
 /// It starts its own brokers on free local ports, with their data in a temporary directory (TMPDIR), and removes them at
 /// the end. The quiet broker's load generator gets real-time priority if `chrt` may grant it, which usually needs root.
-/// Takes about 3 minutes on two cores; nothing else should run meanwhile.
+/// Takes 3 to 4 minutes on two cores; nothing else should run meanwhile.
 #[derive(Args, Clone, Debug)]
 pub struct Arguments {
     /// Write colocated.md, colocated.json and colocated.svg to this directory; existing files are never overwritten
@@ -77,8 +83,9 @@ pub struct Arguments {
     #[arg(long, value_name = "MESSAGES,...", value_delimiter = ',', default_value = "500,2000,8000",
           value_parser = clap::value_parser!(u32).range(1..))]
     rates: Vec<u32>,
-    /// Broker counts to try, from low to high, with 100 messages per second per broker
-    #[arg(id = "hosts", long = "hosts", value_name = "BROKERS,...", value_delimiter = ',', default_value = "8,32",
+    /// Broker counts to compare, from low to high, with 100 messages per second per broker; a deployment that cannot
+    /// sustain a count skips the higher ones
+    #[arg(id = "hosts", long = "hosts", value_name = "BROKERS,...", value_delimiter = ',', default_value = "2,8,32",
           value_parser = clap::value_parser!(u32).range(1..=1000))]
     broker_counts: Vec<u32>,
     /// Also measure the Java container of the RocketMQ 5 installation in this directory; its JIT warm-up adds some
@@ -114,6 +121,10 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     let class_path = arguments.java.as_deref().map(|dir| java_class_path(env, dir)).transpose()?;
     let program = std::env::current_exe().map_err(Error::Start)?;
     raise_file_limit();
+    let file_limit = ProcessInfo::of_this_process().ok().and_then(|process| process.open_files_max);
+    let mut failures = skip_counts_above_file_limit(&mut arguments.broker_counts, file_limit);
+    failures.iter().for_each(|failure| eprintln!("{failure}"));
+    let interruption = catch_interruption().map_err(Error::Start)?;
     let class_path = class_path.as_deref();
     let progress = Progress::items("measurements", Some(0));
     let light_load_priority = ChildPriority::highest_allowed();
@@ -127,10 +138,12 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
         progress,
     };
     runner.progress.set_total(runner.planned_samples());
-    let (mut samples, mut failures) = (Vec::new(), Vec::new());
+    let mut samples = Vec::new();
     tokio::select! {
+        // Ctrl-C also ends the current load early, whose result must not become a sample.
+        biased;
+        cause = interruption => failures.push(format!("interrupted by {cause} before the run was complete")),
         () = measure(&runner, &mut samples, &mut failures) => {}
-        _ = tokio::signal::ctrl_c() => failures.push("interrupted by Ctrl-C before the run was complete".to_owned()),
     }
     drop(runner);
     let report = Report {
@@ -155,6 +168,35 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
         write_output_files(env, dir, &report, &markdown)?;
     }
     Ok(())
+}
+
+/// Catches the signals that would otherwise end this process without stopping its servers. The future returns the name
+/// of the first one that arrives.
+fn catch_interruption() -> std::io::Result<impl Future<Output = &'static str>> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = (!ignores_hangup()).then(|| signal(SignalKind::hangup())).transpose()?;
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => "Ctrl-C",
+            _ = terminate.recv() => "SIGTERM",
+            Some(()) = async { hangup.as_mut()?.recv().await } => "SIGHUP",
+        }
+    })
+}
+
+/// Removes the broker counts for which a process may not open enough files, and returns an explanation for each. Their
+/// failure would say nothing about the deployments.
+fn skip_counts_above_file_limit(broker_counts: &mut Vec<u32>, file_limit: Option<u64>) -> Vec<String> {
+    let Some(limit) = file_limit else { return Vec::new() };
+    let needed = |count: u32| OPEN_FILES_PER_PROCESS + OPEN_FILES_PER_BROKER * u64::from(count);
+    let explain = |count| {
+        format!(
+            "skipped {count} brokers: they need {} open files, but the limit is {limit}; raise it (ulimit -Hn)",
+            needed(count)
+        )
+    };
+    broker_counts.extract_if(.., |count| needed(*count) > limit).map(explain).collect()
 }
 
 /// Runs all rounds. The two mqcontainer deployments alternate, so that background activity on the machine affects both.
@@ -210,13 +252,15 @@ fn check_disk_space(env: &Env, quick: bool) -> Result<(), Error> {
 #[derive(Serialize)]
 struct JsonOutput<'a> {
     verdict: &'a [Answer],
+    curve: &'a [Answer],
     #[serde(flatten)]
     report: &'a Report,
 }
 
 fn write_output_files(env: &Env, dir: &Path, report: &Report, markdown: &str) -> Result<(), Error> {
-    let json =
-        serde_json::to_string_pretty(&JsonOutput { verdict: &verdict(report), report }).unwrap_or_default() + "\n";
+    let curve = CURVE_QUESTIONS.map(|question| curve(report, question)).concat();
+    let output = JsonOutput { verdict: &verdict(report), curve: &curve, report };
+    let json = serde_json::to_string_pretty(&output).unwrap_or_default() + "\n";
     for (name, content) in OUTPUT_FILES.iter().zip([markdown, &json, &chart::svg(report)]) {
         let path = dir.join(name);
         let write_error = |source| Error::Write { path: path.display().to_string(), source };

@@ -40,7 +40,7 @@ pub(super) enum Scenario {
     /// A process is killed and started again.
     #[serde(rename = "death")]
     ProcessKill,
-    /// This number of brokers, each loaded with [`CAPACITY_RATE`] messages per second.
+    /// This number of brokers, each loaded with [`CAPACITY_RATE`] messages per second. A process is then killed.
     #[serde(rename = "hosts")]
     BrokerCount(u32),
 }
@@ -116,12 +116,12 @@ impl Comparison {
     pub(super) fn of(one: Spread, other: Spread) -> Comparison {
         if one.rounds.min(other.rounds) < ROUNDS_MIN {
             Comparison::Unknown
-        } else if one.max < other.min {
-            Comparison::Less
-        } else if one.min > other.max {
-            Comparison::More
-        } else {
+        } else if one.overlaps(other) {
             Comparison::NoDifference
+        } else if one.median < other.median {
+            Comparison::Less
+        } else {
+            Comparison::More
         }
     }
 }
@@ -139,6 +139,11 @@ impl Report {
         scenarios.sort();
         scenarios.dedup();
         scenarios
+    }
+
+    /// Returns the broker counts that were tried, from low to high.
+    pub(super) fn broker_counts(&self) -> Vec<Scenario> {
+        self.scenarios(|scenario| matches!(scenario, Scenario::BrokerCount(_)))
     }
 
     fn values(&self, kind: DeploymentKind, scenario: Scenario, metric: BenchMetric) -> Vec<f64> {
@@ -207,6 +212,17 @@ pub(super) mod tests {
             metrics: [(metric, *value)].into(),
         };
         values.iter().enumerate().map(sample).collect()
+    }
+
+    /// Builds the samples of both mqcontainer deployments.
+    pub(in crate::tools::bench::colocated) fn both(
+        scenario: Scenario,
+        metric: BenchMetric,
+        one_process: &[f64],
+        process_each: &[f64],
+    ) -> Vec<Sample> {
+        let one_process = samples(DeploymentKind::OneProcess, scenario, metric, one_process);
+        [one_process, samples(DeploymentKind::ProcessPerBroker, scenario, metric, process_each)].concat()
     }
 
     pub(in crate::tools::bench::colocated) fn report(samples: Vec<Sample>) -> Report {

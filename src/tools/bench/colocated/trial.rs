@@ -123,9 +123,10 @@ impl TrialRunner<'_> {
 
     async fn measure_broker_count(&self, kind: DeploymentKind, broker_count: u32) -> Result<MetricValues, Error> {
         let load = Load { rate: Some(broker_count * CAPACITY_RATE), connections: 1, ..self.full_load() };
-        let brokers = self.start(kind, broker_count).await?;
+        let mut brokers = self.start(kind, broker_count).await?;
         let mut metrics = metrics_from_report(&self.run_send_load(&brokers, load).await?);
         metrics.insert(BenchMetric::StartupSeconds, brokers.startup_time.as_secs_f64());
+        metrics.extend(self.measure_crash_recovery(&mut brokers).await?);
         brokers.stop().await;
         Ok(metrics)
     }

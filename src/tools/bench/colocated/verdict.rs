@@ -1,5 +1,5 @@
 //! The verdict of `bench colocated`: whether one process or a process each is better in memory, in CPU and in the
-//! latency of a quiet broker beside a saturated one.
+//! latency of a quiet broker beside a saturated one. The curve compares them at each broker count.
 
 use serde::Serialize;
 
@@ -15,7 +15,36 @@ pub(super) enum Question {
     Cpu,
     NeighbourP50,
     NeighbourP99,
+    P99,
+    /// The time from the death of a process until its brokers accept sends again.
+    Downtime,
 }
+
+impl Question {
+    fn metric(self) -> BenchMetric {
+        match self {
+            Question::Memory => BenchMetric::MemoryMib,
+            Question::Cpu => BenchMetric::CpuUsPerMessage,
+            Question::NeighbourP50 => BenchMetric::P50Ms,
+            Question::NeighbourP99 | Question::P99 => BenchMetric::P99Ms,
+            Question::Downtime => BenchMetric::DowntimeSeconds,
+        }
+    }
+
+    pub(super) fn subject(self) -> &'static str {
+        match self {
+            Question::Memory => "Memory",
+            Question::Cpu => "CPU",
+            Question::NeighbourP50 => "A neighbor's median latency",
+            Question::NeighbourP99 => "A neighbor's p99 latency",
+            Question::P99 => "The p99 latency",
+            Question::Downtime => "Downtime after a crash",
+        }
+    }
+}
+
+/// What the curve compares at each broker count.
+pub(super) const CURVE_QUESTIONS: [Question; 4] = [Question::Cpu, Question::P99, Question::Memory, Question::Downtime];
 
 /// The better deployment. The serialized names appear in the JSON output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -40,12 +69,9 @@ pub(super) struct Answer {
     pub(super) process_each: Option<Spread>,
 }
 
-/// Answers each question. Memory and CPU are compared at the highest fixed rate, where both deployments do the same
-/// work, and where the CPU time is long enough for the kernel's steps of 10 ms.
-pub(super) fn verdict(report: &Report) -> [Answer; 4] {
-    let rates = report.scenarios(|scenario| matches!(scenario, Scenario::Rate(_)));
-    let load = rates.last().copied().unwrap_or(Scenario::Saturated);
-    let answer = |question, scenario, metric| {
+impl Answer {
+    pub(super) fn new(report: &Report, question: Question, scenario: Scenario) -> Answer {
+        let metric = question.metric();
         let winner = match report.compare_deployments(scenario, metric) {
             Some(Comparison::Less) => Winner::OneProcess,
             Some(Comparison::More) => Winner::ProcessEach,
@@ -55,25 +81,31 @@ pub(super) fn verdict(report: &Report) -> [Answer; 4] {
         let one_process = report.spread(DeploymentKind::OneProcess, scenario, metric);
         let process_each = report.spread(DeploymentKind::ProcessPerBroker, scenario, metric);
         Answer { question, winner, scenario, one_process, process_each }
-    };
+    }
+}
+
+/// Answers the questions about the brokers of `--brokers`. Memory and CPU are compared at the highest fixed rate, where
+/// both deployments do the same work, and where the CPU time is most precise.
+pub(super) fn verdict(report: &Report) -> [Answer; 4] {
+    let rates = report.scenarios(|scenario| matches!(scenario, Scenario::Rate(_)));
+    let load = rates.last().copied().unwrap_or(Scenario::Saturated);
     [
-        answer(Question::Memory, load, BenchMetric::MemoryMib),
-        answer(Question::Cpu, load, BenchMetric::CpuUsPerMessage),
-        answer(Question::NeighbourP50, Scenario::NoisyNeighbour, BenchMetric::P50Ms),
-        answer(Question::NeighbourP99, Scenario::NoisyNeighbour, BenchMetric::P99Ms),
+        Answer::new(report, Question::Memory, load),
+        Answer::new(report, Question::Cpu, load),
+        Answer::new(report, Question::NeighbourP50, Scenario::NoisyNeighbour),
+        Answer::new(report, Question::NeighbourP99, Scenario::NoisyNeighbour),
     ]
+}
+
+/// Answers `question` at each broker count, from low to high.
+pub(super) fn curve(report: &Report, question: Question) -> Vec<Answer> {
+    report.broker_counts().into_iter().map(|scenario| Answer::new(report, question, scenario)).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::results::Sample;
-    use super::super::results::tests::{report, samples};
+    use super::super::results::tests::{both, report};
     use super::*;
-
-    fn both(scenario: Scenario, metric: BenchMetric, one_process: &[f64], process_each: &[f64]) -> Vec<Sample> {
-        let one_process = samples(DeploymentKind::OneProcess, scenario, metric, one_process);
-        [one_process, samples(DeploymentKind::ProcessPerBroker, scenario, metric, process_each)].concat()
-    }
 
     fn cpu_winner(one_process: &[f64], process_each: &[f64]) -> Winner {
         let samples = both(Scenario::Rate(500), BenchMetric::CpuUsPerMessage, one_process, process_each);
