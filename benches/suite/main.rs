@@ -7,7 +7,7 @@
 //! drivers/    load programs that use the Java and Go clients
 //! steal.rs    whether a part is published or repeated
 //! results.rs  the samples and their JSON file
-//! render.rs   the tables and charts of the results page
+//! render.rs   the tables and charts of the results page; render_curve.rs has those by number of brokers
 //! ```
 
 #![allow(clippy::disallowed_methods, reason = "a benchmark uses the real clock, files and processes")]
@@ -16,6 +16,7 @@ mod harness;
 mod options;
 mod parts;
 mod render;
+mod render_curve;
 mod results;
 mod steal;
 mod suite;

@@ -9,6 +9,7 @@ use mqcontainer::bench::stats::{Spread, median};
 
 use crate::Result;
 use crate::parts::{HEADLINE, PARTS, Part};
+use crate::render_curve;
 use crate::results::{FAILED, Results, Row, Run, THROUGHPUT, format_number};
 use crate::suite::PREVIOUS;
 
@@ -57,13 +58,14 @@ fn distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
 pub fn publish(results: &Results, dir: &Path) -> Result {
     for part in PARTS {
         let mut section = table(results, part.name);
-        if let Some(run) = results.runs.get(part.name).filter(|_| !part.charted.is_empty()) {
-            fs::write(dir.join(format!("{}.svg", part.name)), draw_chart(results, part, run))?;
+        if let Some(svg) = chart_of(results, part) {
+            fs::write(dir.join(format!("{}.svg", part.name)), svg)?;
             section = format!("![{}]({}.svg)\n\n{section}", part.title, part.name);
         }
         replace_section(&dir.join("README.md"), part.name, &section)?;
     }
     if dir.ends_with("docs/benchmarks") {
+        replace_section(&dir.join("../../README.md"), "sharing", &render_curve::ratios(results))?;
         replace_section(&dir.join("../../README.md"), "headline", &headline(results))?;
     }
     Ok(())
@@ -120,6 +122,15 @@ fn format_cell(samples: &[f64]) -> String {
     let Some(Spread { median, min, max, .. }) = Spread::from_values(samples) else { return "-".to_owned() };
     let [median, min, max] = [median, min, max].map(format_number);
     if samples.len() == 1 { median } else { format!("{median} ({min} to {max})") }
+}
+
+/// Returns the chart of a part, unless it has none or was not measured.
+fn chart_of(results: &Results, part: &Part) -> Option<String> {
+    let run = results.runs.get(part.name)?;
+    if part.name == crate::parts::curve::NAME {
+        return Some(render_curve::chart(results, part.title, conditions(run)));
+    }
+    (!part.charted.is_empty()).then(|| draw_chart(results, part, run))
 }
 
 fn draw_chart(results: &Results, part: &Part, run: &Run) -> String {

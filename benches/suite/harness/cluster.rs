@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
@@ -17,7 +18,7 @@ use tempfile::TempDir;
 use super::connection::{Connection, request_with_fields};
 use super::driver::Driver;
 use super::generator::{self, Generator, UNTIL_DONE};
-use super::process::{Processes, free_port, loopback};
+use super::process::{PortLease, Processes, loopback};
 use super::{Contender, Load, Measurement, Pulls, Server, files, toolchain, wait_for};
 use crate::Result;
 
@@ -46,7 +47,19 @@ pub enum Replication {
     None,
     /// A master that waits for one slave.
     MasterSlave,
+    /// Groups of three members.
     Dledger,
+}
+
+impl Replication {
+    /// Returns the number of brokers that share a name. They have consecutive indexes.
+    pub fn group_size(self) -> usize {
+        match self {
+            Replication::None => 1,
+            Replication::MasterSlave => 2,
+            Replication::Dledger => 3,
+        }
+    }
 }
 
 /// The description of a cluster. When a plan is itself the [`Contender`] (one of the servers being compared), each
@@ -56,7 +69,8 @@ pub struct Plan {
     pub name: String,
     pub program: Program,
     pub brokers: usize,
-    pub has_process_per_broker: bool,
+    /// The number of processes. The brokers are assigned to them in turn.
+    pub processes: usize,
     pub replication: Replication,
     /// Further lines for each broker's `.conf` file.
     pub broker_conf: String,
@@ -78,7 +92,7 @@ impl Plan {
             name: name.to_owned(),
             program: Program::Mqcontainer(mqcontainer.to_owned()),
             brokers: 1,
-            has_process_per_broker: false,
+            processes: 1,
             replication: Replication::None,
             broker_conf: String::new(),
             container_toml: String::new(),
@@ -93,21 +107,43 @@ impl Plan {
         matches!(self.program, Program::Java { .. })
     }
 
+    pub fn groups(&self) -> usize {
+        self.brokers / self.replication.group_size()
+    }
+
+    /// Returns the indexes of the brokers in a group.
+    pub fn members(&self, group: usize) -> Range<usize> {
+        let size = self.replication.group_size();
+        group * size..(group + 1) * size
+    }
+
+    /// Returns the indexes of the brokers in a process.
+    pub fn brokers_in(&self, process: usize) -> impl Iterator<Item = usize> {
+        (process..self.brokers).step_by(self.processes)
+    }
+
+    /// Returns the ID of the member that should lead a group. Several DLedger groups spread their leaders evenly.
+    pub fn preferred_leader(&self, group: usize) -> Option<usize> {
+        (self.replication == Replication::Dledger && self.groups() > 1).then(|| group % self.replication.group_size())
+    }
+
     pub fn start(&self) -> Result<Cluster> {
-        let namesrv_port = free_port()?;
+        let port_lease = PortLease::default();
+        let namesrv_port = port_lease.next()?;
         let cluster = Cluster {
             plan: self.clone(),
             namesrv: loopback(namesrv_port),
             brokers: Processes::default(),
             namesrv_process: Processes::default(),
-            ports: (0..self.brokers).map(|_| free_port()).collect::<Result<_>>()?,
+            ports: (0..self.brokers).map(|_| port_lease.next()).collect::<Result<_>>()?,
+            port_lease,
             start_seconds: Cell::new(0.0),
             name_count: Cell::new(0),
             backlog_topic: RefCell::default(),
             java_producer: RefCell::default(),
             dir: files::temporary_dir()?,
         };
-        let toml = deployment::namesrv(free_port()?, namesrv_port, cluster.dir.path());
+        let toml = deployment::namesrv(cluster.port_lease.next()?, namesrv_port, cluster.dir.path());
         let mut command = mqcontainer_command(&self.namesrv_program, &cluster.write("namesrv.toml", &toml)?);
         cluster.namesrv_process.start("namesrv", cluster.dir.path(), &mut command)?;
         cluster.start_brokers()?;
@@ -130,6 +166,8 @@ pub struct Cluster {
     namesrv_process: Processes,
     /// The `listenPort` of each broker.
     ports: Vec<u16>,
+    /// Declared after the processes, so that they end before their ports are reused.
+    port_lease: PortLease,
     /// The time from the latest start of the brokers until all were registered.
     pub start_seconds: Cell<f64>,
     /// The number of calls of `unused_name`.
@@ -146,10 +184,8 @@ impl Cluster {
     pub fn start_brokers(&self) -> Result {
         // Earlier registrations would make the new brokers seem ready.
         self.await_registrations(|info| info.broker_addr_table.is_empty())?;
-        let confs: Vec<PathBuf> = (0..self.plan.brokers).map(|index| self.write_conf(index)).collect::<Result<_>>()?;
-        let per_process = if self.plan.has_process_per_broker { 1 } else { confs.len() };
         let commands: Vec<Command> =
-            confs.chunks(per_process).map(|confs| self.command(confs)).collect::<Result<_>>()?;
+            (0..self.plan.processes).map(|index| self.command(index)).collect::<Result<_>>()?;
         let started_at = Instant::now();
         for (index, mut command) in commands.into_iter().enumerate() {
             self.brokers.start(&format!("server-{index}"), self.dir.path(), &mut command)?;
@@ -247,10 +283,16 @@ impl Cluster {
 
     fn await_brokers(&self) -> Result {
         self.await_registrations(|info| {
-            let groups = || info.broker_addr_table.values().map(|group| &group.broker_addrs);
-            groups().map(|group| group.len()).sum::<usize>() == self.plan.brokers
-                && groups().all(|group| group.contains_key(&BrokerId::MASTER.0))
+            info.broker_addr_table.values().map(|group| group.broker_addrs.len()).sum::<usize>() == self.plan.brokers
+                && (0..self.plan.groups()).all(|group| self.has_planned_master(info, group))
         })
+    }
+
+    fn has_planned_master(&self, info: &ClusterInfo, group: usize) -> bool {
+        let registered = info.broker_addr_table.get(&broker_name(group));
+        let Some(master) = registered.and_then(|data| data.broker_addrs.get(&BrokerId::MASTER.0)) else { return false };
+        let ports = &self.ports[self.plan.members(group)];
+        self.plan.preferred_leader(group).is_none_or(|id| *master == loopback(ports[id]))
     }
 
     fn await_registrations(&self, condition: impl Fn(&ClusterInfo) -> bool) -> Result {
@@ -265,22 +307,27 @@ impl Cluster {
 
     /// Writes a broker's `.conf` file, which both programs can read.
     fn write_conf(&self, index: usize) -> Result<PathBuf> {
-        let (name, id) = if self.plan.replication == Replication::None { (index, 0) } else { (0, index) };
+        let group = index / self.plan.replication.group_size();
+        let id = index % self.plan.replication.group_size();
+        let name = broker_name(group);
         let replication = match self.plan.replication {
             Replication::None => String::new(),
             Replication::MasterSlave => {
-                let role = if index == 0 { "SYNC_MASTER" } else { "SLAVE" };
+                let role = if id == 0 { "SYNC_MASTER" } else { "SLAVE" };
                 format!("brokerRole={role}\ntotalReplicas=2\ninSyncReplicas=2\n")
             }
             Replication::Dledger => {
-                let peers = self.ports.iter().enumerate().map(|(id, port)| format!("n{id}-{}", loopback(port + 1)));
+                let ports = &self.ports[self.plan.members(group)];
+                let peers = ports.iter().enumerate().map(|(id, port)| format!("n{id}-{}", loopback(port + 1)));
                 let peers = peers.collect::<Vec<_>>().join(";");
-                format!("enableDLegerCommitLog=true\ndLegerGroup=broker-0\ndLegerPeers={peers}\ndLegerSelfId=n{id}\n")
+                let leader = self.plan.preferred_leader(group).map(|id| format!("preferredLeaderId=n{id}\n"));
+                format!("enableDLegerCommitLog=true\ndLegerGroup={name}\ndLegerPeers={peers}\ndLegerSelfId=n{id}\n")
+                    + &leader.unwrap_or_default()
             }
         };
         let bind = if self.plan.is_java() { "bindAddress=127.0.0.1\n" } else { "" };
         let broker = deployment::Broker {
-            name: &format!("broker-{name}"),
+            name: &name,
             id,
             port: self.ports[index],
             namesrv: &self.namesrv,
@@ -290,9 +337,13 @@ impl Cluster {
         self.write(&format!("broker-{index}.conf"), &broker.conf())
     }
 
-    /// Returns the command of a process that runs the brokers `confs`.
-    fn command(&self, confs: &[PathBuf]) -> Result<Command> {
-        let (port, home) = (free_port()?, self.dir.path());
+    /// Writes the configuration of the process with this index, and returns the command that starts it.
+    pub(super) fn command(&self, process: usize) -> Result<Command> {
+        let confs: Vec<PathBuf> =
+            self.plan.brokers_in(process).map(|broker| self.write_conf(broker)).collect::<Result<_>>()?;
+        let confs = confs.as_slice();
+        let port = self.port_lease.next()?;
+        let home = self.dir.path();
         Ok(match (&self.plan.program, confs) {
             (Program::Mqcontainer(program), _) => {
                 let toml = deployment::container(port, &self.namesrv, confs, None) + &self.plan.container_toml;
@@ -314,6 +365,10 @@ impl Cluster {
         fs::write(&path, text)?;
         Ok(path)
     }
+}
+
+fn broker_name(group: usize) -> String {
+    format!("broker-{group}")
 }
 
 fn mqcontainer_command(program: &Path, config: &Path) -> Command {

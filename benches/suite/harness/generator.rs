@@ -50,6 +50,13 @@ impl Generator {
         Ok(Generator { child, report })
     }
 
+    /// Ends the load without a result.
+    pub fn abort(mut self) -> Result {
+        self.child.kill()?;
+        self.child.wait()?;
+        Ok(())
+    }
+
     /// Waits for the end of the load.
     pub fn finish(self) -> Result<Measurement> {
         let output = self.child.wait_with_output()?;

@@ -2,6 +2,7 @@
 
 pub mod cluster;
 pub mod connection;
+pub mod crash;
 pub mod driver;
 pub mod files;
 pub mod generator;
@@ -9,6 +10,7 @@ pub mod machine;
 pub mod minio;
 pub mod peer;
 pub mod process;
+pub mod steady_load;
 pub mod toolchain;
 
 use std::io::{Read, Write};

@@ -4,9 +4,11 @@ use std::cell::RefCell;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use mqcontainer::env::{ChildProcess, ProcessUsage, claim_port};
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::wait_for;
 use crate::Result;
@@ -56,6 +58,18 @@ impl Processes {
     /// Kills the processes, as in a crash.
     pub fn kill(&self) {
         self.0.take();
+    }
+
+    /// Kills the processes with these IDs, and signals all of them before it waits for the first.
+    pub fn kill_together(&self, pids: &[u32]) -> Result {
+        // The ID of a process that has exited may belong to another one by now.
+        self.ensure_running()?;
+        let killed: Vec<ChildProcess> =
+            self.0.borrow_mut().extract_if(.., |child| pids.contains(&child.pid())).collect();
+        for child in &killed {
+            kill_process(Pid::from_raw(child.pid().try_into()?).ok_or("a process has the ID 0")?, Signal::KILL)?;
+        }
+        Ok(())
     }
 
     pub fn cpu_seconds(&self) -> Result<f64> {
@@ -115,6 +129,30 @@ pub fn last_lines(text: &str) -> String {
 /// Reserves a broker's port, together with its fast port (minus 2) and its HA port (plus 1).
 pub fn free_port() -> Result<u16> {
     Ok(claim_port(&[-2, 0, 1])?)
+}
+
+/// The ports of finished leases.
+static RETURNED_PORTS: Mutex<Vec<u16>> = Mutex::new(Vec::new());
+
+/// Ports that are returned for reuse on drop. A reservation holds open files until the suite exits, and the rounds with
+/// many brokers would otherwise use up both the files and the ports.
+#[derive(Default)]
+pub struct PortLease(RefCell<Vec<u16>>);
+
+impl PortLease {
+    /// Adds a port like that of [`free_port`].
+    pub fn next(&self) -> Result<u16> {
+        let returned = RETURNED_PORTS.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let port = returned.map_or_else(free_port, Ok)?;
+        self.0.borrow_mut().push(port);
+        Ok(port)
+    }
+}
+
+impl Drop for PortLease {
+    fn drop(&mut self) {
+        RETURNED_PORTS.lock().unwrap_or_else(PoisonError::into_inner).append(self.0.get_mut());
+    }
 }
 
 pub fn loopback(port: u16) -> String {

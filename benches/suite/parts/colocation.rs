@@ -1,4 +1,4 @@
-//! Should brokers share a process? Compares eight brokers in one process with a process each.
+//! How do eight brokers in one process compare with a process each when they are idle or saturated?
 
 use mqcontainer::env::ChildPriority;
 
@@ -11,7 +11,6 @@ use crate::suite::{Column, Suite};
 
 const BROKERS: usize = 8;
 const IDLE: &str = "Idle";
-const FIXED_RATE: &str = "500 messages/s each";
 const SATURATED: &str = "Saturated";
 const BROKER_ALONE: &str = "One broker alone";
 const BESIDE_NEIGHBOR: &str = "Beside a saturated neighbor";
@@ -19,8 +18,8 @@ const BESIDE_NEIGHBOR: &str = "Beside a saturated neighbor";
 /// The workload and metric of each panel of the chart.
 pub const CHARTED: &[(&str, &str)] = &[
     (IDLE, MEMORY),
-    (FIXED_RATE, CPU),
     (SATURATED, CPU),
+    (SATURATED, THROUGHPUT),
     (BROKER_ALONE, P99),
     (BESIDE_NEIGHBOR, P50),
     (BESIDE_NEIGHBOR, P99),
@@ -29,7 +28,7 @@ pub const CHARTED: &[(&str, &str)] = &[
 pub fn run(suite: &Suite) -> Result {
     let shared = suite.plan("One process");
     let mut separate = suite.plan("A process each");
-    separate.has_process_per_broker = true;
+    separate.processes = BROKERS;
     let java = suite.java_plan().map(|mut plan| {
         plan.name = "Java's BrokerContainer".to_owned();
         plan
@@ -59,9 +58,6 @@ fn apply_loads(cluster: &Cluster, column: &Column, seconds: f64, probe_priority:
     // The first message of a queue creates its files.
     cluster.run_generator(&format!("send --messages 1000 {}", generator::UNTIL_DONE))?;
     cluster.brokers.await_idle()?;
-    // Two connections to each broker make 16 in all, as in the other parts.
-    let paced = cluster.run_generator(&send(Load::FixedRate(500 * BROKERS as u32), seconds, "--connections 2"))?;
-    column.record_load(FIXED_RATE, &[CPU, P99], &paced);
 
     // The probe is a light load on broker-0. It measures latency, first alone and then while broker-1 is saturated.
     // Real-time priority keeps the probe's own wait for a core out of that latency.
@@ -79,6 +75,7 @@ fn apply_loads(cluster: &Cluster, column: &Column, seconds: f64, probe_priority:
     column.record(BESIDE_NEIGHBOR, "p99 as a multiple of that alone", beside.p99_millis / alone.p99_millis);
     column.record_load("That neighbor", &[THROUGHPUT], &flood);
 
+    // Two connections to each broker make 16 in all, as in the other parts.
     let saturated = cluster.run_generator(&send(Load::Saturated, seconds, "--connections 2"))?;
     column.record_load(SATURATED, &[CPU, THROUGHPUT], &saturated);
     column.record(SATURATED, MEMORY, cluster.brokers.memory_mib()?);

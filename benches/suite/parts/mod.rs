@@ -2,10 +2,11 @@
 
 mod access;
 mod archive;
-mod brokers;
 mod colocation;
 mod consume;
 mod consumers;
+pub mod curve;
+mod hosts;
 mod light_queues;
 mod pop_and_transactions;
 mod proxy;
@@ -24,7 +25,7 @@ pub struct Part {
     pub run: fn(&Suite) -> Result,
     /// The title of the chart.
     pub title: &'static str,
-    /// The workload and metric of each panel of the chart. Most parts have none.
+    /// The workload and metric of each panel of a bar chart. Most parts have none.
     pub charted: &'static [(&'static str, &'static str)],
 }
 
@@ -37,10 +38,11 @@ pub const PARTS: &[Part] = &[
     Part { name: "consume", run: consume::run, title: "Draining a backlog", charted: consume::CHARTED },
     without_chart("archive", archive::run),
     without_chart("access", access::run),
+    Part { name: curve::NAME, run: curve::run, title: "One process and a process each", charted: &[] },
+    without_chart("hosts", hosts::run),
     Part { name: "colocation", run: colocation::run, title: "Eight brokers", charted: colocation::CHARTED },
     without_chart("topics", topics::run),
     without_chart("consumers", consumers::run),
-    without_chart("brokers", brokers::run),
     without_chart("light-queues", light_queues::run),
     without_chart("replication", replication::run),
     without_chart("proxy", proxy::run),

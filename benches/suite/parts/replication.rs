@@ -17,7 +17,7 @@ pub fn run(suite: &Suite) -> Result {
     let plans = plans.map(|(name, brokers, replication, conf)| {
         let mut plan = suite.plan(name);
         (plan.brokers, plan.replication, plan.broker_conf) = (brokers, replication, conf.to_owned());
-        plan.has_process_per_broker = true;
+        plan.processes = brokers;
         plan
     });
     suite.measure_in_rounds(&plans, |plan, column| {
