@@ -8,6 +8,7 @@ pub mod archive;
 pub mod child;
 pub mod consumer;
 pub mod faulty_disk;
+pub mod grpc;
 pub mod light_queues;
 pub mod minio;
 pub mod namespaces;

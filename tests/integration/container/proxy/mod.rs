@@ -3,7 +3,6 @@
 
 mod acting_master;
 mod bad_input;
-pub mod client;
 mod compression;
 mod consuming;
 mod error_texts;
@@ -25,12 +24,9 @@ use mqcontainer::protocol::headers::topic_admin::CreateTopicRequest;
 use mqcontainer::{Configuration, Container};
 use serde_json::Value;
 
+pub use crate::support::grpc::{self as client, GROUP, TOPIC};
 use crate::support::{TestClient, TestContainer, broker_table, free_port, until};
 use client::Client;
-
-/// The topic that all Proxy tests use. `GROUP` is their consumer group.
-pub const TOPIC: &str = "orders";
-pub const GROUP: &str = "billing";
 
 /// Lowers the Proxy's minimum polling and invisible times, so that tests can choose short waits.
 pub const NO_MINIMUM_TIMEOUTS: &str =

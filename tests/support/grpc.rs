@@ -13,8 +13,11 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::{GROUP, TOPIC};
-use crate::support::DEADLINE;
+use super::DEADLINE;
+
+/// The topic that all Proxy tests use. `GROUP` is their consumer group.
+pub const TOPIC: &str = "orders";
+pub const GROUP: &str = "billing";
 
 /// One hour in milliseconds, used as an invisible time that never expires during a test.
 pub const HOUR: i64 = 3_600_000;
