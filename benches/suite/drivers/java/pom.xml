@@ -17,7 +17,7 @@
     <profile>
       <id>rocketmq</id>
       <properties>
-        <bench.driver>RocketMqDriver.java</bench.driver>
+        <bench.driver>RocketMq*.java</bench.driver>
       </properties>
       <dependencies>
         <dependency>
@@ -30,13 +30,27 @@
     <profile>
       <id>grpc</id>
       <properties>
-        <bench.driver>GrpcDriver.java</bench.driver>
+        <bench.driver>Grpc*.java</bench.driver>
       </properties>
       <dependencies>
         <dependency>
           <groupId>org.apache.rocketmq</groupId>
           <artifactId>rocketmq-client-java</artifactId>
           <version>5.2.0</version>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
+      <id>proxy</id>
+      <properties>
+        <!-- Only a server: the clients of the profile grpc call it. -->
+        <bench.driver>Driver.java</bench.driver>
+      </properties>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.rocketmq</groupId>
+          <artifactId>rocketmq-proxy</artifactId>
+          <version>5.5.0</version>
         </dependency>
       </dependencies>
     </profile>
@@ -65,6 +79,7 @@
         <configuration>
           <includes>
             <include>Driver.java</include>
+            <include>ApplicationDriver.java</include>
             <include>${bench.driver}</include>
           </includes>
         </configuration>

@@ -1,4 +1,5 @@
 import java.io.BufferedReader;
+import java.io.InputStream;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
 import java.net.InetAddress;
@@ -44,27 +45,47 @@ abstract class Driver {
 
     abstract void run(String load, double seconds, long amount) throws Exception;
 
-    /** Serves the suite at the given port, and exits when the suite disconnects or a load throws an exception. */
+    /** Directs the following loads to a topic of the server at {@code address}. Only some drivers can change servers. */
+    void use(String address, String topic) throws Exception {
+        throw new UnsupportedOperationException("this driver has a fixed server");
+    }
+
+    /**
+     * Serves the suite at the given port, or the standard input if the port is "-". Exits when the requests end or a load
+     * throws an exception.
+     */
     final void serve(String port) {
         new Random(1).nextBytes(BODY);
-        try (Socket socket = new Socket(InetAddress.getLoopbackAddress(), Integer.parseInt(port))) {
-            socket.setTcpNoDelay(true);
-            BufferedReader requests = new BufferedReader(new InputStreamReader(socket.getInputStream()));
-            PrintStream responses = new PrintStream(socket.getOutputStream(), true);
-            for (String line; (line = requests.readLine()) != null; ) {
-                String[] words = line.split(" ");
-                messages.set(0);
-                failed.set(0);
-                latencyCount.set(0);
-                long start = System.nanoTime();
-                run(words[0], Double.parseDouble(words[1]), Long.parseLong(words[2]));
-                long elapsed = System.nanoTime() - start;
-                responses.println(messages + " " + failed + " " + elapsed + " " + percentiles());
+        try {
+            if (port.equals("-")) {
+                serve(System.in, System.out);
+            } else {
+                Socket socket = new Socket(InetAddress.getLoopbackAddress(), Integer.parseInt(port));
+                socket.setTcpNoDelay(true);
+                serve(socket.getInputStream(), new PrintStream(socket.getOutputStream(), true));
             }
         } catch (Throwable error) {
             error.printStackTrace();
         }
         Runtime.getRuntime().halt(0);
+    }
+
+    private void serve(InputStream input, PrintStream responses) throws Exception {
+        BufferedReader requests = new BufferedReader(new InputStreamReader(input));
+        for (String line; (line = requests.readLine()) != null; ) {
+            String[] words = line.split(" ");
+            messages.set(0);
+            failed.set(0);
+            latencyCount.set(0);
+            long start = System.nanoTime();
+            if (words[0].equals("use")) {
+                use(words[1], words[2]);
+            } else {
+                run(words[0], Double.parseDouble(words[1]), Long.parseLong(words[2]));
+            }
+            long elapsed = System.nanoTime() - start;
+            responses.println(messages + " " + failed + " " + elapsed + " " + percentiles());
+        }
     }
 
     private String percentiles() {
@@ -145,22 +166,34 @@ abstract class Driver {
         }
     }
 
-    /** Latency counts from the due time. As in `mqcontainer bench`, oversleeping that time does not count. */
-    private boolean timeCall(Call call, int thread, long due) {
+    /**
+     * Sleeps until {@code due}, and returns the time from which latency counts. That is the due time, except that, as in
+     * `mqcontainer bench`, oversleeping it does not count.
+     */
+    static long awaitDue(long due) {
         long start = due;
         for (long now = System.nanoTime(); now < due; start = now = System.nanoTime()) {
             LockSupport.parkNanos(due - now);
         }
+        return start;
+    }
+
+    final void recordLatencySince(long start) {
+        int index = latencyCount.getAndIncrement();
+        if (index < latencyNanos.length) {
+            latencyNanos[index] = System.nanoTime() - start;
+        }
+    }
+
+    private boolean timeCall(Call call, int thread, long due) {
+        long start = awaitDue(due);
         try {
             int count = call.run(thread);
             if (count < 0) {
                 return false;
             }
             messages.addAndGet(count);
-            int index = latencyCount.getAndIncrement();
-            if (index < latencyNanos.length) {
-                latencyNanos[index] = System.nanoTime() - start;
-            }
+            recordLatencySince(start);
         } catch (Exception error) {
             recordFailure(error);
         }
