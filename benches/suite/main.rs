@@ -1,17 +1,20 @@
 //! The benchmark suite. It measures everything in docs/benchmarks/README.md; docs/benchmarks/method.md explains how.
 //!
 //! ```text
-//! parts/      one file per question: starts servers, applies loads in alternating rounds, records samples
-//! suite.rs    what the parts share: the rounds, the warm-up, and the servers that are slow to warm up
-//! harness/    starts and measures mqcontainer, Java, Kafka and NATS
-//! drivers/    load programs that use the Java and Go clients
-//! steal.rs    whether a part is published or repeated
-//! results.rs  the samples and their JSON file
-//! render.rs   the tables and charts of the results page
+//! parts/         one file per question: starts servers, applies loads in alternating rounds, records samples
+//! suite.rs       what the parts share: the rounds, the warm-up, and the servers that are slow to warm up
+//! harness/       starts and measures mqcontainer, Java, Kafka and NATS
+//! drivers/       load programs that use the Java and Go clients
+//! steal.rs       whether a part is published or repeated
+//! comparison.rs  whether this build is slower than the previous release
+//! results.rs     the samples and their JSON file
+//! render.rs      the tables and charts of the results page
+//! verdicts.rs    the table and the summary of the comparison with the previous release
 //! ```
 
 #![allow(clippy::disallowed_methods, reason = "a benchmark uses the real clock, files and processes")]
 
+mod comparison;
 mod harness;
 mod options;
 mod parts;
@@ -19,16 +22,18 @@ mod render;
 mod results;
 mod steal;
 mod suite;
+mod verdicts;
 
 use std::process::ExitCode;
 use std::time::Instant;
 
 use harness::machine;
 use options::Options;
-use parts::{PARTS, Part};
+use parts::{PARTS, Part, regression};
 use results::{Results, Row, Run};
 use steal::{ATTEMPTS_MAX, Decision, STEAL_PERCENT_MAX};
 use suite::{Recorded, Suite};
+use verdicts::Verdicts;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -60,6 +65,7 @@ fn run(options: &Options) -> Result {
     mqcontainer::env::raise_file_limit();
     let mut suite = Suite::new(options.clone());
     let (mut summary, mut has_failures) = (String::new(), false);
+    let mut has_regression = false;
     for part in parts {
         let Some((run, rows)) = run_until_undisturbed(&mut suite, part, &revision, &mut summary)? else {
             has_failures = true;
@@ -71,6 +77,11 @@ fn run(options: &Options) -> Result {
         }
         results.replace(part.name, run, rows);
         println!("## {}\n\n{}", part.name, render::table(&results, part.name));
+        if part.name == regression::NAME {
+            let verdicts = Verdicts::new(&results);
+            summary += &verdicts.summary();
+            has_regression |= verdicts.has_regression();
+        }
         if !options.smoke {
             results.save(&options.out)?;
             render::publish(&results, &options.out)?;
@@ -78,7 +89,9 @@ fn run(options: &Options) -> Result {
     }
     print!("{summary}");
     eprintln!("All parts have run. Removing the temporary stores, which can take minutes.");
-    if has_failures {
+    if has_regression {
+        Err("this build is slower than the previous release, as the summary says".into())
+    } else if has_failures {
         Err("some measurements failed or were discarded, as the summary says; the others are complete".into())
     } else {
         Ok(())
@@ -119,12 +132,17 @@ fn run_part(suite: &Suite, part: &Part, revision: &str) -> Result<(Run, Vec<Row>
     let (started_at, ticks) = (Instant::now(), machine::CpuTicks::now()?);
     suite.ok_or_report(part.name, (part.run)(suite));
     let Recorded { rows, failures, notes } = suite.finish_part(part.name);
+    let (rounds, round_seconds) = if part.name == regression::NAME {
+        (regression::PAIRS_PER_BLOCK, regression::ROUND_SECONDS)
+    } else {
+        (suite.options.rounds, suite.options.seconds)
+    };
     let run = Run {
         revision: revision.to_owned(),
         date: chrono::Utc::now().format("%Y-%m-%d").to_string(),
         machine: machine::description()?,
-        rounds: suite.options.rounds,
-        round_seconds: suite.options.seconds,
+        rounds,
+        round_seconds,
         steal_percent: ticks.steal_percent_since()?,
         minutes: started_at.elapsed().as_secs_f64() / 60.0,
         failures,

@@ -23,9 +23,15 @@ pub struct Options {
     /// The binary whose `bench` command generates the load. Default: --server
     #[arg(long, value_name = "FILE", value_parser = parse_file)]
     pub generator: Option<PathBuf>,
-    /// An earlier release, which gets its own column in the parts send and consume
+    /// An earlier release, with which the parts regression and everyday compare --server
     #[arg(long, value_name = "FILE", value_parser = parse_file)]
     pub previous: Option<PathBuf>,
+    /// The loads of the part regression. Default: all
+    #[arg(long, value_name = "LOAD", value_delimiter = ',')]
+    pub loads: Vec<ComparedLoad>,
+    /// The time limit of the part regression, which its loads share. That part ignores --rounds and --seconds
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..))]
+    pub minutes: u32,
     /// Servers to leave out. Java and Kafka need java and mvn, NATS needs go, and the part archive needs minio
     #[arg(long, value_name = "SERVER", value_delimiter = ',')]
     pub without: Vec<OtherServer>,
@@ -52,9 +58,21 @@ pub struct Options {
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
 pub enum OtherServer {
     Java,
+    JavaProxy,
     Kafka,
     Nats,
     Minio,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+pub enum ComparedLoad {
+    Synchronous,
+    Saturated,
+    Batches,
+    Drain,
+    Asynchronous,
+    EverydayRemoting,
+    EverydayGrpc,
 }
 
 impl Options {

@@ -8,12 +8,18 @@ use mqcontainer::bench::chart::{self, BarPanel, Chart, LegendEntry};
 use mqcontainer::bench::stats::{Spread, median};
 
 use crate::Result;
-use crate::parts::{HEADLINE, PARTS, Part};
-use crate::results::{FAILED, Results, Row, Run, THROUGHPUT, format_number};
-use crate::suite::PREVIOUS;
+use crate::parts::{self, HEADLINE, PARTS, Part, regression};
+use crate::results::{CPU, FAILED, Results, Row, Run, THROUGHPUT, format_number};
+use crate::verdicts::Verdicts;
 
-const COLOURS: [&str; 6] =
-    [chart::BLUE, chart::LIGHT_BLUE, chart::ORANGE, chart::GREEN, chart::GREY, chart::LIGHT_GREEN];
+/// Returns a server's colour. The light blue of the second column is for another arrangement of mqcontainer.
+fn colour(column: usize, server: &str) -> &'static str {
+    const BY_COLUMN: [&str; 6] =
+        [chart::BLUE, chart::LIGHT_BLUE, chart::ORANGE, chart::GREEN, chart::GREY, chart::LIGHT_GREEN];
+    const BY_PRODUCT: [(&str, &str); 3] = [("Java", chart::ORANGE), ("NATS", chart::GREEN), ("Kafka", chart::GREY)];
+    let product = BY_PRODUCT.iter().find(|(name, _)| server.starts_with(name));
+    product.map_or(BY_COLUMN[column % BY_COLUMN.len()], |(_, colour)| colour)
+}
 
 /// The results of one part of the suite, arranged with a column per server and a line per workload and metric. A
 /// `question` is the name of a part.
@@ -84,36 +90,71 @@ fn table_header(servers: &[&str]) -> String {
     format!("| | {} |\n|---|{}\n", servers.join(" | "), "---|".repeat(servers.len()))
 }
 
-/// Returns the README's table, which has only medians.
+/// Returns the README's table. It has only medians, with two significant digits, because rounds often differ by a third.
 fn headline(results: &Results) -> String {
-    let mut servers = Grid::new(results, "send").servers;
-    servers.retain(|server| *server != PREVIOUS);
+    let servers = Grid::new(results, "send").servers;
     let mut text = table_header(&servers);
     for (label, question, line) in HEADLINE {
         let grid = Grid { servers: servers.clone(), ..Grid::new(results, question) };
-        let medians = grid.cells(*line).map(|samples| median(samples.to_vec()).map_or("-".to_owned(), format_number));
+        let medians = grid.cells(*line).map(|samples| median(samples.to_vec()).map_or("-".to_owned(), two_digits));
         text += &format!("| {label} | {} |\n", medians.collect::<Vec<_>>().join(" | "));
     }
     text
 }
 
+/// Formats a number with two significant digits.
+fn two_digits(value: f64) -> String {
+    let rounded: f64 = format!("{value:.1e}").parse().unwrap_or(value);
+    match rounded {
+        10.0.. => format_number(rounded),
+        1.0.. => format!("{rounded:.1}"),
+        0.1.. => format!("{rounded:.2}"),
+        _ => rounded.to_string(),
+    }
+}
+
 /// Returns the Markdown table of the part named `question`, followed by the conditions of its measurement.
 pub fn table(results: &Results, question: &str) -> String {
     let Some(run) = results.runs.get(question) else { return "Not measured.\n".to_owned() };
+    let text =
+        if question == regression::NAME { Verdicts::new(results).table() } else { grid_table(results, question) };
+    let incomplete = if run.failures.is_empty() { "" } else { " Some measurements failed; see results.json." };
+    let notes: String = run.notes.iter().map(|note| format!(" {note}")).collect();
+    format!("{text}\n<sub>{}{notes}{incomplete}</sub>\n", conditions(run, question))
+}
+
+fn grid_table(results: &Results, question: &str) -> String {
     let grid = Grid::new(results, question);
     let mut text = table_header(&grid.servers);
     for &(workload, metric) in &grid.lines {
-        let cells: Vec<String> = grid.cells((workload, metric)).map(format_cell).collect();
-        text += &format!("| {workload}: {metric} | {} |\n", cells.join(" | "));
+        let cells = grid.cells((workload, metric));
+        let baseline = parts::baseline(question, workload).and_then(|workload| grid.cells((&workload, metric)).next());
+        let (label, cells): (&str, Vec<String>) = match (metric, baseline) {
+            (CPU, Some(baseline)) => ("relative CPU", cells.map(|cell| format_ratios(cell, baseline)).collect()),
+            (THROUGHPUT, Some(baseline)) => {
+                ("relative rate", cells.map(|cell| format_ratios(cell, baseline)).collect())
+            }
+            _ => (metric, cells.map(format_cell).collect()),
+        };
+        text += &format!("| {workload}: {label} | {} |\n", cells.join(" | "));
     }
-    let incomplete = if run.failures.is_empty() { "" } else { " Some measurements failed; see results.json." };
-    let notes: String = run.notes.iter().map(|note| format!(" {note}")).collect();
-    format!("{text}\n<sub>{}{notes}{incomplete}</sub>\n", conditions(run))
+    text
 }
 
-fn conditions(run: &Run) -> String {
+/// Formats the ratio of each round's sample to that of the baseline in the same round.
+fn format_ratios(samples: &[f64], baseline: &[f64]) -> String {
+    if std::ptr::eq(samples, baseline) && !samples.is_empty() {
+        return "1".to_owned();
+    }
+    format_cell(&samples.iter().zip(baseline).map(|(sample, base)| sample / base).collect::<Vec<_>>())
+}
+
+fn conditions(run: &Run, question: &str) -> String {
     let Run { revision, date, machine, rounds, round_seconds, steal_percent, .. } = run;
-    format!("Rounds: {rounds} of {round_seconds} s. Revision {revision}, {date}, {machine}, steal {steal_percent:.1}%.")
+    let label = if question == regression::NAME { "Pairs of rounds between restarts" } else { "Rounds" };
+    format!(
+        "{label}: {rounds} of {round_seconds} s. Revision {revision}, {date}, {machine}, steal {steal_percent:.1}%."
+    )
 }
 
 fn format_cell(samples: &[f64]) -> String {
@@ -130,8 +171,12 @@ fn draw_chart(results: &Results, part: &Part, run: &Run) -> String {
         better: if metric == THROUGHPUT { chart::MORE_IS_BETTER } else { chart::LESS_IS_BETTER },
         bars: grid.cells((workload, metric)).map(Spread::from_values).collect(),
     };
-    let legend = grid.servers.iter().zip(COLOURS).map(|(name, colour)| LegendEntry { name: name.to_string(), colour });
+    let legend = grid
+        .servers
+        .iter()
+        .enumerate()
+        .map(|(column, name)| LegendEntry { name: name.to_string(), colour: colour(column, name) });
     let title = format!("{}: medians, with the lowest and highest round", part.title);
     let panels = part.charted.iter().map(panel).collect();
-    Chart { title, legend: legend.collect(), panels, source: conditions(run) }.svg()
+    Chart { title, legend: legend.collect(), panels, source: conditions(run, part.name) }.svg()
 }

@@ -53,7 +53,7 @@ pub struct Row {
     pub workload: String,
     pub server: String,
     pub metric: String,
-    /// One value for each round.
+    /// One value for each round, or for each block of rounds in the part `regression`.
     pub samples: Vec<f64>,
 }
 

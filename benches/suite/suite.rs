@@ -202,12 +202,16 @@ impl Suite {
         Some(Plan { program: Program::Java { class_path }, ..self.plan(JAVA) })
     }
 
-    /// Starts one broker of this build and one of the previous release, and suspends them.
-    fn releases(&self) -> Vec<Cluster> {
-        let previous = self.options.previous.clone().map(Program::Mqcontainer);
-        let plans = [Some(self.plan(MQCONTAINER)), previous.map(|program| Plan { program, ..self.plan(PREVIOUS) })];
-        let clusters = plans.iter().flatten().filter_map(|plan| self.ok_or_report(&plan.name, plan.start()));
-        clusters.inspect(Cluster::suspend).collect()
+    /// Returns the plan of a Java broker that can have a Proxy, unless that is left out or cannot be built.
+    pub fn java_proxy_plan(&self) -> Option<Plan> {
+        let class_path = self.unless_left_out(OtherServer::JavaProxy, JAVA, || toolchain::class_path("proxy"))?;
+        Some(Plan { program: Program::Java { class_path }, ..self.plan(JAVA) })
+    }
+
+    /// Returns the plan of one broker of the previous release, if there is one.
+    pub fn previous_plan(&self) -> Option<Plan> {
+        let program = Program::Mqcontainer(self.options.previous.clone()?);
+        Some(Plan { program, ..self.plan(PREVIOUS) })
     }
 
     /// Returns the shared Java broker, warm and suspended.
@@ -218,11 +222,12 @@ impl Suite {
 
     /// Calls `measure` with all the servers that are compared on the basic loads. They are suspended.
     pub fn with_all_servers(&self, measure: impl FnOnce(&[&dyn Server]) -> Result) -> Result {
-        let (releases, java) = (self.releases(), self.java());
+        let mqcontainer = self.ok_or_report(MQCONTAINER, self.plan(MQCONTAINER).start()).inspect(Cluster::suspend);
+        let java = self.java();
         let start_kafka = || self.warm_up_with_sends(Peer::kafka()?);
         let kafka = self.kafka.get_or_init(|| self.unless_left_out(OtherServer::Kafka, "Kafka", start_kafka));
         let nats = self.unless_left_out(OtherServer::Nats, "NATS", Peer::nats).inspect(Peer::suspend);
-        let clusters = releases.iter().chain(java).map(|cluster| cluster as &dyn Server);
+        let clusters = mqcontainer.iter().chain(java).map(|cluster| cluster as &dyn Server);
         measure(&clusters.chain(nats.iter().chain(kafka).map(|peer| peer as &dyn Server)).collect::<Vec<_>>())
     }
 

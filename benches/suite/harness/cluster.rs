@@ -62,6 +62,8 @@ pub struct Plan {
     pub broker_conf: String,
     /// Further tables for mqcontainer's configuration.
     pub container_toml: String,
+    /// The port of a Proxy in the broker's process.
+    pub grpc_port: Option<u16>,
     /// The mqcontainer binary that runs the NameServer, even for Java brokers.
     pub namesrv_program: PathBuf,
     /// The mqcontainer binary whose `bench` command generates the load.
@@ -82,11 +84,19 @@ impl Plan {
             replication: Replication::None,
             broker_conf: String::new(),
             container_toml: String::new(),
+            grpc_port: None,
             namesrv_program: mqcontainer.to_owned(),
             generator: generator.to_owned(),
             generator_options: Vec::new(),
             has_java_client: false,
         }
+    }
+
+    /// Adds a Proxy to the process of the only broker. For Java, the class path must contain the Proxy.
+    pub fn with_proxy(mut self) -> Result<Plan> {
+        let port = free_port()?;
+        self.container_toml += &format!("\n[proxy]\ngrpcServerPort = {port}\nremotingListenPort = {}\n", free_port()?);
+        Ok(Plan { grpc_port: Some(port), ..self })
     }
 
     pub fn is_java(&self) -> bool {
@@ -161,6 +171,11 @@ impl Cluster {
 
     pub fn connect(&self, broker: usize) -> Result<Connection> {
         Connection::open(&loopback(self.ports[broker]))
+    }
+
+    /// Returns the address of the Proxy if there is one, and otherwise that of the NameServer.
+    pub fn client_address(&self) -> String {
+        self.plan.grpc_port.map_or_else(|| self.namesrv.clone(), loopback)
     }
 
     /// Returns the store directory of the broker with this index.
@@ -297,6 +312,21 @@ impl Cluster {
             (Program::Mqcontainer(program), _) => {
                 let toml = deployment::container(port, &self.namesrv, confs, None) + &self.plan.container_toml;
                 mqcontainer_command(program, &self.write(&format!("container-{port}.toml"), &toml)?)
+            }
+            (Program::Java { class_path }, [conf]) if self.plan.grpc_port.is_some() => {
+                let settings = serde_json::json!({
+                    "proxyMode": "local",
+                    "rocketMQClusterName": "DefaultCluster",
+                    "namesrvAddr": self.namesrv,
+                    "brokerConfigPath": conf,
+                    "grpcServerPort": self.plan.grpc_port,
+                    "remotingListenPort": port,
+                });
+                let mut java = Command::new("java");
+                java.env("ROCKETMQ_HOME", home).arg(format!("-Duser.home={}", home.display()));
+                java.args(["-cp", class_path, "org.apache.rocketmq.proxy.ProxyStartup", "-pc"]);
+                java.arg(self.write("rmq-proxy.json", &settings.to_string())?);
+                java
             }
             (Program::Java { class_path }, [conf]) => {
                 deployment::java(class_path, "org.apache.rocketmq.broker.BrokerStartup", conf, home)

@@ -78,6 +78,24 @@ impl Connection {
         Ok(())
     }
 
+    /// Creates a topic whose message type a Proxy accepts, and a consumer group of the same name.
+    pub fn create_topic_and_group(&mut self, name: &str, queues: u32) -> Result {
+        let queues = queues.to_string();
+        let fields = [
+            ("topic", name),
+            ("defaultTopic", "TBW102"),
+            ("attributes", "+message.type=NORMAL"),
+            ("readQueueNums", &queues),
+            ("writeQueueNums", &queues),
+            ("perm", "6"),
+            ("topicFilterType", "SINGLE_TAG"),
+            ("order", "false"),
+        ];
+        self.call(&request_with_fields(request::UPDATE_AND_CREATE_TOPIC, &fields))?;
+        let group = json!({ "groupName": name });
+        self.call(&request_with_json(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &group)).map(drop)
+    }
+
     /// Changes keys of a running broker. `properties` has the syntax of a `.conf` file.
     pub fn update_broker_config(&mut self, properties: &'static str) -> Result {
         let body = Bytes::from_static(properties.as_bytes()).into();

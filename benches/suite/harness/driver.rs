@@ -3,7 +3,8 @@
 //!
 //! The driver's first argument is a port of the suite, to which it connects. Each request is a line
 //! `LOAD SECONDS AMOUNT`, where the amount is a rate or a number of messages, and 0 means no limit. The response is a
-//! line `MESSAGES FAILED ELAPSED P50 P99`, with times in nanoseconds.
+//! line `MESSAGES FAILED ELAPSED P50 P99`, with times in nanoseconds. A driver that can change servers also accepts
+//! `use ADDRESS TOPIC`, and responds in the same way.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -45,7 +46,16 @@ impl Driver {
 
     /// Makes the driver run `load`, and returns its result. `cpu_seconds` is 0, because the driver does not measure it.
     pub fn request(&self, load: &str, seconds: f64, amount: u32) -> Result<Measurement> {
-        (&self.socket).write_all(format!("{load} {seconds} {amount}\n").as_bytes())?;
+        self.exchange(&format!("{load} {seconds} {amount}\n"))
+    }
+
+    /// Directs the following loads to a topic of the server at `address`.
+    pub fn use_topic(&self, address: &str, topic: &str) -> Result {
+        self.exchange(&format!("use {address} {topic}\n")).map(drop)
+    }
+
+    fn exchange(&self, request: &str) -> Result<Measurement> {
+        (&self.socket).write_all(request.as_bytes())?;
         let mut line = String::new();
         BufReader::new(&self.socket).read_line(&mut line)?;
         let numbers: Vec<f64> = line.split_whitespace().flat_map(str::parse).collect();
@@ -64,11 +74,6 @@ impl Driver {
         if seconds > 0.0 {
             self.request(load, LEAD_IN_SECONDS.min(seconds / 4.0), amount)?;
         }
-        let cpu_before = server.cpu_seconds()?;
-        let measured = self.request(load, seconds, amount)?;
-        if measured.messages == 0.0 {
-            return Err(format!("the load {load} handled no message").into());
-        }
-        Ok(Measurement { cpu_seconds: server.cpu_seconds()? - cpu_before, ..measured })
+        server.measure(|| self.request(load, seconds, amount))
     }
 }

@@ -19,6 +19,11 @@ pub fn send_arguments(load: Load, seconds: f64) -> String {
     format!("send --connections 16 {} {}", mode(load), timing(seconds))
 }
 
+/// Like [`send_arguments`], but the report counts every message that the load has sent.
+pub fn send_arguments_without_lead_in(load: Load, seconds: f64) -> String {
+    format!("send --connections 16 {} --warmup 0s --duration {:.0}ms", mode(load), seconds * 1e3)
+}
+
 /// Returns the options that select the send mode or the rate of `load`.
 pub fn mode(load: Load) -> String {
     match load {

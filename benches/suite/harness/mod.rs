@@ -1,7 +1,9 @@
 //! Starts servers, applies loads to them and measures what the loads cost.
 
+pub mod application;
 pub mod cluster;
 pub mod connection;
+mod cpu_time;
 pub mod driver;
 pub mod files;
 pub mod generator;

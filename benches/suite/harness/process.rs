@@ -1,6 +1,7 @@
 //! Child processes and their resource usage.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -8,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use mqcontainer::env::{ChildProcess, ProcessUsage, claim_port};
 
-use super::wait_for;
+use super::cpu_time::CpuTime;
+use super::{Measurement, wait_for};
 use crate::Result;
 
 /// The number of lines of a process's output that an error quotes.
@@ -62,6 +64,19 @@ impl Processes {
         self.sum(|pid| Ok(ProcessUsage::from_pid(pid)?.cpu.as_secs_f64()))
     }
 
+    /// Runs a load, and sets its CPU time to what the processes have used meanwhile. This is more precise than
+    /// [`Processes::cpu_seconds`].
+    pub fn measure(&self, load: impl FnOnce() -> Result<Measurement>) -> Result<Measurement> {
+        let cpu_times = || self.pids().into_iter().map(cpu_time).collect::<Result<Vec<_>>>();
+        let before = cpu_times()?;
+        let measured = load()?;
+        let used: Duration = cpu_times()?.iter().zip(&before).map(|(after, before)| after.since(before)).sum();
+        if measured.messages == 0.0 {
+            return Err("the load handled no message".into());
+        }
+        Ok(Measurement { cpu_seconds: used.as_secs_f64(), ..measured })
+    }
+
     /// Returns the proportional set size, which counts shared pages once.
     pub fn memory_mib(&self) -> Result<f64> {
         self.sum(|pid| Ok(ProcessUsage::proportional_bytes(pid)? as f64 / f64::from(1 << 20)))
@@ -94,6 +109,22 @@ impl Processes {
     fn sum(&self, value: impl Fn(u32) -> Result<f64>) -> Result<f64> {
         self.pids().into_iter().map(value).sum()
     }
+}
+
+fn cpu_time(pid: u32) -> Result<CpuTime> {
+    let total = ProcessUsage::from_pid(pid)?.cpu;
+    let mut threads = BTreeMap::new();
+    for entry in fs::read_dir(format!("/proc/{pid}/task"))? {
+        let entry = entry?;
+        // The thread may have ended since it was listed.
+        let Ok(counters) = fs::read_to_string(entry.path().join("schedstat")) else { continue };
+        let nanos = counters.split(' ').next().unwrap_or_default().parse()?;
+        threads.insert(entry.file_name().to_string_lossy().parse()?, Duration::from_nanos(nanos));
+    }
+    if threads.is_empty() {
+        return Err(format!("/proc/{pid}/task has no schedstat files; the kernel needs CONFIG_SCHED_INFO").into());
+    }
+    Ok(CpuTime { total, threads })
 }
 
 /// Runs a command to its end and returns its standard output.

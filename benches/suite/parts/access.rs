@@ -15,6 +15,14 @@ const AS_ADMIN: [&str; 4] = ["--access-key", "admin", "--secret-key", PASSWORD];
 /// An ordinary user, because a super user's requests skip the policies.
 const AS_PRODUCER: [&str; 4] = ["--access-key", "producer", "--secret-key", PASSWORD];
 
+/// The protection of the baseline. A workload's name is a protection and a load.
+const UNPROTECTED: &str = "Neither";
+
+/// Returns the workload that applies the same load without protection.
+pub fn baseline(workload: &str) -> Option<String> {
+    workload.split_once(", ").map(|(_, load)| format!("{UNPROTECTED}, {load}"))
+}
+
 pub fn run(suite: &Suite) -> Result {
     let without_acl = suite.ok_or_report(MQCONTAINER, suite.plan(MQCONTAINER).start()).inspect(Cluster::suspend);
     let java = suite.java();
@@ -31,7 +39,7 @@ pub fn run(suite: &Suite) -> Result {
         |cluster, column| {
             // By default, a broker accepts both TLS and plaintext.
             let has_acl = cluster.plan.generator_options == AS_PRODUCER;
-            let cases: &[(&str, &str)] = if has_acl { &[("ACL", "")] } else { &[("Neither", ""), ("TLS", "--tls")] };
+            let cases: &[(&str, &str)] = if has_acl { &[("ACL", "")] } else { &[(UNPROTECTED, ""), ("TLS", "--tls")] };
             for (protection, options) in cases {
                 for (name, load) in [("synchronous", Load::Synchronous), ("saturated", Load::Saturated)] {
                     let measured = cluster.send_with(load, suite.options.seconds, options)?;

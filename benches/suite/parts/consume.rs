@@ -8,7 +8,7 @@ use crate::suite::{Column, Suite};
 
 const BACKLOG_MESSAGES: u32 = 1_000_000;
 pub const CACHED: &str = "Cached";
-pub const LARGE_PULLS: &str = "Cached, pulls of 1,024";
+const LARGE_PULLS: &str = "Cached, pulls of 1,024";
 const COLD: &str = "From disk";
 
 /// The workload and metric of each panel of the chart.

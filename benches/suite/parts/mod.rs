@@ -6,9 +6,11 @@ mod brokers;
 mod colocation;
 mod consume;
 mod consumers;
+mod everyday;
 mod light_queues;
 mod pop_and_transactions;
 mod proxy;
+pub mod regression;
 mod replication;
 mod send;
 mod timers;
@@ -35,6 +37,8 @@ const fn without_chart(name: &'static str, run: fn(&Suite) -> Result) -> Part {
 pub const PARTS: &[Part] = &[
     Part { name: "send", run: send::run, title: "Sending 1 KiB messages", charted: send::CHARTED },
     Part { name: "consume", run: consume::run, title: "Draining a backlog", charted: consume::CHARTED },
+    without_chart("everyday", everyday::run),
+    without_chart(regression::NAME, regression::run),
     without_chart("archive", archive::run),
     without_chart("access", access::run),
     Part { name: "colocation", run: colocation::run, title: "Eight brokers", charted: colocation::CHARTED },
@@ -51,11 +55,31 @@ pub const PARTS: &[Part] = &[
 
 /// The lines of the table in the project's README: a label, the part, and the workload and metric.
 pub const HEADLINE: &[(&str, &str, (&str, &str))] = &[
+    (
+        "Everyday load, 5,000 messages/s to a live consumer: CPU per message, µs",
+        "everyday",
+        (everyday::REMOTING.name, CPU),
+    ),
+    (
+        "Our costliest load, 1,000 messages/s to a gRPC consumer: CPU per message, µs",
+        "everyday",
+        (everyday::GRPC.name, CPU),
+    ),
     ("Synchronous sends on 16 connections: CPU per message, µs", "send", (send::SYNCHRONOUS, CPU)),
     ("Saturated, without batches: CPU per message, µs", "send", (send::SATURATED, CPU)),
     ("Batches of 16 on 16 connections: CPU per message, µs", "send", (send::BATCHES, CPU)),
     ("Batches of 16 on 16 connections: messages/s", "send", (send::BATCHES, THROUGHPUT)),
     ("One batching producer: CPU per message, µs", "send", (send::BATCHING_PRODUCER, CPU)),
     ("One consumer drains a cached backlog: messages/s", "consume", (consume::CACHED, THROUGHPUT)),
-    ("The same with pulls of 1,024 messages: messages/s", "consume", (consume::LARGE_PULLS, THROUGHPUT)),
+    ("The same drain, where we are furthest behind: CPU per message, µs", "consume", (consume::CACHED, CPU)),
 ];
+
+/// If a part repeats the loads of `send` under other conditions, returns the workload whose first column is the baseline
+/// of `workload`. Such a part shows CPU and throughput as ratios, because the machine's speed differs between parts.
+pub fn baseline(part: &str, workload: &str) -> Option<String> {
+    match part {
+        "topics" | "replication" => Some(workload.to_owned()),
+        "access" => access::baseline(workload),
+        _ => None,
+    }
+}

@@ -1,12 +1,7 @@
 //! What does a gRPC call cost? A Proxy and a broker share a process, and the stock Java client calls them.
 
-use mqcontainer::protocol::codes::request;
-use serde_json::json;
-
 use crate::Result;
-use crate::harness::connection::{request_with_fields, request_with_json};
 use crate::harness::driver::Driver;
-use crate::harness::process::{free_port, loopback};
 use crate::harness::toolchain;
 use crate::results::{CPU, MEMORY, P50, P99, THROUGHPUT};
 use crate::suite::{MQCONTAINER, Suite};
@@ -15,21 +10,14 @@ use crate::suite::{MQCONTAINER, Suite};
 const NAME: &str = "grpc";
 
 pub fn run(suite: &Suite) -> Result {
-    let (mut plan, port) = (suite.plan(MQCONTAINER), free_port()?);
-    plan.container_toml = format!("\n[proxy]\ngrpcServerPort = {port}\nremotingListenPort = {}\n", free_port()?);
+    let plan = suite.plan(MQCONTAINER).with_proxy()?;
     let cluster = plan.start()?;
-    let topic = [("topic", NAME), ("defaultTopic", "TBW102"), ("attributes", "+message.type=NORMAL")];
-    let queues = [("readQueueNums", "8"), ("writeQueueNums", "8"), ("perm", "6"), ("topicFilterType", "SINGLE_TAG")];
     let mut broker = cluster.connect(0)?;
-    broker.call(&request_with_fields(
-        request::UPDATE_AND_CREATE_TOPIC,
-        &[&topic[..], &queues, &[("order", "false")]].concat(),
-    ))?;
-    broker.call(&request_with_json(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &json!({ "groupName": NAME })))?;
+    broker.create_topic_and_group(NAME, 8)?;
     cluster.await_route(NAME)?;
 
     let class_path = toolchain::class_path("grpc")?;
-    let driver = Driver::java(cluster.dir.path(), &class_path, "GrpcDriver", &[&loopback(port), NAME])?;
+    let driver = Driver::java(cluster.dir.path(), &class_path, "GrpcDriver", &[&cluster.client_address(), NAME])?;
     let measure = |load, seconds, rate| driver.measure(&cluster.brokers, load, seconds, rate);
     suite.warm_up("the client", 150_000, |seconds| measure("synchronous", seconds, 0))?;
     // A smoke test has no time to warm up, and its cold client may send too few messages for a receive.
