@@ -106,6 +106,28 @@ async fn each_request_gets_one_response() {
     }
 }
 
+/// In process, a responder passes small responses directly to their calls, unless the connection's task waits for them.
+#[tokio::test]
+async fn responses_that_the_responder_sends_free_their_memory_and_admit_waiting_requests() {
+    for mode in BOTH_MODES {
+        let fixture = Fixture::new(mode, Limits { inflight_per_connection: 4, ..Limits::default() }, None);
+        let service = &fixture.server.service;
+        for (count, body_bytes) in [(1, 10), (10, 10), (2, 100_000)] {
+            let calls: Vec<_> = (0..count).map(|n| fixture.call(request(HOLD, 0, &vec![n; body_bytes]))).collect();
+            for left in (1..=usize::from(count)).rev() {
+                until("the next request arrives", || service.held() == left.min(4)).await;
+                service.release_unsent().send();
+            }
+            for (n, call) in (0..).zip(calls) {
+                let response = with_deadline(call).await.unwrap().unwrap();
+                assert_eq!(response.body.to_bytes(), vec![n; body_bytes], "{mode:?}");
+            }
+            until("the responses' memory is free", || fixture.server.transport.outbound_bytes() == 0).await;
+        }
+        fixture.finish().await;
+    }
+}
+
 #[tokio::test]
 async fn excess_requests_are_rejected_or_wait() {
     for mode in BOTH_MODES {
