@@ -67,9 +67,10 @@ impl CpuShares {
         share
     }
 
-    /// Returns whether the tasks of any share belong on the second runtime.
+    /// Returns whether the tasks of any share belong on the second runtime, or false while a share is being added.
+    /// The caller rescues starved threads, so it must not wait for a lock that one of them may hold.
     pub(super) fn has_saturated(&self) -> bool {
-        let all = self.all.read().unwrap_or_else(PoisonError::into_inner);
+        let Ok(all) = self.all.try_read() else { return false };
         all.iter().filter_map(Weak::upgrade).any(|share| share.is_saturated())
     }
 

@@ -32,8 +32,9 @@ pub(super) struct WatchedThreads(Mutex<Vec<WatchedThread>>);
 
 #[derive(Debug)]
 struct WatchedThread {
-    /// Valid for as long as the thread is listed.
-    handle: ThreadId,
+    /// The thread's `pthread_t`, which is valid for as long as the thread is listed. With musl, that type is a pointer,
+    /// which could not be shared between threads.
+    handle: usize,
     kernel_id: Pid,
     /// `None` at first, because a thread inherits the priority of the thread that starts it.
     priority: Option<Priority>,
@@ -43,7 +44,7 @@ struct WatchedThread {
 impl WatchedThreads {
     /// Adds the calling thread, which must call `leave` before it ends.
     pub(super) fn join(&self) {
-        let handle = thread_priority::thread_native_id();
+        let handle = thread_priority::thread_native_id() as usize;
         let kernel_id = rustix::thread::gettid();
         self.lock().push(WatchedThread { handle, kernel_id, priority: None, last_sample: None });
     }
@@ -87,7 +88,7 @@ impl WatchedThreads {
     fn apply(&self, priority: Priority) {
         for thread in self.lock().iter_mut().filter(|thread| thread.priority != Some(priority)) {
             // After a failure, the next check tries again.
-            thread.priority = set_priority(thread.handle, priority).ok().map(|()| priority);
+            thread.priority = set_priority(thread.handle as ThreadId, priority).ok().map(|()| priority);
         }
     }
 
@@ -213,15 +214,14 @@ mod tests {
     }
 
     #[test]
-    fn without_the_right_to_return_the_priority_is_not_lowered() {
-        if getrlimit(Resource::Nice).current.is_none_or(|limit| limit >= 20) {
-            return skip("the limit on nice values grants the right");
-        }
+    fn without_the_capability_the_limit_on_nice_values_decides() {
+        let is_allowed = getrlimit(Resource::Nice).current.is_none_or(|limit| limit >= 20);
         // Capabilities belong to a thread, and each test has its own.
         let mut capabilities = rustix::thread::capabilities(None).unwrap();
         capabilities.effective.remove(CapabilitySet::SYS_NICE);
         rustix::thread::set_capabilities(None, capabilities).unwrap();
-        assert_eq!(try_both_priorities().unwrap_err().kind(), io::ErrorKind::PermissionDenied);
+        let expected = if is_allowed { Ok(()) } else { Err(io::ErrorKind::PermissionDenied) };
+        assert_eq!(try_both_priorities().map_err(|error| error.kind()), expected);
         assert!(!has_idle_priority());
     }
 
