@@ -27,7 +27,7 @@ impl Connection {
         let responses = std::mem::take(&mut outbox.commands);
         let bytes = outbox.bytes;
         self.release_written(&mut outbox, bytes);
-        drop(outbox);
+        // The outbox stays locked, or a task that begins to drain could close the connection before these calls end.
         for response in responses {
             // The caller may have stopped waiting.
             client.complete_call(response.build());
