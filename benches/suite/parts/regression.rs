@@ -92,11 +92,12 @@ fn compare(suite: &Suite, workload: &Workload, plans: [Plan; 2], deadline: Insta
         Work::Application(protocol, _) => protocol.complete(plan)?.start(),
         Work::Send(_) | Work::Drain => plan.start(),
     });
-    let clusters = [current?, previous?];
+    let mut clusters = [current?, previous?];
     client.warm_up(suite, &clusters[0])?;
     let mut samples = [Vec::new(), Vec::new()];
     for block in 0..if suite.options.smoke { 1 } else { BLOCKS_MAX } {
         let order = if block % 2 == 0 { [0, 1] } else { [1, 0] };
+        exchange_places(&mut clusters);
         let rounds = measure_block(&client, &clusters, order)?;
         // A smoke test has no time to warm up.
         if !suite.options.smoke
@@ -115,6 +116,15 @@ fn compare(suite: &Suite, workload: &Workload, plans: [Plan; 2], deadline: Insta
         }
     }
     if samples[0].is_empty() { Err("every block was discarded".into()) } else { Ok(()) }
+}
+
+/// Gives each build the other's directory, ports and NameServer from its next start on, so that a difference between
+/// these cannot pass as one between the builds. The builds keep their indexes.
+fn exchange_places(clusters: &mut [Cluster; 2]) {
+    let [first, second] = clusters.each_mut().map(|cluster| &mut cluster.plan);
+    std::mem::swap(&mut first.name, &mut second.name);
+    std::mem::swap(&mut first.program, &mut second.program);
+    clusters.reverse();
 }
 
 /// Restarts the brokers with empty stores, and returns the rounds of each. `order` holds the indexes of the clusters for
