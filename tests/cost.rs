@@ -11,6 +11,7 @@
 mod support;
 
 mod cost {
+    pub mod grpc;
     pub mod many_clients;
     pub mod stages;
     pub mod tables;
@@ -253,6 +254,7 @@ fn no_path_exceeds_its_budget() -> TestResult<()> {
     // runtime starts only after them, because its threads allocate as they start and the stages would count that.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(3).enable_all().build()?;
     over_budget.extend(runtime.block_on(paths_over_budget())?);
+    over_budget.extend(runtime.block_on(cost::grpc::costs_over_budget())?);
     assert!(over_budget.is_empty(), "{}", over_budget.join("\n"));
     Ok(())
 }
