@@ -169,7 +169,7 @@ fn format_cell(samples: &[f64]) -> String {
 fn chart_of(results: &Results, part: &Part) -> Option<String> {
     let run = results.runs.get(part.name)?;
     if part.name == crate::parts::curve::NAME {
-        return Some(render_curve::chart(results, part.title, conditions(run)));
+        return Some(render_curve::chart(results, part.title, conditions(run, part.name)));
     }
     (!part.charted.is_empty()).then(|| draw_chart(results, part, run))
 }

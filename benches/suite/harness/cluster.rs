@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use super::connection::{Connection, request_with_fields};
 use super::driver::Driver;
 use super::generator::{self, Generator, UNTIL_DONE};
-use super::process::{PortLease, Processes, loopback};
+use super::process::{PortLease, Processes, free_port, loopback};
 use super::{Contender, Load, Measurement, Pulls, Server, files, toolchain, wait_for};
 use crate::Result;
 
