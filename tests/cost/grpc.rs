@@ -15,7 +15,7 @@ const ROUNDS: usize = 100;
 
 /// What is counted, and its budget per message. The three turns and writes are those of the send, the poll and the ack.
 const BUDGETS: [(&str, f64); 4] =
-    [("allocations", 400.0), ("allocated bytes", 100_000.0), ("turns", 3.5), ("commit log writes", 3.1)];
+    [("allocations", 300.0), ("allocated bytes", 53_000.0), ("turns", 3.5), ("commit log writes", 3.1)];
 
 struct Site {
     running: TestContainer,
