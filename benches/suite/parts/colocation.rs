@@ -1,5 +1,7 @@
 //! How do eight brokers in one process compare with a process each when they are idle or saturated?
 
+use std::time::Duration;
+
 use mqcontainer::env::ChildPriority;
 
 use crate::Result;
@@ -14,6 +16,9 @@ const IDLE: &str = "Idle";
 const SATURATED: &str = "Saturated";
 const BROKER_ALONE: &str = "One broker alone";
 const BESIDE_NEIGHBOR: &str = "Beside a saturated neighbor";
+/// The neighbor's load begins this long before the probe and ends this long after it. Otherwise the start of that load
+/// would decide the p99 of a short round.
+const FLOOD_MARGIN: Duration = Duration::from_millis(500);
 
 /// The workload and metric of each panel of the chart.
 pub const CHARTED: &[(&str, &str)] = &[
@@ -43,7 +48,7 @@ pub fn run(suite: &Suite) -> Result {
     suite.measure_in_rounds(&plans, |plan, column| {
         let cluster = plan.start()?;
         column.record(IDLE, START_TIME, cluster.start_seconds.get());
-        std::thread::sleep(std::time::Duration::from_secs(1));
+        std::thread::sleep(Duration::from_secs(1));
         column.record(IDLE, MEMORY, cluster.brokers.memory_mib()?);
         // Java is measured only while idle, because each round has a new cluster that would need minutes to warm up.
         if plan.is_java() { Ok(()) } else { apply_loads(&cluster, column, suite.options.seconds, probe_priority) }
@@ -65,9 +70,10 @@ fn apply_loads(cluster: &Cluster, column: &Column, seconds: f64, probe_priority:
     let probe = || cluster.start_generator(&arguments, probe_priority)?.finish();
     let alone = probe()?;
     column.record_load(BROKER_ALONE, &[P50, P99], &alone);
-    // The neighbor's load outlasts the probe.
-    let flood_arguments = send(Load::Saturated, seconds + 0.5, "--connections 16 --broker broker-1");
+    let flood_seconds = FLOOD_MARGIN.as_secs_f64() * 2.0 + seconds;
+    let flood_arguments = send(Load::Saturated, flood_seconds, "--connections 16 --broker broker-1");
     let flood = cluster.start_generator(&flood_arguments, ChildPriority::Inherited)?;
+    std::thread::sleep(FLOOD_MARGIN);
     let beside = probe();
     let flood = flood.finish()?;
     let beside = beside?;
