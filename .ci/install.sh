@@ -1,30 +1,51 @@
 # shellcheck shell=bash
-# Functions that install missing programs. .ci/run and .ci/release source this file.
+# Functions that install programs from Debian and conda-forge.
 
 export PATH="$PATH:/usr/sbin"
 
-# Installs a Debian package without starting or enabling its service. The tests start their own instances on loopback.
+# Holds the programs that do not come from Debian, outside the source tree.
+tool_cache=${XDG_CACHE_HOME:-$HOME/.cache}/mqcontainer
+
+is_installed() {
+  command -v "$1" >/dev/null
+}
+
+# Installs Debian packages without starting or enabling their services. The tests start their own instances on loopback.
 install_without_service() (
   policy=/usr/sbin/policy-rc.d
   if [ ! -e "$policy" ]; then
     trap 'rm -f "$policy"' EXIT
     printf '#!/bin/sh\nexit 101\n' >"$policy" && chmod +x "$policy" || exit
   fi
-  apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "$1" || exit
-  [ ! -e "/etc/init.d/$1" ] || update-rc.d "$1" disable
+  apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "$@" || exit
+  for package; do
+    [ ! -e "/etc/init.d/$package" ] || update-rc.d "$package" disable || exit
+  done
 )
 
-# Installs each program from the Debian package of the same name.
+# Installs each missing program from the Debian package of the same name.
 install_programs() {
-  local program
+  local program packages=()
   for program; do
-    command -v "$program" >/dev/null || install_without_service "$program" || echo "$program could not be installed"
+    is_installed "$program" || packages+=("$program")
   done
+  [ "${#packages[@]}" -eq 0 ] || install_without_service "${packages[@]}"
 }
 
-# Installs the program $1 from the conda-forge package $2, outside the source tree.
+# Installs the conda-forge package $2 in the directory $1 of the cache.
+create_conda_environment() {
+  micromamba create -qy -p "$tool_cache/$1" -c conda-forge "$2"
+}
+
+# Puts the program $1 on PATH. If it is missing, installs it from the conda-forge package $2.
 install_from_conda_forge() {
-  local root="${XDG_CACHE_HOME:-$HOME/.cache}/mqcontainer/$1"
-  export PATH="$PATH:$root/bin"
-  command -v "$1" >/dev/null || micromamba create -qy -p "$root" -c conda-forge "$2" || echo "$1 could not be installed"
+  export PATH="$PATH:$tool_cache/$1/bin"
+  is_installed "$1" || create_conda_environment "$1" "$2"
+}
+
+# Compiles version $2 of the program $1 from crates.io, unless an earlier run did, and puts it on PATH.
+install_from_crates_io() {
+  local root=$tool_cache/$1-$2
+  export PATH="$root/bin:$PATH"
+  is_installed "$1" || cargo install --debug --locked --root "$root" "$1@$2"
 }
