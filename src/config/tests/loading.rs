@@ -464,3 +464,20 @@ fn replication_keys_are_read() {
     };
     assert_eq!(slave.replication, expected);
 }
+
+#[test]
+fn an_invalid_value_of_a_key_that_0_1_1_ignored_is_only_a_warning() {
+    let broker = "[[broker]]\nbrokerName = 'a'";
+    for (table, key, value) in [
+        (broker, "logicalDiskSpaceCleanForciblyThreshold", "0.7"),
+        (broker, "replicasPerDiskPartition", "-1"),
+        (broker, "rmqAddressServerDomain", "'${DOMAIN}'"),
+        (broker, "rmqAddressServerSubGroup", "1"),
+        ("[container]", "fetchNamesrvAddrByAddressServer", "''"),
+        ("[proxy]", "namesrvDomain", "false"),
+        ("[proxy]", "namesrvDomainSubgroup", "1"),
+    ] {
+        let lines = diagnostic_lines(load(&format!("[namesrv]\n{table}\n{key} = {value}"), &fake_host(&[], &[])));
+        assert!(matches!(&lines[..], [line] if line.starts_with("warning: ") && line.contains(key)), "{lines:?}");
+    }
+}
