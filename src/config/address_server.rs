@@ -27,6 +27,8 @@ const DEFAULT_DOMAIN: &str = "jmenv.tbsite.net";
 const DEFAULT_SUBGROUP: &str = "nsaddr";
 const DEFAULT_PORT: u16 = 8080;
 
+const OVERRIDDEN: &str = "ignored, because namesrvAddr, NAMESRV_ADDR or [namesrv] provides the NameServers";
+
 /// The address server of a process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AddressServer {
@@ -84,8 +86,7 @@ pub(super) fn of_brokers(
         return None;
     };
     if has_name_servers {
-        const WARNING: &str = "ignored, because namesrvAddr, NAMESRV_ADDR or [namesrv] provides the NameServers";
-        diagnostics.warnings.push(&asking.location(SWITCH), SWITCH, WARNING);
+        diagnostics.warnings.push(&asking.location(SWITCH), SWITCH, OVERRIDDEN);
         return None;
     }
     if !is_named {
@@ -102,9 +103,19 @@ pub(super) fn of_brokers(
     checked(container, with_domain, DOMAIN, table_with(SUBGROUP).text(SUBGROUP), diagnostics)
 }
 
-/// Returns the address server that the Proxy asks for.
-pub(super) fn of_proxy(container: &Values, proxy: &Values, diagnostics: &mut Diagnostics) -> Option<AddressServer> {
+/// Returns the address server that the Proxy asks for. Unlike in Java, it applies only if no NameServer is configured:
+/// 0.1.1 ignored the key, so an upgraded Proxy may name an address server that no longer exists.
+pub(super) fn of_proxy(
+    container: &Values,
+    proxy: &Values,
+    has_name_servers: bool,
+    diagnostics: &mut Diagnostics,
+) -> Option<AddressServer> {
     if proxy.text(PROXY_DOMAIN).is_empty() {
+        return None;
+    }
+    if has_name_servers {
+        diagnostics.warnings.push(&proxy.location(PROXY_DOMAIN), PROXY_DOMAIN, OVERRIDDEN);
         return None;
     }
     let subgroup = Some(proxy.text(PROXY_SUBGROUP)).filter(|subgroup| !subgroup.is_empty());

@@ -63,27 +63,24 @@ pub(super) fn container_with_name_servers(
 }
 
 /// Applies the Proxy's address server, and checks that the Proxy has NameServers. A process asks only one address
-/// server, so the Proxy's becomes the container's unless that has NameServers for its brokers.
+/// server, so the Proxy's becomes the container's unless that has another one for its brokers.
 pub(super) fn proxy_with_name_servers(
-    mut proxy: Proxy,
+    proxy: Proxy,
     container: &mut Container,
     document: &Document,
     diagnostics: &mut Diagnostics,
 ) -> Proxy {
-    if let Some(server) = address_server::of_proxy(&container.values, &proxy.values, diagnostics) {
-        let is_free = container.namesrv_addrs.is_empty()
-            && container.address_server.as_ref().is_none_or(|chosen| *chosen == server);
+    let has_name_servers = !proxy.namesrv_addrs.is_empty() || !container.namesrv_addrs.is_empty();
+    if let Some(server) = address_server::of_proxy(&container.values, &proxy.values, has_name_servers, diagnostics) {
+        let is_free = container.address_server.as_ref().is_none_or(|chosen| *chosen == server);
         if is_free || (is_proxy_only(document) && document.standalone_broker.is_none()) {
-            proxy.namesrv_addrs.clear();
-            container.namesrv_addrs.clear();
             container.address_server = Some(server);
         } else {
-            const WARNING: &str = "ignored, because the brokers of this process have other NameServers; the Proxy uses \
-                                   its namesrvAddr, or else theirs";
+            const WARNING: &str = "ignored: the Proxy uses the address server of the brokers in this process";
             diagnostics.warnings.push(&proxy.values.location(PROXY_DOMAIN), PROXY_DOMAIN, WARNING);
         }
     }
-    if proxy.namesrv_addrs.is_empty() && container.namesrv_addrs.is_empty() && container.address_server.is_none() {
+    if !has_name_servers && container.address_server.is_none() {
         let what = "the Proxy has no NameServer: name one in namesrvAddr or in NAMESRV_ADDR of the environment".into();
         diagnostics.errors.push(Error::Contradiction { place: proxy.values.location.clone(), what });
     }

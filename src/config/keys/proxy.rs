@@ -26,7 +26,8 @@ pub(super) const KEYS: &[Key] = &[
         "namesrvDomain",
         Kind::Text,
         "",
-        "Host or host:port of an address server from which the Proxy gets its NameServers, in place of namesrvAddr.",
+        "Host or host:port of an address server from which the Proxy gets its NameServers, unless namesrvAddr, \
+         NAMESRV_ADDR or [namesrv] is set.",
     ),
     Key::new(
         "namesrvDomainSubgroup",

@@ -37,10 +37,12 @@ fn an_address_server_is_asked_only_if_a_key_says_so_and_no_name_server_is_set() 
 }
 
 #[test]
-fn the_address_server_of_a_proxy_does_not_divert_brokers() {
+fn the_address_server_of_a_proxy_replaces_no_configured_name_server() {
     let proxy = "[proxy]\nnamesrvDomain = 'h:1'";
     let url = "http://h:1/rocketmq/nsaddr".to_owned();
-    assert_eq!(source(&format!("{proxy}\nnamesrvAddr = 'p:1'"), &[("NAMESRV_ADDR", "n:1")]), (url, 0));
+    assert_eq!(source(proxy, &[]), (url, 0));
+    assert_eq!(source(proxy, &[("NAMESRV_ADDR", "n:1")]), ("n:1".to_owned(), 1));
+    assert_eq!(source(&format!("{proxy}\nnamesrvAddr = 'p:1'"), &[]), ("p:1".to_owned(), 1));
     assert_eq!(source(&format!("{proxy}\n{BROKER}"), &[("NAMESRV_ADDR", "n:1")]), ("n:1".to_owned(), 1));
 }
 
