@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{Message, MessageCopy};
@@ -14,6 +13,9 @@ use crate::tools::durations::parse_duration;
 /// The properties with which a producer delays a message.
 const DELAY_PROPERTIES: [&str; 4] =
     [key::DELAY_TIME_LEVEL, key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS, key::TIMER_DELIVER_MS];
+
+/// The fields of a [`MessageJson`] that describe only the original, so that a copy does not use them.
+const FIELDS_OF_ORIGINAL: [&str; 6] = ["born_at", "offset", "offset_id", "retries", "stored_at", "topic"];
 
 /// A message as it is printed. It has `body` if the body is UTF-8, `body_base64` if not, and neither if the body is
 /// corrupt. `offset_id` is the id that encodes the broker's address and the commit log offset (`offsetMsgId`).
@@ -62,9 +64,9 @@ impl<'a> MessageJson<'a> {
     }
 }
 
-/// The fields of a line. Only a body is required. Any other field is refused, because it may be a misspelled one.
+/// The fields of a line. Only a body is required.
 #[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 struct LineFields {
     body: Option<String>,
     body_base64: Option<String>,
@@ -77,18 +79,8 @@ struct LineFields {
     flag: i32,
     broker: String,
     queue: Option<i32>,
-    // The remaining fields of a `MessageJson` describe only the original.
-    stored_at: Option<IgnoredAny>,
-    #[serde(rename = "born_at")]
-    _born_at: IgnoredAny,
-    #[serde(rename = "topic")]
-    _topic: IgnoredAny,
-    #[serde(rename = "offset")]
-    _offset: IgnoredAny,
-    #[serde(rename = "offset_id")]
-    _offset_id: IgnoredAny,
-    #[serde(rename = "retries")]
-    _retries: IgnoredAny,
+    #[serde(flatten)]
+    others: BTreeMap<String, serde_json::Value>,
 }
 
 /// One line of `send --from-json`.
@@ -96,6 +88,8 @@ pub(super) struct Line {
     pub copy: MessageCopy,
     /// A property that asks for a delay in vain, in a line that does not describe an already delivered message.
     pub ignored_delay: Option<&'static str>,
+    /// The fields that have no meaning. They may be misspelled.
+    pub unknown_fields: Vec<String>,
 }
 
 /// Parses one line. The fields `id`, `tag`, `keys` and `message_group` take precedence over the properties that they
@@ -127,10 +121,12 @@ pub(super) fn parse_line(line: &[u8]) -> Result<Line, String> {
         return Err("a message cannot have both a delay and a message group".to_owned());
     }
     let ignored_delay = DELAY_PROPERTIES.into_iter().find(|name| properties.contains_key(*name));
-    let ignored_delay = ignored_delay.filter(|_| fields.stored_at.is_none() && delay.is_none());
+    let ignored_delay = ignored_delay.filter(|_| !fields.others.contains_key("stored_at") && delay.is_none());
+    let unknown_fields =
+        fields.others.into_keys().filter(|name| !FIELDS_OF_ORIGINAL.contains(&name.as_str())).collect();
     let source = fields.queue.map(|queue| (fields.broker, queue));
     let copy = MessageCopy { body: body.into(), properties, flag: fields.flag, source, delay, compression: None };
-    Ok(Line { copy, ignored_delay })
+    Ok(Line { copy, ignored_delay, unknown_fields })
 }
 
 #[cfg(test)]

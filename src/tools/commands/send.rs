@@ -185,12 +185,21 @@ impl Sender {
 
     async fn send_copies(&mut self, out: &mut Output) -> Result<(), Error> {
         let mut lines = stdin_lines(JSON_LINE_BYTES_MAX)?;
-        let mut has_warned = false;
+        let mut has_warned_of_delay = false;
+        let mut has_warned_of_fields = false;
         while let Some(line) = self.interruption.cancel(lines.recv()).await?.transpose()? {
             let invalid = |reason| Error::Failed(format!("line {} is not a message: {reason}", line.number));
-            let Line { copy, ignored_delay } = parse_line(&line.text).map_err(invalid)?;
-            if let Some(property) = ignored_delay.filter(|_| !has_warned) {
-                has_warned = true;
+            let Line { copy, ignored_delay, unknown_fields } = parse_line(&line.text).map_err(invalid)?;
+            if !unknown_fields.is_empty() && !has_warned_of_fields {
+                has_warned_of_fields = true;
+                out.note(format_args!(
+                    "warning: line {} has the unknown fields {unknown_fields:?}, which are not sent; check their \
+                     spelling, because later lines get no warning",
+                    line.number
+                ));
+            }
+            if let Some(property) = ignored_delay.filter(|_| !has_warned_of_delay) {
+                has_warned_of_delay = true;
                 out.note(format_args!(
                     "warning: line {} is sent at once, like any later one with the property {property}; to delay a \
                      message, use the field \"delay\"",

@@ -81,18 +81,18 @@ async fn a_field_of_a_json_line_takes_effect_or_is_named() -> TestResult<()> {
     let (_running, shell, _) = one_master("").await?;
     shell.ok("topic create t --queues 1");
     let send = |line: Value| shell.run_with_input("send t --from-json", line.to_string().as_bytes());
-    send(json!({ "body": "x", "key": "k" })).expect(FAILED, "unknown field `key`");
-    send(json!({ "body": "x", "tags": "a" })).expect(FAILED, "unknown field `tags`");
+    let misspelled = json!({ "body": "misspelled", "key": "k", "tags": "a", "offset": 1 });
+    send(misspelled).expect(0, r#"unknown fields ["key", "tags"]"#);
     send(json!({ "body": "x", "delay": "soon" })).expect(FAILED, "delay: expected");
     send(json!({ "body": "x", "delay": "1h", "message_group": "m" })).expect(FAILED, "both a delay and");
     send(json!({ "body": "later", "delay": "1h" })).ok();
     send(json!({ "body": "ordered", "message_group": "m" })).ok();
     send(json!({ "body": "now", "properties": { "TIMER_DELAY_SEC": "3600" } })).expect(0, "property TIMER_DELAY_SEC");
 
-    shell.await_messages("t", 2);
+    shell.await_messages("t", 3);
     let messages = json!(shell.json_lines("read t"));
-    assert_eq!(column(&messages, "body"), json!(["ordered", "now"]));
-    assert_eq!(messages[0]["properties"]["__SHARDINGKEY"], "m");
+    assert_eq!(column(&messages, "body"), json!(["misspelled", "ordered", "now"]));
+    assert_eq!(messages[1]["properties"]["__SHARDINGKEY"], "m");
     Ok(())
 }
 
