@@ -5,8 +5,10 @@ use std::process::Command;
 
 use mqcontainer::env::ObjectStore;
 
-use crate::site::{BROKER_NAMES, Load, Site, writable_master};
-use crate::support::archive::{EXPIRING_LOG, fill_file, log_files, newest_log_file, until_log_starts_at};
+use crate::site::{BROKER_NAMES, Load, Site};
+use crate::support::archive::{
+    EXPIRING_LOG, expire_replicated_log, fill_file, log_files, newest_log_file, until_log_starts_at,
+};
 use crate::support::minio::Minio;
 use crate::support::process::Process;
 use crate::support::shell::Shell;
@@ -14,25 +16,12 @@ use crate::support::{NO_FAST_FAILURE, TestClient, TestResult, broker_table, conf
 
 /// Makes everything that was sent so far leave the commit log of every replica.
 pub async fn expire_logs(site: &Site) {
-    let stores =
-        || (0..3).flat_map(|node| std::fs::read_dir(site.disk(node)).unwrap()).map(|entry| entry.unwrap().path());
-    let newest_of = |name: &str| {
-        let own = stores().filter(|store| store.file_name().unwrap().to_str().unwrap().starts_with(name));
-        own.filter_map(|store| log_files(&store).pop()).max().unwrap()
-    };
     let client = site.client();
     for name in BROKER_NAMES {
-        let current = newest_of(name);
-        until(&format!("{name} has started another file"), || async {
-            if let Some(master) = writable_master(&client, &site.namesrvs[0], name).await {
-                let _may_be_refused = client.send(&master, "filler", &"x".repeat(400_000)).await;
-            }
-            newest_of(name) > current
-        })
-        .await;
-        for store in stores().filter(|store| store.file_name().unwrap().to_str().unwrap().starts_with(name)) {
-            until_log_starts_at(&store, current + 1).await;
-        }
+        let paths =
+            (0..3).flat_map(|node| std::fs::read_dir(site.disk(node)).unwrap()).map(|entry| entry.unwrap().path());
+        let stores = Vec::from_iter(paths.filter(|path| path.file_name().unwrap().to_str().unwrap().starts_with(name)));
+        expire_replicated_log(&client, &site.namesrvs[0], name, &stores).await;
     }
 }
 

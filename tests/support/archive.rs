@@ -1,7 +1,8 @@
 //! Makes commit log files expire, so that their messages can come only from the archive.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use super::load::writable_master;
 use super::{TestClient, until};
 
 /// Broker settings with which a commit log file has 1 MiB and is deleted as soon as it is full.
@@ -13,6 +14,22 @@ pub const EXPIRING_LOG: &str = "mappedFileSizeCommitLog = \"1MiB\"\nmaxMessageSi
 pub async fn fill_file(client: &TestClient, broker: &str) {
     for _ in 0..3 {
         client.send(broker, "filler", &"x".repeat(400_000)).await.unwrap();
+    }
+}
+
+/// Makes everything that was sent to the broker name `name` so far leave the commit logs in `stores`.
+pub async fn expire_replicated_log(client: &TestClient, namesrv: &str, name: &str, stores: &[PathBuf]) {
+    let newest = || stores.iter().filter_map(|store| log_files(store).pop()).max().unwrap();
+    let current = newest();
+    until(&format!("{name} has started another file"), || async {
+        if let Some(master) = writable_master(client, namesrv, name).await {
+            let _may_be_refused = client.send(&master, "filler", &"x".repeat(400_000)).await;
+        }
+        newest() > current
+    })
+    .await;
+    for store in stores {
+        until_log_starts_at(store, current + 1).await;
     }
 }
 

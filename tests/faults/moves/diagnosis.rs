@@ -4,9 +4,10 @@
 use serde_json::Value;
 
 use super::cluster::{Cluster, DOCTOR};
-use super::witness::{BYTES_PER_SECOND, commit_offset, committed_offset, send_backlog};
+use super::witness::{BYTES_PER_SECOND, send_backlog};
 use super::{LOOPBACK, slave};
 use crate::support::namespaces::{run_isolated, run_script};
+use crate::support::pending_work::{commit_offset, committed_offset};
 use crate::support::{TestClient, TestResult, broker_table, free_port, until};
 
 const FAILED: i32 = 2;

@@ -7,15 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mqcontainer::admin::{AdminClient, Broker};
-use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::offset::OffsetResponse;
-use mqcontainer::protocol::headers::send::SendResponse;
 use tokio::task::JoinHandle;
 
 use super::cluster::Cluster;
 use crate::site::Load;
-use crate::support::{DEADLINE, TestClient, TestResult, send_command, until};
+use crate::support::pending_work::{commit_offset, committed_offset, open_transaction, send_timer};
+use crate::support::{DEADLINE, TestClient, TestResult, until};
 
 /// The replication rate at which a new replica needs three seconds for the backlog.
 pub const BYTES_PER_SECOND: usize = 1 << 20;
@@ -24,24 +22,6 @@ const BACKLOG_MESSAGE_BYTES: usize = 128 << 10;
 /// A replica is in sync if it lacks less than this, which is a sixth of the backlog and many seconds of the load.
 const LAG_BYTES_MAX: i64 = 512 << 10;
 const COMMITTED_OFFSET: i64 = 7;
-const OFFSET_FIELDS: [(&str, &str); 3] = [("consumerGroup", "g"), ("topic", "t"), ("queueId", "0")];
-
-fn command(code: i32, fields: &[(&str, &str)]) -> Command {
-    let mut command = Command { code, ..Command::default() };
-    fields.iter().for_each(|(name, value)| command.ext.set_text(name, value));
-    command
-}
-
-pub async fn commit_offset(client: &TestClient, broker: &str, offset: i64) -> TestResult<()> {
-    let mut commit = command(request::UPDATE_CONSUMER_OFFSET, &OFFSET_FIELDS);
-    commit.ext.set("commitOffset", offset);
-    client.call(broker, commit).await.map(drop)
-}
-
-pub async fn committed_offset(client: &TestClient, broker: &str) -> TestResult<i64> {
-    let response = client.call(broker, command(request::QUERY_CONSUMER_OFFSET, &OFFSET_FIELDS)).await?;
-    Ok(OffsetResponse::decode(&response.ext)?.offset.0)
-}
 
 /// Stores three MiB, which a new replica has to copy.
 pub async fn send_backlog(client: &TestClient, broker: &str) -> TestResult<()> {
@@ -49,23 +29,6 @@ pub async fn send_backlog(client: &TestClient, broker: &str) -> TestResult<()> {
         client.send(broker, "backlog", &"x".repeat(BACKLOG_MESSAGE_BYTES)).await?;
     }
     Ok(())
-}
-
-async fn send_timer(client: &TestClient, broker: &str, body: &'static str, delay_seconds: u32) -> TestResult<()> {
-    let properties = format!("TIMER_DELAY_SEC\u{1}{delay_seconds}\u{2}UNIQ_KEY\u{1}{body}\u{2}");
-    client.call(broker, send_command("t", Some(&properties), body.into())).await.map(drop)
-}
-
-/// Sends a half message, and returns the request that commits it.
-async fn open_transaction(client: &TestClient, broker: &str) -> TestResult<Command> {
-    let properties = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}examples\u{2}UNIQ_KEY\u{1}transaction\u{2}";
-    let response = client.call(broker, send_command("t", Some(properties), "transaction".into())).await?;
-    let sent = SendResponse::decode(&response.ext)?;
-    let mut commit = command(request::END_TRANSACTION, &[("producerGroup", "examples"), ("commitOrRollback", "8")]);
-    commit.ext.set("tranStateTableOffset", sent.queue_offset.0);
-    // The last 16 digits of the id are the commit log offset.
-    commit.ext.set("commitLogOffset", i64::from_str_radix(&sent.msg_id[sent.msg_id.len() - 16..], 16)?);
-    Ok(commit)
 }
 
 /// Counts the running replicas whose log is nearly as long as the longest. Unlike a master's own count, this one also
