@@ -183,7 +183,7 @@ fn assert_receives_nothing(consumer: &Client<'_>) {
     assert!(received.is_empty(), "the consumer has skipped the unreadable messages: {received:?}");
 }
 
-/// With `UPGRADE_FROM=/path/to/mqcontainer-0.1.0`, that release takes Java's place.
+/// With `RELEASE_0_1_0=/path/to/mqcontainer`, that release takes Java's place.
 #[test]
 fn the_archive_and_purges_survive_a_broker_that_does_not_know_them() {
     if skip_with_java_peer() {
@@ -206,7 +206,7 @@ fn the_archive_and_purges_survive_a_broker_that_does_not_know_them() {
     server.stop();
     assert!(site.broker.store.join("archive/data").is_dir());
 
-    let older = match std::env::var_os("UPGRADE_FROM") {
+    let older = match std::env::var_os("RELEASE_0_1_0") {
         Some(program) => site.start(program, ""),
         None => Server::single_broker(java, Implementation::Java, &site.process_dir(), &site.broker, &site.namesrv),
     };

@@ -9,6 +9,7 @@ pub mod child;
 pub mod consumer;
 pub mod faulty_disk;
 pub mod grpc;
+pub mod last_release;
 pub mod light_queues;
 pub mod load;
 pub mod minio;

@@ -1,8 +1,11 @@
 //! Rolling upgrade of three containers while an application sends and consumes with the stock Java clients. Each
 //! container runs a master, the slave of the next container's master, a DLedger member and a NameServer.
 //!
-//! `UPGRADE_FROM=/path/to/older/mqcontainer` selects the initial binary and `UPGRADE_TO` the new one. Both default to
-//! the binary under test.
+//! `UPGRADE_FROM` names the older program, in place of a build of the last release. `UPGRADE_TO` names the newer one, in
+//! place of the program under test.
+
+mod cluster;
+mod round_trip;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,6 +16,7 @@ use crate::group_limits::is_pause_saved;
 use crate::grpc::deployment::eventually;
 use crate::run::ClientProgram;
 use crate::server::{Broker, Server, free_ports, skip_with_java_peer};
+use crate::support::last_release;
 use crate::support::shell::Shell;
 use crate::toolchain;
 
@@ -74,9 +78,8 @@ fn container_config(number: usize, all_ports: &[Ports], dir: &Path) -> String {
     )
 }
 
-/// Returns the binary that an environment variable names, or else the binary under test.
-fn program(variable: &str) -> PathBuf {
-    std::env::var_os(variable).map_or(env!("CARGO_BIN_EXE_mqcontainer").into(), PathBuf::from)
+fn newer_program() -> PathBuf {
+    std::env::var_os("UPGRADE_TO").map_or(env!("CARGO_BIN_EXE_mqcontainer").into(), PathBuf::from)
 }
 
 /// The ports and files of the three containers.
@@ -126,7 +129,8 @@ fn an_application_loses_nothing_while_three_containers_are_upgraded() {
     }
     let Some(java) = toolchain::java() else { return };
     let cluster = Cluster::new();
-    let (older, newer) = (program("UPGRADE_FROM"), program("UPGRADE_TO"));
+    let older = last_release::program().to_owned();
+    let newer = newer_program();
     let mut servers = cluster.start_all([&older; CONTAINER_COUNT]);
     let mut application = ClientProgram::java(java, servers[0].as_ref().unwrap(), "Upgrade", &[]);
     // The application requests the upgrade of each container, and waits until the test reports that upgrade as done.
@@ -148,7 +152,8 @@ fn an_application_loses_nothing_while_three_containers_are_upgraded() {
 #[test]
 fn an_older_release_replicates_and_keeps_the_pause_of_a_group() {
     let cluster = Cluster::new();
-    let (older, newer) = (program("UPGRADE_FROM"), program("UPGRADE_TO"));
+    let older = last_release::program().to_owned();
+    let newer = newer_program();
     let can_pause = Command::new(&older).args(["group", "pause", "--help"]).output().unwrap().status.success();
     let mut servers = cluster.start_all([&newer, &newer, &older]);
     let shell = Shell::new(&namesrv_addr(&cluster.all_ports));

@@ -1,0 +1,187 @@
+//! A rolling upgrade, the way back and a second upgrade, under load and with an archive in a bucket.
+//!
+//! After each container's restart, all messages so far leave every commit log and are then read from the archive. Each
+//! release therefore reads what the other has archived, and copies the pending work that the other has written.
+
+use std::collections::BTreeSet;
+
+use super::cluster::{Cluster, Mode, Release};
+use super::newer_program;
+use crate::server::skip_with_java_peer;
+use crate::support::archive::{expire_replicated_log, newest_log_file};
+use crate::support::consumer::Consumer;
+use crate::support::load::Load;
+use crate::support::minio::Minio;
+use crate::support::pending_work::{commit_offset, committed_offset, open_transaction, send_timer};
+use crate::support::{TestClient, TestResult, last_release, until};
+
+const HOUR_SECONDS: u32 = 3_600;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_master_is_upgraded_and_goes_back() -> TestResult<()> {
+    upgrade_and_go_back(Mode::OneMaster).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_and_its_slave_are_upgraded_and_go_back() -> TestResult<()> {
+    upgrade_and_go_back(Mode::MasterAndSlave).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dledger_group_is_upgraded_and_goes_back() -> TestResult<()> {
+    upgrade_and_go_back(Mode::Dledger).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn controllers_and_their_brokers_are_upgraded_and_go_back() -> TestResult<()> {
+    upgrade_and_go_back(Mode::Controller).await
+}
+
+async fn upgrade_and_go_back(mode: Mode) -> TestResult<()> {
+    if skip_with_java_peer() {
+        return Ok(());
+    }
+    let older_program = last_release::program();
+    let newer_program = newer_program();
+    let Some(minio) = Minio::start()? else { return Ok(()) };
+    let archive = minio.toml() + "read_timeout = \"60s\"\n";
+    let older = Release { program: older_program, archive: &archive };
+    let newer = Release { program: &newer_program, archive: &archive };
+    // With the default, the newer release would upload parts of a commit log file only after an hour.
+    let early_uploads = format!("{archive}upload_within = \"1s\"\n");
+
+    let mut scenario = Scenario::start(mode, older).await?;
+    scenario.roll_out("upgrade", Release { archive: &early_uploads, ..newer }).await?;
+    scenario.await_upload_from_current_file(&minio).await?;
+    scenario.roll_out("way back", older).await?;
+    scenario.roll_out("second upgrade", newer).await
+}
+
+/// A cluster, and what it must still have after each restart.
+struct Scenario {
+    mode: Mode,
+    cluster: Cluster,
+    client: TestClient,
+    /// The bodies that the topic `t` must have.
+    bodies: BTreeSet<String>,
+    /// The consumer offset of the group `g`.
+    offset: i64,
+}
+
+impl Scenario {
+    /// Starts a cluster with archived messages, a timer, an open transaction and a popped message in flight.
+    async fn start(mode: Mode, release: Release<'_>) -> TestResult<Scenario> {
+        let cluster = Cluster::start(mode, release);
+        for topic in ["t --retention 30d", "purged --retention 30d", "filler"] {
+            cluster.shell.ok(&format!("topic create {topic} --queues 1"));
+        }
+        cluster.shell.ok("group create g");
+        cluster.shell.ok("group create poppers");
+        let mut scenario = Scenario { mode, cluster, client: TestClient::new(), bodies: BTreeSet::new(), offset: 0 };
+        let load = scenario.start_load(0, "start".to_owned()).await;
+        scenario.bodies.extend(load.stop().await);
+        let master = scenario.master();
+        send_timer(&scenario.client, &master, "distant", HOUR_SECONDS).await?;
+        open_transaction(&scenario.client, &master).await?;
+        assert_eq!(Consumer::new(&master, "poppers").pop("t", 1, HOUR_SECONDS * 1_000).await.len(), 1);
+        scenario.expire_log().await;
+        Ok(scenario)
+    }
+
+    /// Follows "Upgrade without downtime" in `docs/operations/upgrades.md`: one container at a time, and slaves first.
+    async fn roll_out(&mut self, name: &str, release: Release<'_>) -> TestResult<()> {
+        self.advance_offset().await?;
+        self.purge_archived_message().await?;
+        for node in (0..self.cluster.nodes.len()).rev() {
+            let step = format!("{name} of container {node}");
+            println!("{step}");
+            self.restart_under_load(node, release, step).await?;
+            self.assert_nothing_is_lost().await?;
+        }
+        Ok(())
+    }
+
+    async fn restart_under_load(&mut self, node: usize, release: Release<'_>, step: String) -> TestResult<()> {
+        // This timer becomes due during or soon after the restart.
+        let timer = format!("timer of the {step}");
+        send_timer(&self.client, &self.master(), &timer, 2).await?;
+        self.bodies.insert(timer);
+        // The load gets its routes from a container that keeps running, if there is one.
+        let load = self.start_load((node + 1) % self.cluster.nodes.len(), step).await;
+        self.cluster.nodes[node].stop();
+        if self.mode.has_elections() {
+            load.advance().await;
+        }
+        self.cluster.nodes[node].start(release);
+        self.cluster.await_health();
+        load.advance().await;
+        self.bodies.extend(load.stop().await);
+        Ok(())
+    }
+
+    async fn assert_nothing_is_lost(&self) -> TestResult<()> {
+        self.expire_log().await;
+        let shell = &self.cluster.shell;
+        until("every acknowledged message and due timer is readable", || async {
+            let read = shell.run("read t");
+            let found = BTreeSet::from_iter(read.stdout.lines());
+            let missing = self.bodies.iter().find(|body| !found.contains(body.as_str()));
+            missing.inspect(|body| println!("missing: {body} {}", read.stderr)).is_none()
+        })
+        .await;
+        shell.json_when("broker list", |brokers| {
+            ["timers", "transactions", "in_flight"].iter().all(|kind| brokers[0]["pending"][kind] == 1)
+        });
+        assert_eq!(shell.ok("read purged"), "");
+        assert_eq!(committed_offset(&self.client, &self.master()).await?, self.offset);
+        Ok(())
+    }
+
+    /// Commits another consumer offset, and waits for its asynchronous replication.
+    async fn advance_offset(&mut self) -> TestResult<()> {
+        self.offset += 1;
+        commit_offset(&self.client, &self.master(), self.offset).await?;
+        for node in &self.cluster.nodes {
+            let has_offset = || async { committed_offset(&self.client, &node.broker).await.ok() == Some(self.offset) };
+            until(&format!("{} has the consumer offset", node.broker), has_offset).await;
+        }
+        Ok(())
+    }
+
+    /// The purged message stays in an object that it shares with `t`, so each release must know that it is hidden.
+    async fn purge_archived_message(&self) -> TestResult<()> {
+        self.client.send(&self.master(), "purged", "purged").await?;
+        self.expire_log().await;
+        self.cluster.shell.ok("topic purge purged --yes");
+        Ok(())
+    }
+
+    /// Leaves an upload of a part of the current commit log file in the bucket. The older release makes no such uploads.
+    async fn await_upload_from_current_file(&mut self, minio: &Minio) -> TestResult<()> {
+        let load = self.start_load(0, "early upload".to_owned()).await;
+        self.bodies.extend(load.stop().await);
+        let objects = minio.objects("DefaultCluster/a")?;
+        let prefix = format!("manifests/{:020}", newest_log_file(&self.cluster.nodes[self.cluster.master()].store));
+        until("the bucket has a part of the current file", || async {
+            objects.list("manifests").unwrap().iter().any(|manifest| manifest.name >= prefix)
+        })
+        .await;
+        Ok(())
+    }
+
+    /// Starts a load with the routes of the container `node`, and waits for its first acknowledgements.
+    async fn start_load(&self, node: usize, phase: String) -> Load {
+        let load = Load::start_with(&self.cluster.nodes[node].namesrv, phase.leak(), &["a"], TestClient::new);
+        load.advance().await;
+        load
+    }
+
+    async fn expire_log(&self) {
+        expire_replicated_log(&self.client, &self.cluster.nodes[0].namesrv, "a", &self.cluster.stores()).await;
+    }
+
+    /// Returns the master's address.
+    fn master(&self) -> String {
+        self.cluster.nodes[self.cluster.master()].broker.clone()
+    }
+}
