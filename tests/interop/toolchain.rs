@@ -86,6 +86,15 @@ pub fn build_cached(source_dir_name: &str, command: impl FnOnce(&Path, &Path) ->
     build_cached_by_file(source_dir_name, "", command)
 }
 
+/// Like `build_cached`, with a separate build for each `variant` of the same sources.
+pub fn build_cached_variant(
+    source_dir_name: &str,
+    variant: &str,
+    command: impl FnOnce(&Path, &Path) -> Command,
+) -> PathBuf {
+    build_unless_cached(source_dir_name, "", variant, command)
+}
+
 /// Like `build_cached`, but only `file` determines whether the cached build is current. If `file` is empty, all source
 /// files do.
 pub fn build_cached_by_file(
@@ -93,8 +102,18 @@ pub fn build_cached_by_file(
     file: &str,
     command: impl FnOnce(&Path, &Path) -> Command,
 ) -> PathBuf {
+    build_unless_cached(source_dir_name, file, "", command)
+}
+
+fn build_unless_cached(
+    source_dir_name: &str,
+    file: &str,
+    variant: &str,
+    command: impl FnOnce(&Path, &Path) -> Command,
+) -> PathBuf {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interop").join(source_dir_name);
     let mut hash = crc32fast::Hasher::new();
+    hash.update(variant.as_bytes());
     match file {
         "" => hash_files(&source, Path::new(""), &mut hash),
         file => hash.update(&fs::read(source.join(file)).unwrap()),

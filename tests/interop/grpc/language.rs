@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
 use crate::run::jvm;
-use crate::toolchain::{build_cached, build_cached_by_file, is_installed, lock_maven};
+use crate::toolchain::{build_cached, build_cached_by_file, build_cached_variant, is_installed, lock_maven};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Language {
@@ -27,7 +27,7 @@ impl Language {
         static BUILDING: Mutex<()> = Mutex::new(());
         let _build_guard = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
         match self {
-            Language::Java => (is_installed("java", "-version") && is_installed("mvn", "-v")).then(java),
+            Language::Java => java("5.2.0"),
             Language::Go => is_installed("go", "version").then(go),
             Language::Python => is_installed("python3", "-mpip").then(python),
             Language::Node => is_installed("npm", "-v").then(node),
@@ -48,15 +48,20 @@ fn command(line: &str, dir: &Path, last_arg: impl AsRef<std::ffi::OsStr>) -> Com
     command
 }
 
-fn java() -> Command {
+/// Like `Language::Java.command()`, with this version of the library.
+pub fn java(version: &str) -> Option<Command> {
+    if !is_installed("java", "-version") || !is_installed("mvn", "-v") {
+        return None;
+    }
     let _maven_guard = lock_maven();
-    let build_dir = build_cached("grpc/java", |source, build_dir| {
-        command("mvn -B -q process-classes", source, format!("-Dinterop.build={}", build_dir.display()))
+    let build_dir = build_cached_variant("grpc/java", version, |source, build_dir| {
+        let line = format!("mvn -B -q process-classes -Dclient.version={version}");
+        command(&line, source, format!("-Dinterop.build={}", build_dir.display()))
     });
     let jars = fs::read_to_string(build_dir.join("grpc/classpath")).unwrap();
     let mut java = jvm(&format!("{}:{}", build_dir.join("grpc/classes").display(), jars.trim()));
     java.args(["-Duser.home=.", "Client"]);
-    java
+    Some(java)
 }
 
 fn go() -> Command {

@@ -10,17 +10,19 @@
 
 pub mod client;
 pub mod deployment;
+mod java_5_2_2;
 pub mod language;
 mod proxy_failover;
 mod restart;
 pub mod scenarios;
 
+use std::process::Command;
 use std::thread;
 
 use client::ClientProcess;
 use deployment::{Deployment, Layout};
 use language::Language;
-use scenarios::{JAVA_BROKER_SCENARIOS, SCENARIOS, ScenarioContext};
+use scenarios::{JAVA_BROKER_SCENARIOS, SCENARIOS, Scenario, ScenarioContext};
 
 #[test]
 fn with_a_proxy_colocated_with_brokers() {
@@ -38,18 +40,21 @@ fn with_a_standalone_proxy_and_a_java_broker() {
     run(Layout::StandaloneWithJava);
 }
 
-/// Runs the scenarios of all languages concurrently, because they spend most of their time waiting.
 fn run(layout: Layout) {
     let languages =
         Language::ALL.into_iter().filter(|language| is_chosen("INTEROP_LANGUAGES", &format!("{language:?}")));
-    let commands: Vec<_> = languages.filter_map(|language| Some((language, language.command()?))).collect();
+    run_programs(layout, languages.filter_map(|language| Some((language, language.command()?))).collect(), &[]);
+}
+
+/// Runs the scenarios of all programs concurrently, because they spend most of their time waiting.
+fn run_programs(layout: Layout, commands: Vec<(Language, Command)>, extra_scenarios: &[(&str, &[Language], Scenario)]) {
     let Some(deployment) = &Deployment::start(layout) else { return };
     let start = |(language, command)| ClientProcess::start(language, command, deployment);
     let programs: Vec<ClientProcess> = commands.into_iter().map(start).collect();
-    let extra_scenarios = if layout == Layout::StandaloneWithJava { JAVA_BROKER_SCENARIOS } else { &[] };
+    let layout_scenarios = if layout == Layout::StandaloneWithJava { JAVA_BROKER_SCENARIOS } else { &[] };
     thread::scope(|scope| {
         for program in &programs {
-            for (name, languages, scenario) in SCENARIOS.iter().chain(extra_scenarios) {
+            for (name, languages, scenario) in SCENARIOS.iter().chain(layout_scenarios).chain(extra_scenarios) {
                 if languages.contains(&program.language) && is_chosen("INTEROP_SCENARIOS", name) {
                     let context = ScenarioContext::new(deployment, program, name);
                     let thread = thread::Builder::new().name(context.name.clone());

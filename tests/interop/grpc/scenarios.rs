@@ -22,7 +22,7 @@ const ALL: &[Language] = &Language::ALL;
 /// consumer that can just receive and acknowledge.
 pub const ALL_EXCEPT_RUST: &[Language] = &[Java, Go, Python, Node];
 
-type Scenario = fn(&ScenarioContext);
+pub type Scenario = fn(&ScenarioContext);
 
 /// The name of each scenario, the languages that run it, and its function.
 pub const SCENARIOS: &[(&str, &[Language], Scenario)] = &[
@@ -44,6 +44,9 @@ pub const SCENARIOS: &[(&str, &[Language], Scenario)] = &[
 
 /// Scenarios that run only when the Proxy is in front of a Java broker.
 pub const JAVA_BROKER_SCENARIOS: &[(&str, &[Language], Scenario)] = &[("consume_timeout", &[Java], consume_timeout)];
+
+/// Scenarios for features that Java's library 5.2.0 lacks.
+pub const JAVA_5_2_2_SCENARIOS: &[(&str, &[Language], Scenario)] = &[("lite_simple", &[Java], lite_simple)];
 
 /// One run of a scenario in one language. Its topic and consumer groups are named after `name`.
 pub struct ScenarioContext<'a> {

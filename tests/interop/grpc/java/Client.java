@@ -1,11 +1,13 @@
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import java.beans.Expression;
 import java.io.BufferedReader;
 import java.io.Closeable;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
 import java.time.Duration;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
@@ -83,21 +85,27 @@ public record Client(String number, String verb, Map<String, String> ask) {
                 return "id=" + ((Producer) client).recallMessage(ask.get("topic"), ask.get("handle")).getMessageId();
             }
             case "receive" -> {
-                for (MessageView message : ((SimpleConsumer) client).receive(32, invisible)) {
+                for (Object received : (List<?>) call(client, "receive", 32, invisible)) {
+                    MessageView message = (MessageView) received;
                     RECEIVED.put(name + message.getMessageId(), message);
                     show(message);
                 }
             }
-            case "ack" -> ((SimpleConsumer) client).ack(named);
-            case "change" -> ((SimpleConsumer) client).changeInvisibleDuration(named, invisible);
-            case "subscribe" -> ((LitePushConsumer) client).subscribeLite(ask.get("lite"));
+            case "ack" -> call(client, "ack", named);
+            case "change" -> call(client, "changeInvisibleDuration", named, invisible);
+            case "subscribe" -> call(client, "subscribeLite", ask.get("lite"));
             case "close" -> client.close();
             default -> CLIENTS.put(name, start());
         }
         return "";
     }
 
-    private Closeable start() throws ClientException {
+    /** Calls a method by name. LiteSimpleConsumer shares no interface with the other consumers, and 5.2.0 lacks it. */
+    private static Object call(Object target, String method, Object... arguments) throws Exception {
+        return new Expression(target, method, arguments).getValue();
+    }
+
+    private Closeable start() throws Exception {
         String topic = ask.get("topic");
         String group = ask.get("group");
         ClientConfigurationBuilder builder = ClientConfiguration.newBuilder().setEndpoints(ask.get("endpoint"))
@@ -124,6 +132,14 @@ public record Client(String number, String verb, Map<String, String> ask) {
                 .setSubscriptionExpressions(subscription).setMessageListener(listener).build();
             case "lite-push" -> PROVIDER.newLitePushConsumerBuilder().setClientConfiguration(configuration).setConsumerGroup(group)
                 .bindTopic(topic).setMessageListener(listener).build();
+            case "lite-simple" -> {
+                Object lite = call(PROVIDER, "newLiteSimpleConsumerBuilder");
+                call(lite, "setClientConfiguration", configuration);
+                call(lite, "setConsumerGroup", group);
+                call(lite, "bindTopic", topic);
+                call(lite, "setAwaitDuration", Duration.ofSeconds(5));
+                yield (Closeable) call(lite, "build");
+            }
             default -> throw new IllegalArgumentException("unknown verb " + verb);
         };
     }

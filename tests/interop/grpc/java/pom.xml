@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- mvn -q process-classes -Dinterop.build=FOLDER leaves classes and the file `classpath` there. -->
+<!-- mvn -q process-classes -Dclient.version=VERSION -Dinterop.build=FOLDER leaves classes and the file `classpath` there. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <parent>
@@ -14,7 +14,7 @@
     <dependency>
       <groupId>org.apache.rocketmq</groupId>
       <artifactId>rocketmq-client-java</artifactId>
-      <version>5.2.0</version>
+      <version>${client.version}</version>
     </dependency>
   </dependencies>
 
