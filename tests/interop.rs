@@ -76,6 +76,7 @@ mod interop {
     pub mod timers;
     pub mod toolchain;
     pub mod trace;
+    pub mod traefik;
     pub mod transactions;
     pub mod upgrade;
     pub mod vanished_host;

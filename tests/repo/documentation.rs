@@ -149,13 +149,15 @@ fn is_in_camel_case(word: &str) -> bool {
     word.chars().take(2).all(is_lowercase) && word.contains(|ch: char| ch.is_ascii_uppercase())
 }
 
-/// Camel-case names that belong to other products: Kubernetes and the Java client.
+/// Camel-case names that belong to other products: Kubernetes, Traefik and the Java client.
 const THIRD_PARTY_NAMES: &[&str] = &[
     "autoBatch",
     "pollNameServerInterval",
     "publishNotReadyAddresses",
     "pullBatchSize",
     "pullBatchSizeInBytes",
+    "readTimeout",
+    "respondingTimeouts",
     "setConsumeFromWhere",
     "terminationGracePeriodSeconds",
     "useHeartbeatV2",
