@@ -6,11 +6,12 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The version of the store format that this build writes. It also opens all lower versions.
 pub const STORE_FORMAT: u32 = 5;
 
-/// Returns the commit from which the program was built, or "unknown". The packaging scripts supply it. It does not come
-/// from a build script, which would recompile the whole crate after every commit.
+/// Returns the commit from which the program was built, or "unknown". The packaging scripts supply it in
+/// `MQCONTAINER_REVISION`. In the packaged crate, `build.rs` finds it.
 #[must_use]
 pub fn revision() -> &'static str {
-    option_env!("MQCONTAINER_REVISION").filter(|revision| !revision.is_empty()).unwrap_or("unknown")
+    let supplied = option_env!("MQCONTAINER_REVISION").filter(|revision| !revision.is_empty());
+    supplied.or(option_env!("MQCONTAINER_CRATE_REVISION")).unwrap_or("unknown")
 }
 
 /// Returns the text that `--version` prints after the program's name.
