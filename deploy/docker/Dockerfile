@@ -1,13 +1,17 @@
 # An image that can replace apache/rocketmq: it has the same user, paths, commands and entrypoint words.
 # Build it in the root of the repository: docker build -f deploy/docker/Dockerfile -t mqcontainer .
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.95-bookworm AS toolchain
+
+# Produces /mqcontainer and /THIRD-PARTY-LICENSES. `deploy/release.sh --binary` replaces this stage with a directory.
+FROM toolchain AS build
 WORKDIR /src
 COPY . .
 # The commit that `mqcontainer --version` shows: --build-arg MQCONTAINER_REVISION="$(git rev-parse --short HEAD)"
 ARG MQCONTAINER_REVISION
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,target=/src/target,sharing=locked \
+    deploy/licenses.sh >/THIRD-PARTY-LICENSES && \
     cargo build --profile dist --locked && cp target/dist/mqcontainer /mqcontainer
 
 # Existing compose files and charts run `sh mqbroker` and probe ports with bash, so the image needs both shells.
@@ -24,10 +28,11 @@ ENV HOME=/home/rocketmq
 ENV PATH=${PATH}:${ROCKETMQ_HOME}/bin
 
 # The slim image has no CA certificates, which are needed to verify the archive's bucket.
-COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=toolchain /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 
 RUN --mount=target=/mnt/source --mount=from=build,source=/mqcontainer,target=/mnt/mqcontainer \
     /mnt/source/deploy/docker/install.sh /mnt/mqcontainer
+COPY --from=build --chown=3000:3000 /THIRD-PARTY-LICENSES ${ROCKETMQ_HOME}/
 
 # Kubernetes can verify runAsNonRoot only for a numeric user.
 USER 3000:3000

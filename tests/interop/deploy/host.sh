@@ -17,7 +17,8 @@ Usage, as root: $0 COMMAND
   exec DIR COMMAND...           Run a command on the host
   client DIR PID COMMAND...     Run a program of this machine with the network and DNS of the host's process PID
   base-images DIR PROGRAM       Create the Dockerfile's base images, with a compiler that only copies PROGRAM
-  build-image DIR PROGRAM TAG   Create the base images, and build the Dockerfile
+  toolchain-images DIR          Create the base images, with this machine's Rust toolchain and the vendored crates
+  build-image DIR PROGRAM TAG   Run base-images, and build the Dockerfile
   save-image PROGRAM TAG FILE   Build the image on a temporary host, and save it as a tar file
   stop DIR                      Remove the host's processes, mounts and cgroups, and DIR
 
@@ -275,20 +276,51 @@ client() {
     'for file in hosts resolv.conf; do mount --bind "$0/$file" "/etc/$file"; done; exec "$@"' "$files" "$@"
 }
 
-# The host reaches no registry, so both base images are made from a Debian root.
+# Prints the name and tag with which the Dockerfile refers to the image $1.
+base_image() {
+  sed -n "s/^FROM \($1:[^ ]*\).*/\1/p" "$repository/deploy/docker/Dockerfile"
+}
+
+# Creates the base image $1 from a Debian root with the packages $2, because the host reaches no registry. Further
+# arguments go to tar, to add files.
+import_base_image() {
+  local release root
+  release=$(base_image debian)
+  release=${release#debian:}
+  root=$(debian_root "${release%-slim}" "$2")
+  tar -C "$root" --exclude=./{var/cache/apt,var/lib/apt/lists,usr/share/{doc,locale,man}} -c . "${@:3}" |
+    on_host docker import --change 'ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin' - \
+      "$(base_image "$1")"
+}
+
+toolchain_images() (
+  cd "$repository"
+  sysroot=$(rustc --print sysroot)
+  cargo vendor --quiet --locked --versioned-dirs --respect-source-config "$dir/crates/vendor" >/dev/null
+  # Cargo looks for its configuration in every parent of the working directory.
+  install -D -m 644 /dev/stdin "$dir/crates/.cargo/config.toml" <<EOF
+source.crates-io.replace-with = "vendored"
+source.vendored.directory = "/vendor"
+EOF
+  import_base_image debian ''
+  import_base_image rust build-essential,ca-certificates -C "$dir/crates" .cargo vendor \
+    -C "$sysroot" --transform 's,^\(bin\|lib\),usr/local/&,S' bin/cargo bin/rustc lib
+  rm -r "$dir/crates"
+)
+
 base_images() {
-  local images release root context=$dir/shared/compiler
-  mapfile -t images < <(awk '$1 == "FROM" { print $2 }' "$repository/deploy/docker/Dockerfile")
-  release=${images[1]#debian:}
-  root=$(debian_root "${release%-slim}" '')
-  tar -C "$root" --exclude=./{var/cache/apt,var/lib/apt/lists,usr/share/{doc,locale,man}} -c . |
-    on_host docker import --change 'ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin' - "${images[1]}"
+  local context=$dir/shared/compiler
+  import_base_image debian ''
   install -D "$1" "$context/program"
-  printf '#!/bin/sh\ninstall -D /usr/local/bin/program target/dist/mqcontainer\n' >"$context/cargo"
-  printf 'FROM %s\nCOPY --chmod=755 cargo program /usr/local/bin/\n' "${images[1]}" >"$context/Dockerfile"
+  # The other subcommands print nothing, so the image's list of third-party licences is empty.
+  cat >"$context/cargo" <<'EOF'
+#!/bin/sh
+[ "$1" != build ] || install -D /usr/local/bin/program target/dist/mqcontainer
+EOF
+  printf 'FROM %s\nCOPY --chmod=755 cargo program /usr/local/bin/\n' "$(base_image debian)" >"$context/Dockerfile"
   on_host cp /etc/ssl/certs/ca-certificates.crt /shared/compiler
   echo 'COPY ca-certificates.crt /etc/ssl/certs/' >>"$context/Dockerfile"
-  on_host docker build --tag "${images[0]}" /shared/compiler
+  on_host docker build --tag "$(base_image rust)" /shared/compiler
 }
 
 build_image() {
@@ -307,7 +339,7 @@ save_image() {
 
 case "${1:-}" in
   check | save-image) "${1/-/_}" "${@:2}" ;;
-  start | stop | client | base-images | build-image | supervise | boot)
+  start | stop | client | base-images | toolchain-images | build-image | supervise | boot)
     dir=$(realpath -m "${2:?the directory of the host is required}")
     "${1/-/_}" "${@:3}"
     ;;
