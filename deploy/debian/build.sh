@@ -9,8 +9,10 @@ Usage: $0 [--binary FILE] [--no-pgo] [--version VERSION] [--output DIRECTORY]
 
   --binary FILE       Package this program instead of building it with cargo
   --no-pgo            Build without profile-guided optimization, in half the time
-  --version VERSION   The package version [default: the program's version, with the time and id of the commit]
+  --version VERSION   The package version [default: the program's version, with the time and id of an untagged commit]
   --output DIRECTORY  Where to write the files [default: target/dist]
+
+DEBFULLNAME and DEBEMAIL name the package's maintainer.
 EOF
 }
 
@@ -35,8 +37,14 @@ while [ $# -gt 0 ]; do
   shift
 done
 command -v dpkg-shlibdeps >/dev/null || fail "dpkg-shlibdeps is missing; install the package dpkg-dev"
+command -v cargo >/dev/null || fail "cargo is missing; even with --binary, it is needed to collect the crates' licences"
 
 cd "$repository"
+staging=$(mktemp -d)
+trap 'rm -rf "$staging"' EXIT
+deploy/licenses.sh >"$staging/THIRD-PARTY-LICENSES"
+
+revision=$(git rev-parse --short=8 HEAD 2>/dev/null || true)
 if [ -z "$binary" ] && $use_pgo; then
   if deploy/pgo/build.sh --check; then
     binary=$(CARGO_TARGET_DIR=$target deploy/pgo/build.sh)
@@ -45,24 +53,15 @@ if [ -z "$binary" ] && $use_pgo; then
   fi
 fi
 if [ -z "$binary" ]; then
-  MQCONTAINER_REVISION=$(git rev-parse --short HEAD 2>/dev/null || true) \
-    cargo build --profile dist --locked --target-dir "$target"
+  MQCONTAINER_REVISION=$revision cargo build --profile dist --locked --target-dir "$target"
   binary=$target/dist/mqcontainer
 fi
 
 # Files get the time of the commit, so that the same program always gives the same archives.
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
-if [ -z "$version" ]; then
-  version=$("$binary" --version | cut -d ' ' -f 2)
-  # The commits between two releases share a version number. The time makes a later commit an upgrade for dpkg.
-  if commit=$(git rev-parse --short HEAD 2>/dev/null); then
-    version+=+git$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S).$commit
-  fi
-fi
+[ -n "$version" ] || version=$(deploy/debian/version.sh "$("$binary" --version | cut -d ' ' -f 2)")
 dpkg --validate-version "$version" || fail "$version is not a valid package version"
-
-staging=$(mktemp -d)
-trap 'rm -rf "$staging"' EXIT
+maintainer="${DEBFULLNAME:-The mqcontainer maintainers} <${DEBEMAIL:-root@localhost}>"
 mkdir -p "$output"
 
 # Installs the files that the package and the tarball share below the prefix $1.
@@ -71,7 +70,7 @@ install_shared_files() {
   install -D -m 755 "$binary" "$1/bin/mqcontainer"
   install -D -m 644 deploy/systemd/mqcontainer.service "$1/lib/systemd/system/mqcontainer.service"
   install -D -m 644 deploy/systemd/mqcontainer.sysusers "$1/lib/sysusers.d/mqcontainer.conf"
-  install -D -m 644 -t "$share/doc/mqcontainer" NOTICE README.md CHANGELOG.md
+  install -D -m 644 -t "$share/doc/mqcontainer" NOTICE README.md CHANGELOG.md "$staging/THIRD-PARTY-LICENSES"
   install -D -m 644 -t "$share/mqcontainer" deploy/grafana/mqcontainer.json examples/prometheus/alerts.yml
   mkdir -p "$share"/{man/man1,bash-completion/completions,fish/vendor_completions.d}
   "$binary" man --output "$share/man/man1" >/dev/null
@@ -90,13 +89,31 @@ library_dependencies() (
     fail "$(cat "$staging/shlibdeps.log")"
 )
 
+# Writes the changelog that Debian requires to the directory $1. Its only entry refers to the project's changelog.
+write_changelog() {
+  local name=changelog
+  # A hyphen separates the Debian revision of a non-native package.
+  [[ $version != *-* ]] || name=changelog.Debian
+  gzip -9n >"$1/$name.gz" <<EOF
+mqcontainer ($version) unstable; urgency=medium
+
+  * Packaged from revision ${revision:-unknown}. CHANGELOG.md lists the changes.
+
+ -- $maintainer  $(date -u -R -d "@$SOURCE_DATE_EPOCH")
+EOF
+}
+
 build_package() {
   local root=$staging/package architecture libraries size file
+  local overrides=$root/usr/share/lintian/overrides/mqcontainer
   install_shared_files "$root/usr"
   # Not in /usr/bin, where they would hide the commands of a Java installation.
   install -D -m 755 -t "$root/usr/share/mqcontainer/bin" deploy/bin/mq*
   install -D -m 644 deploy/systemd/container.toml "$root/etc/mqcontainer/container.toml"
   install -m 644 deploy/debian/copyright "$root/usr/share/doc/mqcontainer"
+  write_changelog "$root/usr/share/doc/mqcontainer"
+  install -D -m 644 deploy/debian/lintian-overrides "$overrides"
+  [ -n "${DEBEMAIL:-}" ] || cat deploy/debian/lintian-overrides-without-email >>"$overrides"
   mkdir -p "$root/usr/share/zsh/vendor-completions"
   "$binary" completions zsh >"$root/usr/share/zsh/vendor-completions/_mqcontainer"
 
@@ -107,7 +124,8 @@ build_package() {
   echo /etc/mqcontainer/container.toml >"$root/DEBIAN/conffiles"
   (cd "$root" && find usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum) >"$root/DEBIAN/md5sums"
   sed -e "s/@VERSION@/$version/" -e "s/@ARCHITECTURE@/$architecture/" -e "s/@SIZE@/$size/" \
-    -e "s/@LIBRARIES@/$libraries/" deploy/debian/control.in >"$root/DEBIAN/control"
+    -e "s/@LIBRARIES@/$libraries/" -e "s|@MAINTAINER@|${maintainer//&/\\&}|" \
+    deploy/debian/control.in >"$root/DEBIAN/control"
 
   file=$output/mqcontainer_${version}_$architecture.deb
   dpkg-deb --root-owner-group --build "$root" "$file" >/dev/null

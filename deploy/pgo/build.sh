@@ -35,7 +35,7 @@ while [ $# -gt 0 ]; do
 done
 
 cd "$repository"
-MQCONTAINER_REVISION=$(git rev-parse --short HEAD 2>/dev/null || true)
+MQCONTAINER_REVISION=$(git rev-parse --short=8 HEAD 2>/dev/null || true)
 export MQCONTAINER_REVISION
 host=$(rustc -vV | sed -n 's/^host: //p')
 llvm_major=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
