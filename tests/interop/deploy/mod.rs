@@ -6,6 +6,7 @@
 //!   chart          what our Helm chart renders
 //!   kubernetes     the chart on a Kubernetes cluster
 //!   package        the Debian package and the tarball
+//!   release        the scripts that build a release
 //!   unit           the server's log and errors under the systemd unit
 //!   isolation      the test host itself
 //!
@@ -22,6 +23,7 @@ mod isolation;
 mod kubernetes;
 mod package;
 mod quick_starts;
+mod release;
 mod unit;
 
 use std::path::{Path, PathBuf};
