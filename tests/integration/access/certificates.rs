@@ -64,6 +64,18 @@ impl Certificates {
         assert_eq!(self.version(name), 1);
     }
 
+    /// Creates a certificate whose validity has ended.
+    pub fn issue_expired(&self, name: &str, issuer: &str, key_options: &str) {
+        self.create_signing_request(name, key_options);
+        // The versions of OpenSSL that have these options can refuse a negative number of days.
+        let help = Command::new("openssl").args(["x509", "-help"]).output().unwrap();
+        let has_dates = String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).contains("-not_after");
+        let validity = if has_dates { "-not_before 20200101000000Z -not_after 20200102000000Z" } else { "-days -1" };
+        self.openssl(&format!(
+            "x509 -req -in {name}.csr -CA {issuer}.crt -CAkey {issuer}.key -set_serial 2 {validity} -out {name}.crt"
+        ));
+    }
+
     fn create_signing_request(&self, name: &str, key_options: &str) {
         self.openssl(&format!("genpkey {key_options} -out {name}.key"));
         self.openssl(&format!("req -new -config empty.cnf -subj /CN={name} -key {name}.key -out {name}.csr"));

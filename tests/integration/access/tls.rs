@@ -138,8 +138,7 @@ async fn clients_and_servers_verify_each_other() -> TestResult<()> {
         files.issue(name, issuer, P256);
         files.issue_version_1(&format!("{name}-old"), issuer, P256);
     }
-    files.openssl("x509 -req -in good-old.csr -CA ca.crt -CAkey ca.key -set_serial 2 -days -1 -out expired.crt");
-    fs::copy(files.path("good-old.key"), files.path("expired.key"))?;
+    files.issue_expired("expired", "ca", P256);
     let server =
         format!("[tls]\nserver.mode = \"enforcing\"\n{}{}", files.keys("server", "good"), files.trust("server", "ca"));
     for (need, accepts_anonymous) in [("require", false), ("optional", true)] {
