@@ -7,6 +7,16 @@
 # The topology of an installed release cannot be changed.
 topology: single
 
+# Replaces RELEASE-mqcontainer in the names of all resources. Set it only when you install: under another name, the
+# release starts with new, empty volumes.
+fullnameOverride: ""
+
+# Labels for all resources and pods.
+commonLabels: {}
+
+# Listen on IPv6 as well as IPv4. Set it if the pods' only or first address is an IPv6 address.
+ipv6: false
+
 # No image is published. Build deploy/docker/Dockerfile and push it to a registry that the cluster can reach.
 image:
   repository: mqcontainer
@@ -17,6 +27,7 @@ image:
 # Keys for container.toml, by table. They override the chart's own keys in that table.
 config:
   container: {}
+  http: {}
   namesrv: {}
   controller: {}
   proxy: {}
@@ -48,6 +59,10 @@ security:
   secretName: ""
   # With secretName, also require TLS on all ports.
   tls: true
+  # A Secret with tls.crt, tls.key and ca.crt, such as one of cert-manager. It replaces the certificate in secretName.
+  tlsSecretName: ""
+  # A Secret whose key `ca.crt` has the issuer of the servers' certificate, if the certificate's own Secret lacks it.
+  caSecretName: ""
   # A second Secret whose container.secret the pods also accept, while you rotate that file.
   alternateSecretName: ""
   # Lets an upgrade remove secretName from a release that has one.
@@ -77,9 +92,25 @@ serviceMonitor:
   enabled: false
   interval: 15s
   labels: {}
+  # A name in the servers' certificate. Defaults to localhost or, with security.tlsSecretName, to the full name of the
+  # Proxies' Service.
+  serverName: ""
+
+# Restricts the connections to the servers. Both lists take the entries of a NetworkPolicy's `from`, and default to all
+# pods of the release's namespace.
+networkPolicy:
+  enabled: false
+  clients: []  # may reach the NameServers, brokers and Proxies
+  monitoring: []  # may reach the metrics and the status page
 
 # required keeps the three pods on different nodes. preferred lets them share a node, for example in a test cluster.
 antiAffinity: required
+# Further rules for the servers' pods. The Jobs follow only nodeAffinity.
+affinity: {}
+
+# Volumes for the servers and the Jobs, for example with files that `config` names.
+extraVolumes: []
+extraVolumeMounts: []
 
 # How long the cluster's DNS servers cache an answer. With colocated, a new pod waits this long before it starts.
 dnsCacheSeconds: 30

@@ -19,8 +19,11 @@ prints the integers of a values file as floats.
 {{- $secrets := "/etc/mqcontainer/secrets" -}}
 container:
   namesrvAddr: {{ include "mqcontainer.namesrvAddr" .root }}
+  {{- if $values.ipv6 }}
+  bindAddress: "::"
+  {{- end }}
 http:
-  listen: 0.0.0.0:5557
+  listen: "{{ if $values.ipv6 }}[::]{{ else }}0.0.0.0{{ end }}:5557"
 namesrv:
   kvConfigPath: /home/rocketmq/store/namesrv/kvConfig.json
 {{- if eq $values.topology "colocated" }}

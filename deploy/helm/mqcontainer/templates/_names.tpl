@@ -1,7 +1,9 @@
 {{/* The name of the StatefulSet, and the prefix of all other names. Kubernetes allows it 52 characters. */}}
 {{- define "mqcontainer.name" -}}
-{{- $name := contains .Chart.Name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name .Chart.Name) -}}
-{{- $name | trunc 52 | trimSuffix "-" -}}
+{{- /* The name of a subchart is its alias, which may have capitals and underscores. */ -}}
+{{- $chart := .Chart.Name | lower | replace "_" "-" -}}
+{{- $name := contains $chart .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $chart) -}}
+{{- .Values.fullnameOverride | default $name | trunc 52 | trimSuffix "-" -}}
 {{- end }}
 
 {{- define "mqcontainer.podCount" -}}
@@ -58,9 +60,18 @@ app.kubernetes.io/name: {{ .Chart.Name }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{/* These differ from the servers' labels, so that the Services and the disruption budget do not select a Job's pod. */}}
+{{- define "mqcontainer.jobSelectorLabels" -}}
+app.kubernetes.io/name: {{ .Chart.Name }}-hook
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
 {{- define "mqcontainer.labels" -}}
 {{ include "mqcontainer.selectorLabels" . }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | replace "+" "_" | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
+{{- with .Values.commonLabels }}
+{{ toYaml . }}
+{{- end }}
 {{- end }}

@@ -1,4 +1,4 @@
-{{/* The parts that the servers' pods share with the pods of the hooks. */}}
+{{/* The parts that the servers' pods share with the pods of the Jobs. */}}
 
 {{- define "mqcontainer.podSettings" -}}
 automountServiceAccountToken: false
@@ -58,20 +58,39 @@ securityContext:
 {{- end }}
 {{- end }}
 
+{{/* The Secret with the servers' certificate and key. */}}
+{{- define "mqcontainer.tlsSecretName" -}}
+{{ .Values.security.tlsSecretName | default .Values.security.secretName }}
+{{- end }}
+
+{{/* The Secret with the issuer of the servers' certificate. */}}
+{{- define "mqcontainer.caSecretName" -}}
+{{ .Values.security.caSecretName | default (include "mqcontainer.tlsSecretName" .) }}
+{{- end }}
+
 {{- define "mqcontainer.secretsVolume" -}}
 - name: secrets
-  secret:
-    secretName: {{ .Values.security.secretName | quote }}
+  projected:
     defaultMode: 288  # 0440
-    # Only these keys are mounted, even if the Secret also has the key of the certificate authority.
-    items:
-      - {key: container.secret, path: container.secret}
-      - {key: admin.json, path: admin.json}
-      - {key: monitor.password, path: monitor.password}
+    # Only these keys are mounted, even if a Secret also has the key of the certificate authority.
+    sources:
+      - secret:
+          name: {{ .Values.security.secretName | quote }}
+          items:
+            - {key: container.secret, path: container.secret}
+            - {key: admin.json, path: admin.json}
+            - {key: monitor.password, path: monitor.password}
       {{- if include "mqcontainer.requiresTls" . }}
-      - {key: server.crt, path: server.crt}
-      - {key: server.key, path: server.key}
-      - {key: ca.crt, path: ca.crt}
+      {{- $stem := empty .Values.security.tlsSecretName | ternary "server" "tls" }}
+      - secret:
+          name: {{ include "mqcontainer.tlsSecretName" . | quote }}
+          items:
+            - {key: {{ $stem }}.crt, path: server.crt}
+            - {key: {{ $stem }}.key, path: server.key}
+      - secret:
+          name: {{ include "mqcontainer.caSecretName" . | quote }}
+          items:
+            - {key: ca.crt, path: ca.crt}
       {{- end }}
 {{- end }}
 
@@ -97,4 +116,29 @@ securityContext:
           items:
             - {key: {{ .file }}, path: {{ .file }}}
       {{- end }}
+{{- end }}
+
+{{/* The volumes with the files that the configuration can name. */}}
+{{- define "mqcontainer.sharedVolumes" -}}
+{{- if .Values.security.secretName }}
+{{ include "mqcontainer.secretsVolume" . }}
+{{- end }}
+{{- if include "mqcontainer.archiveFiles" . }}
+{{ include "mqcontainer.archiveVolume" . }}
+{{- end }}
+{{- with .Values.extraVolumes }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{- define "mqcontainer.sharedMounts" -}}
+{{- if .Values.security.secretName }}
+- {name: secrets, mountPath: /etc/mqcontainer/secrets, readOnly: true}
+{{- end }}
+{{- if include "mqcontainer.archiveFiles" . }}
+- {name: archive, mountPath: /etc/mqcontainer/archive, readOnly: true}
+{{- end }}
+{{- with .Values.extraVolumeMounts }}
+{{ toYaml . }}
+{{- end }}
 {{- end }}

@@ -48,17 +48,18 @@ spec:
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
-      # These differ from the servers' labels, so that the Services and the disruption budget do not select the pod.
       labels:
-        app.kubernetes.io/name: {{ $.Chart.Name }}-hook
-        app.kubernetes.io/instance: {{ $.Release.Name | quote }}
-        {{- with dig "hooks" "podLabels" dict $values }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- $labels := include "mqcontainer.jobSelectorLabels" $ | fromYaml }}
+        {{- merge dict (dig "hooks" "podLabels" dict $values) $labels (dig "commonLabels" dict $values) | toYaml | nindent 8 }}
       annotations:
         {{- dig "hooks" "podAnnotations" dict $values | toYaml | nindent 8 }}
     spec:
       {{- include "mqcontainer.podSettings" $ | nindent 6 }}
+      {{- with dig "affinity" "nodeAffinity" dict $values }}
+      affinity:
+        nodeAffinity:
+          {{- toYaml . | nindent 10 }}
+      {{- end }}
       restartPolicy: Never
       # The shell ignores SIGTERM as process 1, and a replaced Job must not go on with outdated values.
       terminationGracePeriodSeconds: 1
@@ -92,12 +93,7 @@ spec:
           volumeMounts:
             - {name: files, mountPath: /etc/mqcontainer/config, readOnly: true}
             - {name: installed, mountPath: /etc/mqcontainer/installed, readOnly: true}
-            {{- if $.Values.security.secretName }}
-            - {name: secrets, mountPath: /etc/mqcontainer/secrets, readOnly: true}
-            {{- end }}
-            {{- if include "mqcontainer.archiveFiles" $ }}
-            - {name: archive, mountPath: /etc/mqcontainer/archive, readOnly: true}
-            {{- end }}
+            {{- include "mqcontainer.sharedMounts" $ | trim | nindent 12 }}
       volumes:
         - name: files
           secret:
@@ -106,10 +102,5 @@ spec:
           configMap:
             name: {{ $name }}-{{ $.Values.topology }}
             optional: true
-        {{- if $.Values.security.secretName }}
-        {{- include "mqcontainer.secretsVolume" $ | nindent 8 }}
-        {{- end }}
-        {{- if include "mqcontainer.archiveFiles" $ }}
-        {{- include "mqcontainer.archiveVolume" $ | nindent 8 }}
-        {{- end }}
+        {{- include "mqcontainer.sharedVolumes" $ | trim | nindent 8 }}
 {{- end }}

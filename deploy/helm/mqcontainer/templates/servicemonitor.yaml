@@ -6,10 +6,7 @@ metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace | quote }}
   labels:
-    {{- include "mqcontainer.labels" . | nindent 4 }}
-    {{- with .Values.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "mqcontainer.labels" . | fromYaml | merge dict (.Values.serviceMonitor.labels | default dict) | toYaml | nindent 4 }}
 spec:
   # Gives the series job="mqcontainer", which the alert rules expect.
   jobLabel: app.kubernetes.io/name
@@ -28,10 +25,13 @@ spec:
       {{- if include "mqcontainer.requiresTls" . }}
       scheme: https
       tlsConfig:
-        # Prometheus dials the pods' addresses. Every certificate of `mqcontainer secure` names localhost.
-        serverName: localhost
+        {{- /* Every certificate of `mqcontainer secure` names localhost. */}}
+        {{- $proxyHost := printf "%s-proxy.%s" $name (include "mqcontainer.serviceDomain" .) }}
+        {{- $serverName := empty .Values.security.tlsSecretName | ternary "localhost" $proxyHost }}
+        # Prometheus dials the pods' addresses, which the certificate does not name.
+        serverName: {{ .Values.serviceMonitor.serverName | default $serverName | quote }}
         ca:
-          secret: {name: {{ .Values.security.secretName | quote }}, key: ca.crt}
+          secret: {name: {{ include "mqcontainer.caSecretName" . | quote }}, key: ca.crt}
       {{- end }}
 {{- if .Values.security.secretName }}
 ---

@@ -14,6 +14,9 @@ three could elect an empty replica as the master of broker-a.
     {{- end }}
   {{- end }}
 {{- end }}
+{{- if and .Values.security.tlsSecretName (not (include "mqcontainer.requiresTls" .)) }}
+  {{- fail "security.tlsSecretName has no effect without security.secretName and security.tls=true. Set both." }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -32,10 +35,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "mqcontainer.labels" . | nindent 8 }}
-        {{- with .Values.podLabels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- include "mqcontainer.labels" . | fromYaml | merge dict (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       annotations:
         checksum/config: {{ include (print .Template.BasePath "/configmap.yaml") . | sha256sum | quote }}
         kubectl.kubernetes.io/default-container: mqcontainer
@@ -50,24 +50,9 @@ spec:
       topologySpreadConstraints:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- if eq .Values.topology "colocated" }}
+      {{- with include "mqcontainer.affinity" . | fromYaml }}
       affinity:
-        podAntiAffinity:
-          {{- if eq .Values.antiAffinity "required" }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  {{- include "mqcontainer.selectorLabels" . | nindent 18 }}
-          {{- else }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    {{- include "mqcontainer.selectorLabels" . | nindent 20 }}
-          {{- end }}
+        {{- toYaml . | nindent 8 }}
       {{- end }}
       initContainers:
         # The pod keeps its own copy, because a later version of the ConfigMap may need another image or Secret.
@@ -133,12 +118,7 @@ spec:
             - {name: {{ $dataVolume }}, mountPath: /home/rocketmq/store}
             - {name: config-copy, mountPath: /etc/mqcontainer/config, readOnly: true}
             - {name: tmp, mountPath: /tmp}
-            {{- if .Values.security.secretName }}
-            - {name: secrets, mountPath: /etc/mqcontainer/secrets, readOnly: true}
-            {{- end }}
-            {{- if include "mqcontainer.archiveFiles" . }}
-            - {name: archive, mountPath: /etc/mqcontainer/archive, readOnly: true}
-            {{- end }}
+            {{- include "mqcontainer.sharedMounts" . | trim | nindent 12 }}
       volumes:
         - name: config
           configMap:
@@ -147,12 +127,7 @@ spec:
           emptyDir: {}
         - name: tmp
           emptyDir: {}
-        {{- if .Values.security.secretName }}
-        {{- include "mqcontainer.secretsVolume" . | nindent 8 }}
-        {{- end }}
-        {{- if include "mqcontainer.archiveFiles" . }}
-        {{- include "mqcontainer.archiveVolume" . | nindent 8 }}
-        {{- end }}
+        {{- include "mqcontainer.sharedVolumes" . | trim | nindent 8 }}
   {{- if not .Values.persistence.enabled }}
         - name: {{ $dataVolume }}
           emptyDir: {}
