@@ -41,6 +41,7 @@ config:
 # Topics, groups, request modes, users and policies, which each install and upgrade creates or updates.
 definitions:
   # A document for `mqcontainer definitions apply`: its text, as --set-file gives it, or its tables as YAML.
+  # In place of `password`, a user can have `password_secret: SECRET/KEY`.
   document:
   # Also make the changes that can hide or reorder messages, open access, or replace a password.
   allowRisky: false
@@ -123,7 +124,7 @@ resources:
     cpu: 500m
     memory: 1Gi
 
-# The pods of the Jobs that run before and after an install or upgrade. Use the labels and annotations, for example, to
+# The pods of the Jobs that check a change and apply the definitions. Use the labels and annotations, for example, to
 # exclude them from a service mesh.
 hooks:
   resources: {}  # defaults to requests of 100m and 128Mi, and the servers' limits

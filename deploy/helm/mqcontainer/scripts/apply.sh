@@ -1,27 +1,60 @@
-#!/bin/sh
+#!/bin/bash
 # Runs after Helm has changed the resources, possibly while the pods are still being replaced. It makes the Controllers
 # forget the removed brokers, and applies the definitions.
-# templates/hooks.yaml sets the variables, and puts the definitions into the working directory.
+# templates/apply-job.yaml sets the variables, and puts the definitions into the working directory.
 set -eu
+# shellcheck source-path=SCRIPTDIR
+source ./common.sh
+
+TIME_LIMIT_SECONDS=900
+
+# Repeats a command until it succeeds, and prints its output whenever that changes.
+retry() {
+  local output previous=
+  until output=$("$@" 2>&1); do
+    [ "$output" = "$previous" ] || printf '%s\nTrying again.\n' "$output"
+    previous=$output
+    ((SECONDS < TIME_LIMIT_SECONDS)) ||
+      fail "this attempt has timed out. Correct the cause above and upgrade again. The other values are in effect."
+    sleep 2
+  done
+  echo "$output"
+}
+
+# The command refuses until the last pod that runs the broker has stopped.
+forget() {
+  local output status=0
+  output=$(mqcontainer broker forget "$1" --all --yes --controller "$CONTROLLER" 2>&1) || status=$?
+  if [[ $output = *"does not know a broker named $1"* ]]; then
+    echo "The Controllers have already forgotten $1."
+    return 0
+  fi
+  echo "$output"
+  return "$status"
+}
+
+# Definitions need every broker, but not a healthy cluster: `status --wait` would also wait for the archive's bucket.
+all_brokers_respond() {
+  mqcontainer status | awk -v masters="$MASTER_COUNT" -v replicas="$REPLICA_COUNT" '
+    $2 ~ /^broker-[abc]$/ && $3 ~ /^[0-9]+$/ { count[$4]++ }
+    END { exit !(count["master"] >= masters && count["master"] + count["slave"] >= replicas) }'
+}
+
+# An attempt also fails if it meets the handover of a master, which happens twice for each replaced pod.
+apply_definitions() {
+  # Older definitions could shrink a topic or bring back a password.
+  if [ "$(last_upgrade "$REVISION")" != "$REVISION" ]; then
+    echo "The definitions are skipped after a rollback or --no-hooks. The next upgrade applies them."
+  elif ! all_brokers_respond; then
+    echo "Not all of the $REPLICA_COUNT masters and slaves respond yet."
+    return 1
+  elif ! run_definitions apply ${ALLOW_RISKY:+--yes}; then
+    [ -n "$ALLOW_RISKY" ] || echo "Changes that are marked as a risk need definitions.allowRisky=true."
+    return 1
+  fi
+}
 
 for broker in $REMOVED_BROKERS; do
-  # The command refuses until the last pod that runs the broker has stopped.
-  until output=$(mqcontainer broker forget "$broker" --all --yes --controller "$CONTROLLER" 2>&1); do
-    case $output in
-      *"does not know a broker named $broker"*) break ;;
-    esac
-    echo "waiting to forget $broker: $output"
-    sleep 5
-  done
+  retry forget "$broker"
 done
-
-[ -e definitions ] || exit 0
-# An attempt fails if it meets the handover of a master, which happens twice for each replaced pod.
-for attempt in 1 2 3 4 5 6 7; do
-  [ "$attempt" = 1 ] || sleep 2
-  mqcontainer status --wait --brokers "$REPLICA_COUNT" >/dev/null || continue
-  mqcontainer definitions apply definitions ${ALLOW_RISKY:+--yes} && exit 0
-done
-echo "error: the definitions were not applied completely. Changes that are marked as a risk need" \
-  "definitions.allowRisky=true. The other values of the release are in effect." >&2
-exit 1
+[ ! -s definitions ] || retry apply_definitions

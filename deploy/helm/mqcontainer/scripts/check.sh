@@ -1,21 +1,46 @@
-#!/bin/sh
+#!/bin/bash
 # Runs with the new image before Helm changes anything. If it fails, the installed release stays as it is.
-# templates/hooks.yaml sets the variables, and puts the new files into the working directory.
+# templates/check-job.yaml sets the variables, and puts the new files into the working directory.
 set -eu
+# shellcheck source-path=SCRIPTDIR
+source ./common.sh
 
-for file in *.toml; do
-  # An outage of the bucket must not block an upgrade or a rollback. Images without the archive lack the option.
-  mqcontainer check --config "$file" ${HAS_BUCKET:+--skip-bucket} >/dev/null
-done
-[ ! -e definitions ] || mqcontainer definitions check definitions
+installed=/etc/mqcontainer/installed
 
-for broker in $REMOVED_BROKERS; do
-  # The installed files tell whether the broker still exists. The NameServers would also omit one that is only down.
-  grep -qsFx "brokerName = \"$broker\"" /etc/mqcontainer/installed/*.toml || continue
-  if ! mqcontainer broker drain "$broker" --wait "$DRAIN_TIMEOUT" ${DRAIN_IGNORE:+--ignore "$DRAIN_IGNORE"}; then
-    echo "error: $broker was not removed. Run \"mqcontainer broker drain $broker --wait\" in a pod and repeat the" \
-      "upgrade, or keep the broker with \"mqcontainer broker resume $broker\". Untracked messages and dead" \
-      "letters stay until brokerRemoval.ignore names them." >&2
-    exit 1
+check_configuration() {
+  local file
+  for file in *.toml; do
+    # An outage of the bucket must not block an upgrade or a rollback. Images without the archive lack the option.
+    mqcontainer check --config "$file" ${HAS_BUCKET:+--skip-bucket} >/dev/null
+  done
+}
+
+check_definitions() {
+  [ -s definitions ] || return 0
+  mqcontainer definitions check definitions
+  # A rollback runs the Job of an earlier revision. Neither its passwords nor its risks may block it.
+  ((REVISION > $(last_upgrade 0))) || return 0
+  [ -z "$PASSWORDS" ] || run_definitions check >/dev/null
+  [ -z "$ALLOW_RISKY" ] && [ -n "$(ls "$installed")" ] || return 0
+  # A cluster that is down reports no risk, so that an upgrade can repair it. apply.sh refuses risky changes too.
+  if run_definitions apply --dry-run 2>/dev/null | grep -F '[risk: ' >&2; then
+    fail "the definitions have risky changes, so nothing was changed. Correct them, or repeat the whole upgrade" \
+      "with definitions.allowRisky=true."
   fi
-done
+}
+
+drain_removed_brokers() {
+  local broker
+  for broker in $REMOVED_BROKERS; do
+    # The installed files tell whether the broker still exists. The NameServers would also omit one that is only down.
+    grep -qsFx "brokerName = \"$broker\"" "$installed"/*.toml || continue
+    mqcontainer broker drain "$broker" --wait "$DRAIN_TIMEOUT" ${DRAIN_IGNORE:+--ignore "$DRAIN_IGNORE"} ||
+      fail "$broker was not removed. Run \"mqcontainer broker drain $broker --wait\" in a pod and repeat the" \
+        "upgrade, or keep the broker with \"mqcontainer broker resume $broker\". Untracked messages and dead" \
+        "letters stay until brokerRemoval.ignore names them."
+  done
+}
+
+check_configuration
+check_definitions
+drain_removed_brokers

@@ -1,0 +1,30 @@
+# shellcheck shell=bash
+# Functions that the chart's scripts share.
+
+fail() {
+  echo "error: $*" >&2
+  exit 1
+}
+
+# Prints the revision of the last install or upgrade that had definitions, or $1 if Helm's hooks have recorded none.
+last_upgrade() {
+  cat /etc/mqcontainer/last-upgrade/revision 2>/dev/null || echo "$1"
+}
+
+# Runs `mqcontainer definitions "$@"` on the definitions, in which "@SECRET/KEY@" stands for a password.
+run_definitions() {
+  local document reference password
+  document=$(<definitions)
+  for reference in $PASSWORDS; do
+    if ! password=$(cat "/etc/mqcontainer/passwords/$reference" 2>/dev/null); then
+      echo "error: the definitions need the key ${reference#*/} of the Secret ${reference%/*}. Create it first." >&2
+      return 1
+    fi
+    # TOML and JSON escape these two characters in the same way.
+    password=${password//\\/\\\\}
+    password=${password//\"/\\\"}
+    document=${document//"\"@$reference@\""/"\"$password\""}
+  done
+  # A here-string could need a temporary file, and the file system is read-only.
+  printf '%s\n' "$document" | mqcontainer definitions "$@" -
+}
