@@ -66,7 +66,7 @@ security:
   caSecretName: ""
   # A second Secret whose container.secret the pods also accept, while you rotate that file.
   alternateSecretName: ""
-  # Lets an upgrade remove secretName from a release that has one.
+  # Lets the brokers or Proxies start without access control on a store that was secured. Unset it again afterwards.
   allowTurningOff: false
 
 # Files for the bucket that config.archive names.

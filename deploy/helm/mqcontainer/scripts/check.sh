@@ -15,6 +15,14 @@ check_configuration() {
   done
 }
 
+check_access_control() {
+  local opened
+  [ -e "$installed/secured" ] && [ -z "$ALLOW_TURNING_OFF" ] || return 0
+  opened=$(opened_parts "$(<"$installed/secured")")
+  [ -z "$opened" ] || fail "this would turn off access control ($opened), so nothing was changed. If you intend" \
+    "that, upgrade with security.allowTurningOff=true. After a refused rollback, first roll back to the deployed revision."
+}
+
 check_definitions() {
   [ -s definitions ] || return 0
   mqcontainer definitions check definitions
@@ -42,5 +50,6 @@ drain_removed_brokers() {
 }
 
 check_configuration
+check_access_control
 check_definitions
 drain_removed_brokers

@@ -28,3 +28,12 @@ run_definitions() {
   # A here-string could need a temporary file, and the file system is read-only.
   printf '%s\n' "$document" | mqcontainer definitions "$@" -
 }
+
+# Prints those of the parts $1 that the file `secured` of the new configuration lacks.
+opened_parts() {
+  local part missing=()
+  for part in $1; do
+    grep -qw "$part" secured || missing+=("$part")
+  done
+  echo "${missing[*]}"
+}

@@ -101,6 +101,22 @@ tls:
 {{- end }}
 {{- end }}
 
+{{/* The parts that require credentials from their clients, separated by spaces: brokers, proxy, both or none. */}}
+{{- define "mqcontainer.securedParts" -}}
+{{- $tables := mergeOverwrite (include "mqcontainer.tables" (dict "root" . "ordinal" 0) | fromYaml) (deepCopy .Values.config) }}
+{{- /* `directory` in [security] implies the switches, depending on its stage. */}}
+{{- $stage := dig "security" "directory" "" $tables | empty | ternary "prepare" (dig "security" "stage" "complete" $tables) }}
+{{- $switches := dict
+  "brokers" (list (dig "defaults" "authenticationEnabled" (eq $stage "complete") $tables) (dig "defaults" "aclEnable" false $tables))
+  "proxy" (list (dig "proxy" "authenticationEnabled" (ne $stage "prepare") $tables) (dig "proxy" "enableACL" false $tables))
+}}
+{{- $parts := list }}
+{{- range $part, $values := $switches }}
+{{- if toStrings $values | has "true" }}{{ $parts = append $parts $part }}{{ end }}
+{{- end }}
+{{- join " " $parts }}
+{{- end }}
+
 {{/* The container.toml of the pod with the number .ordinal. */}}
 {{- define "mqcontainer.config" -}}
 {{- $values := .root.Values -}}
@@ -125,10 +141,11 @@ brokerElectionPriority = {{ mod (sub (add $.ordinal 3) .preferredPod) 3 }}
 {{ end }}
 {{- end }}
 
-{{/* The files of all pods, as a YAML map from file name to content. */}}
+{{/* The configuration files of all pods and the file `secured`, as a YAML map from file name to content. */}}
 {{- define "mqcontainer.configFiles" -}}
 {{- range $ordinal := until (include "mqcontainer.podCount" . | int) }}
 {{ include "mqcontainer.name" $ }}-{{ $ordinal }}.toml: |
   {{- include "mqcontainer.config" (dict "root" $ "ordinal" $ordinal) | trim | nindent 2 }}
 {{- end }}
+secured: {{ include "mqcontainer.securedParts" . | quote }}
 {{- end }}

@@ -3,6 +3,7 @@
 {{- $values := .Values.AsMap }}
 {{- $env := dict
   "HAS_BUCKET" (dig "config" "archive" "url" "" $values | empty | ternary "" "true")
+  "ALLOW_TURNING_OFF" (dig "security" "allowTurningOff" false $values | ternary "true" "")
   "DRAIN_IGNORE" (dig "brokerRemoval" "ignore" list $values | join ",")
   "DRAIN_TIMEOUT" (dig "brokerRemoval" "timeout" "2m" $values)
 }}

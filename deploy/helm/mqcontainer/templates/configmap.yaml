@@ -8,3 +8,4 @@ metadata:
     {{- include "mqcontainer.labels" . | nindent 4 }}
 data:
   {{- include "mqcontainer.configFiles" . | trim | nindent 2 }}
+  {{- include "mqcontainer.scripts" (dict "root" . "names" (list "common.sh" "prepare.sh")) | trim | nindent 2 }}

@@ -6,7 +6,10 @@ three could elect an empty replica as the master of broker-a.
 */}}
 {{- $dataVolume := printf "data-%s" .Values.topology }}
 {{- include "mqcontainer.checkVolumeChange" (dict "root" . "volume" $dataVolume) }}
-{{- /* An upgrade without --reuse-values resets security.secretName, which would open every port. */}}
+{{- /*
+An upgrade without --reuse-values resets security.secretName, which would open every port. This only reports it early:
+`lookup` does not run in a rollback or in `helm template`, so check.sh and prepare.sh refuse too.
+*/}}
 {{- if not (or .Values.security.secretName .Values.security.allowTurningOff) }}
   {{- range lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "template" "spec" "volumes" list }}
     {{- if eq .name "secrets" }}
@@ -55,13 +58,17 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
       initContainers:
-        # The pod keeps its own copy, because a later version of the ConfigMap may need another image or Secret.
-        - name: copy-config
+        - name: prepare
           {{- include "mqcontainer.containerSettings" . | nindent 10 }}
-          command: [sh, -c, cp /etc/mqcontainer/installed/*.toml /etc/mqcontainer/config]
+          command: [bash, /etc/mqcontainer/installed/prepare.sh]
+          terminationMessagePolicy: FallbackToLogsOnError
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: ALLOW_TURNING_OFF, value: "{{ if .Values.security.allowTurningOff }}true{{ end }}"}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
+            - {name: {{ $dataVolume }}, mountPath: /home/rocketmq/store}
             - {name: config, mountPath: /etc/mqcontainer/installed, readOnly: true}
             - {name: config-copy, mountPath: /etc/mqcontainer/config}
         {{- $dnsCacheSeconds := dig "dnsCacheSeconds" 30 .Values.AsMap | int }}

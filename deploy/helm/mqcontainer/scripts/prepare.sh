@@ -1,0 +1,38 @@
+#!/bin/bash
+# Runs before the server starts in a new pod. It copies the pod's files, and refuses to open a store that was secured.
+set -eu
+
+# The pod keeps its own copy, because a later version of the ConfigMap may need another image or Secret.
+cp /etc/mqcontainer/installed/* /etc/mqcontainer/config
+cd /etc/mqcontainer/config
+# shellcheck source-path=SCRIPTDIR
+source ./common.sh
+
+store=/home/rocketmq/store
+marker=$store/access-control
+
+# Prints the parts that required credentials when this store last ran.
+secured_before() {
+  if [ -e "$marker" ]; then
+    cat "$marker"
+  # Older charts wrote no marker, and a backup has none. A negative stamp marks a user that the configuration created,
+  # as security.secretName does. That proves nothing if the configuration still has such a user, because it also has
+  # one while a cluster is being closed in stages.
+  elif grep -qs '"since":-' "$store"/*/config/users.json &&
+    ! grep -qE '^(initAuthenticationUser|innerClientAuthenticationCredentials|migrateAuthFromV1Enabled|directory) =' \
+      "$POD_NAME.toml"; then
+    echo brokers
+  fi
+}
+
+opened=$(opened_parts "$(secured_before)")
+if [ -n "$opened" ] && [ -z "$ALLOW_TURNING_OFF" ]; then
+  fail "this pod does not start, because it would turn off access control on a store that was secured ($opened)." \
+    "Restore the former security values, or set security.allowTurningOff=true."
+fi
+
+if ! cmp -s secured "$marker"; then
+  # A full disk must not keep the server from starting, because the server is what frees space.
+  { cp secured "$marker.new" && sync "$marker.new" && mv "$marker.new" "$marker"; } ||
+    echo "warning: cannot write $marker, so it does not record the current access control. The next pod tries again." >&2
+fi
