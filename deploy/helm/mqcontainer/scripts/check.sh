@@ -49,7 +49,33 @@ drain_removed_brokers() {
   done
 }
 
+# Kubernetes replaces pod 2 as soon as the template changes, whatever the state of the others, and goes on downwards
+# whenever a pod is ready. That is safe unless a ready pod comes after one that is not.
+await_safe_rollout() {
+  local state previous='' since=0
+  # The file is missing in an install, and in releases of older charts, which lack the Services.
+  [ -n "$READY_ADDRESSES" ] && [ -e "$installed/pod-checksum" ] || return 0
+  [ "$(<"$installed/pod-checksum")" != "$POD_CHECKSUM" ] || return 0
+  SECONDS=0
+  while true; do
+    state=$(readiness)
+    if [ "$state" != "$previous" ]; then
+      echo "Pods 0, 1 and 2 (R is ready, N is not): $state"
+      previous=$state
+      since=$SECONDS
+    fi
+    # All pods also appear ready between two steps of a rollout, for minReadySeconds and the pause in pre-stop.sh.
+    [[ $state = *NR* ]] || ((SECONDS - since < STEADY_SECONDS)) || return 0
+    ((SECONDS < ROLLOUT_TIMEOUT_SECONDS + STEADY_SECONDS)) ||
+      fail "this change could stop a ready pod while another is not ready, so nothing was changed. Repeat it when" \
+        "the rollout has finished. If a pod stays down, see \"A pod is stuck\" in docs/deployment/kubernetes-upgrades.md."
+    sleep 1
+  done
+}
+
 check_configuration
 check_access_control
 check_definitions
 drain_removed_brokers
+# This comes last, because its result holds only for a moment.
+await_safe_rollout

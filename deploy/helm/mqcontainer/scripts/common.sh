@@ -37,3 +37,17 @@ opened_parts() {
   done
   echo "${missing[*]}"
 }
+
+# Prints a letter for each pod, starting with pod 0: R if it is ready, and otherwise N. Each of READY_ADDRESSES is a
+# Service that leads to one pod while that is ready, so this needs no credentials, TLS or access to Kubernetes' API.
+readiness() {
+  local address
+  for address in $READY_ADDRESSES; do
+    # shellcheck disable=SC2016 # The inner shell expands its arguments.
+    if timeout 2 bash -c ': <"/dev/tcp/$0/$1"' "${address%:*}" "${address##*:}" 2>/dev/null; then
+      printf R
+    else
+      printf N
+    fi
+  done
+}

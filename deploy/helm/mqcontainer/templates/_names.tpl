@@ -50,6 +50,13 @@
 {{ include "mqcontainer.hosts" . | replace " " ":9876;" }}:9876
 {{- end }}
 
+{{/* The addresses of the Services that show whether each pod is ready, separated by spaces. A single pod has none. */}}
+{{- define "mqcontainer.readyAddresses" -}}
+{{- range $ordinal := until (eq .Values.topology "colocated" | ternary 3 0) -}}
+{{ if $ordinal }} {{ end }}{{ include "mqcontainer.name" $ }}-ready-{{ $ordinal }}.{{ include "mqcontainer.serviceDomain" $ }}:8081
+{{- end -}}
+{{- end }}
+
 {{/* "true" if the ports require TLS, and otherwise empty. */}}
 {{- define "mqcontainer.requiresTls" -}}
 {{- if and .Values.security.secretName .Values.security.tls }}true{{ end -}}

@@ -6,6 +6,10 @@
   "ALLOW_TURNING_OFF" (dig "security" "allowTurningOff" false $values | ternary "true" "")
   "DRAIN_IGNORE" (dig "brokerRemoval" "ignore" list $values | join ",")
   "DRAIN_TIMEOUT" (dig "brokerRemoval" "timeout" "2m" $values)
+  "POD_CHECKSUM" (include "mqcontainer.serverPod" . | sha256sum)
+  "READY_ADDRESSES" (include "mqcontainer.readyAddresses" .)
+  "STEADY_SECONDS" 30
+  "ROLLOUT_TIMEOUT_SECONDS" (dig "hooks" "rolloutTimeoutSeconds" 240 $values | int)
 }}
 {{- $job := dict "root" . "component" "check" "secret" $secret "env" $env }}
 {{- $files := print (include "mqcontainer.jobFiles" $job) (include "mqcontainer.configFiles" .) }}
@@ -39,7 +43,7 @@ metadata:
 spec:
   backoffLimit: 0
   # Helm leaves a Job behind that has failed or outlasted its --timeout.
-  activeDeadlineSeconds: 3600
+  activeDeadlineSeconds: {{ add 3600 $env.ROLLOUT_TIMEOUT_SECONDS }}
   ttlSecondsAfterFinished: 86400
   template:
     {{- $pod | nindent 4 }}

@@ -7,5 +7,6 @@ metadata:
   labels:
     {{- include "mqcontainer.labels" . | nindent 4 }}
 data:
-  {{- include "mqcontainer.configFiles" . | trim | nindent 2 }}
-  {{- include "mqcontainer.scripts" (dict "root" . "names" (list "common.sh" "prepare.sh")) | trim | nindent 2 }}
+  {{- include "mqcontainer.serverFiles" . | nindent 2 }}
+  # Tells the check Job of the next change whether that change replaces the pods.
+  pod-checksum: {{ include "mqcontainer.serverPod" . | sha256sum | quote }}

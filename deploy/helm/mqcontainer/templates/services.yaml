@@ -52,3 +52,22 @@ spec:
   ports:
     - {name: grpc, port: 8081, targetPort: grpc}
     - {name: remoting, port: 8080, targetPort: remoting}
+{{- range $ordinal := until (eq .Values.topology "colocated" | ternary 3 0) }}
+---
+# Accepts connections while one pod is ready, which is how the chart's scripts see its readiness. The Proxy's port is
+# among the first that a stopping server closes.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-ready-{{ $ordinal }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels:
+    {{- include "mqcontainer.labels" $ | nindent 4 }}
+    app.kubernetes.io/component: readiness
+spec:
+  selector:
+    {{- include "mqcontainer.selectorLabels" $ | nindent 4 }}
+    statefulset.kubernetes.io/pod-name: {{ $name }}-{{ $ordinal }}
+  ports:
+    - {name: tcp, port: 8081, targetPort: grpc}
+{{- end }}
