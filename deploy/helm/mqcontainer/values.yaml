@@ -83,6 +83,9 @@ persistence:
   size: 60Gi
   storageClassName: ""  # defaults to the cluster's default class
 
+# Starts the pods without their servers, so that you can restore the stores. See docs/deployment/kubernetes-recovery.md.
+recovery: false
+
 # The Service of the Proxies, which is the way in for clients outside the cluster.
 proxyService:
   type: ClusterIP

@@ -7,7 +7,8 @@
 
 {{/* "true" if the release has definitions to apply or brokers to forget, and otherwise empty. */}}
 {{- define "mqcontainer.hasApplyJob" -}}
-{{- if or (include "mqcontainer.definitions" .) (dig "brokerRemoval" "names" list .Values.AsMap) }}true{{ end -}}
+{{- $hasWork := or (include "mqcontainer.definitions" .) (dig "brokerRemoval" "names" list .Values.AsMap) }}
+{{- if and $hasWork (not .Values.recovery) }}true{{ end -}}
 {{- end }}
 
 {{/* Matches the field password_secret = "SECRET/KEY" of a user, in TOML and in JSON. */}}

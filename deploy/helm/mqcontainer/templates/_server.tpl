@@ -46,7 +46,7 @@ metadata:
 spec:
   {{- include "mqcontainer.podSettings" . | nindent 2 }}
   # After pre-stop.sh, a graceful shutdown waits for the disks for up to 75 seconds.
-  terminationGracePeriodSeconds: {{ add $stopDelaySeconds 90 }}
+  terminationGracePeriodSeconds: {{ if .Values.recovery }}1{{ else }}{{ add $stopDelaySeconds 90 }}{{ end }}
   {{- with .Values.topologySpreadConstraints }}
   topologySpreadConstraints:
     {{- toYaml . | nindent 4 }}
@@ -70,7 +70,7 @@ spec:
         - {name: config, mountPath: /etc/mqcontainer/installed, readOnly: true}
         - {name: config-copy, mountPath: /etc/mqcontainer/config}
     {{- $dnsCacheSeconds := dig "dnsCacheSeconds" 30 .Values.AsMap | int }}
-    {{- if and (eq .Values.topology "colocated") $dnsCacheSeconds }}
+    {{- if and (eq .Values.topology "colocated") $dnsCacheSeconds (not .Values.recovery) }}
     # A new pod has a new address, which the others cannot resolve until their DNS caches expire. If it joined
     # earlier, it could become a master that no slave reaches. Five more seconds let Kubernetes publish the address.
     - name: wait-for-dns
@@ -82,7 +82,11 @@ spec:
   containers:
     - name: mqcontainer
       {{- include "mqcontainer.containerSettings" . | nindent 6 }}
+      {{- if .Values.recovery }}
+      command: [sleep, infinity]
+      {{- else }}
       command: [mqcontainer, --config, /etc/mqcontainer/config/$(POD_NAME).toml]
+      {{- end }}
       env:
         {{- include "mqcontainer.env" . | nindent 8 }}
         {{- if eq .Values.topology "colocated" }}
@@ -99,27 +103,32 @@ spec:
         {{- end }}
         {{- if eq .Values.topology "colocated" }}
         - {name: controller, containerPort: 9878}
-      lifecycle:
-        preStop:
-          exec:
-            command: [bash, /etc/mqcontainer/config/pre-stop.sh]
         {{- end }}
+      # A pod in recovery never becomes ready, so it gets no clients, and a rollout stops at it.
+      readinessProbe:
+        httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
+        periodSeconds: 5
+        timeoutSeconds: 5
+        failureThreshold: 3
+      {{- if not .Values.recovery }}
       # Only readiness depends on the brokers, because a restart does not help a replica that is catching up.
       startupProbe:
         httpGet: {path: /livez, port: http, scheme: {{ $scheme }}}
         periodSeconds: 2
         timeoutSeconds: 2
         failureThreshold: {{ div .Values.startupTimeoutSeconds 2 }}
-      readinessProbe:
-        httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
-        periodSeconds: 5
-        timeoutSeconds: 5
-        failureThreshold: 3
       livenessProbe:
         httpGet: {path: /livez, port: http, scheme: {{ $scheme }}}
         periodSeconds: 10
         timeoutSeconds: 5
         failureThreshold: 6
+      {{- if eq .Values.topology "colocated" }}
+      lifecycle:
+        preStop:
+          exec:
+            command: [bash, /etc/mqcontainer/config/pre-stop.sh]
+      {{- end }}
+      {{- end }}
       resources:
         {{- toYaml .Values.resources | nindent 8 }}
       volumeMounts:
