@@ -3,7 +3,7 @@
 //! ```text
 //!   quick_starts   the command lines of RocketMQ's official guides and chart, in our image
 //!   compose        our compose files
-//!   chart          what our Helm chart renders
+//!   chart          our Helm chart's templates and scripts
 //!   kubernetes     the chart on a Kubernetes cluster
 //!   package        the Debian package and the tarball
 //!   release        the scripts that build a release

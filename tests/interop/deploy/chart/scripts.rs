@@ -1,0 +1,230 @@
+//! The scripts of the chart's pods and Jobs. Listeners on loopback stand in for the Services that show readiness.
+
+use std::fs;
+use std::net::TcpListener;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use super::pod::{FIRST_POD_HOST, Pod};
+use super::release::Release;
+use crate::deploy::run;
+use crate::support::namespaces::run_isolated;
+use crate::support::shell::{Exited, Shell};
+use crate::support::{TestResult, free_port, minio};
+use crate::toolchain::is_installed;
+
+const ADMIN: &str = r#"{"username":"admin","password":"admin-password"}"#;
+
+/// Addresses that accept connections for the pods that are ready.
+struct ReadyServices {
+    addresses: String,
+    _listeners: Vec<TcpListener>,
+}
+
+impl ReadyServices {
+    /// `state` has an R or N for each pod, as in the scripts.
+    fn new(state: &str) -> ReadyServices {
+        let addresses: Vec<String> = state.chars().map(|_| format!("127.0.0.1:{}", free_port())).collect();
+        let ready = addresses.iter().zip(state.chars()).filter(|(_, letter)| *letter == 'R');
+        let listeners = ready.map(|(address, _)| TcpListener::bind(address.as_str()).unwrap()).collect();
+        ReadyServices { addresses: addresses.join(" "), _listeners: listeners }
+    }
+}
+
+fn exit_of(command: &mut Command) -> Exited {
+    Exited::run(command, b"")
+}
+
+fn duration_of(command: &mut Command) -> Duration {
+    let started_at = Instant::now();
+    run(command);
+    started_at.elapsed()
+}
+
+#[test]
+fn the_check_passes_while_the_bucket_is_down() {
+    if !is_installed("helm", "version") {
+        return;
+    }
+    let endpoint = format!("http://127.0.0.1:{}", free_port());
+    let release = Release::render(&format!("config.archive.url=s3://b,config.archive.endpoint={endpoint}"));
+    let pod = Pod::new();
+    let mut check = pod.job(&release, "check");
+    check.env("AWS_ACCESS_KEY_ID", minio::ACCESS_KEY).env("AWS_SECRET_ACCESS_KEY", minio::SECRET_KEY);
+    run(&mut check);
+    exit_of(check.env("HAS_BUCKET", "")).expect(1, "cannot reach");
+}
+
+#[test]
+fn the_check_refuses_new_pods_while_a_ready_pod_comes_after_an_unready_one() {
+    if !is_installed("helm", "version") {
+        return;
+    }
+    let installed = Release::render("topology=colocated");
+    let changed = Release::render("topology=colocated,config.defaults.fileReservedTime=100h");
+    let pod = Pod::new();
+    let check = |release: &Release, state: &str| {
+        let services = ReadyServices::new(state);
+        let mut command = pod.job(release, "check");
+        command.env("READY_ADDRESSES", &services.addresses);
+        exit_of(command.env("STEADY_SECONDS", "0").env("ROLLOUT_TIMEOUT_SECONDS", "0"))
+    };
+    // Nothing is installed yet.
+    check(&changed, "RNR").ok();
+    pod.mount("installed", installed.server_files());
+    for state in ["RRR", "RRN", "RNN", "NNN"] {
+        assert!(check(&changed, state).ok().contains(state));
+    }
+    for state in ["RNR", "NRR", "NRN", "NNR"] {
+        check(&changed, state).expect(1, "A pod is stuck");
+    }
+    // This change replaces no pod.
+    check(&Release::render("topology=colocated,proxyService.type=NodePort"), "RNR").ok();
+
+    let services = ReadyServices::new("RRR");
+    let mut command = pod.job(&changed, "check");
+    command.env("READY_ADDRESSES", &services.addresses).env("STEADY_SECONDS", "5");
+    // The shell counts whole seconds.
+    assert!(duration_of(&mut command) >= Duration::from_secs(4));
+}
+
+#[test]
+fn a_stopping_pod_waits_only_while_exactly_one_other_is_ready() {
+    if !is_installed("helm", "version") {
+        return;
+    }
+    let release = Release::render("topology=colocated");
+    let pod = Pod::new();
+    pod.mount("config", release.server_files());
+    let container = &release.server_pod()["spec"]["containers"][0];
+    let stop_second_pod = |state: &str, limit_seconds: u32| {
+        let services = ReadyServices::new(state);
+        let mut command = pod.command(container, &container["lifecycle"]["preStop"]["exec"]["command"]);
+        command.env("POD_NAME", "mq-mqcontainer-1").env("READY_ADDRESSES", &services.addresses);
+        duration_of(command.env("STOP_DELAY_SECONDS", limit_seconds.to_string()))
+    };
+    assert!(stop_second_pod("NRR", 9) >= Duration::from_secs(8));
+    for state in ["RNR", "NRN"] {
+        assert!(stop_second_pod(state, 600) < Duration::from_secs(599), "{state}");
+    }
+}
+
+#[test]
+fn a_secured_store_opens_only_with_permission() {
+    if !is_installed("helm", "version") {
+        return;
+    }
+    let open = Release::render("topology=single");
+    let secured = Release::render("security.secretName=keys");
+    let open_brokers = "security.secretName=keys,config.defaults.authenticationEnabled=false";
+    let only_proxy = Release::render(open_brokers);
+    let prepared = Release::render(&format!("{open_brokers},config.proxy.authenticationEnabled=false"));
+    let pod = Pod::new();
+    // A running cluster is closed in stages, the first of which requires nothing.
+    for release in [&open, &prepared, &open, &prepared, &only_proxy, &secured, &secured] {
+        run(&mut pod.prepare(release));
+    }
+    exit_of(&mut pod.prepare(&open)).expect(1, "(brokers proxy)");
+    exit_of(&mut pod.prepare(&only_proxy)).expect(1, "(brokers)");
+
+    let job = Pod::new();
+    job.mount("installed", secured.server_files());
+    exit_of(&mut job.job(&open, "check")).expect(1, "would turn off access control");
+
+    let allowed = Release::render("security.allowTurningOff=true");
+    run(&mut job.job(&allowed, "check"));
+    run(&mut pod.prepare(&allowed));
+    run(&mut pod.prepare(&open));
+}
+
+#[test]
+fn the_stage_of_a_security_directory_says_what_is_secured() {
+    if !is_installed("helm", "version") {
+        return;
+    }
+    for (stage, parts) in [("prepare", ""), ("servers", "proxy"), ("complete", "brokers proxy")] {
+        let release = Release::render(&format!("config.security.directory=/keys,config.security.stage={stage}"));
+        assert_eq!(release.server_files()["secured"], parts);
+    }
+}
+
+/// Returns values for an open pod whose configuration creates the super user `admin`.
+fn with_admin(definitions: &Value) -> Value {
+    let defaults = json!({ "initAuthenticationUser": ADMIN, "mappedFileSizeCommitLog": "16MiB" });
+    json!({ "config": { "defaults": defaults }, "definitions": definitions })
+}
+
+#[test]
+fn a_store_without_a_marker_counts_as_secured_by_its_configured_user() -> TestResult<()> {
+    if !is_installed("helm", "version") {
+        return Ok(());
+    }
+    let name = "interop::deploy::chart::scripts::a_store_without_a_marker_counts_as_secured_by_its_configured_user";
+    run_isolated(name, || {
+        let open = Release::render("config.defaults.mappedFileSizeCommitLog=16MiB");
+        let with_initial_user = Release::with_values(&with_admin(&json!({})));
+        let pod = Pod::new();
+        pod.start_server(&with_initial_user, "192.0.2.2")?.stop()?;
+        exit_of(&mut pod.prepare(&open)).expect(1, "security.allowTurningOff");
+        run(&mut pod.prepare(&with_initial_user));
+
+        // An open cluster can have users too.
+        let other_pod = Pod::new();
+        let server = other_pod.start_server(&open, "192.0.2.3")?;
+        let shell = Shell::new(&format!("{FIRST_POD_HOST}:9876"));
+        shell.ok("status --wait 1m --brokers 1");
+        shell.ok("user create shipping");
+        server.stop()?;
+        run(&mut other_pod.prepare(&open));
+        Ok(())
+    })
+}
+
+#[test]
+fn the_jobs_read_passwords_from_secrets_and_spare_a_rollback() -> TestResult<()> {
+    if !is_installed("helm", "version") {
+        return Ok(());
+    }
+    run_isolated("interop::deploy::chart::scripts::the_jobs_read_passwords_from_secrets_and_spare_a_rollback", || {
+        let as_yaml = json!({ "user": [{ "name": "shipping", "password_secret": "shipping/password" }] });
+        let as_toml =
+            "# password_secret = 'gone/key'\nuser = [{ name = 'shipping', password_secret = 'shipping/password' }]";
+        let careful = Release::with_values(&with_admin(&json!({ "document": as_yaml })));
+        let risky = Release::with_values(&with_admin(&json!({ "document": as_toml, "allowRisky": true })));
+        let pod = Pod::new();
+        let _server = pod.start_server(&careful, "192.0.2.2")?;
+        pod.mount("installed", careful.server_files());
+        let run_job = |release: &Release, component: &str| {
+            let mut command = pod.job(release, component);
+            exit_of(command.env("MQCONTAINER_ACCESS_KEY", "admin").env("MQCONTAINER_SECRET_KEY", "admin-password"))
+        };
+        let stored_password = || {
+            let export = "definitions export --with-passwords --access-key admin --secret-key admin-password";
+            let document = Shell::new(&format!("{FIRST_POD_HOST}:9876")).json(export);
+            let users = document["user"].as_array().unwrap();
+            users.iter().find(|user| user["name"] == "shipping").unwrap()["password"].clone()
+        };
+
+        run_job(&careful, "check").expect(1, "the key password of the Secret shipping");
+        let password = r#"a "quoted" \ & $HOME * ü"#;
+        pod.mount("passwords/shipping", &json!({ "password": format!("{password}\n") }));
+        run_job(&careful, "apply").ok();
+        assert_eq!(stored_password(), password);
+
+        pod.mount("passwords/shipping", &json!({ "password": "second" }));
+        run_job(&careful, "check").expect(1, "definitions.allowRisky");
+        // `helm template` renders revision 1, so the Jobs take this for a rollback.
+        pod.mount("last-upgrade", &json!({ "revision": "2" }));
+        run_job(&careful, "check").ok();
+        run_job(&risky, "apply").ok();
+        assert_eq!(stored_password(), password);
+
+        fs::remove_dir_all(pod.path("etc/mqcontainer/last-upgrade"))?;
+        run_job(&risky, "check").ok();
+        run_job(&risky, "apply").ok();
+        assert_eq!(stored_password(), "second");
+        Ok(())
+    })
+}
