@@ -4,8 +4,7 @@
 //! `UPGRADE_FROM` names a binary of the last release, which is otherwise built from git. `UPGRADE_TO` replaces the
 //! binary under test.
 
-use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -13,11 +12,10 @@ use serde_json::json;
 
 use super::cluster::{COLOCATED, Cluster, SERVERS};
 use super::load::Load;
+use super::readiness::ReadinessWatch;
 use crate::deploy::chart::CHART;
 use crate::deploy::host::PROGRAM;
 use crate::deploy::{repository_path, run};
-use crate::grpc::deployment::eventually;
-use crate::run::KillOnDrop;
 use crate::support::shell::Exited;
 
 const LAST_RELEASE: &str = "39963ca5";
@@ -88,49 +86,4 @@ fn assert_name_resolves_when_server_starts(cluster: &Cluster, pod: &str) {
 fn evict(cluster: &Cluster, pod: &str) -> Exited {
     let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": pod } });
     cluster.exec(&format!("kubectl create --raw /api/v1/namespaces/default/pods/{pod}/eviction -f - <<<'{eviction}'"))
-}
-
-/// Records every change of the pods, so that it misses no short loss of readiness.
-struct ReadinessWatch {
-    kubectl: KillOnDrop,
-    /// Each line has a pod's name, its readiness and, if it is terminating, the time of its deletion.
-    log_file: PathBuf,
-}
-
-impl ReadinessWatch {
-    fn start(cluster: &Cluster) -> ReadinessWatch {
-        let log_file = cluster.host.shared().join("readiness");
-        let line = r#"{.metadata.name} {.status.conditions[?(@.type=="Ready")].status}{..deletionTimestamp}{"\n"}"#;
-        let mut command = cluster.host.script("exec");
-        command.args(["sh", "-c", &format!("kubectl get pods {SERVERS} --watch -o jsonpath='{line}'")]);
-        let kubectl = KillOnDrop(command.stdout(File::create(&log_file).unwrap()).spawn().unwrap());
-        let watch = ReadinessWatch { kubectl, log_file };
-        eventually("three ready pods", || ready_counts(&watch.log()).contains(&3).then_some(()));
-        watch
-    }
-
-    fn log(&self) -> String {
-        fs::read_to_string(&self.log_file).unwrap()
-    }
-
-    #[track_caller]
-    fn assert_two_pods_stayed_ready(&mut self) {
-        assert_eq!(self.kubectl.0.try_wait().unwrap(), None, "the watch has ended");
-        let log = self.log();
-        assert_eq!(ready_counts(&log).into_iter().skip_while(|count| *count < 3).min(), Some(2), "{log}");
-    }
-}
-
-/// Returns the number of ready pods after each line of a watch. A terminating pod does not count.
-fn ready_counts(log: &str) -> Vec<usize> {
-    let mut ready = BTreeSet::new();
-    let changes = log.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')?.split_once(' '));
-    let counts = changes.map(|(pod, state)| {
-        match state {
-            "True" => ready.insert(pod),
-            _ => ready.remove(pod),
-        };
-        ready.len()
-    });
-    counts.collect()
 }

@@ -1,6 +1,7 @@
 //! A Kubernetes cluster on a test host, with the release `mq`. `kubernetes.sh` starts it.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -8,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use serde_json::Value;
 
 use crate::deploy::chart::CHART;
-use crate::deploy::host::{self, Host, Kind};
+use crate::deploy::host::{self, Host, Kind, PROGRAM};
 use crate::deploy::{clients, items, repository_path, run, text};
 use crate::grpc::deployment::eventually;
 use crate::support::shell::Exited;
@@ -20,13 +21,15 @@ pub const PROXY_GRPC: &str = "mq-mqcontainer-proxy.default.svc.cluster.local:808
 
 /// The values for three pods on the cluster's only node.
 pub const COLOCATED: &str = "--set topology=colocated,antiAffinity=preferred";
-/// Selects the servers' pods, without those of the hooks.
+/// Selects the servers' pods, without those of the Jobs.
 pub const SERVERS: &str = "--selector app.kubernetes.io/name=mqcontainer";
 /// A generous limit for Helm and kubectl that only detects a hang.
 pub const TIMEOUT: &str = "--timeout 15m";
 
 pub struct Cluster {
     pub host: Host,
+    /// The chart's directory on the host.
+    pub chart: String,
     _only_cluster: MutexGuard<'static, ()>,
 }
 
@@ -46,7 +49,8 @@ impl Cluster {
         if !(is_installed("kubeadm", "version") && clients::build()) {
             return None;
         }
-        let cluster = Cluster { host: Host::start(Kind::Plain)?, _only_cluster: only_cluster };
+        let cluster =
+            Cluster { host: Host::start(Kind::Plain)?, chart: format!("/repo/{CHART}"), _only_cluster: only_cluster };
         run(script("start", &cluster.host).arg(dns_cache_seconds.to_string()));
         cluster.load_image(program, env!("CARGO_PKG_VERSION"));
         Some(cluster)
@@ -56,6 +60,22 @@ impl Cluster {
         let file = self.host.new_directory("image").join("image.tar");
         host::save_image(program, &format!("mqcontainer:{version}"), &file);
         run(script("load", &self.host).arg(file));
+    }
+
+    /// Copies the chart of a git revision to the host, and returns its directory there.
+    pub fn extract_chart(&self, revision: &str) -> String {
+        let archive = self.host.shared().join("chart.tar");
+        run(Command::new("git").args(["archive", revision, CHART, "-o"]).arg(archive).current_dir(repository_path("")));
+        self.exec("cd /shared; tar -xf chart.tar").ok();
+        format!("/shared/{CHART}")
+    }
+
+    /// Runs `mqcontainer secure`, which creates the missing files in `/shared/secrets`, and stores all files in the
+    /// Secret `name`.
+    pub fn store_secret(&self, name: &str, hosts: &str) {
+        fs::copy(PROGRAM, self.host.shared().join("mqcontainer")).unwrap();
+        let create = format!("kubectl create secret generic {name} --from-file secrets --dry-run=client -o yaml");
+        self.exec(&format!("cd /shared; ./mqcontainer secure --host {hosts}; {create} | kubectl apply -f -")).ok();
     }
 
     /// Runs shell commands on the host, and logs them to show how far a test has come.
@@ -70,12 +90,23 @@ impl Cluster {
     }
 
     pub fn install(&self, options: &str) -> Exited {
-        self.exec(&format!("helm install mq /repo/{CHART} {TIMEOUT} {options}"))
+        self.exec(&format!("helm install mq {} {TIMEOUT} {options}", self.chart))
     }
 
     /// Changes some values of the release. It does not wait for the pods to be replaced.
     pub fn upgrade(&self, options: &str) -> Exited {
-        self.exec(&format!("helm upgrade mq /repo/{CHART} {TIMEOUT} --reuse-values {options}"))
+        self.exec(&format!("helm upgrade mq {} {TIMEOUT} --reuse-values {options}", self.chart))
+    }
+
+    pub fn roll_back(&self, revision: u32) -> Exited {
+        self.exec(&format!("helm rollback mq {revision} {TIMEOUT}"))
+    }
+
+    /// Waits until the definitions are applied and the removed brokers are forgotten.
+    #[track_caller]
+    pub fn await_apply_job(&self) {
+        let selector = "--selector app.kubernetes.io/instance=mq,app.kubernetes.io/component=apply";
+        self.exec(&format!("kubectl wait job {selector} --for condition=Complete {TIMEOUT}")).ok();
     }
 
     /// Waits until all pods are up to date and ready.
@@ -112,13 +143,17 @@ impl Cluster {
         ))
         .ok();
     }
+
+    pub fn print_state(&self) {
+        let commands = "kubectl get pods -o wide; kubectl events | tail -n 40; tail -n 60 /var/log/pods/*/*/*.log";
+        println!("{}", self.host.exec(commands).stdout);
+    }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let commands = "kubectl get pods -o wide; kubectl events | tail -n 40; tail -n 60 /var/log/pods/*/*/*.log";
-            println!("{}", self.host.exec(commands).stdout);
+            self.print_state();
         }
     }
 }

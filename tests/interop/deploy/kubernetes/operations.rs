@@ -1,6 +1,5 @@
 //! The procedures of the manual, first on a single open pod, and then on three pods with access control and TLS.
 
-use std::fs;
 use std::path::Path;
 
 use serde_json::json;
@@ -16,7 +15,7 @@ const DNS_CACHE_SECONDS: u32 = 1;
 
 const DEFINITIONS: &str = r#"
 topic = [{ name = "orders", queues = 2 }]
-user = [{ name = "shipping", password = "shipping-password" }]
+user = [{ name = "shipping", password_secret = "shipping/password" }]
 policy = [
     { user = "shipping", resource = "Topic:*", entries = [{ actions = ["Pub", "Sub"] }] },
     { user = "shipping", resource = "Group:*", entries = [{ actions = ["Sub"] }] },
@@ -36,6 +35,7 @@ fn the_procedures_of_the_manual_work() {
     assert_eq!(cluster.container_ids(), container_ids);
     cluster.kill_pod(0);
     cluster.host.await_exec("kubectl exec mq-mqcontainer-0 -- mqcontainer read greetings", "Hello");
+    restore_backup(&cluster);
     cluster.exec(&format!("helm uninstall mq --wait --cascade foreground {TIMEOUT}")).ok();
 
     install_with_access_control(&cluster);
@@ -51,6 +51,7 @@ fn the_procedures_of_the_manual_work() {
     cluster.await_one_master_in_each_pod();
     client.assert_nothing_is_lost();
 
+    repair_stuck_pod(&cluster);
     remove_broker(&cluster);
     cluster.mqcontainer("topic create refunds").ok();
     assert_remoting_round_trip(&cluster.host, as_shipping(NAMESRV), "refunds");
@@ -76,8 +77,8 @@ fn reject_bad_values(cluster: &Cluster) {
     let before = installed();
     cluster.upgrade("--set config.defaults.flushDiskType=SYNC").expect(1, "SYNC_FLUSH");
     // Helm keeps the rejected values as revision 2. After a failed rollback, it accepts only another rollback.
-    cluster.exec(&format!("helm rollback mq 2 {TIMEOUT}")).expect(1, "SYNC_FLUSH");
-    cluster.exec(&format!("helm rollback mq 1 {TIMEOUT}")).ok();
+    cluster.roll_back(2).expect(1, "SYNC_FLUSH");
+    cluster.roll_back(1).ok();
     cluster.upgrade("--set definitions.document.topics[0].name=orders").expect(1, "unknown key");
     cluster.upgrade("--set topology=colocated").expect(1, "cannot be changed");
     cluster.upgrade("--set persistence.size=59Gi").expect(1, "cannot shrink");
@@ -90,12 +91,41 @@ fn change_definitions(cluster: &Cluster) {
     let with_queues = |queues: u32| {
         format!("--set-json definitions.document='{}'", json!({ "topic": [{ "name": "audit", "queues": queues }] }))
     };
-    let exported = || cluster.mqcontainer("definitions export").ok();
+    let exported = || {
+        cluster.await_apply_job();
+        cluster.mqcontainer("definitions export").ok()
+    };
     cluster.upgrade(&with_queues(5)).ok();
+    assert!(exported().contains("queues = 5"));
     cluster.upgrade(&with_queues(3)).expect(1, "definitions.allowRisky");
     assert!(exported().contains("queues = 5"));
     cluster.upgrade(&format!("{} --set definitions.allowRisky=true", with_queues(3))).ok();
     assert!(exported().contains("queues = 3"));
+
+    cluster.upgrade(&with_queues(7)).ok();
+    assert!(exported().contains("queues = 7"));
+    // The previous revision has three queues, and allows risky changes.
+    cluster.exec(&format!("helm rollback mq {TIMEOUT}")).ok();
+    assert!(exported().contains("queues = 7"));
+}
+
+fn restore_backup(cluster: &Cluster) {
+    let in_pod = "kubectl exec mq-mqcontainer-0 -- mqcontainer";
+    let config = "-c /etc/mqcontainer/config/mq-mqcontainer-0.toml";
+    let set_recovery = |is_on: bool| {
+        cluster.exec(&format!("kubectl delete statefulset mq-mqcontainer --cascade=foreground {TIMEOUT}")).ok();
+        cluster.upgrade(&format!("--set recovery={is_on}")).ok();
+    };
+    cluster.exec(&format!("{in_pod} backup /tmp/monday {config}")).ok();
+    cluster.exec("umask 077; kubectl cp mq-mqcontainer-0:/tmp/monday /shared/monday").ok();
+    cluster.mqcontainer("topic delete greetings --yes").ok();
+
+    set_recovery(true);
+    cluster.host.await_exec(&format!("{in_pod} --version"), "");
+    cluster.exec("kubectl cp /shared/monday mq-mqcontainer-0:/tmp/monday").ok();
+    cluster.exec(&format!("{in_pod} restore /tmp/monday --yes {config}")).ok();
+    set_recovery(false);
+    cluster.host.await_exec(&format!("{in_pod} read greetings"), "Hello");
 }
 
 fn enlarge_volume(cluster: &Cluster) {
@@ -108,19 +138,15 @@ fn enlarge_volume(cluster: &Cluster) {
     cluster.await_rollout();
 }
 
-/// Runs `mqcontainer secure`, which creates the missing files, and stores all files in the Secret `name`.
-fn store_secret(cluster: &Cluster, name: &str, hosts: &str) {
-    let create = format!("kubectl create secret generic {name} --from-file secrets --dry-run=client -o yaml");
-    cluster.exec(&format!("cd /shared; ./mqcontainer secure --host {hosts}; {create} | kubectl apply -f -")).ok();
-}
-
 fn install_with_access_control(cluster: &Cluster) {
-    fs::copy(PROGRAM, cluster.host.shared().join("mqcontainer")).unwrap();
-    store_secret(cluster, "keys", "mq.example.com");
-    let values = format!("{COLOCATED} --set security.secretName=keys,dnsCacheSeconds={DNS_CACHE_SECONDS}");
+    cluster.store_secret("keys", "mq.example.com");
+    // The API server validates the NetworkPolicy, but this cluster's network does not enforce it.
+    let platform = "networkPolicy.enabled=true,commonLabels.team=shop";
+    let values = format!("{COLOCATED} --set security.secretName=keys,dnsCacheSeconds={DNS_CACHE_SECONDS},{platform}");
     run_printed_commands(cluster, &cluster.install(&values).ok());
     cluster.host.write("/shared/definitions.toml", DEFINITIONS);
-    cluster.upgrade("--set-file definitions.document=/shared/definitions.toml").ok();
+    cluster.exec("kubectl create secret generic shipping --from-literal password=shipping-password").ok();
+    run_printed_commands(cluster, &cluster.upgrade("--set-file definitions.document=/shared/definitions.toml").ok());
 
     let in_pod = |commands: &str| cluster.exec(&format!("kubectl exec mq-mqcontainer-0 -- sh -c '{commands}'"));
     in_pod("test ! -e /etc/mqcontainer/secrets/ca.key").ok();
@@ -139,7 +165,7 @@ fn renew_certificate(cluster: &Cluster) {
     let container_ids = cluster.container_ids();
     cluster.exec(&probe).expect(60, "subject name");
     cluster.exec("rm /shared/secrets/server.{crt,key}").ok();
-    store_secret(cluster, "keys", &format!("'*.{domain}'"));
+    cluster.store_secret("keys", &format!("'*.{domain}'"));
     cluster.host.await_exec(&probe, "");
     assert_eq!(cluster.container_ids(), container_ids);
 }
@@ -147,7 +173,7 @@ fn renew_certificate(cluster: &Cluster) {
 /// Moves the pods to a Secret with other credentials, in three rollouts.
 fn rotate_credentials(cluster: &Cluster) {
     cluster.exec("cd /shared; mv secrets/container.secret old.secret; rm secrets/tools.yml").ok();
-    store_secret(cluster, "keys2", "mq.example.com");
+    cluster.store_secret("keys2", "mq.example.com");
     let with_old_key = || cluster.mqcontainer("user list --access-key container --secret-key=$(</shared/old.secret)");
     with_old_key().ok();
     for values in [
@@ -163,6 +189,28 @@ fn rotate_credentials(cluster: &Cluster) {
     assert_ne!(with_old_key().code, 0);
 }
 
+/// Changes the release while pod 1 cannot start, which the check refuses, and then follows the manual.
+fn repair_stuck_pod(cluster: &Cluster) {
+    let set_strategy = |strategy: &str| {
+        let patch = format!(r#"{{"spec":{{"updateStrategy":{strategy}}}}}"#);
+        cluster.exec(&format!("kubectl patch statefulset mq-mqcontainer -p '{patch}'")).ok();
+    };
+    let replace_pod_1 = |cpu: &str| {
+        cluster.upgrade(&format!("--no-hooks --set resources.requests.cpu={cpu}")).ok();
+        cluster.exec(&format!("kubectl delete pod mq-mqcontainer-1 {TIMEOUT}")).ok();
+    };
+    set_strategy(r#"{"type":"OnDelete","rollingUpdate":null}"#);
+    replace_pod_1("1000");
+    cluster.host.await_exec("kubectl get pod mq-mqcontainer-1 -o jsonpath='{..reason}'", "Unschedulable");
+    cluster.upgrade("--set resources.requests.cpu=500m,hooks.rolloutTimeoutSeconds=10").expect(1, "A pod is stuck");
+
+    replace_pod_1("500m");
+    cluster.host.await_exec("kubectl get sts mq-mqcontainer -o jsonpath='{.status.readyReplicas}'", "3");
+    set_strategy(r#"{"type":"RollingUpdate","rollingUpdate":{"partition":0}}"#);
+    cluster.await_rollout();
+    cluster.await_one_master_in_each_pod();
+}
+
 fn remove_broker(cluster: &Cluster) {
     for topic in ["greetings", "orders"] {
         cluster.mqcontainer(&format!("topic delete {topic} --yes")).ok();
@@ -176,8 +224,10 @@ fn remove_broker(cluster: &Cluster) {
 
     cluster.upgrade(&format!("{removal} --set 'brokerRemoval.ignore={{untracked}},brokerRemoval.timeout=10m'")).ok();
     cluster.await_rollout();
+    cluster.await_apply_job();
     // A later upgrade finds nothing to drain or forget.
     cluster.upgrade("").ok();
+    cluster.await_apply_job();
     let status = cluster.mqcontainer("status --wait 5m --brokers 6").ok();
     assert!(status.contains("Healthy: 6 brokers") && !status.contains("broker-b"), "{status}");
 }
