@@ -4,22 +4,16 @@
 //! `UPGRADE_FROM` names a binary of the last release, which is otherwise built from git. `UPGRADE_TO` replaces the
 //! binary under test.
 
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 
 use serde_json::json;
 
 use super::cluster::{COLOCATED, Cluster, SERVERS};
 use super::load::Load;
 use super::readiness::ReadinessWatch;
-use crate::deploy::chart::CHART;
 use crate::deploy::host::PROGRAM;
-use crate::deploy::{repository_path, run};
+use crate::support::last_release;
 use crate::support::shell::Exited;
-
-const LAST_RELEASE: &str = "39963ca5";
-const LAST_RELEASE_VERSION: &str = "0.1.1";
 
 #[test]
 fn two_pods_stay_ready_and_nothing_is_lost_during_upgrades_and_disruptions() {
@@ -57,17 +51,9 @@ fn two_pods_stay_ready_and_nothing_is_lost_during_upgrades_and_disruptions() {
 
 /// Installs the chart and the program of the last release, and creates the topic `orders`.
 fn install_last_release(cluster: &Cluster) {
-    let source = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("release-{LAST_RELEASE}"));
-    fs::create_dir_all(&source).unwrap();
-    let archive = cluster.host.shared().join("last-release.tar");
-    run(Command::new("git").args(["archive", LAST_RELEASE, "-o"]).arg(&archive).current_dir(repository_path("")));
-    let build = || {
-        run(Command::new("tar").arg("-xf").arg(&archive).current_dir(&source));
-        run(Command::new("cargo").args(["build", "--locked", "--target-dir", "target"]).current_dir(&source));
-        source.join("target/debug/mqcontainer")
-    };
-    cluster.load_image(&std::env::var_os("UPGRADE_FROM").map_or_else(build, PathBuf::from), LAST_RELEASE_VERSION);
-    cluster.exec(&format!("cd /shared; tar -xf last-release.tar {CHART}; helm install mq {CHART} {COLOCATED}")).ok();
+    cluster.load_image(last_release::program(), last_release::VERSION);
+    let chart = cluster.extract_chart(last_release::REVISION);
+    cluster.exec(&format!("helm install mq {chart} {COLOCATED}")).ok();
     cluster.await_rollout();
     cluster.await_one_master_in_each_pod();
     cluster.host.await_exec("kubectl exec mq-mqcontainer-0 -- mqcontainer topic create orders", "");
