@@ -461,15 +461,18 @@ pub(super) fn read_in_flight_message(
         let scanned = view.scan_queue(topic, id, offset, ScanLimit { messages: 1, bytes: 1 }, read_mode)?;
         Ok(scanned.entries.into_iter().find(|entry| entry.offset == offset).and_then(|entry| entry.record))
     };
-    match (read(&queue.topic_group.topic, queue.id, lease.offset)?, lease.retention_copy_offset) {
-        // An in-flight message is copied to the internal topic `POP_KEPT` before retention deletes it, and
-        // `retention_copy_offset` is the copy's queue offset. Here the original is gone, and the copy is in the commit
-        // log but not yet in the consume queue. Fail the read instead of returning `None`, which would report the
-        // message as lost.
-        (None, Some(copy_offset)) if copy_offset >= view.queue_range(topic_name::POP_KEPT, QueueId(0)).max => {
-            Err(ReadError::WouldBlock)
-        }
-        (None, Some(copy_offset)) => read(topic_name::POP_KEPT, QueueId(0), copy_offset),
-        (record, _) => Ok(record),
+    let topic = &queue.topic_group.topic;
+    let original = read(topic, queue.id, lease.offset);
+    // An in-flight message is copied to the internal topic `POP_KEPT` before retention deletes its file.
+    let Some(copy_offset) = lease.retention_copy_offset else { return original };
+    let read_copy = || read(topic_name::POP_KEPT, QueueId(0), copy_offset);
+    match original {
+        // The copy is in the commit log but not yet in the consume queue. Fail the read instead of returning `None`,
+        // which would report the message as lost.
+        Ok(None) if copy_offset >= view.queue_range(topic_name::POP_KEPT, QueueId(0)).max => Err(ReadError::WouldBlock),
+        Ok(None) => read_copy(),
+        // These reads do not wait for the archive, so without the copy its file could never be released.
+        Err(error) if view.is_archived(topic, queue.id, lease.offset) => read_copy()?.map(Some).ok_or(error),
+        original => original,
     }
 }

@@ -85,6 +85,20 @@ async fn archived_messages_are_popped_retried_and_become_archived_dead_letters(
     Ok(())
 }
 
+with_both_backends!(a_message_in_flight_keeps_no_file_after_its_original_was_archived);
+async fn a_message_in_flight_keeps_no_file_after_its_original_was_archived(minio: Option<&Minio>) -> TestResult<()> {
+    let broker = Broker::start(&table(minio)).await?;
+    broker.shell.ok("topic create t --queues 1 --retention 30d");
+    broker.send("t", 0..1).await;
+    assert_eq!(Consumer::new(&broker.address, "g").pop("t", 1, 600_000).await.len(), 1);
+    // The first expiry copies the message, and the second finds only that copy in the commit log.
+    broker.expire_log().await;
+    broker.expire_log().await;
+    broker.shell.json_when("broker list", |brokers| brokers[0]["pending"]["in_flight"] == 1);
+    broker.running.stop().await;
+    Ok(())
+}
+
 with_both_backends!(a_damaged_object_is_reported_and_neither_served_nor_skipped);
 async fn a_damaged_object_is_reported_and_neither_served_nor_skipped(minio: Option<&Minio>) -> TestResult<()> {
     let mut broker = Broker::start(&table(minio)).await?;
