@@ -56,7 +56,8 @@ fn starts_its_own_brokers_and_writes_a_report() -> TestResult<()> {
     ] {
         assert!(report.contains(expected), "{expected}: {report}");
     }
-    assert_eq!(std::fs::read_to_string(report_dir.join("colocated.md"))?, report);
+    let saved_report = std::fs::read_to_string(report_dir.join("colocated.md"))?;
+    assert!(saved_report.strip_prefix(&report).is_some_and(|links| links.contains("(colocated.svg)")));
     assert!(std::fs::read_to_string(report_dir.join("colocated.svg"))?.contains("<polyline"));
     let json: Value = serde_json::from_slice(&std::fs::read(report_dir.join("colocated.json"))?)?;
     assert_eq!(json["samples"].as_array().map(Vec::len), Some(12), "expected six steps for each of two deployments");
@@ -72,7 +73,7 @@ fn starts_its_own_brokers_and_writes_a_report() -> TestResult<()> {
     let second_run = run()?.wait_with_output()?;
     let stderr = String::from_utf8(second_run.stderr)?;
     assert!(!second_run.status.success() && stderr.contains("colocated.md already exists"), "{stderr}");
-    assert_eq!(std::fs::read_to_string(report_dir.join("colocated.md"))?, report);
+    assert_eq!(std::fs::read_to_string(report_dir.join("colocated.md"))?, saved_report);
     Ok(())
 }
 

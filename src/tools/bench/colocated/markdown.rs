@@ -12,6 +12,10 @@ use super::results::{BenchMetric, CAPACITY_P99_MS_MAX, CAPACITY_RATE, Comparison
 use super::verdict::{Answer, CURVE_QUESTIONS, Question, Winner, curve, verdict};
 use crate::tools::bench::stats::{Spread, format_number};
 
+/// Ends the report's file, beside which the chart and the samples are saved.
+pub(super) const LINKS: &str = "\n## Chart\n\n![Co-located and separate brokers](colocated.svg)\n\nEvery sample is in the \
+                                [raw results](colocated.json).\n";
+
 const NOT_MEASURED: &str = "The run did not measure this.";
 
 /// Renders the report as Markdown that is also readable in a terminal.
@@ -25,6 +29,9 @@ pub(super) fn render(report: &Report) -> String {
     );
     if report.is_debug_build {
         text += "**Measured with a debug build, so the results say nothing about performance.**\n\n";
+    }
+    if !report.failures.is_empty() {
+        text += "**The run is incomplete, for the reasons under \"What went wrong\".**\n\n";
     }
     text += "## Verdict\n\n";
     text += &curve_summary(report);
@@ -40,8 +47,7 @@ pub(super) fn render(report: &Report) -> String {
     for (question, answer) in answers {
         let _ = writeln!(text, "- **{question}** {answer}");
     }
-    text += "\n![Co-located and separate brokers](colocated.svg)\n\nEvery sample is in the [raw \
-         results](colocated.json).\n\n";
+    text.push('\n');
     append_table(&mut text, report);
     if !report.failures.is_empty() {
         text += "\n## What went wrong\n\n";
@@ -55,8 +61,8 @@ pub(super) fn render(report: &Report) -> String {
          NameServer and the load generator, which run on the same machine. At a fixed rate, latency is measured from \
          the time a send was due.\n- Memory is the total of all processes, with shared pages counted once (PSS).\n- \
          Brokers count as hosted if each sustains {CAPACITY_RATE} messages per second with a p99 of at most \
-         {CAPACITY_P99_MS_MAX} ms.\n- A process is killed with `kill -9` and restarted immediately. Its brokers are \
-         available again when all of them accept messages.\n"
+         {CAPACITY_P99_MS_MAX} ms in most rounds.\n- A process is killed with `kill -9` and restarted immediately. Its \
+         brokers are available again when all of them accept messages.\n"
     );
     text += if report.has_real_time_priority {
         "- The quiet broker's load generator had real-time priority, so its own wait for a core is not counted.\n"
@@ -87,8 +93,8 @@ fn curve_summary(report: &Report) -> String {
         let answers = curve(report, question);
         let _ = writeln!(sentences, "- **{}: {}.**", question.subject(), describe_curve(&answers));
         let ratios = answers.iter().map(|answer| match answer.one_process.zip(answer.process_each) {
-            Some((one, each)) => one.format_relative_to(each),
-            None => "-".to_owned(),
+            Some((one, each)) if answer.winner != Winner::Unknown => one.format_relative_to(each),
+            _ => "-".to_owned(),
         });
         let _ = writeln!(table, "| {} | {} |", question.subject(), ratios.collect::<Vec<_>>().join(" | "));
     }
@@ -196,6 +202,9 @@ fn capacity_summary(report: &Report) -> String {
     let describe = |kind: DeploymentKind| {
         let (brokers, has_larger_count_failed) = report.max_hosted_brokers(kind);
         let Some(brokers) = brokers else {
+            if !has_larger_count_failed {
+                return format!("{}: not measured", kind.name());
+            }
             return format!("{}: fewer than the {smallest_count_label} that were tried", kind.name());
         };
         let count_suffix = if has_larger_count_failed { "" } else { " or more" };
@@ -404,6 +413,7 @@ mod tests {
             "| 500 messages/s: CPU per message, us | 11.0 (10.0 to 12.0) | 21.0 (20.0 to 22.0) | less |",
             "| 500 messages/s: p99, ms | 2.00 (1.00 to 3.00) | 3.00 (2.00 to 4.00) | level |",
             "| requests that failed, all rounds together | 5 | 0 | |",
+            "**The run is incomplete",
             "- round 2, one process: cannot start",
             "load generator had real-time priority",
         ];

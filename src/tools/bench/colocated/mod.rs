@@ -165,7 +165,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     let markdown = markdown::render(&report);
     print(&markdown);
     if let Some(dir) = &arguments.output {
-        write_output_files(env, dir, &report, &markdown)?;
+        write_output_files(env, dir, &report, &(markdown + markdown::LINKS))?;
     }
     Ok(())
 }

@@ -167,7 +167,7 @@ impl Report {
         samples.filter_map(|sample| sample.metrics.get(&BenchMetric::FailedRequests)).sum()
     }
 
-    /// Returns the largest number of brokers that was hosted in every round, as were all smaller numbers that were
+    /// Returns the largest number of brokers that was hosted in most rounds, as were all smaller numbers that were
     /// tried. Also returns whether a larger number was tried and failed.
     pub(super) fn max_hosted_brokers(&self, kind: DeploymentKind) -> (Option<u32>, bool) {
         let samples_of =
@@ -175,9 +175,12 @@ impl Report {
         let tried_scenarios = self.scenarios(|scenario| {
             matches!(scenario, Scenario::BrokerCount(_)) && samples_of(scenario).next().is_some()
         });
-        let is_always_hosted =
-            |scenario: &&Scenario| samples_of(**scenario).all(|sample| is_hosted(**scenario, &sample.metrics));
-        let largest_hosted = tried_scenarios.iter().take_while(is_always_hosted).last();
+        // A single round can miss the limit on the p99 by chance.
+        let is_mostly_hosted = |scenario: &&Scenario| {
+            let hosted = samples_of(**scenario).filter(|sample| is_hosted(**scenario, &sample.metrics)).count();
+            2 * hosted > samples_of(**scenario).count()
+        };
+        let largest_hosted = tried_scenarios.iter().take_while(is_mostly_hosted).last();
         (
             largest_hosted.map(|scenario| if let Scenario::BrokerCount(brokers) = scenario { *brokers } else { 0 }),
             largest_hosted != tried_scenarios.last(),
@@ -186,7 +189,7 @@ impl Report {
 }
 
 /// Returns whether the brokers of a `BrokerCount` scenario met the latency and throughput limits without failures.
-pub(super) fn is_hosted(scenario: Scenario, metrics: &BTreeMap<BenchMetric, f64>) -> bool {
+fn is_hosted(scenario: Scenario, metrics: &BTreeMap<BenchMetric, f64>) -> bool {
     let Scenario::BrokerCount(brokers) = scenario else { return false };
     let metric = |metric| metrics.get(&metric).copied().unwrap_or(f64::NAN);
     metric(BenchMetric::FailedRequests) == 0.0
@@ -287,5 +290,7 @@ pub(super) mod tests {
         assert_eq!(max_hosted(vec![sample(8, 1.0), sample(32, 2.0)]), (Some(32), false));
         assert_eq!(max_hosted(vec![sample(8, 1.0), sample(32, 2.0), sample(32, 21.0)]), (Some(8), true));
         assert_eq!(max_hosted(vec![sample(8, 21.0)]), (None, true));
+        assert_eq!(max_hosted(vec![sample(8, 21.0), sample(8, 1.0), sample(8, 1.0)]), (Some(8), false));
+        assert_eq!(max_hosted(Vec::new()), (None, false));
     }
 }

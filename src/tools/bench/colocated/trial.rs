@@ -2,7 +2,7 @@
 //! applies loads and crashes to the brokers and records one `Sample` per scenario.
 //!
 //! `Scenario::BrokerCount` tests whether a deployment can run ("host") a given number of brokers that each receive
-//! `CAPACITY_RATE` messages per second. `is_hosted` checks whether their throughput and latency were good enough.
+//! `CAPACITY_RATE` messages per second. `results.rs` checks whether their throughput and latency were good enough.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::Arguments;
 use super::brokers::{Brokers, DeploymentKind, DeploymentPlan, Ports, call_once};
 use super::light_load::{LightLoad, LoadResult};
-use super::results::{BenchMetric, CAPACITY_RATE, Sample, Scenario, is_hosted};
+use super::results::{BenchMetric, CAPACITY_RATE, Sample, Scenario};
 use crate::env::{ChildPriority, Env};
 use crate::protocol::codes::response;
 use crate::protocol::ids::{Millis, QueueId};
@@ -102,7 +102,7 @@ impl TrialRunner<'_> {
         self.measure_capacity(kind, &mut record).await
     }
 
-    /// Measures increasing broker counts until the deployment fails to host one of them.
+    /// Measures increasing broker counts, until the brokers fail to start or to take the load.
     async fn measure_capacity(
         &self,
         kind: DeploymentKind,
@@ -113,10 +113,7 @@ impl TrialRunner<'_> {
             let (scenario, metrics) = (Scenario::BrokerCount(*count), self.measure_broker_count(kind, *count).await);
             // If the brokers fail to start, record the scenario without metrics, which counts as not hosted.
             record(scenario, metrics.as_ref().ok().cloned().unwrap_or_default());
-            if !is_hosted(scenario, &metrics?) {
-                // Larger counts would fail too and only take longer.
-                break;
-            }
+            metrics?;
         }
         Ok(())
     }
