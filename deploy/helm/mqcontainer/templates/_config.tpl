@@ -101,18 +101,29 @@ tls:
 {{- end }}
 {{- end }}
 
-{{/* The parts that require credentials from their clients, separated by spaces: brokers, proxy, both or none. */}}
+{{/*
+What requires credentials, separated by spaces: brokers and proxy, broker_policies and proxy_policies if those also
+authorize requests, and servers for the remaining ports.
+*/}}
 {{- define "mqcontainer.securedParts" -}}
 {{- $tables := mergeOverwrite (include "mqcontainer.tables" (dict "root" . "ordinal" 0) | fromYaml) (deepCopy .Values.config) }}
 {{- /* `directory` in [security] implies the switches, depending on its stage. */}}
 {{- $stage := dig "security" "directory" "" $tables | empty | ternary "prepare" (dig "security" "stage" "complete" $tables) }}
-{{- $switches := dict
-  "brokers" (list (dig "defaults" "authenticationEnabled" (eq $stage "complete") $tables) (dig "defaults" "aclEnable" false $tables))
-  "proxy" (list (dig "proxy" "authenticationEnabled" (ne $stage "prepare") $tables) (dig "proxy" "enableACL" false $tables))
-}}
 {{- $parts := list }}
-{{- range $part, $values := $switches }}
-{{- if toStrings $values | has "true" }}{{ $parts = append $parts $part }}{{ end }}
+{{- range list
+  (dict "table" "defaults" "part" "brokers" "policies" "broker_policies" "aclKey" "aclEnable" "implied" (eq $stage "complete"))
+  (dict "table" "proxy" "part" "proxy" "policies" "proxy_policies" "aclKey" "enableACL" "implied" (ne $stage "prepare"))
+}}
+  {{- $hasAcl := dig .table .aclKey false $tables | toString | eq "true" }}
+  {{- if or $hasAcl (dig .table "authenticationEnabled" .implied $tables | toString | eq "true") }}
+    {{- $parts = append $parts .part }}
+    {{- if or $hasAcl (dig .table "authorizationEnabled" .implied $tables | toString | eq "true") }}
+      {{- $parts = append $parts .policies }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- if dig "security" "require_credentials" (ne $stage "prepare") $tables | toString | eq "true" }}
+  {{- $parts = append $parts "servers" }}
 {{- end }}
 {{- join " " $parts }}
 {{- end }}

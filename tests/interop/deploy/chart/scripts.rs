@@ -120,14 +120,19 @@ fn a_secured_store_opens_only_with_permission() {
     let secured = Release::render("security.secretName=keys");
     let open_brokers = "security.secretName=keys,config.defaults.authenticationEnabled=false";
     let only_proxy = Release::render(open_brokers);
-    let prepared = Release::render(&format!("{open_brokers},config.proxy.authenticationEnabled=false"));
+    let open_servers = "config.security.require_credentials=false";
+    let prepared = Release::render(&format!("{open_brokers},{open_servers},config.proxy.authenticationEnabled=false"));
     let pod = Pod::new();
     // A running cluster is closed in stages, the first of which requires nothing.
     for release in [&open, &prepared, &open, &prepared, &only_proxy, &secured, &secured] {
         run(&mut pod.prepare(release));
     }
-    exit_of(&mut pod.prepare(&open)).expect(1, "(brokers proxy)");
-    exit_of(&mut pod.prepare(&only_proxy)).expect(1, "(brokers)");
+    exit_of(&mut pod.prepare(&open)).expect(1, "(brokers broker_policies proxy proxy_policies servers)");
+    exit_of(&mut pod.prepare(&only_proxy)).expect(1, "(brokers broker_policies)");
+    for (value, part) in [(open_servers, "(servers)"), ("config.proxy.authorizationEnabled=false", "(proxy_policies)")]
+    {
+        exit_of(&mut pod.prepare(&Release::render(&format!("security.secretName=keys,{value}")))).expect(1, part);
+    }
 
     let job = Pod::new();
     job.mount("installed", secured.server_files());
@@ -144,7 +149,8 @@ fn the_stage_of_a_security_directory_says_what_is_secured() {
     if !is_installed("helm", "version") {
         return;
     }
-    for (stage, parts) in [("prepare", ""), ("servers", "proxy"), ("complete", "brokers proxy")] {
+    let all_parts = "brokers broker_policies proxy proxy_policies servers";
+    for (stage, parts) in [("prepare", ""), ("servers", "proxy proxy_policies servers"), ("complete", all_parts)] {
         let release = Release::render(&format!("config.security.directory=/keys,config.security.stage={stage}"));
         assert_eq!(release.server_files()["secured"], parts);
     }
