@@ -15,10 +15,23 @@ check_configuration() {
   done
 }
 
+# Prints what the installed release has secured. The files of older charts do not list that.
+installed_secured_parts() {
+  if [ -e "$installed/secured" ]; then
+    cat "$installed/secured"
+  else
+    cat "$installed"/*-0.toml 2>/dev/null | awk '
+      /^\[/ { table = $0 }
+      $0 == "authenticationEnabled = true" { closed[table] = 1; print (table == "[proxy]" ? "proxy" : "brokers") }
+      $0 == "authorizationEnabled = true" && closed[table] { print (table == "[proxy]" ? "proxy" : "broker") "_policies" }
+      table == "[security]" && $0 == "require_credentials = true" { print "servers" }'
+  fi
+}
+
 check_access_control() {
   local opened
-  [ -e "$installed/secured" ] && [ -z "$ALLOW_TURNING_OFF" ] || return 0
-  opened=$(opened_parts "$(<"$installed/secured")")
+  [ -z "$ALLOW_TURNING_OFF" ] || return 0
+  opened=$(opened_parts "$(installed_secured_parts)")
   [ -z "$opened" ] || fail "this would turn off access control ($opened), so nothing was changed. If you intend" \
     "that, upgrade with security.allowTurningOff=true. After a refused rollback, first roll back to the deployed revision."
 }

@@ -137,6 +137,9 @@ fn a_secured_store_opens_only_with_permission() {
     let job = Pod::new();
     job.mount("installed", secured.server_files());
     exit_of(&mut job.job(&open, "check")).expect(1, "would turn off access control");
+    // Older charts have no list of the secured parts.
+    fs::remove_file(job.path("etc/mqcontainer/installed/secured")).unwrap();
+    exit_of(&mut job.job(&open, "check")).expect(1, "(brokers broker_policies proxy proxy_policies servers)");
 
     let allowed = Release::render("security.allowTurningOff=true");
     run(&mut job.job(&allowed, "check"));
