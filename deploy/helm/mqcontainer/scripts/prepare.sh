@@ -25,6 +25,12 @@ secured_before() {
   fi
 }
 
+# No server runs during a recovery. A record of an open store would be wrong for a secured backup that is restored now.
+if [ -n "$RECOVERY" ]; then
+  [ -s "$marker" ] || rm -f "$marker"
+  exit 0
+fi
+
 opened=$(opened_parts "$(secured_before)")
 if [ -n "$opened" ] && [ -z "$ALLOW_TURNING_OFF" ]; then
   fail "this pod does not start, because it would turn off access control on a store that was secured ($opened)." \

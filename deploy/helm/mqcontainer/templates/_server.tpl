@@ -63,6 +63,7 @@ spec:
       env:
         - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
         - {name: ALLOW_TURNING_OFF, value: "{{ if .Values.security.allowTurningOff }}true{{ end }}"}
+        - {name: RECOVERY, value: "{{ if .Values.recovery }}true{{ end }}"}
       resources:
         {{- toYaml .Values.resources | nindent 8 }}
       volumeMounts:

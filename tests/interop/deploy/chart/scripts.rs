@@ -178,6 +178,9 @@ fn a_store_without_a_marker_counts_as_secured_by_its_configured_user() -> TestRe
         pod.start_server(&with_initial_user, "192.0.2.2")?.stop()?;
         exit_of(&mut pod.prepare(&open)).expect(1, "security.allowTurningOff");
         run(&mut pod.prepare(&with_initial_user));
+        // This is also the store after a restore, in a recovery with open values.
+        run(&mut pod.prepare(&Release::render("recovery=true")));
+        exit_of(&mut pod.prepare(&open)).expect(1, "security.allowTurningOff");
 
         // An open cluster can have users too.
         let other_pod = Pod::new();
