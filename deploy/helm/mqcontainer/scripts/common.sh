@@ -6,7 +6,7 @@ fail() {
   exit 1
 }
 
-# Prints the revision of the last install or upgrade that had definitions, or $1 if Helm's hooks have recorded none.
+# Prints the revision of the last install or upgrade, or $1 if Helm's hooks have recorded none.
 last_upgrade() {
   cat /etc/mqcontainer/last-upgrade/revision 2>/dev/null || echo "$1"
 }
