@@ -7,6 +7,13 @@ source ./common.sh
 
 installed=/etc/mqcontainer/installed
 
+check_name() {
+  local installed_name
+  installed_name=$(cat /etc/mqcontainer/installed-name/name 2>/dev/null) || return 0
+  [ "$installed_name" = "$NAME" ] || fail "this would replace the pods with ones that have empty volumes, so nothing" \
+    "was changed. Set fullnameOverride=$installed_name, as in the installed release."
+}
+
 check_configuration() {
   local file
   for file in *.toml; do
@@ -86,6 +93,7 @@ await_safe_rollout() {
   done
 }
 
+check_name
 check_configuration
 check_access_control
 check_definitions

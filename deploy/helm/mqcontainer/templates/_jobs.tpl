@@ -102,6 +102,7 @@ spec:
         - {name: files, mountPath: /etc/mqcontainer/config, readOnly: true}
         - {name: installed, mountPath: /etc/mqcontainer/installed, readOnly: true}
         - {name: last-upgrade, mountPath: /etc/mqcontainer/last-upgrade, readOnly: true}
+        - {name: installed-name, mountPath: /etc/mqcontainer/installed-name, readOnly: true}
         {{- if $passwords }}
         - {name: passwords, mountPath: /etc/mqcontainer/passwords, readOnly: true}
         {{- end }}
@@ -117,6 +118,10 @@ spec:
     - name: last-upgrade
       configMap:
         name: {{ $name }}-last-upgrade
+        optional: true
+    - name: installed-name
+      configMap:
+        name: {{ include "mqcontainer.defaultName" $root }}-name
         optional: true
     {{- with $passwords }}
     - name: passwords

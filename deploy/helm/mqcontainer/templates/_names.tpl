@@ -1,9 +1,13 @@
 {{/* The name of the StatefulSet, and the prefix of all other names. Kubernetes allows it 52 characters. */}}
 {{- define "mqcontainer.name" -}}
+{{- .Values.fullnameOverride | default (include "mqcontainer.defaultName" .) | trunc 52 | trimSuffix "-" -}}
+{{- end }}
+
+{{- define "mqcontainer.defaultName" -}}
 {{- /* The name of a subchart is its alias, which may have capitals and underscores. */ -}}
 {{- $chart := .Chart.Name | lower | replace "_" "-" -}}
 {{- $name := contains $chart .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $chart) -}}
-{{- .Values.fullnameOverride | default $name | trunc 52 | trimSuffix "-" -}}
+{{- $name | trunc 52 | trimSuffix "-" -}}
 {{- end }}
 
 {{- define "mqcontainer.podCount" -}}

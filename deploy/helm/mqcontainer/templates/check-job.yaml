@@ -2,6 +2,7 @@
 {{- $secret := printf "%s-check" (include "mqcontainer.name" .) }}
 {{- $values := .Values.AsMap }}
 {{- $env := dict
+  "NAME" (include "mqcontainer.name" .)
   "HAS_BUCKET" (dig "config" "archive" "url" "" $values | empty | ternary "" "true")
   "ALLOW_TURNING_OFF" (dig "security" "allowTurningOff" false $values | ternary "true" "")
   "DRAIN_IGNORE" (dig "brokerRemoval" "ignore" list $values | join ",")

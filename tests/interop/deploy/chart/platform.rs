@@ -157,10 +157,13 @@ fn the_longest_name_gives_valid_and_distinct_names() {
     }
     let name = "q".repeat(52);
     let release = Release::with_values(&with_all_resources(&json!({ "fullnameOverride": name })));
-    for resource in &release.0 {
+    // The record of the name must not depend on it.
+    let record = "mq-mqcontainer-name";
+    for resource in release.0.iter().filter(|resource| resource["metadata"]["name"] != record) {
         let kind = text(&resource["kind"]);
         let own_name = text(&resource["metadata"]["name"]);
-        assert!(own_name.starts_with(&name[..48]) && !resource.to_string().contains("mq-mqcontainer"), "{resource}");
+        let has_default_name = resource.to_string().replace(record, "").contains("mq-mqcontainer");
+        assert!(own_name.starts_with(&name[..48]) && !has_default_name, "{resource}");
         assert!(own_name.len() <= 63 || ["ConfigMap", "Secret"].contains(&kind), "{own_name}");
         assert_eq!(release.all(kind).filter(|other| other["metadata"]["name"] == own_name).count(), 1);
     }

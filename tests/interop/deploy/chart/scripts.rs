@@ -58,6 +58,20 @@ fn the_check_passes_while_the_bucket_is_down() {
 }
 
 #[test]
+fn the_check_refuses_a_change_of_the_name() {
+    if !is_installed("helm", "version") {
+        return;
+    }
+    let installed = Release::render("fullnameOverride=queue");
+    let pod = Pod::new();
+    pod.mount("installed-name", &installed.named("ConfigMap", "mq-mqcontainer-name")["data"]);
+    run(&mut pod.job(&installed, "check"));
+    for values in ["topology=single", "fullnameOverride=other"] {
+        exit_of(&mut pod.job(&Release::render(values), "check")).expect(1, "fullnameOverride=queue");
+    }
+}
+
+#[test]
 fn the_check_refuses_new_pods_while_a_ready_pod_comes_after_an_unready_one() {
     if !is_installed("helm", "version") {
         return;
