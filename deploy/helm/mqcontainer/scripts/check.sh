@@ -88,7 +88,8 @@ await_safe_rollout() {
     [[ $state = *NR* ]] || ((SECONDS - since < STEADY_SECONDS)) || return 0
     ((SECONDS < ROLLOUT_TIMEOUT_SECONDS + STEADY_SECONDS)) ||
       fail "this change could stop a ready pod while another is not ready, so nothing was changed. Repeat it when" \
-        "the rollout has finished. If a pod stays down, see \"A pod is stuck\" in docs/deployment/kubernetes-upgrades.md."
+        "the rollout has finished. If a pod stays down, see \"A pod is stuck\" in docs/deployment/kubernetes-upgrades.md." \
+        "${REMOVED_BROKERS:+Brokers to be removed stay drained until you run \"mqcontainer broker resume NAME\".}"
     sleep 1
   done
 }
