@@ -116,8 +116,7 @@ async fn status_page_follows_the_cluster() -> TestResult<()> {
     check_failures_and_clients(&mut browser).await?;
     check_cluster_from_a_slave(&mut browser).await?;
     check_dead_machine(&mut browser).await?;
-    check_withheld_cluster(&mut browser).await?;
-    check_large_container(&mut browser).await
+    check_withheld_cluster(&mut browser).await
 }
 
 async fn check_failures_and_clients(browser: &mut Browser) -> TestResult<()> {
@@ -263,7 +262,10 @@ async fn check_withheld_cluster(browser: &mut Browser) -> TestResult<()> {
     Ok(())
 }
 
-async fn check_large_container(browser: &mut Browser) -> TestResult<()> {
+/// A debug build needs both cores of a small machine to query 200 brokers within the page's timeout.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_container_is_shown_in_pages() -> TestResult<()> {
+    let Some(mut browser) = Browser::start() else { return Ok(()) };
     let ports: Vec<u16> = (0..200).map(|_| free_port()).collect();
     let table = |(number, port): (usize, &u16)| broker_table(&format!("broker-{number:03}"), *port);
     let running = TestContainer::start(&ports.iter().enumerate().map(table).collect::<String>()).await?;
