@@ -16,6 +16,7 @@ use mqcontainer::protocol::headers::controller::ApplyBrokerIdRequest;
 use mqcontainer::protocol::ids::BrokerId;
 use mqcontainer::remoting::{Limits, Transport};
 use tempfile::TempDir;
+use tokio::io::AsyncReadExt;
 
 use crate::container::replica_divergence::copy_dir;
 use crate::support::{TestClient, TestContainer, TestResult, free_port, until};
@@ -144,7 +145,7 @@ async fn a_refused_connection_marks_a_broker_dead_only_if_its_port_was_reachable
         }
     }
     // The Controller probes the port and closes the connection once it has recorded that the port is reachable.
-    listener.accept().await?.0.readable().await?;
+    listener.accept().await?.0.read_to_end(&mut Vec::new()).await?;
     drop(listener);
     peer.disconnect(&controller);
     let active_brokers_line = |name: &str, count: u8| {
