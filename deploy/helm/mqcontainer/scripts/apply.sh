@@ -6,7 +6,7 @@ set -eu
 # shellcheck source-path=SCRIPTDIR
 source ./common.sh
 
-TIME_LIMIT_SECONDS=900
+TIME_LIMIT_SECONDS=${TIME_LIMIT_SECONDS:-900}
 
 # Repeats a command until it succeeds, and prints its output whenever that changes.
 retry() {
@@ -42,14 +42,19 @@ all_brokers_respond() {
 
 # An attempt also fails if it meets the handover of a master, which happens twice for each replaced pod.
 apply_definitions() {
+  local output
   # Older definitions could shrink a topic or bring back a password.
   if [ "$(last_upgrade "$REVISION")" != "$REVISION" ]; then
     echo "The definitions are skipped after a rollback or --no-hooks. The next upgrade applies them."
   elif ! all_brokers_respond; then
     echo "Not all of the $REPLICA_COUNT masters and slaves respond yet."
     return 1
-  elif ! run_definitions apply ${ALLOW_RISKY:+--yes}; then
-    [ -n "$ALLOW_RISKY" ] || echo "Changes that are marked as a risk need definitions.allowRisky=true."
+  elif output=$(run_definitions apply ${ALLOW_RISKY:+--yes} 2>&1); then
+    echo "$output"
+  else
+    echo "$output"
+    [[ -n $ALLOW_RISKY || $output != *'[risk: '* ]] ||
+      echo "Changes that are marked as a risk need definitions.allowRisky=true."
     return 1
   fi
 }

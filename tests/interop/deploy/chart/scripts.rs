@@ -241,6 +241,16 @@ fn the_jobs_read_passwords_from_secrets_and_spare_a_rollback() -> TestResult<()>
 
         pod.mount("passwords/shipping", &json!({ "password": "second" }));
         run_job(&careful, "check").expect(1, "definitions.allowRisky");
+        let first_attempt = |release: &Release| {
+            let mut command = pod.job(release, "apply");
+            command.env("MQCONTAINER_ACCESS_KEY", "admin").env("MQCONTAINER_SECRET_KEY", "admin-password");
+            exit_of(command.env("TIME_LIMIT_SECONDS", "0")).expect(1, "timed out")
+        };
+        assert!(first_attempt(&careful).contains("definitions.allowRisky"));
+        let misspelled = "policy = [{ user = 'shiping', resource = 'Group:*', entries = [{ actions = ['Sub'] }] }]";
+        let log = first_attempt(&Release::with_values(&with_admin(&json!({ "document": misspelled }))));
+        assert!(log.contains("its user does not exist") && !log.contains("allowRisky"), "{log}");
+
         // `helm template` renders revision 1, so the Jobs take this for a rollback.
         pod.mount("last-upgrade", &json!({ "revision": "2" }));
         run_job(&careful, "check").ok();
