@@ -46,6 +46,7 @@ apply_definitions() {
   # Older definitions could shrink a topic or bring back a password.
   if [ "$(last_upgrade "$REVISION")" != "$REVISION" ]; then
     echo "The definitions are skipped after a rollback or --no-hooks. The next upgrade applies them."
+    echo "If you have changed from Helm to kubectl apply, delete this Job and apply the manifests again."
   elif ! all_brokers_respond; then
     echo "Not all of the $REPLICA_COUNT masters and slaves respond yet."
     return 1
