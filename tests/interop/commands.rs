@@ -18,7 +18,7 @@ fn the_commands_work_against_a_java_cluster() {
     server.add_java_brokers(java, vec![Broker::new("broker-a", dir.path())]);
     let shell = Shell::new(&server.namesrv);
     shell.ok("status --wait 10m --brokers 1");
-    exchange_messages(java, &server);
+    exchange_messages(java, &server, Lag::AllTags);
     resend_to_a_pop_group(&shell, &server.brokers[0].address());
 
     shell.run("send new hello").expect(0, "Created topic new on broker-a");
@@ -91,15 +91,22 @@ fn users_reach_a_java_slave_and_java_secrets_stay_out_of_a_bundle() {
 #[test]
 fn the_commands_and_the_java_client_exchange_messages() {
     let Some(java) = toolchain::java() else { return };
-    exchange_messages(java, &server::shared(java));
+    exchange_messages(java, &server::shared(java), Lag::SubscribedTags);
 }
 
 fn names(list: &Value) -> Vec<&str> {
     list.as_array().unwrap().iter().map(|item| item["name"].as_str().unwrap()).collect()
 }
 
+/// The messages that a broker counts as lag. Java brokers report only offsets.
+#[derive(Clone, Copy)]
+enum Lag {
+    AllTags,
+    SubscribedTags,
+}
+
 /// Sends messages in both directions, and follows the Java consumer through a dead letter and a reset.
-fn exchange_messages(java: &Java, server: &Server) {
+fn exchange_messages(java: &Java, server: &Server, lag: Lag) {
     let shell = Shell::new(&server.namesrv);
     shell.ok("status --wait 10m");
     shell.ok("topic create shell-in --queues 1 --broker broker-a");
@@ -151,13 +158,18 @@ fn exchange_messages(java: &Java, server: &Server) {
     java_client.confirm_step();
     java_client.expect_success(&[server]);
 
-    // Only the subscribed tag counts as lag, even after the consumer has gone.
+    // The subscription still counts after the consumer has gone.
+    let others = match lag {
+        Lag::AllTags => 2,
+        Lag::SubscribedTags => 0,
+    };
     shell.ok("send shell-out x --count 2 --tag other");
     shell.ok("send shell-out x --count 3 --tag shell");
-    let group = shell.json_when("group show shell-group", |group| group["lag"] == 3 && group["consumers"] == json!([]));
+    let group = shell
+        .json_when("group show shell-group", |group| group["lag"] == 3 + others && group["consumers"] == json!([]));
     assert!((0..600_000).contains(&group["lag_millis"].as_i64().unwrap()), "{group}");
     shell.ok("group reset shell-group --topic shell-out --to 1h --yes");
-    assert_eq!(shell.json("group show shell-group")["lag"], 7);
+    assert_eq!(shell.json("group show shell-group")["lag"], 7 + others);
     shell.ok("group reset shell-group --to last --yes");
     assert_eq!(shell.json("group show shell-group")["lag"], 0);
 }
