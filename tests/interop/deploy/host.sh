@@ -303,8 +303,10 @@ source.crates-io.replace-with = "vendored"
 source.vendored.directory = "/vendor"
 EOF
   import_base_image debian ''
+  # Docker refuses a path that occurs twice, and Debian already has the directory usr/local/lib.
+  mapfile -t libraries < <(find "$sysroot/lib" -mindepth 1 -maxdepth 1 -printf 'lib/%f\n')
   import_base_image rust build-essential,ca-certificates -C "$dir/crates" .cargo vendor \
-    -C "$sysroot" --transform 's,^\(bin\|lib\),usr/local/&,S' bin/cargo bin/rustc lib
+    -C "$sysroot" --transform 's,^\(bin\|lib\),usr/local/&,S' bin/cargo bin/rustc "${libraries[@]}"
   rm -r "$dir/crates"
 )
 
