@@ -65,8 +65,8 @@ struct WheelStatus {
     next_due: Option<Millis>,
     /// Whether the wheel knows of deliveries that no progress record covers yet.
     has_unlogged_progress: bool,
-    /// Commit log position of the oldest pending timer.
-    oldest_pending_record_offset: Option<PhysicalOffset>,
+    /// See [`Wheel::next_record_to_copy`].
+    next_record_to_copy: Option<PhysicalOffset>,
     retention_pin: TimerRetentionPin,
 }
 
@@ -119,7 +119,7 @@ impl TimerScheduler {
         };
         // Timers in a log file that retention wants to delete must be copied to the end of the log.
         let has_timers_in_expiring_file = status
-            .oldest_pending_record_offset
+            .next_record_to_copy
             .zip(disk_status.pending_deletion_end())
             .is_some_and(|(oldest, deletion_end)| oldest < deletion_end);
         let has_to_append =
@@ -279,7 +279,7 @@ impl TimerStep {
             next_maintenance: if has_more_work { Some(self.now.steady) } else { wheel.next_maintenance(self.now) },
             next_due: wheel.next_due().map(|due| due.max(next_due_min)),
             has_unlogged_progress: wheel.has_unlogged_progress(),
-            oldest_pending_record_offset: wheel.oldest_pending_record_offset(),
+            next_record_to_copy: wheel.next_record_to_copy(reader),
             retention_pin: wheel.retention_pin,
         };
         Ok((status, due_batch))

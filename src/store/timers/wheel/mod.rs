@@ -528,8 +528,14 @@ impl Wheel {
     }
 
     /// Returns the commit log position of the oldest pending timer.
-    pub(super) fn oldest_pending_record_offset(&self) -> Option<PhysicalOffset> {
+    fn oldest_pending_record_offset(&self) -> Option<PhysicalOffset> {
         self.oldest_pending_unit.map(|unit| unit.physical_offset)
+    }
+
+    /// Returns the commit log position at which copying forward would begin. Returns `None` while a recall that must be
+    /// kept comes first, because nothing is copied until its tick has been delivered.
+    pub(super) fn next_record_to_copy(&self, reader: LogReader<'_>) -> Option<PhysicalOffset> {
+        self.oldest_pending_unit.filter(|unit| !self.must_keep_recall(reader, unit)).map(|unit| unit.physical_offset)
     }
 
     /// Returns when the wheel next needs to remove a finished slot, save its state or publish metrics.

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::protocol::topic_name::TIMER_PROGRESS;
 
@@ -57,6 +58,23 @@ fn neither_a_recall_nor_its_timer_delays_other_timers() {
     broker.send_timer("kept", 5_600);
     broker.advance(9_000);
     assert_eq!(broker.delivery_history(), "kept@5600");
+}
+
+/// The recall must stay until its tick is delivered, so nothing can be copied out of its file meanwhile.
+#[test]
+fn the_broker_is_idle_while_retention_waits_for_a_recall_of_a_running_tick() {
+    let mut broker = Broker::new(0, RECALL_CONFIG);
+    let handle = broker.send_timer("recalled", 5_600);
+    assert_eq!(broker.recall(&handle).code, 0);
+    broker.send_timer("kept", 5_900);
+    (0..4).for_each(|_| broker.fill_commit_log_file());
+    broker.advance(5_700);
+    broker.disk.set_used_ratio(Some(0.88));
+    broker.call(request::DELETE_EXPIRED_COMMITLOG, &[]);
+    assert!(broker.view().pending_deletion_end().is_some());
+    broker.advance(30_000);
+    assert_eq!(broker.delivery_history(), "kept@5900");
+    assert!(broker.view().log_range().0.0 > 0);
 }
 
 #[test]
