@@ -138,7 +138,7 @@ pub(in crate::store) struct Worker {
     mismatched: BTreeSet<UploadName>,
     /// Uploads of other replicas that add nothing to this replica's directory.
     redundant: BTreeSet<UploadName>,
-    /// The objects of the catalog that have expired and are deleted.
+    /// The objects of the catalog that have expired and are deleted. A follower assumes that the master deletes them.
     deleted: BTreeSet<(UploadName, Part)>,
     /// The part of the log that needs no further upload.
     covered: Release,
@@ -343,6 +343,8 @@ impl Work<'_> {
             self.worker.observed_as_master_of = None;
             // A writer also refuses corrupt manifests, but a follower must keep their files.
             self.worker.mismatched.clear();
+            // The previous master may have stopped before the deletions that this replica left to it.
+            self.worker.deleted.clear();
         }
         let knowledge = self.archive.knowledge();
         let is_troubled = knowledge.status.unknown_objects > 0

@@ -2,13 +2,13 @@
 
 use mqcontainer::env::ObjectStore;
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
-use mqcontainer::store::ArchiveRole;
+use mqcontainer::store::{ArchiveRole, TopicRetention};
 
 use super::coverage::Coverage;
 use super::healing::{CLEANING_INTERVAL_MILLIS, ForeignObjects};
 use super::network::{Damage, Outcome};
 use super::reads::Walk;
-use super::world::{EXPIRING_DISK_USAGE, FILE_RESERVED_MILLIS, LONG_RETENTION, Scenario, Simulation};
+use super::world::{EXPIRING_DISK_USAGE, FILE_BYTES, FILE_RESERVED_MILLIS, LONG_RETENTION, Scenario, Simulation};
 use crate::disk::Crash;
 
 pub const LEADER: usize = 0;
@@ -333,4 +333,38 @@ fn a_follower_keeps_the_files_that_an_older_leader_has_deleted_without_an_upload
     for member in [LEADER, FOLLOWER] {
         assert_eq!(simulation.world().reader(member, "a").walk(QueueId(0), Walk::Pull).unwrap().len(), 8);
     }
+}
+
+#[test]
+fn a_new_leader_deletes_the_expired_objects_that_it_had_left_to_its_predecessor() {
+    let simulation = pair(true);
+    // Topics with different retentions have separate objects in each upload.
+    simulation.world().set_retention("a", Some(LONG_RETENTION));
+    simulation.world().set_retention("b", Some(TopicRetention { bytes: Some(1 << 20), ..LONG_RETENTION }));
+    fill_files(&simulation);
+    // An upload from the file that is being written would outlast the purges.
+    (0..FILE_BYTES / 2_000).for_each(|_| simulation.world().fill_log(2_000));
+    simulation.pass(CLEANING_INTERVAL_MILLIS);
+    simulation.expire_files();
+
+    let mut world = simulation.world();
+    world.purge("a");
+    world.flush_leader();
+    world.replicate(FOLLOWER);
+    world.crash(LEADER, Crash::Process);
+    drop(world);
+    // A new leader deletes only after it has seen that its predecessor is silent.
+    simulation.audit();
+    simulation.audit();
+
+    // The outage keeps the new leader from auditing the objects before the rest of each upload expires.
+    let network = simulation.world().network.clone();
+    network.state().is_bucket_down = true;
+    simulation.world().promote(FOLLOWER);
+    simulation.pass(CLEANING_INTERVAL_MILLIS);
+    simulation.world().purge("b");
+    simulation.world().flush_leader();
+    network.state().is_bucket_down = false;
+    simulation.pass(CLEANING_INTERVAL_MILLIS);
+    simulation.heal_and_check(&ForeignObjects::new());
 }
