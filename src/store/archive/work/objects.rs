@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::Work;
 use crate::env::{ObjectEntry, ObjectStore};
 use crate::store::archive::format::manifest::Manifest;
-use crate::store::archive::format::names::{Part, UploadName};
+use crate::store::archive::format::names::{MANIFESTS_DIR, Part, UploadName};
 
 /// The sizes of listed objects, by name.
 #[derive(Default)]
@@ -155,6 +155,18 @@ impl Work<'_> {
             && !knowledge.catalog.uploads.contains_key(&name)
             && self.worker.interrupted.as_ref().is_none_or(|upload| upload.name != name);
         is_abandoned.then_some(name)
+    }
+
+    /// Deletes what an interrupted upload has left in the directory before the bucket was configured.
+    pub(super) fn delete_abandoned_in_directory(&self, objects: &Objects) -> io::Result<()> {
+        if objects.in_directory.is_empty() {
+            return Ok(());
+        }
+        let directory = &self.archive.backend.directory;
+        let manifests = directory.list(MANIFESTS_DIR)?;
+        let listed = manifests.iter().filter_map(|entry| UploadName::from_manifest_path(&entry.name)).collect();
+        let mut abandoned = objects.in_directory.keys().filter(|path| self.abandoned_upload(path, &listed).is_some());
+        abandoned.try_for_each(|path| directory.delete(path))
     }
 
     pub(super) fn delete_abandoned<'p>(

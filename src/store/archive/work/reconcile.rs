@@ -114,6 +114,7 @@ impl Work<'_> {
         }
         self.change_catalog(added, &[]);
         self.keep_files_of_damaged_uploads(listing);
+        self.delete_abandoned_in_directory(&objects)?;
         self.delete_abandoned(objects.names_in_backend(), &listing.manifests)?;
         let interrupted = self.worker.interrupted.as_ref().map(|upload| upload.name);
         self.archive.knowledge().state.unfinished.retain(|name| Some(*name) == interrupted);

@@ -8,7 +8,9 @@ use super::coverage::Coverage;
 use super::healing::{CLEANING_INTERVAL_MILLIS, ForeignObjects};
 use super::network::{Damage, Outcome};
 use super::reads::Walk;
-use super::world::{EXPIRING_DISK_USAGE, FILE_BYTES, FILE_RESERVED_MILLIS, LONG_RETENTION, Scenario, Simulation};
+use super::world::{
+    EXPIRING_DISK_USAGE, FILE_BYTES, FILE_RESERVED_MILLIS, LONG_RETENTION, Scenario, Simulation, StartedStep,
+};
 use crate::disk::Crash;
 
 pub const LEADER: usize = 0;
@@ -367,4 +369,34 @@ fn a_new_leader_deletes_the_expired_objects_that_it_had_left_to_its_predecessor(
     network.state().is_bucket_down = false;
     simulation.pass(CLEANING_INTERVAL_MILLIS);
     simulation.heal_and_check(&ForeignObjects::new());
+}
+
+#[test]
+fn a_switch_to_a_bucket_leaves_nothing_of_an_interrupted_upload_in_the_directory() {
+    let mut interrupted_count = 0;
+    for fatal_change in 0..30 {
+        let simulation = pair_with_history(false);
+        fill_files(&simulation);
+        let mut world = simulation.world();
+        let directory = world.members[LEADER].archive_directory();
+        let count = |dir| directory.list(dir).unwrap().len();
+        let objects_before = count("data");
+        let manifests_before = count("manifests");
+        world.now += FILE_RESERVED_MILLIS + 1;
+        world.flush_leader();
+        let step = world.advance_step(LEADER).unwrap();
+        drop(world);
+        simulation.run_step(StartedStep { fatal_change: Some(fatal_change), ..step });
+        interrupted_count += usize::from(count("data") > objects_before && count("manifests") == manifests_before);
+
+        let mut world = simulation.world();
+        world.uses_bucket = true;
+        world.start(LEADER);
+        world.promote(LEADER);
+        drop(world);
+        simulation.audit();
+        assert_eq!(directory.list("data").unwrap(), [], "after {fatal_change} changes");
+        assert_eq!(simulation.world().reader(LEADER, "a").walk(QueueId(0), Walk::Pull).unwrap().len(), 16);
+    }
+    assert!(interrupted_count > 0);
 }
