@@ -68,8 +68,7 @@ impl QueueEndsFile {
         }
     }
 
-    /// Schedules a save if one of `queues` has an expired end that the file may lack: all of the queue's messages have
-    /// expired, and its max offset differs from its reported end.
+    /// Schedules a save if one of `queues` has an expired end that the file may lack.
     pub(crate) fn mark_expired_for_save(&self, queues: &[Arc<Queue>]) {
         if queues.iter().any(|queue| queue.has_expired_end_to_save()) {
             self.is_used.store(true, Ordering::Release);

@@ -413,7 +413,8 @@ impl Queue {
     /// Returns whether all messages have expired and the `queueEnds` file may lack the current max offset. Without that
     /// file, a rebuild from the commit log would lose the offset.
     pub(super) fn has_expired_end_to_save(&self) -> bool {
-        self.max_offset_if_all_expired().is_some_and(|end| end != self.lock().reported_end)
+        // Once the queue has a file of its own, any save may have left out the reported end.
+        self.max_offset_if_all_expired().is_some_and(|end| Some(end) != self.reported_end())
     }
 
     /// Updates the offsets of a queue without local data for the store's role. On a leader (master), the queue

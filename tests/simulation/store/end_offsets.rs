@@ -200,6 +200,34 @@ fn end_offset_is_saved_before_the_last_message_expires() {
 }
 
 #[test]
+fn end_offset_is_saved_again_when_a_queue_expires_at_its_reported_end() {
+    let mut master = World::new(40, FlushDiskType::Async);
+    (0..40).for_each(|_| drop(master.append_one("quiet", 1, 10).unwrap()));
+    master.append_one("deleted", 0, 10).unwrap();
+    master.run_until_idle();
+    let mut replica = replica_with_end_offsets(&master, 43);
+    catch_up(&master, &mut replica, 1_000);
+    fill_log_files(&mut master, 4);
+    master.run_until_idle();
+    catch_up(&master, &mut replica, 1_000);
+    replica.run_until_idle();
+    replica.stop();
+    replica.open();
+    // This rewrites the file without the queues that have their own files by now.
+    replica.store().delete_topic("deleted");
+    replica.store().deletion_persister()(&replica.disk.clone()).unwrap();
+    assert_eq!(replica.disk.content(&path("queueEnds")).unwrap(), b"");
+    expire_all(&mut replica);
+    replica.run_until_idle();
+    assert_eq!(replica.view().queue_range("quiet", QueueId(1)).min.0, 40);
+
+    replica.crash(Crash::Process);
+    delete_queues(&replica);
+    replica.open();
+    assert_eq!(replica.view().queue_range("quiet", QueueId(1)).max.0, 40);
+}
+
+#[test]
 fn missing_end_offsets_are_saved_at_startup() {
     let mut world = master();
     world.stop();
