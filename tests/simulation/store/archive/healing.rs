@@ -6,6 +6,7 @@ use bytes::Bytes;
 use mqcontainer::env::ObjectStore;
 use mqcontainer::protocol::ids::PhysicalOffset;
 use mqcontainer::store::stored_archive::{self, StoredArchive};
+use serde_json::Value;
 
 use super::history::Message;
 use super::member::{Member, ROUNDS_MAX, Step};
@@ -172,13 +173,20 @@ impl World {
         let replica_file = member.disk.content(&path("archive/replica")).unwrap_or_default();
         let replica_file = String::from_utf8_lossy(&replica_file);
         let own = contents.archives.iter().find(|archive| replica_file.contains(&format!("\"id\":\"{}\"", archive.id)));
-        self.check_stored_topics(own, objects);
+        self.check_stored_topics(member, own, objects);
 
         // Two early leaders can each create an id. What the loser has uploaded stays behind as another archive.
         let archives = contents.archives.iter().filter(|archive| !foreign.keys().any(|name| has_id(archive, name)));
         if archives.filter(|archive| archive.object_count() > 0).all(|it| own.is_some_and(|own| own.id == it.id)) {
             let mut data = objects.list("data").unwrap();
             data.retain(|object| !foreign.contains_key(&object.name) && !contents.unknown.contains(object));
+            // An upload that the group has excluded is not unknown if a copy has inherited it.
+            let state = replica_file.split_once('\n').map(|(_checksum, json)| json);
+            let state: Value = state.map_or(Value::Null, |json| serde_json::from_str(json).unwrap());
+            for upload in state["excluded"].as_array().into_iter().flatten().filter(|_| !foreign.is_empty()) {
+                let manifest = format!("manifests/{}", upload.as_str().unwrap());
+                data.retain(|object| manifest_of(&object.name).as_ref() != Some(&manifest));
+            }
             // No replica deletes the loser's objects when they expire.
             let with_own_id = data.iter().filter(|object| own.is_some_and(|own| has_id(own, &object.name))).count();
             let has_loser = contents.archives.iter().any(|archive| {
@@ -213,7 +221,7 @@ impl World {
         })
     }
 
-    fn check_stored_topics(&self, archive: Option<&StoredArchive>, objects: &dyn ObjectStore) {
+    fn check_stored_topics(&self, member: &Member, archive: Option<&StoredArchive>, objects: &dyn ObjectStore) {
         let (log_start, log_end) = self.members[self.leader.unwrap()].view().log_range();
         let stored = archive.map(|archive| {
             assert_eq!(archive.verify(objects, |_| {}).unwrap(), []);
@@ -223,11 +231,14 @@ impl World {
         for topic in TOPICS {
             let floor = self.history.floor(topic, log_end);
             let highest_floor = self.history.highest_floor(topic);
-            // A bucket also has the messages of the file that is being written.
-            let end = if self.uses_bucket { log_end } else { log_start };
+            // A bucket must have the messages of the file that is being written. A directory can have them, if a
+            // truncation has reopened a file that was already archived.
+            let required_range = highest_floor..if self.uses_bucket { log_end } else { log_start };
+            let end = if self.uses_bucket || member.has_lost_records { log_end } else { log_start };
             let is_visible = |it: &&Message| it.topic == topic && (floor..end).contains(&it.position);
             let visible: Vec<_> = self.history.messages.iter().filter(is_visible).collect();
-            let required = visible.iter().filter(|it| it.must_be_archived && it.position >= highest_floor).count();
+            let required =
+                visible.iter().filter(|it| it.must_be_archived && required_range.contains(&it.position)).count();
             let stored = stored.iter().flatten().find(|stored| *stored.name == *topic);
             let count = stored.map_or(0, |stored| stored.messages as usize);
             let has_newest = visible.last().is_some_and(|it| it.position >= log_start) && count == visible.len();
