@@ -37,6 +37,7 @@ use crate::broker::engine::request::RequestId;
 use crate::broker::ha::replication::handler::slave::{ReplicationError, apply_replication};
 use crate::broker::metadata::persistence::MetadataFile;
 use crate::broker::pop;
+use crate::broker::responses::handler::DurabilityAdvanced;
 use crate::broker::retention::handler::update_archive;
 use crate::broker::scheduled::timer::handler::dequeue::{on_timers_due, update_delivery_mode};
 use crate::broker::send::SendState;
@@ -479,6 +480,8 @@ impl Machine {
         if !changes.is_empty() && self.core.ha.dledger_member().is_some() {
             self.core.handle(now, Event::MetadataRecordsDispatched(changes), actions);
         }
+        let dispatched = DurabilityAdvanced::Dispatched(self.core.context.view.dispatched());
+        self.core.responder().on_durability_advanced(dispatched, actions);
         // Retention must keep the metadata changes that are not yet saved to a file.
         self.store.retain_from(self.core.oldest_unsaved_metadata_change());
     }

@@ -58,6 +58,8 @@ pub(crate) enum DurabilityAdvanced {
     Committed(PhysicalOffset),
     /// Followers have acknowledged more of the log.
     Replicated,
+    /// The log is dispatched up to this offset.
+    Dispatched(PhysicalOffset),
 }
 
 /// The response to a request whose records have been appended.
@@ -164,6 +166,7 @@ impl Responder<'_> {
         let released = match advance {
             DurabilityAdvanced::Flushed(end) => waiters.on_flushed(end),
             DurabilityAdvanced::Committed(end) => waiters.on_committed(end),
+            DurabilityAdvanced::Dispatched(end) => waiters.on_dispatched(end),
             DurabilityAdvanced::Replicated if waiters.is_empty() => return,
             DurabilityAdvanced::Replicated => waiters.on_replicated(|replicas| self.ha.replicated_offset(replicas)),
         };
@@ -189,6 +192,7 @@ impl Responder<'_> {
                 DurabilityTimeout::Flush => responses::flush_timeout_response(response),
                 DurabilityTimeout::Replicas => responses::replication_timeout_response(response),
                 DurabilityTimeout::Commit => responses::commit_timeout_response(response),
+                DurabilityTimeout::Dispatch => undispatched_change_error().to_response(),
             };
             actions.push(Action::Reply { to, response });
         }
@@ -442,6 +446,12 @@ fn unconfirmed_change_error() -> Error {
     let reason = "the change is in effect on this broker, but too few slaves have confirmed it, so a failover may lose \
                   it; repeat it when they are back";
     Error::Failed { reason: reason.to_owned() }
+}
+
+/// Returns the error for an admin change whose record was not dispatched in time.
+fn undispatched_change_error() -> Error {
+    let reason = "the change is not in effect yet, because the disk or a replica is slow; repeat the request";
+    Error::Busy { reason: reason.to_owned() }
 }
 
 /// Turns a successful send into FLUSH_SLAVE_TIMEOUT: the message is stored, but too few slaves confirmed its topic.

@@ -10,6 +10,7 @@
 //! | A send or another append | The fsync, with `SYNC_FLUSH` | `syncFlushTimeout` | FLUSH_DISK_TIMEOUT | `responses/waiters.rs` |
 //! | The same | Enough slaves | `slaveTimeout` | FLUSH_SLAVE_TIMEOUT | `responses/waiters.rs` |
 //! | The same, or an admin change in a DLedger group | The commit | 2.5 s | SYSTEM_ERROR | `responses/waiters.rs` |
+//! | A purge | The dispatch of its record | 2.5 s | SYSTEM_BUSY | `responses/waiters.rs` |
 //! | A send that may have created its topic | Slaves that fetch the topic | `slaveTimeout` | FLUSH_SLAVE_TIMEOUT | `responses/slave_sync_waiters.rs` |
 //! | An admin change | Slaves that fetch the table | `slaveTimeout`, up to 3 s | An error, unless the master may acknowledge alone | `responses/slave_sync_waiters.rs` |
 //! | Either of these two | The write of the table's file | The write | The write's error | `metadata/persistence.rs` |

@@ -25,6 +25,8 @@ pub struct Durability {
     pub replicas: usize,
     /// Whether the DLedger group must have committed the record.
     pub commit: bool,
+    /// Whether the record must also be dispatched, because it takes effect only then.
+    pub dispatch: bool,
 }
 
 impl Durability {
@@ -42,7 +44,7 @@ pub struct Deadlines {
     pub flush: Moment,
     /// The deadline for replication, from `slaveTimeout`.
     pub replicas: Moment,
-    /// The deadline for the DLedger commit.
+    /// The deadline for the DLedger commit and for the dispatch.
     pub commit: Moment,
 }
 
@@ -55,6 +57,8 @@ pub enum DurabilityTimeout {
     Replicas,
     /// The DLedger commit timed out. The message may still be committed later.
     Commit,
+    /// The dispatch timed out. The record may still take effect later.
+    Dispatch,
 }
 
 #[derive(Debug)]
@@ -77,11 +81,17 @@ pub struct DurabilityWaiters<T> {
     wait_lists: BTreeMap<Durability, WaitList<T>>,
     flushed: PhysicalOffset,
     committed: PhysicalOffset,
+    dispatched: PhysicalOffset,
 }
 
 impl<T> Default for DurabilityWaiters<T> {
     fn default() -> Self {
-        DurabilityWaiters { wait_lists: BTreeMap::new(), flushed: PhysicalOffset(0), committed: PhysicalOffset(0) }
+        DurabilityWaiters {
+            wait_lists: BTreeMap::new(),
+            flushed: PhysicalOffset(0),
+            committed: PhysicalOffset(0),
+            dispatched: PhysicalOffset(0),
+        }
     }
 }
 
@@ -115,6 +125,12 @@ impl<T> DurabilityWaiters<T> {
         self.take_satisfied()
     }
 
+    /// Records the dispatched offset and returns the responses that this releases.
+    pub fn on_dispatched(&mut self, dispatched: PhysicalOffset) -> Vec<T> {
+        self.dispatched = dispatched;
+        if self.wait_lists.keys().any(|durability| durability.dispatch) { self.take_satisfied() } else { Vec::new() }
+    }
+
     /// Whether the DLedger group has committed everything below `end`.
     #[must_use]
     pub fn is_committed(&self, end: PhysicalOffset) -> bool {
@@ -139,6 +155,9 @@ impl<T> DurabilityWaiters<T> {
             }
             if durability.commit {
                 durable_end = durable_end.min(self.committed);
+            }
+            if durability.dispatch {
+                durable_end = durable_end.min(self.dispatched);
             }
             let satisfied_count = list.queue.partition_point(|waiter| waiter.end <= durable_end);
             satisfied.extend(list.queue.drain(..satisfied_count).map(|waiter| waiter.response));
@@ -165,6 +184,8 @@ impl<T> DurabilityWaiters<T> {
                     Some(DurabilityTimeout::Replicas)
                 } else if durability.flush && waiter.end > flushed && now >= waiter.deadlines.flush {
                     Some(DurabilityTimeout::Flush)
+                } else if durability.dispatch && waiter.end > self.dispatched && now >= waiter.deadlines.commit {
+                    Some(DurabilityTimeout::Dispatch)
                 } else {
                     None
                 }
@@ -193,10 +214,12 @@ impl<T> DurabilityWaiters<T> {
             let flush = if durability.flush { first_above(self.flushed) } else { None };
             let replicas = if durability.replicas > 0 { first_above(list.replicated) } else { None };
             let commit = if durability.commit { first_above(self.committed) } else { None };
+            let dispatch = if durability.dispatch { first_above(self.dispatched) } else { None };
             [
                 flush.map(|waiter| waiter.deadlines.flush),
                 replicas.map(|waiter| waiter.deadlines.replicas),
                 commit.map(|waiter| waiter.deadlines.commit),
+                dispatch.map(|waiter| waiter.deadlines.commit),
             ]
         });
         deadlines.flatten().min()
@@ -219,10 +242,10 @@ impl<T> DurabilityWaiters<T> {
 mod tests {
     use super::*;
 
-    const FLUSH: Durability = Durability { flush: true, replicas: 0, commit: false };
-    const ONE_REPLICA: Durability = Durability { flush: false, replicas: 1, commit: false };
-    const FLUSH_AND_REPLICA: Durability = Durability { flush: true, replicas: 1, commit: false };
-    const DLEDGER_COMMIT: Durability = Durability { flush: false, replicas: 0, commit: true };
+    const FLUSH: Durability = Durability { flush: true, replicas: 0, commit: false, dispatch: false };
+    const ONE_REPLICA: Durability = Durability { flush: false, replicas: 1, commit: false, dispatch: false };
+    const FLUSH_AND_REPLICA: Durability = Durability { flush: true, replicas: 1, commit: false, dispatch: false };
+    const DLEDGER_COMMIT: Durability = Durability { flush: false, replicas: 0, commit: true, dispatch: false };
     const ALL_REPLICATED: PhysicalOffset = PhysicalOffset(i64::MAX);
     const NONE_REPLICATED: PhysicalOffset = PhysicalOffset(0);
 
@@ -248,6 +271,18 @@ mod tests {
         assert_eq!(waiters.on_flushed(PhysicalOffset(20)), vec!['a', 'b']);
         assert!(waiters.on_flushed(PhysicalOffset(20)).is_empty());
         assert_eq!(waiters.on_flushed(PhysicalOffset(99)), vec!['c']);
+    }
+
+    #[test]
+    fn a_committed_record_can_wait_for_its_dispatch() {
+        let mut waiters = DurabilityWaiters::default();
+        let durability = Durability { dispatch: true, ..DLEDGER_COMMIT };
+        waiters.push(durability, PhysicalOffset(10), deadlines(9, 9), ALL_REPLICATED, 'a');
+        waiters.push(durability, PhysicalOffset(20), deadlines(9, 9), ALL_REPLICATED, 'b');
+        assert!(waiters.on_committed(PhysicalOffset(20)).is_empty());
+        assert_eq!(waiters.on_dispatched(PhysicalOffset(10)), vec!['a']);
+        assert_eq!(waiters.next_deadline(), Some(Moment(4)));
+        assert_eq!(waiters.take_expired(Moment(4)), vec![(DurabilityTimeout::Dispatch, 'b')]);
     }
 
     #[test]

@@ -224,8 +224,8 @@ impl RetentionHandler<'_> {
     }
 }
 
-/// Returns the response to a purge, which waits until its record is durable. A sweep needs nothing: the next one
-/// repeats a failed append, and the store reports its cause.
+/// Returns the response to a purge, which waits until its record is durable and in effect. A sweep needs nothing:
+/// the next one repeats a failed append, and the store reports its cause.
 pub(crate) fn on_appended(
     ha: &HaState,
     context: &BrokerContext,
@@ -240,6 +240,7 @@ pub(crate) fn on_appended(
         let mut durability = ha.required_durability(context, wait_store_ok)?;
         // Flush even with ASYNC_FLUSH, or a power failure would bring the messages back.
         durability.flush = !durability.commit;
+        durability.dispatch = true;
         actions.push(Action::FlushLog);
         let gate = ResponseGate::Stored { durability, end: appended.end };
         Ok(GatedResponse { response: purge_response(Some(messages)), gate })

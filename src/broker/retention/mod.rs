@@ -7,7 +7,7 @@
 //! Invariants:
 //! - A sweep's result is dropped if the topic's limits were changed while it ran.
 //! - No result is used after a truncation, because its position may then lie beyond newer messages.
-//! - A purge is acknowledged only when its record is on disk and on the replicas that a message needs.
+//! - A purge is acknowledged only when its record is dispatched, on disk and on the replicas that a message needs.
 
 pub(crate) mod handler;
 mod rules;

@@ -89,3 +89,9 @@ fn an_old_topic_deletion_keeps_the_consumer_offsets_of_the_recreated_topic() {
 fn purge_seeds_of_a_group() {
     run_seeds(SEEDS, |seed| run_with(seed, AdminClient::that_purges(seed)));
 }
+
+/// The followers commit a purge before the leader can dispatch it, and a pop follows the response at once.
+#[test]
+fn a_purge_is_in_effect_when_it_is_acknowledged() {
+    assert_eq!(run_with(244, AdminClient::that_purges(244)).err(), None);
+}

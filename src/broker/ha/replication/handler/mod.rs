@@ -357,7 +357,11 @@ impl HaState {
             Some(replica) => replica.required_slave_acks(options.in_sync as usize, wait_store_ok)?,
             None => ack::required_slave_acks(context.role, options, replica_counts, wait_store_ok)?,
         };
-        Ok(Durability { flush: wait_store_ok && context.waits_for_flush(), replicas: required_acks, commit: false })
+        Ok(Durability {
+            flush: wait_store_ok && context.waits_for_flush(),
+            replicas: required_acks,
+            ..Durability::default()
+        })
     }
 
     /// Returns whether this master started with an empty commit log and still waits for the other brokers of its group,
