@@ -99,6 +99,10 @@ pub type OffsetTable = BTreeMap<TopicGroup, QueueOffsets>;
 /// its consumer offsets.
 const DELETED_OFFSET: QueueOffset = QueueOffset(-1);
 
+/// In an offset record, a deleted offset of this topic stands for all offsets of the group. The name sorts first, so
+/// the deletion is logged and applied before the group's later commits.
+const ALL_TOPICS: &str = "";
+
 /// Maximum number of (topic, group) pairs, so that a client using arbitrary group names cannot exhaust memory.
 pub const TOPIC_GROUPS_MAX: usize = 1_000_000;
 
@@ -364,6 +368,10 @@ impl ConsumerOffsets {
     pub fn remove_group(&mut self, now: Millis, group: &str) {
         let pair = |topic: &Arc<str>| TopicGroup { topic: Arc::clone(topic), group: group.into() };
         self.remove_pairs(now, |table| table.topics_of(group).map(pair).collect());
+        // Other members can have offsets that this table lacks, if a failover has interrupted an earlier attempt.
+        if let Some(unlogged) = &mut self.unlogged {
+            unlogged.extend([(TopicGroup::key(ALL_TOPICS, group), QueueId(0))]);
+        }
     }
 
     /// Removes the offsets of a deleted topic, including those of its lite topics.
@@ -505,6 +513,12 @@ impl ConsumerOffsets {
     /// deleted lite topic that the leader never had, and the leader's records would not remove those.
     pub fn apply_offset_record(&mut self, table: OffsetTable) {
         for (key, mut queues) in table {
+            if *key.topic == *ALL_TOPICS && queues.get(&QueueId(0)) == Some(&DELETED_OFFSET) {
+                let topics: Vec<Arc<str>> = self.committed.topics_of(&key.group).cloned().collect();
+                for topic in topics {
+                    self.committed.remove(&TopicGroup { topic, group: Arc::clone(&key.group) });
+                }
+            }
             if *key.topic == *LITE_JOURNAL && *key.group == *LITE_JOURNAL_GROUP {
                 let local_count = self.committed(&key, LITE_DELETIONS_QUEUE).unwrap_or(DELETED_OFFSET);
                 queues.entry(LITE_DELETIONS_QUEUE).and_modify(|count| *count = local_count.min(*count));

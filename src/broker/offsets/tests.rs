@@ -82,6 +82,27 @@ fn each_offset_change_is_logged_once_in_a_dledger_group() {
 }
 
 #[test]
+fn a_group_deletion_that_is_repeated_after_a_failover_reaches_the_followers() {
+    let mut leader = ConsumerOffsets::default();
+    for (topic, group) in [("a", "g"), ("b", "g"), ("a", "h")] {
+        leader.commit(Millis(0), topic, group, QUEUE, QueueOffset(4));
+    }
+    let mut follower = reload(&leader);
+    leader.set_change_logging(true);
+    leader.remove_group(Millis(1), "g");
+    leader.set_change_logging(false);
+
+    leader.set_change_logging(true);
+    leader.remove_group(Millis(2), "g");
+    leader.commit(Millis(3), "b", "g", QUEUE, QueueOffset(1));
+    while leader.has_unlogged() {
+        follower.apply_offset_record(table_from_file(table_to_file(&leader.take_unlogged(1))));
+    }
+    assert_eq!(follower.get("a", "g", QUEUE), None);
+    assert_eq!(follower.committed, leader.committed);
+}
+
+#[test]
 fn deleting_groups_and_topics_removes_their_offsets() {
     let mut offsets = ConsumerOffsets::default();
     for (topic, group) in [("a", "g"), ("a", "h"), ("b", "g")] {
