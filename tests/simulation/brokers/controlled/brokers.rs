@@ -82,6 +82,7 @@ impl Broker {
         // Use small files, so that a run spans several of them.
         (config.store.commit_log_file_bytes, config.store.consume_queue_file_bytes) = (16 << 10, 20 * 64);
         (config.store.index.hash_slots, config.store.index.entries) = (100, 400);
+        config.timers.log_file_bytes = 64 << 10;
         let new_broker = |(group, index_in_group): (usize, usize)| {
             let mut config = config.clone();
             config.identity.name = format!("g{group}");
