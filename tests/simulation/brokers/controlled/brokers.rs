@@ -16,6 +16,7 @@ use mqcontainer::broker::ha::controller_mode::Replica;
 use mqcontainer::config;
 use mqcontainer::env::{Computation, Disk};
 use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::ids::PhysicalOffset;
 use mqcontainer::remoting::ConnectionId;
 use mqcontainer::store::{Job, Progress};
 
@@ -38,6 +39,8 @@ pub struct Broker {
     pub hangs_until: i64,
     /// Whether data that was not fsynced may be missing at the next start.
     pub may_have_lost_data: bool,
+    /// The end of the log when the broker last stopped.
+    pub log_end_at_stop: PhysicalOffset,
     /// The port that the broker advertises instead of its own, as a copy with its original's configuration does.
     pub advertised_port: Option<u16>,
     /// The backups of the store, oldest first.
@@ -100,6 +103,7 @@ impl Broker {
                 disk,
                 hangs_until: 0,
                 may_have_lost_data: false,
+                log_end_at_stop: PhysicalOffset(0),
                 advertised_port: None,
                 backups: Vec::new(),
                 running: None,

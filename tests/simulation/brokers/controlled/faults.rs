@@ -342,7 +342,9 @@ impl World {
             Some(broker) => {
                 broker.disk.crash(crash);
                 broker.may_have_lost_data |= crash == Crash::Power && !self.scenario.is_sync_flush;
-                broker.running = None;
+                if let Some(running) = broker.running.take() {
+                    broker.log_end_at_stop = running.machine.store.written();
+                }
             }
             None => self.controller(process).machine = None,
         }

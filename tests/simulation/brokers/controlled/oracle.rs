@@ -178,11 +178,12 @@ impl World {
             // master's SyncStateSet. That is valid only while the master still leads: one that stepped down in the same
             // turn reports the latest set that it received, not the set whose acknowledgements it waited for.
             let is_reported_set_exact = self.running_broker(master).replica().is_leading();
-            let may_hold_message = |broker: &usize| {
-                self.brokers[*broker]
-                    .running
-                    .as_ref()
-                    .map_or(is_reported_set_exact, |running| message.is_stored_in(&running.machine.store.view()))
+            let may_hold_message = |broker: &usize| match &self.brokers[*broker].running {
+                Some(running) => message.is_stored_in(&running.machine.store.view()),
+                // A delayed acknowledgement can be from an earlier run, whose unflushed data a power failure has taken.
+                None => {
+                    is_reported_set_exact && (self.scenario.is_sync_flush || at < self.brokers[*broker].log_end_at_stop)
+                }
             };
             message.holders = status
                 .sync_state_set
