@@ -234,7 +234,7 @@ impl Job {
             Work::ReadBack { from, to, len } => WorkResult::ReadBack(read_back(log, from, to, len)),
             Work::CheckDisk(input) => {
                 // Retry any failed save of the max offsets of queues whose messages have all expired.
-                queues.ends_file.save_expired(disk, queues, None);
+                queues.ends_file.retry_saving_expired(disk, queues);
                 shared.clock.save_if_due(disk, &store.root);
                 WorkResult::CheckDisk(check_disk(store, log, queues, archive, disk, input))
             }

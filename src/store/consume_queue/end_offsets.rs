@@ -77,20 +77,28 @@ impl QueueEndsFile {
     }
 
     /// Saves the ends found by `mark_expired_for_save`. If the disk is full, it uses the space of the `reserve` file, a
-    /// placeholder that holds back disk space. A failure is only logged, because it must not stop retention from
-    /// freeing a full disk. The queue files still hold the ends, and every disk usage check retries the save.
-    pub(crate) fn save_expired(&self, disk: &dyn Disk, queues: &QueueTable, reserve: Option<&Path>) {
+    /// placeholder that holds back disk space.
+    pub(crate) fn save_expired(
+        &self,
+        disk: &dyn Disk,
+        queues: &QueueTable,
+        reserve: Option<&Path>,
+    ) -> Result<(), Error> {
         let mut has_unsaved = self.has_unsaved_expired_ends.lock().unwrap_or_else(PoisonError::into_inner);
         if !*has_unsaved {
-            return;
+            return Ok(());
         }
         self.mark_dirty();
         let save = || self.save(disk, queues);
-        match reserve.map_or_else(save, |reserve| reserve::retry_with_reserve(disk, reserve, save)) {
-            Ok(()) => *has_unsaved = false,
-            Err(error) => {
-                tracing::warn!(%error, "cannot save the max offsets of expired queues; the next disk usage check retries")
-            }
+        reserve.map_or_else(save, |reserve| reserve::retry_with_reserve(disk, reserve, save))?;
+        *has_unsaved = false;
+        Ok(())
+    }
+
+    /// Like `save_expired`, but only logs a failure. The queue files still hold the ends.
+    pub(crate) fn retry_saving_expired(&self, disk: &dyn Disk, queues: &QueueTable) {
+        if let Err(error) = self.save_expired(disk, queues, None) {
+            tracing::warn!(%error, "cannot save the max offsets of expired queues; the next disk usage check retries");
         }
     }
 

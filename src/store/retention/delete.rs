@@ -42,7 +42,11 @@ pub(in crate::store) fn delete_segments(
     // The reserve file holds back disk space for emergencies. Saving the max offsets may use that space only if the log
     // files are on the same disk as the reserve. Deleting the log files then frees the space to recreate the reserve.
     let is_log_on_reserve_disk = disk.device(dir).ok() == disk.device(&store.root).ok();
-    queues.ends_file.save_expired(disk, queues, is_log_on_reserve_disk.then(|| store.reserve()).as_deref());
+    match queues.ends_file.save_expired(disk, queues, is_log_on_reserve_disk.then(|| store.reserve()).as_deref()) {
+        // Only the deletion can free the space for a second attempt.
+        Err(error) if error.is_disk_full() => {}
+        result => result?,
+    }
     for base in segments {
         let path = log.path_of(*base);
         disk.remove(&path).map_err(Error::io("delete", &path))?;
@@ -51,8 +55,7 @@ pub(in crate::store) fn delete_segments(
         disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
         *deleted_count += 1;
     }
-    // Try again to save the max offsets, in case the first attempt failed for lack of space.
-    queues.ends_file.save_expired(disk, queues, None);
+    queues.ends_file.retry_saving_expired(disk, queues);
     archive.forget_floors_before(floors, log_start);
     advance_result?;
     affected_queues.iter().try_for_each(|queue| queues.delete_expired(disk, queue))?;

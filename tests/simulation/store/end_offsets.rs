@@ -7,6 +7,7 @@
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::Disk;
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
+use mqcontainer::store::Job;
 
 use crate::disk::Crash;
 use crate::store::replication::{catch_up, check_replica, follower};
@@ -173,22 +174,41 @@ fn delete_queues(world: &World) {
     world.disk.remove_dir(&path("consumequeue")).unwrap();
 }
 
+/// Stores 40 messages in a queue, and returns the job that deletes their file.
+fn expire_quiet_queue(world: &mut World) -> Job {
+    (0..40).for_each(|_| drop(world.append_one("quiet", 1, 10).unwrap()));
+    fill_log_files(world, 4);
+    world.run_until_idle();
+    expire_all(world);
+    loop {
+        world.collect_jobs();
+        match world.pending_jobs.iter().position(|job| job.name() == "delete files") {
+            Some(index) => break world.pending_jobs.remove(index),
+            None => world.run_job(0),
+        }
+    }
+}
+
+#[test]
+fn the_last_message_stays_if_an_io_error_prevents_saving_its_end_offset() {
+    let mut world = World::new(1, FlushDiskType::Sync);
+    let delete_job = expire_quiet_queue(&mut world);
+    world.disk.fail_writes(100);
+    drop(delete_job.run(&world.disk));
+    world.disk.fail_writes(0);
+    world.crash(Crash::Process);
+    delete_queues(&world);
+    world.open();
+    assert_eq!(world.view().log_range().0, PhysicalOffset(0));
+    assert_eq!(world.view().queue_range("quiet", QueueId(1)).max.0, 40);
+}
+
 #[test]
 fn end_offset_is_saved_before_the_last_message_expires() {
     // Interrupt the deletion after each number of changes to the disk, with and without free space.
     for (disk_changes, is_full) in (0..12).flat_map(|disk_changes| [(disk_changes, false), (disk_changes, true)]) {
         let mut world = World::new(disk_changes, FlushDiskType::Sync);
-        (0..40).for_each(|_| drop(world.append_one("quiet", 1, 10).unwrap()));
-        fill_log_files(&mut world, 4);
-        world.run_until_idle();
-        expire_all(&mut world);
-        let delete_job = loop {
-            world.collect_jobs();
-            match world.pending_jobs.iter().position(|job| job.name() == "delete files") {
-                Some(index) => break world.pending_jobs.remove(index),
-                None => world.run_job(0),
-            }
-        };
+        let delete_job = expire_quiet_queue(&mut world);
         world.disk.limit_space(is_full.then_some(0));
         world.disk.crash_after_changes(disk_changes, |disk| drop(delete_job.run(disk)));
         world.crash(Crash::Process);
