@@ -9,6 +9,7 @@ use bytes::Bytes;
 use mqcontainer::env::Disk as _;
 use mqcontainer::protocol::ids::PhysicalOffset;
 use mqcontainer::protocol::record::{BodyCrc, RecordView};
+use mqcontainer::protocol::topic_name::DLEDGER_TABLES;
 use mqcontainer::store::ReadMode;
 
 use super::World;
@@ -33,6 +34,7 @@ struct CorruptRecord {
     original: Vec<u8>,
     /// Queue ID and queue offset of the record, if it belongs to the topic that the consumers read.
     queue_position: Option<(i32, i64)>,
+    is_detectable: bool,
 }
 
 /// The corruption injected in a run. At most one record is corrupted, so that any other loss is a bug in the broker.
@@ -140,7 +142,8 @@ impl World {
         node.acknowledged_before_loss = node.acknowledged_before_loss.max(node.durable_end);
         let is_detectable =
             is_detectable(&node.disk.content(&file).unwrap_or_default()[range.clone()], base + range.start);
-        let corrupt = CorruptRecord { range: base + range.start..base + range.end, original, queue_position };
+        let corrupt =
+            CorruptRecord { range: base + range.start..base + range.end, original, queue_position, is_detectable };
         let (at, corrupt_range, count) = (base + byte_offset, corrupt.range.clone(), records.len());
         self.trace(|| {
             format!("flipped bit {bit} of n{member} at {at}, in {corrupt_range:?}, record {index} of {count}")
@@ -182,6 +185,15 @@ impl World {
         let is_corrupt_leader =
             |running: &RunningBroker| running.is_leader() && running.machine.store.has_lost_messages();
         self.nodes.iter().filter_map(|node| node.running.as_ref()).any(is_corrupt_leader)
+    }
+
+    /// Returns whether the leader may lack a change of this topic or group, because its record was corrupted. If the
+    /// corruption is detectable, the next leader must have the change.
+    pub(super) fn may_lack_change_of(&self, name: &str) -> bool {
+        let Some(corrupt) = &self.corruption.corrupt else { return false };
+        let is_change = RecordView::parse(&corrupt.original, BodyCrc::Trust)
+            .is_ok_and(|record| record.topic == DLEDGER_TABLES && String::from_utf8_lossy(record.body).contains(name));
+        is_change && (!corrupt.is_detectable || self.has_corrupt_leader())
     }
 
     /// Checks at the end of a run that some member still has the corrupted message, if it was acknowledged and has not

@@ -211,6 +211,9 @@ impl World {
             // stale.
             return Ok(());
         }
+        if self.may_lack_change_of(name) {
+            return Ok(());
+        }
         self.coverage.record("metadata queries checked");
         self.metadata.histories.entry(name.to_owned()).or_default().check(name, member, observed)
     }
