@@ -6,11 +6,14 @@
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Input, Machine};
 use mqcontainer::protocol::command::Command;
+use mqcontainer::raft::SuspectedLogLoss;
 
 use super::clients::RequestKind;
 use super::scenario::Fault;
 use super::{FAULTS_MILLIS, HEAL_MILLIS, SimEvent, World, new_world};
-use crate::brokers::older_tables::{ConfigDir, OlderTables, ReplicaGroup, ResponseSlot, STEP_MILLIS, run_seeds};
+use crate::brokers::older_tables::{
+    ConfigDir, OlderTables, ReplicaGroup, ResponseSlot, STEP_MILLIS, Winner, run_seeds,
+};
 use crate::disk::Crash;
 
 /// Number of seeds that run by default.
@@ -75,12 +78,18 @@ fn run(seed: u64) -> Result<u64, String> {
     world.scenario.faults.extend([Fault::RunRetention; 4]);
     world.schedule_initial_events();
     let mut workload = OlderTables::new(seed);
+    workload.winner = Winner::FirstOffer;
     let mut outcome = Err("the logs did not converge".to_owned());
     for step_at in (1..=(FAULTS_MILLIS + HEAL_MILLIS) / STEP_MILLIS).map(|step| step * STEP_MILLIS) {
         while let Some(next) = world.event_queue.first_entry().filter(|next| next.key().0 <= step_at) {
             world.now = next.key().0;
             let event = next.remove();
             world.handle_event(event).map_err(|violation| format!("at {}: {violation}", world.now))?;
+            for (member, node) in world.nodes.iter().enumerate() {
+                if node.saved_state.suspected_log_loss == Some(SuspectedLogLoss::DiscardPending) {
+                    workload.on_log_discarded(&world, member);
+                }
+            }
         }
         world.now = step_at;
         workload.step(&mut world, step_at < FAULTS_MILLIS)?;

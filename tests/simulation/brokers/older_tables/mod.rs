@@ -10,7 +10,7 @@ mod oracle;
 mod table_sync;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -22,6 +22,7 @@ use mqcontainer::protocol::command::Command;
 use crate::disk::{FileSnapshot, SimDisk};
 use crate::runner;
 use crate::support::rng::SeededRng;
+pub use oracle::Winner;
 use oracle::{Oracle, Tables};
 use table_sync::TableSync;
 
@@ -71,12 +72,15 @@ pub struct OlderTables {
     rng: SeededRng,
     /// Whether the operator deletes topics as well as groups.
     pub deletes_topics: bool,
+    pub winner: Winner,
     oracle: Oracle,
     pending: Option<PendingChange>,
     syncs: BTreeMap<usize, TableSync>,
     backups: BTreeMap<usize, FileSnapshot>,
     /// The content of each member's marker file, which shows whether another fault has replaced its store.
     markers: BTreeMap<usize, Vec<u8>>,
+    /// The members that have discarded their log, and with it the proof that their entries are newer than the leader's.
+    without_history: BTreeSet<usize>,
     /// The number of times that a member has returned without an acknowledged change.
     losses: u64,
 }
@@ -86,11 +90,13 @@ impl OlderTables {
         OlderTables {
             rng: SeededRng::new(seed ^ 0x01D_7AB1E5),
             deletes_topics: true,
+            winner: Winner::Newest,
             oracle: Oracle::default(),
             pending: None,
             syncs: BTreeMap::new(),
             backups: BTreeMap::new(),
             markers: BTreeMap::new(),
+            without_history: BTreeSet::new(),
             losses: 0,
         }
     }
@@ -181,8 +187,16 @@ impl OlderTables {
     /// Must be called when a member returns with older files, or a member that may lack changes becomes master.
     pub fn on_files_lost(&mut self, group: &impl ReplicaGroup) {
         self.pending = None;
-        let tables: Vec<Tables> = (0..group.member_count()).map(|member| read_tables(group, member)).collect();
-        self.oracle.on_files_lost(&tables);
+        let members = (0..group.member_count()).filter(|member| !self.without_history.contains(member));
+        let tables: Vec<Tables> = members.map(|member| read_tables(group, member)).collect();
+        self.oracle.on_files_lost(&tables, self.winner);
+    }
+
+    /// Must be called when a DLedger member discards its log. That excuses a loss only together with older files.
+    pub fn on_log_discarded(&mut self, group: &impl ReplicaGroup, member: usize) {
+        if self.without_history.insert(member) && self.oracle.were_files_lost {
+            self.on_files_lost(group);
+        }
     }
 }
 

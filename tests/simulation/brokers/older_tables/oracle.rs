@@ -3,7 +3,7 @@
 //! Each change of a name sets a higher queue count, and a deleted name is never used again. A member's queue count
 //! therefore shows which changes it has.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mqcontainer::broker::metadata::groups::GroupsFile;
 use mqcontainer::broker::metadata::topics::TopicsFile;
@@ -37,6 +37,14 @@ enum Deletion {
     Acknowledged,
 }
 
+/// Which settings a master with older files ends up with, if its replicas offer different ones.
+#[derive(Clone, Copy)]
+pub enum Winner {
+    Newest,
+    /// A DLedger leader logs an offer as a new change, which outranks the other offers.
+    FirstOffer,
+}
+
 #[derive(Debug, Default)]
 struct History {
     requested_queues: i32,
@@ -50,7 +58,7 @@ struct History {
 pub struct Oracle {
     histories: BTreeMap<String, History>,
     request_count: u64,
-    were_files_lost: bool,
+    pub were_files_lost: bool,
 }
 
 impl Oracle {
@@ -90,11 +98,15 @@ impl Oracle {
     }
 
     /// Notes that a member's files were replaced. From now on, a change is required only if some member still has it.
-    pub fn on_files_lost(&mut self, members: &[Tables]) {
+    pub fn on_files_lost(&mut self, members: &[Tables], winner: Winner) {
         self.were_files_lost = true;
         for (name, history) in &mut self.histories {
-            let best_copy = members.iter().filter_map(|tables| tables.get(name)).max().copied();
-            history.acknowledged_queues = history.acknowledged_queues.min(best_copy);
+            let copies: BTreeSet<Option<i32>> = members.iter().map(|tables| tables.get(name).copied()).collect();
+            let guaranteed = match winner {
+                Winner::Newest => copies.last(),
+                Winner::FirstOffer => copies.iter().nth(1).or(copies.first()),
+            };
+            history.acknowledged_queues = history.acknowledged_queues.min(guaranteed.copied().flatten());
             history.is_frozen = true;
             if history.deletion == Deletion::Acknowledged {
                 history.deletion = Deletion::Uncertain;
