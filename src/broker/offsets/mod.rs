@@ -39,7 +39,7 @@ use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::headers::slave::OffsetsOrigin;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::lite;
-use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP, is_lmq};
+use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP, check_group, is_lmq};
 use crate::store::LITE_DELETIONS_QUEUE;
 use pair_table::OffsetsByTopicGroup;
 use rewinds::Rewinds;
@@ -369,7 +369,10 @@ impl ConsumerOffsets {
         let pair = |topic: &Arc<str>| TopicGroup { topic: Arc::clone(topic), group: group.into() };
         self.remove_pairs(now, |table| table.topics_of(group).map(pair).collect());
         // Other members can have offsets that this table lacks, if a failover has interrupted an earlier attempt.
-        if let Some(unlogged) = &mut self.unlogged {
+        // A request may name anything, and an entry that fits into no record would block all later ones.
+        if let Some(unlogged) = &mut self.unlogged
+            && check_group(group).is_ok()
+        {
             unlogged.extend([(TopicGroup::key(ALL_TOPICS, group), QueueId(0))]);
         }
     }

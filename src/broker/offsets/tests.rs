@@ -103,6 +103,14 @@ fn a_group_deletion_that_is_repeated_after_a_failover_reaches_the_followers() {
 }
 
 #[test]
+fn the_deletion_of_an_oversized_group_name_is_not_logged() {
+    let mut leader = ConsumerOffsets::default();
+    leader.set_change_logging(true);
+    leader.remove_group(Millis(1), &"g".repeat(5 << 20));
+    assert!(!leader.has_unlogged());
+}
+
+#[test]
 fn deleting_groups_and_topics_removes_their_offsets() {
     let mut offsets = ConsumerOffsets::default();
     for (topic, group) in [("a", "g"), ("a", "h"), ("b", "g")] {
