@@ -1,8 +1,8 @@
 //! Changes that go wrong or that the operator takes back: rollbacks, failed Jobs, and `helm template | kubectl apply`.
 //!
-//! The scenarios share a cluster, but each has its own release, and a failed one does not stop the others. They use
-//! only values that the chart of 0.1.1 knows. `CHART_REVISION` names a git revision whose chart replaces that of the
-//! work tree, and `CHART_SCENARIO` selects the scenarios whose names contain it.
+//! The scenarios share a cluster, but each has its own release, and a failed one does not stop the others. All but
+//! the last use only values that the chart of 0.1.1 knows. `CHART_REVISION` names a git revision whose chart replaces
+//! that of the work tree, and `CHART_SCENARIO` selects the scenarios whose names contain it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -22,13 +22,14 @@ struct Scenario {
     run: fn(&Cluster),
 }
 
-const SCENARIOS: [Scenario; 6] = [
+const SCENARIOS: [Scenario; 7] = [
     Scenario { name: "change during a rollout", run: change_during_a_rollout },
     Scenario { name: "failed definitions", run: fail_to_apply_definitions },
     Scenario { name: "bucket outage", run: upgrade_during_a_bucket_outage },
     Scenario { name: "rollback to an open revision", run: roll_back_to_an_open_revision },
     Scenario { name: "kubectl apply of definitions", run: change_definitions_with_kubectl },
     Scenario { name: "kubectl apply of open values", run: open_a_store_with_kubectl },
+    Scenario { name: "takeover and restore with kubectl", run: take_over_and_restore_with_kubectl },
 ];
 
 #[test]
@@ -206,4 +207,38 @@ fn open_a_store_with_kubectl(cluster: &Cluster) {
     apply_with_kubectl(cluster, "--set security.allowTurningOff=true");
     cluster.await_rollout();
     cluster.host.await_exec(ANONYMOUS_REQUEST, "");
+}
+
+fn take_over_and_restore_with_kubectl(cluster: &Cluster) {
+    let in_pod = "kubectl exec mq-mqcontainer-0 --";
+    let config = "-c /etc/mqcontainer/config/mq-mqcontainer-0.toml";
+    cluster.install(IMAGE).ok();
+    // The release must be past revision 1, which is what `helm template` renders.
+    cluster.upgrade("").ok();
+    cluster.await_rollout();
+    cluster.host.await_exec(&format!("{in_pod} mqcontainer send greetings before"), "");
+    cluster.exec(&format!("{in_pod} mqcontainer backup /tmp/monday {config}")).ok();
+    cluster.exec("kubectl cp mq-mqcontainer-0:/tmp/monday /shared/monday").ok();
+    cluster.mqcontainer("send greetings after").ok();
+
+    let definitions = define_topics(&json!([{ "name": "audit" }]));
+    cluster.exec("kubectl delete configmap mq-mqcontainer-last-upgrade").ok();
+    apply_with_kubectl(cluster, &definitions);
+    await_topic(cluster, "audit");
+    cluster.await_apply_job();
+
+    let set_recovery = |recovery: bool| {
+        cluster.exec("kubectl delete statefulset mq-mqcontainer --cascade=foreground").ok();
+        apply_with_kubectl(cluster, &format!("{definitions} --set recovery={recovery}"));
+    };
+    set_recovery(true);
+    cluster.host.await_exec(&format!("{in_pod} true"), "");
+    cluster.exec("kubectl cp /shared/monday mq-mqcontainer-0:/tmp/monday").ok();
+    cluster.exec(&format!("{in_pod} mqcontainer restore /tmp/monday --yes {config}")).ok();
+    set_recovery(false);
+
+    // The backup lacks this topic, so the unchanged definitions must be applied again.
+    await_topic(cluster, "audit");
+    let messages = cluster.host.await_exec(&format!("{in_pod} mqcontainer read greetings"), "before");
+    assert!(!messages.contains("after"), "the backup has not replaced the store:\n{messages}");
 }
