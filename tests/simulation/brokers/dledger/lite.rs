@@ -43,15 +43,18 @@ impl World {
         self.send_request(member, command, RequestKind::Lite((member, incarnation), purpose));
     }
 
-    /// Checks that members that have dispatched the same log have the same lite topics.
+    /// Checks that the members, which have dispatched the whole log by now, have the same lite topics.
+    ///
+    /// A removed member is left out. If it loses its checkpoint, nobody tells it the commit point again, so its consume
+    /// queues stay ahead of its dispatch offset.
     fn check_lite_topics(&self) -> Result<(), String> {
-        let views = self.nodes.iter().flat_map(|node| &node.running).map(|running| running.machine.store.view());
-        let mut ends_by_dispatched_offset = std::collections::BTreeMap::new();
-        for view in views {
+        let mut first_ends = None;
+        for running in self.current_members().into_iter().flat_map(|member| &self.nodes[member].running) {
+            let view = running.machine.store.view();
             let queues = view.lite_queues(None).into_iter();
             let ends = queues.map(|queue| (view.queue_range(&queue, mqcontainer::store::LMQ_QUEUE_ID).max.0, queue));
             let ends: Vec<_> = ends.filter(|(end, _)| *end > 0).collect();
-            let other = ends_by_dispatched_offset.entry(view.dispatched()).or_insert_with(|| ends.clone());
+            let other = first_ends.get_or_insert_with(|| ends.clone());
             if *other != ends {
                 return Err(format!("one member has the lite topics {other:?}, another {ends:?}"));
             }
