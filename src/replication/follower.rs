@@ -219,6 +219,12 @@ impl Follower {
         self.overlap_end = Some(log.end);
     }
 
+    /// Returns whether the next frame with log bytes determines where the empty local log starts.
+    #[must_use]
+    pub fn awaits_log_start(&self) -> bool {
+        self.next_frame_offset.is_none()
+    }
+
     /// Checks and records the header of a received frame. A frame that only carries the master's confirm offset
     /// needs no check.
     ///
@@ -244,9 +250,7 @@ impl Follower {
         }
         (self.consecutive_failures, self.has_received_frame) = (0, true);
         if header.length > 0 {
-            if self.next_frame_offset.is_none()
-                && header.at.0 > 0
-                && self.state == (State::Following { dialect: Dialect::Java })
+            if self.awaits_log_start() && header.at.0 > 0 && self.state == (State::Following { dialect: Dialect::Java })
             {
                 tracing::warn!(from = %header.at, "a Java master sends a new slave only its newest file: this slave lacks older messages and timers");
             }

@@ -147,6 +147,8 @@ pub enum LinkEvent {
         at: PhysicalOffset,
         /// The bytes.
         bytes: Bytes,
+        /// Whether these are the first bytes that the link has received for an empty log.
+        starts_log: bool,
         /// The term of the link; `None` with a static master and slave.
         term: Option<Term>,
     },

@@ -283,9 +283,15 @@ impl RunningBroker {
     }
 
     /// Handles log data received from the leader.
-    pub fn on_bytes_received(&mut self, now: Now, (epoch, at): (i32, PhysicalOffset), bytes: bytes::Bytes) {
+    pub fn on_bytes_received(
+        &mut self,
+        now: Now,
+        (epoch, at): (i32, PhysicalOffset),
+        bytes: bytes::Bytes,
+        starts_log: bool,
+    ) {
         let starts_log_above_zero = at.0 > 0 && self.machine.store.written().0 == 0;
-        let received = LinkEvent::Received { epoch, at, bytes: bytes.clone(), term: None };
+        let received = LinkEvent::Received { epoch, at, bytes: bytes.clone(), starts_log, term: None };
         match self.bug {
             Some(Bug::RejectUnusualProperties) if bytes.windows(8).any(|window| window == b"__CRC32#") => {
                 self.refused_frames += 1

@@ -189,11 +189,14 @@ impl World {
             }
             LinkMessage::Frame(header, bytes) => {
                 let term = up?.term;
+                let starts_log = follower.awaits_log_start();
                 follower.on_frame(now, &header).ok()?;
                 let link_event = match header.confirm_offset() {
                     Some(end) => LinkEvent::Confirmed { term, end },
                     None if bytes.is_empty() => LinkEvent::Heartbeat,
-                    None => LinkEvent::Received { epoch: header.epoch, at: header.at, bytes, term: Some(term) },
+                    None => {
+                        LinkEvent::Received { epoch: header.epoch, at: header.at, bytes, starts_log, term: Some(term) }
+                    }
                 };
                 self.push_link_input(broker, link_event);
             }

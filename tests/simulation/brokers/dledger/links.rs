@@ -197,6 +197,7 @@ impl World {
         let Some(running) = self.nodes[follower].running.as_mut().filter(|running| running.link == Some(id)) else {
             return;
         };
+        let starts_log = running.follower.awaits_log_start();
         if let Err(closed) = running.follower.on_frame(now, &header) {
             return self.on_link_closed(id, follower, &closed);
         }
@@ -206,7 +207,7 @@ impl World {
         }
         let link_event = match bytes.is_empty() {
             true => LinkEvent::Heartbeat,
-            false => LinkEvent::Received { epoch: header.epoch, at: header.at, bytes, term },
+            false => LinkEvent::Received { epoch: header.epoch, at: header.at, bytes, starts_log, term },
         };
         self.push_input(follower, Input::Replication(link_event));
     }

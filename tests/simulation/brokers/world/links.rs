@@ -339,6 +339,7 @@ impl World {
     ) -> Result<(), String> {
         let now = self.clocks(member);
         let Some(running) = &mut self.members[member].running else { return Ok(()) };
+        let starts_log = running.follower.awaits_log_start();
         if running.follower.on_frame(now.steady, &header).is_err() {
             running.follower.on_disconnected(now.steady);
             running.link = None;
@@ -367,7 +368,7 @@ impl World {
                 end,
             });
         }
-        running.on_bytes_received(now, (header.epoch, header.at), body);
+        running.on_bytes_received(now, (header.epoch, header.at), body, starts_log);
         self.turn_unless_busy(member)
     }
 

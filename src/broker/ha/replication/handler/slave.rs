@@ -289,7 +289,7 @@ pub fn apply_replication(
             tracing::debug!(broker = %core.context.label, ?term, "ignoring data from a replication link of a past term");
             Ok(())
         }
-        LinkEvent::Received { epoch, at, ref bytes, .. } => {
+        LinkEvent::Received { epoch, at, ref bytes, starts_log, .. } => {
             let local = LocalLog {
                 first: PhysicalOffset(0),
                 end: store.written(),
@@ -311,6 +311,11 @@ pub fn apply_replication(
                 core.decide_replication(ReplicationRequest::Append { epoch, at }, &local)
             {
                 tracing::info!(broker = %core.context.label, %at, epoch, reason, "refused data from the leader; replication will be retried");
+                return Err(ReplicationError::Retryable);
+            }
+            // A link passes frames on until it learns that one was refused. An empty store would accept any of them that
+            // begins a file, and the log would lack the leader's older files.
+            if !starts_log && at > store.received() {
                 return Err(ReplicationError::Retryable);
             }
             let Some((at, bytes)) = strip_overlap(store, at, bytes) else {

@@ -38,7 +38,8 @@ impl Master {
         let view = self.broker.machine.store.view();
         let record = |position: &PhysicalOffset| view.record_at(*position, ReadMode::Blocking).unwrap().unwrap();
         let records: Vec<Bytes> = self.offsets[messages.clone()].iter().map(record).collect();
-        LinkEvent::Received { epoch: 0, at: self.offsets[messages.start], bytes: records.concat().into(), term }
+        let at = self.offsets[messages.start];
+        LinkEvent::Received { epoch: 0, at, bytes: records.concat().into(), starts_log: messages.start == 0, term }
     }
 }
 
@@ -80,6 +81,29 @@ fn a_slave_keeps_its_log_if_the_data_that_is_sent_again_differs() {
     slave.handle_link_event(Master::with_messages("axc").transfer(1..3, None));
     assert_eq!(bodies(&slave, "t"), "ab");
     assert!(slave.machine.core.ha.divergence_reason().is_some());
+}
+
+#[test]
+fn an_empty_log_does_not_start_with_a_frame_that_follows_a_refused_one() {
+    const FILE_BYTES: i64 = 1 << 20;
+    let mut master = broker_with_topic("");
+    while master.machine.store.written().0 <= 2 * FILE_BYTES {
+        send(&mut master, "t", &"x".repeat(1_800), &[]);
+    }
+    let start_of_file = |file: i64, starts_log: bool| {
+        let at = PhysicalOffset(file * FILE_BYTES);
+        let bytes = master.machine.store.view().record_at(at, ReadMode::Blocking).unwrap().unwrap();
+        LinkEvent::Received { epoch: 0, at, bytes, starts_log, term: None }
+    };
+    let mut slave = new_slave();
+    // The slave refuses data until it stops waiting for the max offsets of the master's queues.
+    slave.handle_link_event(start_of_file(1, true));
+    slave.advance_millis(60_000);
+    slave.handle_link_event(start_of_file(2, false));
+    assert_eq!(slave.machine.store.written(), PhysicalOffset(0));
+
+    slave.handle_link_event(start_of_file(1, true));
+    assert_eq!(slave.machine.store.view().log_range().0, PhysicalOffset(FILE_BYTES));
 }
 
 #[test]
