@@ -334,28 +334,28 @@ impl<T> FollowerTask<T> {
             };
             let delay = self.time_until(until);
             tokio::select! {
-                            biased;
-                            changed = self.log_state.changed() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
-                            frame = link.frames.next() => {
-                                let frame = frame?;
-                                let starts_log = follower.awaits_log_start();
-            follower.on_frame(self.now(), &frame.header)?;
-                                let (epoch, at) = (frame.header.epoch, frame.header.at);
-                                let event = match leader.term.zip(frame.header.confirm_offset()) {
-                                    Some((term, end)) => LinkEvent::Confirmed { term, end },
-                                    None if frame.body.is_empty() => LinkEvent::Heartbeat,
-                                    None => LinkEvent::Received { epoch, at, bytes: frame.body, starts_log, term: leader.term },
-                                };
-                                self.notify_broker(event).await?;
-                            }
-                            changed = self.leader_source.changed() => {
-                                changed.map_err(|_| DisconnectReason::BrokerStopped)?;
-                                if (self.leader_endpoint_of)(&self.leader_source.borrow_and_update()) != *leader {
-                                    return Err(DisconnectReason::LeaderChanged);
-                                }
-                            }
-                            () = tokio::time::sleep(delay) => {}
-                        }
+                biased;
+                changed = self.log_state.changed() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
+                frame = link.frames.next() => {
+                    let frame = frame?;
+                    let starts_log = follower.awaits_log_start();
+                    follower.on_frame(self.now(), &frame.header)?;
+                    let (epoch, at) = (frame.header.epoch, frame.header.at);
+                    let event = match leader.term.zip(frame.header.confirm_offset()) {
+                        Some((term, end)) => LinkEvent::Confirmed { term, end },
+                        None if frame.body.is_empty() => LinkEvent::Heartbeat,
+                        None => LinkEvent::Received { epoch, at, bytes: frame.body, starts_log, term: leader.term },
+                    };
+                    self.notify_broker(event).await?;
+                }
+                changed = self.leader_source.changed() => {
+                    changed.map_err(|_| DisconnectReason::BrokerStopped)?;
+                    if (self.leader_endpoint_of)(&self.leader_source.borrow_and_update()) != *leader {
+                        return Err(DisconnectReason::LeaderChanged);
+                    }
+                }
+                () = tokio::time::sleep(delay) => {}
+            }
         }
     }
 
