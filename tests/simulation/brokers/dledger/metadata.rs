@@ -15,6 +15,7 @@ use mqcontainer::protocol::body::topic::TopicConfig;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::group_admin::{DeleteGroupRequest, GroupLookup, GroupRequest};
+use mqcontainer::protocol::headers::slave::WITH_RECORDS_FIELD;
 use mqcontainer::protocol::headers::topic_admin::{CreateTopicRequest, TopicConfigRequest, TopicRequest};
 use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::protocol::json;
@@ -247,11 +248,9 @@ impl World {
             (request::GET_ALL_DELAY_OFFSET, parse_delay_offsets),
         ];
         for (code, read) in tables {
-            self.send_request(
-                source,
-                Command { code, ..Command::default() },
-                RequestKind::SyncTable { member, incarnation, read },
-            );
+            let mut command = Command { code, ..Command::default() };
+            command.ext.set_text(WITH_RECORDS_FIELD, "true");
+            self.send_request(source, command, RequestKind::SyncTable { member, incarnation, read });
         }
     }
 
