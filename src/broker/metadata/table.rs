@@ -195,6 +195,12 @@ pub trait Table {
         PhysicalOffset(self.version_state().version.state_version)
     }
 
+    /// Lowers `committed_position` to `limit`, so that the records from there on are applied when they are dispatched.
+    fn limit_committed_position(&mut self, limit: PhysicalOffset) {
+        let version = &mut self.version_state_mut().version;
+        version.state_version = version.state_version.min(limit.0);
+    }
+
     /// Whether all changes are committed.
     fn is_fully_committed(&self) -> bool {
         self.version_state().undo_log.is_fully_committed()

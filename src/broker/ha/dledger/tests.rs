@@ -1,18 +1,23 @@
-//! Tests of the topics, groups and consumer offsets of a DLedger group that has one member.
+//! Tests of the topics, groups and consumer offsets of a DLedger member.
 
 use bytes::Bytes;
 use smallvec::smallvec;
 
 use super::metadata_record::MetadataChange;
+use crate::broker::FetchedTable;
+use crate::broker::engine::event::Event;
 use crate::broker::engine::internal_messages::system_message;
+use crate::broker::metadata::groups::GroupEntry;
 use crate::broker::metadata::table::Table as _;
 use crate::broker::testing::TestBroker;
 use crate::broker::testing::messages::{bodies, send, update_topic};
+use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::codes::{request, response};
 use crate::protocol::ids::{QueueId, QueueOffset};
+use crate::protocol::json;
 use crate::protocol::topic_name::{DLEDGER_OFFSETS, DLEDGER_TABLES};
-use crate::store::Append;
+use crate::store::{Append, ReadMode};
 
 /// Returns a master whose `topics.json` has only the system topics, whatever the test creates.
 #[expect(clippy::disallowed_methods, reason = "the harness writes no metadata file")]
@@ -85,4 +90,82 @@ fn a_change_that_does_not_fit_in_a_record_is_refused_and_undone() {
     for (topic, code) in topics.iter().zip(codes) {
         assert_eq!(leader.machine.core.metadata.groups.is_reading_forbidden("g", topic), code == response::SUCCESS);
     }
+}
+
+/// A member of a group of three, whose log the test fills and commits.
+struct Member {
+    broker: TestBroker,
+    /// Encodes the records that the member receives.
+    log_source: TestBroker,
+}
+
+impl Member {
+    /// Returns a member that has committed one queue for the topic and the group `a`.
+    fn new() -> Member {
+        let broker = TestBroker::new().restart_with_config(
+            "enableDLegerCommitLog = true\ndLegerSelfId = \"n0\"\n\
+             dLegerPeers = \"n0-127.0.0.1:40911;n1-127.0.0.1:40921;n2-127.0.0.1:40931\"",
+        );
+        let mut member = Member { broker, log_source: TestBroker::new() };
+        member.receive("a", 1);
+        member.commit();
+        member
+    }
+
+    /// Appends the records that give the topic and the group `name` this number of queues.
+    fn receive(&mut self, name: &str, queues: i32) {
+        let topic = TopicConfig { write_queue_nums: queues, ..TopicConfig::default() };
+        let group = SubscriptionGroupConfig { retry_queue_nums: queues, ..SubscriptionGroupConfig::default() };
+        let group = GroupEntry { config: group.into(), forbidden: [].into(), request_modes: None };
+        for change in [
+            MetadataChange::Topic { name: name.into(), config: Some(topic) },
+            MetadataChange::Group { name: name.into(), entry: Some(group) },
+        ] {
+            let host = self.broker.machine.core.context.store_host();
+            let now = self.broker.now.wall;
+            let at = self.broker.machine.store.written();
+            self.log_source.append_as_replicated(change.to_message(now, host, change.to_body()));
+            let record = self.log_source.machine.store.view().record_at(at, ReadMode::Blocking).unwrap().unwrap();
+            self.broker.machine.store.append_replicated(at, record, now).unwrap();
+        }
+    }
+
+    fn commit(&mut self) {
+        let end = self.broker.machine.store.written();
+        self.broker.machine.store.commit(end);
+        self.broker.advance_millis(1);
+        assert_eq!(self.broker.machine.store.view().dispatched(), end);
+    }
+
+    fn fetch_tables_from(&mut self, leader: &Member) {
+        let metadata = &leader.broker.machine.core.metadata;
+        let topics = FetchedTable::Topics(json::from_java(&metadata.topics.to_json()).unwrap());
+        let groups = FetchedTable::Groups(json::from_java(&metadata.groups.to_json()).unwrap());
+        self.broker.handle_event(Event::MetadataFetched(topics));
+        self.broker.handle_event(Event::MetadataFetched(groups));
+    }
+
+    /// Returns the number of queues of the topic and of the group `name`.
+    fn queues(&self, name: &str) -> [i32; 2] {
+        let metadata = &self.broker.machine.core.metadata;
+        [metadata.topics.get(name).unwrap().1.write_queue_nums, metadata.groups.get(name).unwrap().1.retry_queue_nums]
+    }
+}
+
+#[test]
+fn a_member_applies_its_own_records_of_changes_that_the_fetched_tables_lack() {
+    let mut leader = Member::new();
+    let mut follower = Member::new();
+    // The other name stands for the leader's corrupt copy of these records.
+    leader.receive("x", 2);
+    follower.receive("a", 2);
+    leader.receive("b", 3);
+    leader.commit();
+
+    follower.fetch_tables_from(&leader);
+    assert_eq!(follower.queues("b"), [3, 3]);
+    follower.commit();
+    assert_eq!(follower.queues("a"), [2, 2]);
+    follower.fetch_tables_from(&leader);
+    assert_eq!(follower.queues("a"), [2, 2]);
 }

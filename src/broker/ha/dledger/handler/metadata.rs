@@ -11,8 +11,9 @@
 //! - At startup, each table is loaded from its file, and the records after its position (see below) are replayed.
 //!
 //! The position of a table is a commit log offset, saved as `stateVersion` in the table's file. The table contains
-//! every committed change before that offset, and none after it. An outdated file can therefore be brought up to date
-//! as long as the log still has the later records, and retention keeps those records (`Store::retain_from`).
+//! every committed change before that offset. An outdated file can therefore be brought up to date as long as the log
+//! still has the later records, and retention keeps those records (`Store::retain_from`). A table that was fetched from
+//! the leader may also contain later changes. Applying their records again, in order, gives the same result.
 //!
 //! Members also fetch whole tables from the leader, because the log lacks two things: changes whose records retention
 //! has deleted, and the topics and groups that were created before the store was converted from master-slave mode. A
@@ -209,6 +210,18 @@ impl HaState {
     pub(in crate::broker) fn may_adopt_table(&self, position: i64, own_position: PhysicalOffset) -> bool {
         let Some(member) = &self.log.raft_member else { return true };
         member.is_follower() && position >= own_position.0
+    }
+
+    /// Returns the highest position that an adopted table may have if this DLedger member has undispatched records. It
+    /// must still apply them, because the leader lacks any change whose record is corrupt in the leader's log.
+    pub(in crate::broker) fn adopted_position_limit(
+        &self,
+        context: &BrokerContext,
+        own_position: PhysicalOffset,
+    ) -> Option<PhysicalOffset> {
+        let dispatched = context.view.dispatched();
+        let has_undispatched_records = dispatched < context.view.log_range().1;
+        (self.log.raft_member.is_some() && has_undispatched_records).then(|| dispatched.max(own_position))
     }
 }
 

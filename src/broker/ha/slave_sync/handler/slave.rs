@@ -85,7 +85,11 @@ impl Core {
             return;
         }
         let may_be_missed = master_may_have_missed_topics(&self.metadata, &self.ha, state_version);
+        let position_limit = self.ha.adopted_position_limit(&self.context, self.metadata.topics.committed_position());
         let adoption = self.metadata.topics.adopt_from_master(table, differences);
+        if let Some(limit) = position_limit {
+            self.metadata.topics.limit_committed_position(limit);
+        }
         self.warn_about_lost_entries(MetadataFile::Topics, &adoption.kept);
         // In DLedger mode, a deleted topic's queues are removed when its tombstone is dispatched, not here.
         if self.ha.dledger_member().is_some() {
@@ -121,7 +125,11 @@ impl Core {
         self.metadata.uncommitted.record_copied_from_leader(MetadataFile::Groups);
         // The version of the group table has no epoch, so it does not order the tables of elected masters.
         let is_version_reliable = !self.context.config.uses_elections();
+        let position_limit = self.ha.adopted_position_limit(&self.context, self.metadata.groups.committed_position());
         let adoption = self.metadata.groups.adopt_from_master(table, differences, is_version_reliable);
+        if let Some(limit) = position_limit {
+            self.metadata.groups.limit_committed_position(limit);
+        }
         self.warn_about_lost_entries(MetadataFile::Groups, &adoption.kept);
         for group in adoption.deleted {
             tracing::info!(broker = %self.context.label, %group, "group deleted, as on the master");
