@@ -123,6 +123,14 @@ impl ChangeRecords {
         !is_recordable(name) || predates_records && !slave.ahead.contains_key(name)
     }
 
+    /// Returns whether a slave has a later change of an entry than the table of these records. The arguments are those
+    /// of `proves_deletion`.
+    pub(super) fn proves_lost_change(&self, name: &str, slave: &ChangeRecords, slave_version: DataVersion) -> bool {
+        // A DLedger leader may have no stamp for a change before `since`, which a lagging member has not seen yet.
+        let predates_records = self.is_from_log && slave_version.state_version < self.since.state_version;
+        slave.stamp(name) > self.stamp(name) && (!predates_records || slave.ahead.contains_key(name))
+    }
+
     /// Returns the records to send with a page that has these names. The last page also has the deletions.
     pub(super) fn for_page<'a>(&self, names: impl Iterator<Item = &'a String>, is_last: bool) -> ChangeRecords {
         let changed = names.filter_map(|name| Some((name.clone(), *self.changed.get(name)?))).collect();

@@ -93,7 +93,7 @@ impl<C: Clone + PartialEq> TableSnapshot<C> {
 
     /// Returns whether this table's record of a name is newer than the master's.
     pub(super) fn has_later_change(&self, name: &str, master_records: Option<&ChangeRecords>) -> bool {
-        master_records.is_some_and(|records| self.records.stamp(name) > records.stamp(name))
+        master_records.is_some_and(|records| records.proves_lost_change(name, &self.records, self.version))
     }
 
     /// Compares every entry with the master's table and its change records.

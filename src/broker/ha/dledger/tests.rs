@@ -169,3 +169,19 @@ fn a_member_applies_its_own_records_of_changes_that_the_fetched_tables_lack() {
     follower.fetch_tables_from(&leader);
     assert_eq!(follower.queues("a"), [2, 2]);
 }
+
+#[test]
+fn a_lagging_member_takes_the_settings_of_a_leader_that_has_dropped_its_change_records() {
+    let mut leader = Member::new();
+    let mut follower = Member::new();
+    leader.receive("a", 2);
+    let log_end = leader.broker.machine.store.written();
+    leader.receive("b", 3);
+    leader.commit();
+    // A member drops its change records if it starts with tables that are ahead of its log.
+    leader.broker.machine.core.metadata.topics.enable_undo_log(log_end);
+    leader.broker.machine.core.metadata.groups.enable_undo_log(log_end);
+
+    follower.fetch_tables_from(&leader);
+    assert_eq!(follower.queues("a"), [2, 2]);
+}
