@@ -174,6 +174,14 @@ async fn group_with_new_voter() -> TestResult<(Cluster, Witness)> {
     Ok((cluster, witness))
 }
 
+fn hand_over_to_new_voter(cluster: &Cluster, leader: usize) -> TestResult<()> {
+    reload_members(cluster, &[leader], &ALL_MEMBERS, "preferredLeaderId = \"n3\"\n")?;
+    cluster.shell.json_when("broker list", |brokers| {
+        brokers[0]["id"] == 0 && brokers[0]["container"] == cluster.nodes[3].container
+    });
+    Ok(())
+}
+
 fn members_without(old: usize) -> Vec<usize> {
     ALL_MEMBERS.into_iter().filter(|member| *member != old).collect()
 }
@@ -184,10 +192,7 @@ async fn a_dledger_leader_moves() -> TestResult<()> {
     let old = cluster.master();
     let remaining = members_without(old);
     // Step 4.
-    reload_members(&cluster, &[old], &ALL_MEMBERS, "preferredLeaderId = \"n3\"\n")?;
-    cluster.shell.json_when("broker list", |brokers| {
-        brokers[0]["id"] == 0 && brokers[0]["container"] == cluster.nodes[3].container
-    });
+    hand_over_to_new_voter(&cluster, old)?;
     // Steps 5 and 6.
     reload_members(&cluster, &remaining, &remaining, "")?;
     remove_replica(&cluster.nodes[old])?;
@@ -198,12 +203,16 @@ async fn a_dledger_leader_moves() -> TestResult<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_says_how_to_complete_a_dledger_move_that_no_leader_has_applied() -> TestResult<()> {
     let (cluster, witness) = group_with_new_voter().await?;
-    let old = cluster.master();
+    let leader = cluster.master();
+    let old = Moved::Slave.node(&cluster, 3);
     let remaining = members_without(old);
-    // Without step 4, only followers get the new list.
-    reload_members(&cluster, &remaining, &remaining, "")?;
     cluster.nodes[old].delete_replica()?;
     cluster.nodes[old].run("reload --yes").expect(INCOMPLETE, "the DLedger group still expects");
+    // Each member gets the new list while it is a follower.
+    let followers = Vec::from_iter(remaining.iter().copied().filter(|member| *member != leader));
+    reload_members(&cluster, &followers, &remaining, "")?;
+    hand_over_to_new_voter(&cluster, leader)?;
+    reload_members(&cluster, &[leader], &remaining, "")?;
     until("the command that status names has succeeded", || async {
         let status = cluster.shell.run("status").stdout;
         let remedy = status.lines().find_map(|line| line.split_once("apply it with: mqcontainer "));
