@@ -123,12 +123,15 @@ impl ChangeRecords {
         !is_recordable(name) || predates_records && !slave.ahead.contains_key(name)
     }
 
-    /// Returns whether a slave has a later change of an entry than the table of these records. The arguments are those
-    /// of `proves_deletion`.
-    pub(super) fn proves_lost_change(&self, name: &str, slave: &ChangeRecords, slave_version: DataVersion) -> bool {
-        // A DLedger leader may have no stamp for a change before `since`, which a lagging member has not seen yet.
-        let predates_records = self.is_from_log && slave_version.state_version < self.since.state_version;
-        slave.stamp(name) > self.stamp(name) && (!predates_records || slave.ahead.contains_key(name))
+    /// Returns whether another broker has a later change of an entry than the table of these records. `other` and
+    /// `other_version` are the records and the version of that broker's table.
+    pub(super) fn proves_lost_change(&self, name: &str, other: &ChangeRecords, other_version: DataVersion) -> bool {
+        // A change before `since` may have no stamp here, and a broker with an earlier version may not have seen it.
+        let predates_records = match self.is_from_log {
+            true => other_version.state_version < self.since.state_version,
+            false => other_version < self.since && self.stamp(name) == Stamp::default(),
+        };
+        other.stamp(name) > self.stamp(name) && (!predates_records || other.ahead.contains_key(name))
     }
 
     /// Returns the records to send with a page that has these names. The last page also has the deletions.

@@ -120,7 +120,7 @@ impl<V: Clone> VersionState<V> {
         for (name, mut entry) in entries.into_iter().filter(|(name, _)| !self.own_changes.contains(name)) {
             if let Some(records) = &records {
                 // A slave's higher version does not prove that it knows every change of this master.
-                if records.stamp(&name) < self.records.stamp(&name) {
+                if records.proves_lost_change(&name, &self.records, self.version) {
                     continue;
                 }
                 self.records.copy_record(&name, records);

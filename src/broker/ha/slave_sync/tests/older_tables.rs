@@ -4,7 +4,7 @@ use super::*;
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::LoadedMetadata;
 use crate::broker::metadata::table::Table as _;
-
+use crate::broker::testing::messages::update_topic;
 use crate::protocol::codes::own;
 use crate::protocol::headers::slave::WITH_RECORDS_FIELD;
 use crate::protocol::ids::Millis;
@@ -20,6 +20,24 @@ impl Master {
             consumer_offsets: Some(core.consumer_state.offsets.to_json()),
             ..LoadedMetadata::default()
         }
+    }
+
+    /// Returns the metadata files as Java or mqcontainer 0.1.0 would rewrite them.
+    fn files_without_records(&self) -> LoadedMetadata {
+        let mut files = self.files();
+        for file in [&mut files.topics, &mut files.groups].into_iter().flatten() {
+            let mut table: serde_json::Value = serde_json::from_slice(file).unwrap();
+            table.as_object_mut().unwrap().remove("changeRecords").unwrap();
+            *file = table.to_string().into_bytes();
+        }
+        files
+    }
+
+    /// Gives the topic and the group of this name `count` queues.
+    fn set_queues(&mut self, name: &str, count: i32) {
+        update_topic(&mut self.0, name, &[("writeQueueNums", &count.to_string())]);
+        let group = format!(r#"{{"groupName":"{name}","retryQueueNums":{count}}}"#);
+        assert_eq!(self.request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group).code, 0);
     }
 
     fn restart_with(mut self, files: &LoadedMetadata) -> Master {
@@ -57,6 +75,12 @@ fn has(broker: &TestBroker, name: &str) -> [bool; 2] {
 fn settings(broker: &TestBroker, group: &str, topic: &str) -> [bool; 2] {
     let groups = &broker.machine.core.metadata.groups;
     [groups.request_modes().get(group, topic).is_some(), groups.is_reading_forbidden(group, topic)]
+}
+
+/// Returns the number of queues of the topic and of the group of this name.
+fn queues(broker: &TestBroker, name: &str) -> [i32; 2] {
+    let metadata = &broker.machine.core.metadata;
+    [metadata.topics.get(name).unwrap().1.write_queue_nums, metadata.groups.get(name).unwrap().1.retry_queue_nums]
 }
 
 fn linked_slave() -> TestBroker {
@@ -174,15 +198,55 @@ fn a_slave_that_was_down_applies_deletions_from_before_the_masters_restart_or_up
         master.create("gone");
         sync_tables(&mut master, &mut slave);
         master.delete("gone");
-        let mut files = master.files();
-        for file in [&mut files.topics, &mut files.groups].into_iter().flatten().filter(|_| is_upgrade) {
-            let mut table: serde_json::Value = serde_json::from_slice(file).unwrap();
-            table.as_object_mut().unwrap().remove("changeRecords").unwrap();
-            *file = table.to_string().into_bytes();
-        }
+        let files = if is_upgrade { master.files_without_records() } else { master.files() };
         sync_tables(&mut master.restart_with(&files), &mut slave);
         assert_eq!(has(&slave, "gone"), [false; 2]);
     }
+}
+
+#[test]
+fn a_slave_that_was_down_takes_the_settings_from_before_the_masters_upgrade() {
+    let mut master = Master::new();
+    let mut slave = linked_slave();
+    master.set_queues("a", 1);
+    sync_tables(&mut master, &mut slave);
+    master.set_queues("a", 2);
+    let files = master.files_without_records();
+
+    let mut master = master.restart_with(&files);
+    sync_tables(&mut master, &mut slave);
+    deliver_offers(&mut master, &mut slave);
+    assert_eq!([queues(&master.0, "a"), queues(&slave, "a")], [[2; 2]; 2]);
+}
+
+#[test]
+fn a_slave_returns_the_settings_that_a_backup_without_records_lacks() {
+    let mut master = Master::new();
+    let mut slave = linked_slave();
+    master.set_queues("a", 1);
+    let backup = master.files_without_records();
+    master.set_queues("a", 2);
+    sync_tables(&mut master, &mut slave);
+
+    let mut master = master.restart_with(&backup);
+    sync_tables(&mut master, &mut slave);
+    deliver_offers(&mut master, &mut slave);
+    assert_eq!([queues(&master.0, "a"), queues(&slave, "a")], [[2; 2]; 2]);
+}
+
+#[test]
+fn a_returning_master_takes_the_settings_from_before_the_acting_masters_upgrade() {
+    let mut acting = Master::new();
+    acting.set_queues("a", 1);
+    let mut returning = Master::new().restart_with(&acting.files());
+    acting.set_queues("a", 2);
+    let files = acting.files_without_records();
+
+    let upgraded = acting.restart_with(&files).files();
+    let metadata = &mut returning.0.machine.core.metadata;
+    metadata.topics.restore_from_slave(json::from_java(&upgraded.topics.unwrap()).unwrap());
+    metadata.groups.restore_from_slave(json::from_java(&upgraded.groups.unwrap()).unwrap());
+    assert_eq!(queues(&returning.0, "a"), [2; 2]);
 }
 
 #[test]
