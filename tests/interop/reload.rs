@@ -128,7 +128,10 @@ async fn fifty_random_reloads_lose_no_message_and_no_connection_of_an_unchanged_
              controllerStorePath = {:?}\n",
             dir.join("controller")
         );
-        configuration(dir, admin, namesrv, &rest).replace("127.0.0.1:0", &format!("127.0.0.1:{http}"))
+        // The test can outlast the default idle timeout, after which brokers close unused connections.
+        configuration(dir, admin, namesrv, &rest)
+            .replace("[container]\n", "[container]\nserverChannelMaxIdleTimeSeconds = 86400\n")
+            .replace("127.0.0.1:0", &format!("127.0.0.1:{http}"))
     };
     let mut tables = tables(dir, controller);
     let masters = ["a", "b", "c", "d", OPTIONAL].map(|name| Broker::new(name, dir)).into();
