@@ -7,8 +7,8 @@ use std::sync::OnceLock;
 
 use super::shell::Exited;
 
-pub const REVISION: &str = "39963ca5";
-pub const VERSION: &str = "0.1.1";
+pub const REVISION: &str = "a0e417b3";
+pub const VERSION: &str = "0.1.2";
 
 /// Returns the program that `UPGRADE_FROM` names, or else a debug build of [`REVISION`]. The first build takes minutes,
 /// and needs a clone that has that revision.
