@@ -156,7 +156,7 @@ impl Scenario {
         Ok(())
     }
 
-    /// Leaves an upload of a part of the current commit log file in the bucket. The older release makes no such uploads.
+    /// Leaves an upload of a part of the current commit log file in the bucket, for the older release to find.
     async fn await_upload_from_current_file(&mut self, minio: &Minio) -> TestResult<()> {
         let load = self.start_load(0, "early upload".to_owned()).await;
         self.bodies.extend(load.stop().await);
