@@ -21,6 +21,8 @@
 //! Version 4 was written by release 0.1.1, revision 39963ca5. From that version on, there are also stores with an
 //! archive (`archives.rs`).
 //!
+//! Version 5 was written by release 0.1.2, revision a0e417b3.
+//!
 //! The tests set the broker's wall clock relative to the time of writing, so their results do not depend on the date.
 //!
 //! To add a version, run this command with MinIO installed. `WRITER` names the binary that writes the stores (default: this build).
