@@ -126,6 +126,11 @@ impl Broker {
         self.values.number("replicasPerDiskPartition")
     }
 
+    /// Returns `limits.repair_wait`: how long the repair of a damaged record waits for an unreachable replica.
+    pub(crate) fn repair_wait(&self) -> Duration {
+        self.values.duration("limits.repair_wait")
+    }
+
     /// Returns `name-id`, which distinguishes this broker from the other replicas in its group.
     pub(in crate::config) fn display_name(&self) -> String {
         format!("{}-{}", self.identity.name, self.identity.id)

@@ -14,6 +14,7 @@
 //! - With `SYNC_FLUSH`, only fsynced bytes are confirmed, which means that they may be dispatched and read. In a
 //!   DLedger group, only committed bytes are confirmed.
 
+pub(super) mod checksummed;
 pub(crate) mod durable_offset;
 pub(super) mod flush;
 pub(super) mod iter;

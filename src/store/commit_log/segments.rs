@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 
+use super::checksummed::ChecksummedRanges;
 use super::tail_cache::TailCache;
 use crate::env::{File, OpenMode};
 use crate::protocol::ids::PhysicalOffset;
@@ -43,6 +44,8 @@ pub(crate) struct CommitLog {
     dispatched: AtomicI64,
     /// End of the log after recovery. Data below it was written before this start of the broker.
     recovered_end: AtomicI64,
+    /// Where a broker is known to have written record checksums.
+    pub(crate) checksummed: ChecksummedRanges,
     /// Number of truncations so far.
     truncations: AtomicU64,
     /// Position of the last corrupt record for which a warning was logged.
@@ -67,6 +70,7 @@ impl CommitLog {
             flushed: AtomicI64::new(written),
             dispatched: AtomicI64::new(written),
             recovered_end: AtomicI64::new(written),
+            checksummed: ChecksummedRanges::default(),
             truncations: AtomicU64::new(0),
             last_reported_corrupt: AtomicI64::new(-1),
             newest_created_base: Mutex::default(),

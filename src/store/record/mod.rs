@@ -2,10 +2,8 @@
 //!
 //! The rules are those of Java's `CommitLog.checkMessageAndReturnSize`. In addition, PHYSICALOFFSET must equal the
 //! record's position, so that stale bytes in a file are never taken for messages. The topic must be UTF-8, but the
-//! content of the properties never makes a record invalid, because it comes from the client. That includes the CRC
-//! property, a checksum of the whole record that Java adds with `enabledAppendPropCRC`: a client that resends a
-//! consumed message includes the old record's value. Java checks that property only with `forceVerifyPropCRC`, which is
-//! off by default.
+//! content of the properties never makes a record invalid, because it comes from the client. That includes the record
+//! checksum (`checksum`), which counts only where a broker is known to have written it.
 //!
 //! The body CRC does not cover topic and properties, so after a power loss it can match although the disk sector that
 //! holds them is still all zeros. [`has_zero_sector`] identifies the records that could be affected. Parsing does not
@@ -13,15 +11,11 @@
 //!
 //! `corruption` repairs a record that is not valid.
 
+pub(crate) mod checksum;
 pub(super) mod corruption;
 
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::{BodyCrc, RecordError, RecordView};
-
-/// The name of the CRC property (Java: `PROPERTY_CRC32`), always the last property of a record that has it.
-const CRC_PROPERTY_NAME: &[u8] = b"__CRC32#";
-/// Length of the CRC property: name, separator, ten digits and separator. The CRC does not cover these bytes.
-const CRC_PROPERTY_BYTES: usize = 8 + 1 + 10 + 1;
 
 /// The result of parsing the bytes at a commit log position.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,34 +79,6 @@ pub(super) fn topic_or_properties_have_zero_sector(end: PhysicalOffset, topic: &
         is_zero(first) || rest.chunks(SECTOR_BYTES).any(is_zero)
     };
     spans_zero_sector(topic_at, topic) || spans_zero_sector(properties_at, properties)
-}
-
-/// Returns whether the record ends with a CRC property whose checksum matches: ten digits, least significant first,
-/// computed over all preceding bytes. Any other property named `__CRC32#` is treated as client data.
-pub(crate) fn has_property_crc(record: &[u8]) -> bool {
-    let Some((covered_bytes, crc_property)) = record.split_last_chunk::<CRC_PROPERTY_BYTES>() else { return false };
-    *crc_property == property_crc(covered_bytes)
-}
-
-/// Recomputes the CRC property at the end of a record after other fields have changed.
-pub(crate) fn update_property_crc(record: &mut [u8]) {
-    if let Some((covered_bytes, crc_property)) = record.split_last_chunk_mut::<CRC_PROPERTY_BYTES>() {
-        *crc_property = property_crc(covered_bytes);
-    }
-}
-
-fn property_crc(covered_bytes: &[u8]) -> [u8; CRC_PROPERTY_BYTES] {
-    let mut property = [0; CRC_PROPERTY_BYTES];
-    property[..CRC_PROPERTY_NAME.len()].copy_from_slice(CRC_PROPERTY_NAME);
-    // The byte 0x01 separates a property's name from its value, and 0x02 ends the property.
-    property[CRC_PROPERTY_NAME.len()] = 1;
-    property[CRC_PROPERTY_BYTES - 1] = 2;
-    let mut crc = crc32fast::hash(covered_bytes) & 0x7FFF_FFFF;
-    for digit in &mut property[CRC_PROPERTY_NAME.len() + 1..CRC_PROPERTY_BYTES - 1] {
-        *digit = b'0' + u8::try_from(crc % 10).unwrap_or(0);
-        crc /= 10;
-    }
-    property
 }
 
 /// The STORETIMESTAMP field ends within this many bytes from the start of a record, even with an IPv6 born host.
@@ -191,28 +157,5 @@ mod tests {
         assert!(finds_zero_sector(&bytes));
         assert!(!finds_zero_sector(&record_with_properties(b"name\x01va\x00ue\x02")));
         assert!(!finds_zero_sector(&record_with_properties(b"")));
-    }
-
-    #[test]
-    fn a_property_crc_is_recognized_only_when_it_matches() {
-        let with_crc = |crc_error: u32| {
-            let placeholder = format!("a\x01b\x02__CRC32#\x01{:010}\x02", 0);
-            let mut bytes = record_with_properties(placeholder.as_bytes());
-            let covered = bytes.len() - CRC_PROPERTY_BYTES;
-            let crc = (crc32fast::hash(&bytes[..covered]) & 0x7FFF_FFFF).wrapping_add(crc_error);
-            let reversed: Vec<u8> = format!("{crc:010}").bytes().rev().collect();
-            let at = bytes.len() - 11;
-            bytes[at..at + 10].copy_from_slice(&reversed);
-            bytes
-        };
-        for (record, is_valid) in
-            [(with_crc(0), true), (with_crc(1), false), (record_with_properties(b"__CRC32#\x011\x02"), false)]
-        {
-            assert!(matches!(parse_at(&record, POSITION, BodyCrc::Check), RecordParseResult::Record(_)));
-            assert_eq!(has_property_crc(&record), is_valid);
-        }
-        let mut updated = with_crc(1);
-        update_property_crc(&mut updated);
-        assert_eq!(updated, with_crc(0));
     }
 }

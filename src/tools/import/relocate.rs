@@ -19,7 +19,7 @@ use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BLANK_SIZE, RecordView};
 use crate::protocol::sys_flag::{BORN_HOST_V6, STORE_HOST_V6};
 use crate::protocol::topic_name;
-use crate::store::record::{has_property_crc, update_property_crc};
+use crate::store::record::checksum::{self, Checksum};
 
 /// Maximum number of half messages that are remembered until their commit is found. Beyond it the oldest are dropped,
 /// since transactions end within minutes.
@@ -99,8 +99,8 @@ impl Relocator {
             let half_offset = self.take_half_offset(record.prepared_transaction_offset);
             write_offset_field(moved, prepared_offset_field_start(record.sys_flag), half_offset);
         }
-        if has_property_crc(record.bytes) {
-            update_property_crc(moved);
+        if checksum::verify(record.bytes) == Checksum::Valid {
+            checksum::update(moved);
         }
         if record.topic == topic_name::TRANSACTION_HALF {
             self.track_half_message(record.physical_offset, at);

@@ -1,0 +1,77 @@
+//! The record checksum of `enabledAppendPropCRC`, which covers the header, topic and properties as well as the body.
+//!
+//! It is the record's last property, the *trailer*: `__CRC32#`, 0x01, ten digits and 0x02. The digits, least significant
+//! first, are the low 31 bits of the CRC-32 of all bytes before the trailer.
+//!
+//! A client can send the same bytes, and does so when it resends a consumed message. A mismatch therefore proves damage
+//! only where a broker is known to have written the trailer (`commit_log/checksummed.rs`).
+
+/// The property's name (Java: `PROPERTY_CRC32`) and the separator that follows it.
+const TRAILER_PREFIX: &[u8] = b"__CRC32#\x01";
+/// Length of the trailer: the prefix, ten digits and a separator.
+pub(crate) const TRAILER_BYTES: usize = TRAILER_PREFIX.len() + 10 + 1;
+
+/// The result of checking a record's checksum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Checksum {
+    /// The record ends with a trailer that matches it.
+    Valid,
+    /// The record ends with a trailer that does not match it.
+    Mismatch,
+    /// The record has no trailer, or the trailer's name is damaged.
+    Absent,
+}
+
+/// Checks the bytes of one whole record. A record without a trailer is not hashed.
+pub(crate) fn verify(record: &[u8]) -> Checksum {
+    match record.split_last_chunk::<TRAILER_BYTES>() {
+        Some((covered, trailer)) if trailer.starts_with(TRAILER_PREFIX) => {
+            if *trailer == trailer_for(covered) {
+                Checksum::Valid
+            } else {
+                Checksum::Mismatch
+            }
+        }
+        _ => Checksum::Absent,
+    }
+}
+
+/// Overwrites the last `TRAILER_BYTES` of a record with the trailer that matches its other bytes.
+pub(crate) fn update(record: &mut [u8]) {
+    if let Some((covered, trailer)) = record.split_last_chunk_mut::<TRAILER_BYTES>() {
+        *trailer = trailer_for(covered);
+    }
+}
+
+fn trailer_for(covered: &[u8]) -> [u8; TRAILER_BYTES] {
+    let mut trailer = [crate::protocol::properties::PAIR_SEPARATOR; TRAILER_BYTES];
+    trailer[..TRAILER_PREFIX.len()].copy_from_slice(TRAILER_PREFIX);
+    let mut crc = crc32fast::hash(covered) & 0x7FFF_FFFF;
+    for digit in &mut trailer[TRAILER_PREFIX.len()..TRAILER_BYTES - 1] {
+        *digit = b'0' + u8::try_from(crc % 10).unwrap_or(0);
+        crc /= 10;
+    }
+    trailer
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The CRC-32 of "123456789" is 0xCBF43926, whose low 31 bits are 1274296614.
+    const RECORD: &[u8] = b"123456789__CRC32#\x014166924721\x02";
+
+    #[test]
+    fn no_flipped_bit_leaves_the_checksum_valid() {
+        assert_eq!(verify(RECORD), Checksum::Valid);
+        assert_eq!(verify(b"123456789__CRC32#\x011\x02"), Checksum::Absent);
+        for bit in 0..RECORD.len() * 8 {
+            let mut record = RECORD.to_vec();
+            record[bit / 8] ^= 1 << (bit % 8);
+            let is_in_prefix = (9..18).contains(&(bit / 8));
+            assert_eq!(verify(&record), if is_in_prefix { Checksum::Absent } else { Checksum::Mismatch }, "bit {bit}");
+            update(&mut record);
+            assert_eq!(verify(&record), Checksum::Valid);
+        }
+    }
+}
