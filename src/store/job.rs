@@ -284,6 +284,7 @@ fn truncate_store(
     // Readers must notice the truncation before any byte changes.
     shared.truncate(end);
     let result = truncate::truncate(&options.store, log, queues, index, disk, end, checkpoint)?;
+    shared.checksummed_file.truncate(log, disk, end, &result.checkpoint)?;
     // Undo the floors whose records are gone.
     if shared.floors.has_record_from(end) {
         load_floors(shared.log_reader(), &shared.archive, disk, &options.store.root)?;
@@ -305,6 +306,7 @@ impl WriteTails {
         {
             // The checkpoint must not pass a topic deletion that is not yet durable.
             let saved = persist_deletions(log, queues, deleted_topics, disk)
+                .and_then(|()| shared.checksummed_file.save(log, disk, &checkpoint_work.checkpoint))
                 .and_then(|()| checkpoint_work.run(&options.store, volume.as_ref(), queues, index, disk, &mut written));
             written.failure = saved.err();
         }

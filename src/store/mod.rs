@@ -140,6 +140,7 @@ pub use read::key_query::{KeyQuery, KeyRecords};
 pub use read::message_at::MessageLookup;
 pub use read::queue_scan::{QueueScan, ScanEntry, ScanLimit};
 pub use read_mode::ReadMode;
+pub use record::checksum::{Checksum, verify as verify_checksum};
 pub(crate) use record::corruption::{filler_record, next_candidate};
 pub use recovery::{Phase, Progress, check_log_not_missing};
 pub use replica::quarantine::QuarantineKind;

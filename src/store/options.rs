@@ -21,6 +21,8 @@ pub struct Options {
     pub delay_levels: DelayLevels,
     /// Settings of the timer wheel. With `None`, timer messages are stored in the log but not scheduled.
     pub timers: Option<Timers>,
+    /// `enabledAppendPropCRC`: whether appended records get a checksum over all their bytes.
+    pub writes_checksums: bool,
     /// Size of physical memory, used to estimate how much of the end of the log is in the page cache.
     pub physical_memory_bytes: u64,
     /// Maximum number of this store's files that are open at a time.
@@ -71,6 +73,7 @@ impl Options {
             store,
             delay_levels,
             timers: None,
+            writes_checksums: false,
             physical_memory_bytes: DEFAULT_PHYSICAL_MEMORY_BYTES,
             open_files_max: STORE_OPEN_FILES_MAX,
             commit_offset_source: None,

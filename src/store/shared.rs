@@ -8,6 +8,7 @@ use super::archive::Archive;
 use super::archive::read::ArchiveReader;
 use super::archive::work::Worker;
 use super::clock::saved::SavedClock;
+use super::commit_log::checksummed_file::ChecksummedFile;
 use super::commit_log::segments::CommitLog;
 use super::consume_queue::deleted_topics::DeletedTopics;
 use super::consume_queue::end_offsets::QueueEndsFile;
@@ -33,6 +34,7 @@ pub(super) struct Shared {
     /// The file system that holds the store's root directory.
     pub(super) volume: Arc<dyn Volume>,
     pub(super) log: CommitLog,
+    pub(super) checksummed_file: ChecksummedFile,
     pub(super) block_cache: BlockCache,
     pub(super) queues: QueueTable,
     pub(super) index: Index,
@@ -75,6 +77,7 @@ impl Shared {
             files,
             volume,
             log,
+            checksummed_file: ChecksummedFile::new(store),
             block_cache: BlockCache::default(),
             queues,
             index,

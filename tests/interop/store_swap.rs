@@ -6,6 +6,8 @@
 
 use std::path::Path;
 
+use mqcontainer::protocol::record::{self, BodyCrc};
+use mqcontainer::store::{Checksum, verify_checksum};
 use serde_json::{Value, json};
 
 use crate::server::{Broker, Implementation, Server, implementation_under_test};
@@ -77,6 +79,34 @@ fn a_native_store_opens_in_java() {
     assert!(!broker.store.join("abort").exists(), "a graceful shutdown must remove the abort file");
 
     let server = start(java, Implementation::Java, directory.path(), &broker);
+    run::java(java, &server, "StoreReader", &[&manifest]);
+}
+
+/// With `forceVerifyPropCRC`, Java's recovery ends the log at the first record whose checksum it does not accept.
+#[test]
+fn record_checksums_are_valid_in_both_directions() {
+    let Some(java) = toolchain::java() else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let manifest = directory.path().join("manifest").display().to_string();
+    let broker =
+        Broker::replica("broker-a", 0, "enabledAppendPropCRC=true\nforceVerifyPropCRC=true\n", directory.path());
+
+    let server = start(java, implementation_under_test(), directory.path(), &broker);
+    run::java(java, &server, "StoreWriter", &[&manifest, "300", "9"]);
+    server.stop();
+
+    let server = start(java, Implementation::Java, directory.path(), &broker);
+    run::java(java, &server, "StoreReader", &[&manifest]);
+    run::java(java, &server, "StoreWriter", &[&manifest, "300", "10", "undelayed"]);
+    server.stop();
+
+    let log = std::fs::read(broker.store.join("commitlog/00000000000000000000")).unwrap();
+    let records: Vec<_> = record::records(&log, BodyCrc::Check).map_while(Result::ok).collect();
+    assert!(records.len() >= 600, "{} records", records.len());
+    for record in records {
+        assert_eq!(verify_checksum(record.bytes), Checksum::Valid, "at {}", record.physical_offset);
+    }
+    let server = start(java, implementation_under_test(), directory.path(), &broker);
     run::java(java, &server, "StoreReader", &[&manifest]);
 }
 

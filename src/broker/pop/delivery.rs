@@ -29,6 +29,7 @@ use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::pop::{Handle, OffsetInfos, Source};
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::{self, BodyCrc, NewRecord, RecordView};
+use crate::store::record::checksum;
 
 /// How long after its deadline a poll may keep scanning past messages that its filter rejects.
 const SCAN_PAST_DEADLINE_MILLIS: i64 = 200;
@@ -315,7 +316,7 @@ fn encode_rewritten(
     body: &mut BytesMut,
 ) -> Option<()> {
     let stored = RecordView::parse(&message.record, BodyCrc::Trust).ok()?;
-    let mut properties_text: Cow<'_, str> = stored.properties_text();
+    let mut properties_text: Cow<'_, str> = checksum::without_trailer(&stored).properties_text();
     if let Some((_, handle)) = original_topic_and_handle {
         properties::set(properties_text.to_mut(), key::POP_CK, &handle.to_string());
     }

@@ -35,6 +35,7 @@ use crate::protocol::pop::Source;
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::{sys_flag, topic_name};
+use crate::store::record::checksum;
 use crate::store::{Appended, NewMessage, ReadError, ReadMode, View};
 
 /// Maximum number of checkpoints that expire in one turn.
@@ -338,7 +339,7 @@ impl PopService {
 /// properties are returned separately for editing.
 fn build_copy(record: &Bytes, context: &BrokerContext) -> Option<(NewMessage, String)> {
     let stored = RecordView::parse(record, BodyCrc::Trust).ok()?;
-    let mut properties_text = stored.properties_text().into_owned();
+    let mut properties_text = checksum::without_trailer(&stored).properties_text().into_owned();
     // The copy must not end a transaction or be dispatched to a light message queue (LMQ).
     properties::remove(&mut properties_text, key::INNER_MULTI_DISPATCH);
     properties::remove(&mut properties_text, key::INNER_MULTI_QUEUE_OFFSET);

@@ -356,6 +356,7 @@ pub fn open_with_archive(
         archive,
         archive_times: config.archive_times,
         drops_unarchived_on_full_disk: config.archive.drops_on_full_disk,
+        writes_checksums: config.writes_checksums(),
         jitter: seed.to_le_bytes()[0],
         ..store::Options::new(config.store.clone(), config.delay_levels.clone())
     };

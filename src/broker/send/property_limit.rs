@@ -11,7 +11,8 @@ use crate::protocol::topic_name;
 use crate::store::NewMessage;
 
 /// Purely informational properties, on which no delivery depends.
-const INFORMATIONAL_PROPERTIES: [&str; 17] = [
+const INFORMATIONAL_PROPERTIES: [&str; 18] = [
+    key::CRC32,
     key::TIMER_DEQUEUE_MS,
     key::TIMER_ENQUEUE_MS,
     key::MIN_OFFSET,

@@ -100,7 +100,11 @@ pub(super) fn broker_config(root: &Path, config_lines: &str) -> Arc<Broker> {
 
 fn open_machine(config: Arc<Broker>, disk: &Arc<dyn Disk>, loaded: &LoadedMetadata, now: Now) -> Machine {
     let timers = Some(config.timers.clone()).filter(|timers| timers.enabled);
-    let options = Options { timers, ..Options::new(config.store.clone(), config.delay_levels.clone()) };
+    let options = Options {
+        timers,
+        writes_checksums: config.writes_checksums(),
+        ..Options::new(config.store.clone(), config.delay_levels.clone())
+    };
     let store = Store::open(options, Arc::clone(disk), now, &Progress::default()).unwrap();
     // The last argument is an arbitrary random seed.
     let core = Core::new(config, store.view(), loaded, now, 7).unwrap();

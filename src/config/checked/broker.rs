@@ -126,6 +126,11 @@ impl Broker {
         self.values.number("replicasPerDiskPartition")
     }
 
+    /// Returns `enabledAppendPropCRC`.
+    pub(crate) fn writes_checksums(&self) -> bool {
+        self.values.bool("enabledAppendPropCRC")
+    }
+
     /// Returns `limits.repair_wait`: how long the repair of a damaged record waits for an unreachable replica.
     pub(crate) fn repair_wait(&self) -> Duration {
         self.values.duration("limits.repair_wait")

@@ -207,6 +207,19 @@ pub(super) const KEYS: &[Key] = &[
         .reloadable(),
     Key::new("checkCRCOnRecover", Kind::Bool, "true", "Check the CRC of message bodies when the store is recovered."),
     Key::new(
+        "enabledAppendPropCRC",
+        Kind::Bool,
+        "false",
+        "Add a 20-byte checksum to each new record, which covers its header, topic and properties as well as its body. \
+         Recommended for production.",
+    ),
+    Key::without_effect(
+        "forceVerifyPropCRC",
+        Kind::Bool,
+        "false",
+        "Record checksums are always checked where a broker has written them, and a record without one is kept.",
+    ),
+    Key::new(
         "maxTransferBytesOnMessageInMemory",
         bytes(KIB, 256 * MIB),
         "256KiB",

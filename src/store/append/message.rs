@@ -10,6 +10,7 @@ use super::prehashed::PrehashedMessages;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::record::{NewRecord, RecordView};
 use crate::protocol::sys_flag;
+use crate::store::record::checksum;
 
 /// A message to store.
 #[derive(Clone, Debug)]
@@ -40,7 +41,7 @@ pub struct NewMessage {
 }
 
 impl NewMessage {
-    /// Creates a message from a record that was parsed from `bytes`.
+    /// Creates a message from a record that was parsed from `bytes`, without the record's checksum.
     #[must_use]
     pub fn from_record(record: &RecordView<'_>, bytes: &Bytes) -> NewMessage {
         NewMessage {
@@ -53,7 +54,7 @@ impl NewMessage {
             store_host: record.store_host,
             reconsume_times: record.reconsume_times,
             prepared_transaction_offset: record.prepared_transaction_offset,
-            properties: bytes.slice_ref(record.properties),
+            properties: bytes.slice_ref(checksum::without_trailer(record).properties),
             body: bytes.slice_ref(record.body),
         }
     }

@@ -25,4 +25,6 @@ pub(super) struct AppendTarget<'a> {
     pub(super) at_startup: &'a StoreOptions,
     /// The current values.
     pub(super) settings: &'a StoreOptions,
+    /// `enabledAppendPropCRC`.
+    pub(super) writes_checksums: bool,
 }

@@ -30,7 +30,7 @@ use crate::store::dispatch::chunk::{Chunk, PrehashedRecord, QueueAssignment};
 use crate::store::dispatch::dispatcher::DispatchHashes;
 use crate::store::error::{AppendError, Error};
 use crate::store::files::layout;
-use crate::store::record::topic_or_properties_have_zero_sector;
+use crate::store::record::{checksum, topic_or_properties_have_zero_sector};
 
 /// Bytes by which a record may exceed `maxMessageSize`, for its header, topic and properties (Java:
 /// `MessageExtEncoder`).
@@ -69,6 +69,8 @@ pub(crate) struct Writer {
     file: Option<(i64, Arc<dyn File>)>,
     /// Records that are encoded but not yet written.
     buffer: BytesMut,
+    /// Scratch space for the properties of a record that gets a checksum.
+    properties: Vec<u8>,
     /// The end of the written log, where the contents of `buffer` will go.
     end: PhysicalOffset,
     /// Start and length of a failed write that may have left bytes behind. They must be erased before the next write.
@@ -86,6 +88,8 @@ struct PendingWrite {
     prehashed_records: Vec<PrehashedRecord>,
     /// Whether a record of the entry that was encoded last has a zero sector (see `AppendOutcome::zero_sector_end`).
     has_zero_sector: bool,
+    /// Whether the records get a checksum. Either all records of a write do, or none.
+    has_checksums: bool,
 }
 
 fn check_topic_and_queue_id(record: &NewRecord<'_>) -> Result<(), AppendError> {
@@ -105,13 +109,30 @@ fn checked_size(record: &NewRecord<'_>, body_max: usize) -> Result<usize, Append
     if size > max { Err(AppendError::MessageTooLarge { size, max }) } else { Ok(size) }
 }
 
+/// Returns the most that an entry of `size` bytes needs with record checksums, or `None` if they do not fit into its
+/// properties or into a file. The entry is then stored without them, because it may be a copy of an accepted message.
+fn size_with_checksums(log: &CommitLog, entry: &AppendItem<'_>, size: usize) -> Option<usize> {
+    let mut total = Some(size);
+    entry.for_each_record(|record| {
+        total = total.and_then(|total| Some(total + checksum::added_bytes(record.properties)?));
+    });
+    total.filter(|total| i64::try_from(total + BLANK_SIZE).is_ok_and(|needed| needed <= log.segment_bytes()))
+}
+
 impl Writer {
     pub(crate) fn new(log: &CommitLog, end: PhysicalOffset) -> Writer {
         // After recovery, the file that contains `end` exists unless `end` is a file boundary, and no later file
         // exists.
         let base = log.file_start(end);
         let newest_file_base = if base < end.0 { Some(base) } else { None };
-        Writer { file: None, buffer: BytesMut::new(), end, failed_write: None, newest_file_base }
+        Writer {
+            file: None,
+            buffer: BytesMut::new(),
+            properties: Vec::new(),
+            end,
+            failed_write: None,
+            newest_file_base,
+        }
     }
 
     pub(crate) fn end(&self) -> PhysicalOffset {
@@ -147,11 +168,11 @@ impl Writer {
         (admission, priority): (&AppendLimits, &dyn Fn(usize) -> Priority),
         now: Millis,
     ) -> AppendOutcome {
-        let AppendTarget { log, queues, at_startup, settings } = target;
+        let AppendTarget { log, queues, at_startup, settings, writes_checksums } = target;
         let results = Vec::with_capacity(count);
         let mut outcome = AppendOutcome { results, chunks: SmallVec::new(), failure: None, zero_sector_end: None };
         outcome.failure = self.erase_failed_write(log).err();
-        let mut pending = self.begin_batch(log, (0..count).map(entry));
+        let mut pending = self.begin_batch(log, (0..count).map(entry), writes_checksums);
         let body_max = settings.max_message_bytes;
         for (index, entry) in (0..count).map(entry).enumerate() {
             // A message of a light message queue or lite topic also gets a property with its offset in that queue.
@@ -171,7 +192,13 @@ impl Writer {
                     continue;
                 }
             };
-            if outcome.failure.is_none() && !self.fits(log, size) {
+            let checksummed_size = writes_checksums.then(|| size_with_checksums(log, &entry, size)).flatten();
+            if pending.has_checksums != checksummed_size.is_some() {
+                let rolls_file = false;
+                self.write(log, &mut pending, &mut outcome, rolls_file);
+                pending.has_checksums = checksummed_size.is_some();
+            }
+            if outcome.failure.is_none() && !self.fits(log, checksummed_size.unwrap_or(size)) {
                 self.encode_end_of_file_blank(log);
                 let rolls_file = true;
                 self.write(log, &mut pending, &mut outcome, rolls_file);
@@ -208,13 +235,22 @@ impl Writer {
     }
 
     /// Reserves all the memory that a batch needs in one step, and returns its empty `PendingWrite`.
-    fn begin_batch<'a>(&mut self, log: &CommitLog, entries: impl Iterator<Item = AppendItem<'a>>) -> PendingWrite {
+    fn begin_batch<'a>(
+        &mut self,
+        log: &CommitLog,
+        entries: impl Iterator<Item = AppendItem<'a>>,
+        has_checksums: bool,
+    ) -> PendingWrite {
         let (mut bytes, mut records) = (0, 0);
         for entry in entries {
             entry.for_each_record(|record| {
                 bytes += record::size_of(record);
                 records += 1;
             });
+        }
+        if has_checksums {
+            // A trailer may need a separator before it.
+            bytes += records * (1 + checksum::TRAILER_BYTES);
         }
         // The tail cache, which serves reads of the newest records, holds the previous write's buffer. Release it, so
         // that `reserve` can reuse that memory while it is still in the CPU cache.
@@ -225,6 +261,7 @@ impl Writer {
             assignments: Vec::with_capacity(records),
             prehashed_records: Vec::with_capacity(records),
             has_zero_sector: false,
+            has_checksums,
         }
     }
 
@@ -370,9 +407,20 @@ impl Writer {
         pending: &mut PendingWrite,
     ) {
         let (start, position) = (self.buffer.len(), self.position());
+        let with_trailer;
+        let record = if pending.has_checksums {
+            checksum::reserve_trailer(record.properties, &mut self.properties);
+            with_trailer = NewRecord { properties: &self.properties, ..*record };
+            &with_trailer
+        } else {
+            record
+        };
         let encoded = record::encode_with_crc(record, crc, &mut self.buffer);
         assert!(encoded.is_ok(), "the lengths were checked");
         record::patch(&mut self.buffer[start..], offset, position, now);
+        if pending.has_checksums {
+            checksum::update(&mut self.buffer[start..]);
+        }
         pending.has_zero_sector |=
             topic_or_properties_have_zero_sector(self.position(), record.topic.as_bytes(), record.properties);
     }
@@ -384,8 +432,12 @@ impl Writer {
         }
         let start = self.end;
         let bytes = self.buffer.split().freeze();
-        match self.write_at_end(log, &bytes, rolls_file) {
+        let noted = log.checksummed.tail.before_append(start, pending.has_checksums);
+        match noted.and_then(|()| self.write_at_end(log, &bytes, rolls_file)) {
             Ok(()) => {
+                if pending.has_checksums {
+                    log.checksummed.add(start..self.end);
+                }
                 log.tail_cache.set(start, &bytes);
                 let assignments = std::mem::take(&mut pending.assignments).into();
                 let prehashed_records = std::mem::take(&mut pending.prehashed_records).into();
@@ -431,6 +483,9 @@ impl Writer {
     pub(crate) fn append_replicated(&mut self, log: &CommitLog, chunk: &ReplicatedChunk) -> Result<(), Error> {
         assert_eq!(chunk.start, self.end, "replicated bytes must start at the end of the log");
         self.erase_failed_write(log)?;
+        // The master may not write checksums, whatever this broker's own setting is.
+        let has_checksums = false;
+        log.checksummed.tail.before_append(chunk.start, has_checksums)?;
         self.write_at_end(log, &chunk.bytes, chunk.ends_file)
     }
 

@@ -2,7 +2,8 @@
 //!
 //! `segments` holds the files and the log's offsets. `lookup` reads one record, `iter` iterates over records, and
 //! `scanner` finds the next one after corruption. `flush` decides when to fsync, and `durable_offset` persists how far
-//! the log is known to be fsynced. `tail_cache` keeps the latest write in memory for readers.
+//! the log is known to be fsynced. `tail_cache` keeps the latest write in memory for readers. `checksummed` knows
+//! which records have a checksum, and `checksummed_file` and `checksummed_tail` keep that across restarts.
 //!
 //! Invariants:
 //!
@@ -15,6 +16,8 @@
 //!   DLedger group, only committed bytes are confirmed.
 
 pub(super) mod checksummed;
+pub(super) mod checksummed_file;
+pub(super) mod checksummed_tail;
 pub(crate) mod durable_offset;
 pub(super) mod flush;
 pub(super) mod iter;

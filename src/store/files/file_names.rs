@@ -82,6 +82,7 @@ table! {
     INDEX              = "index",                   Backup::Omitted, Restore::Emptied;
     TIMER_LOG          = "timerlog",                Backup::Omitted, Restore::Emptied;
     TIMER_WHEEL        = "timerwheel",              Backup::Omitted, Restore::Removed;
+    CHECKSUMMED        = "checksummed",             Backup::Omitted, Restore::Removed;
     TOPIC_FLOORS       = "topicFloors",             Backup::Omitted, Restore::Kept;
 
     // What belongs to the directory rather than to its data.

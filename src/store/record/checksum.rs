@@ -6,6 +6,9 @@
 //! A client can send the same bytes, and does so when it resends a consumed message. A mismatch therefore proves damage
 //! only where a broker is known to have written the trailer (`commit_log/checksummed.rs`).
 
+use crate::protocol::properties::{self, PAIR_SEPARATOR, key};
+use crate::protocol::record::RecordView;
+
 /// The property's name (Java: `PROPERTY_CRC32`) and the separator that follows it.
 const TRAILER_PREFIX: &[u8] = b"__CRC32#\x01";
 /// Length of the trailer: the prefix, ten digits and a separator.
@@ -13,7 +16,7 @@ pub(crate) const TRAILER_BYTES: usize = TRAILER_PREFIX.len() + 10 + 1;
 
 /// The result of checking a record's checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Checksum {
+pub enum Checksum {
     /// The record ends with a trailer that matches it.
     Valid,
     /// The record ends with a trailer that does not match it.
@@ -23,7 +26,8 @@ pub(crate) enum Checksum {
 }
 
 /// Checks the bytes of one whole record. A record without a trailer is not hashed.
-pub(crate) fn verify(record: &[u8]) -> Checksum {
+#[must_use]
+pub fn verify(record: &[u8]) -> Checksum {
     match record.split_last_chunk::<TRAILER_BYTES>() {
         Some((covered, trailer)) if trailer.starts_with(TRAILER_PREFIX) => {
             if *trailer == trailer_for(covered) {
@@ -43,8 +47,47 @@ pub(crate) fn update(record: &mut [u8]) {
     }
 }
 
+/// Returns whether `properties` end with a property that has the name and the length of a trailer.
+pub(in crate::store) fn ends_with_trailer(properties: &[u8]) -> bool {
+    properties
+        .split_last_chunk::<TRAILER_BYTES>()
+        .is_some_and(|(others, trailer)| trailer.starts_with(TRAILER_PREFIX) && !lacks_separator(others))
+}
+
+/// Returns the record with the trailer removed from its `properties`. Copies are made from this, because the checksum
+/// would not match them.
+pub(crate) fn without_trailer<'a>(record: &RecordView<'a>) -> RecordView<'a> {
+    let removed = if ends_with_trailer(record.properties) { TRAILER_BYTES } else { 0 };
+    RecordView { properties: &record.properties[..record.properties.len() - removed], ..*record }
+}
+
+/// Returns the most that a trailer adds to `properties`, or `None` if they have no room for one.
+pub(in crate::store) fn added_bytes(properties: &[u8]) -> Option<usize> {
+    let added = usize::from(lacks_separator(properties)) + TRAILER_BYTES;
+    (properties.len() + added <= properties::LENGTH_MAX).then_some(added)
+}
+
+/// Sets `out` to `properties` followed by space for a trailer, which [`update`] fills in. As in Java, a checksum that
+/// the client has sent is removed.
+pub(in crate::store) fn reserve_trailer(properties: &[u8], out: &mut Vec<u8>) {
+    out.clear();
+    if properties::get_stored(properties, key::CRC32).is_some() {
+        let pairs = properties.split_inclusive(|byte| *byte == PAIR_SEPARATOR);
+        out.extend(pairs.filter(|pair| !pair.starts_with(TRAILER_PREFIX)).flatten());
+    } else {
+        out.extend_from_slice(properties);
+    }
+    // The filler is the missing separator, if any. Zeros would look like a torn write.
+    let added = usize::from(lacks_separator(out)) + TRAILER_BYTES;
+    out.resize(out.len() + added, PAIR_SEPARATOR);
+}
+
+fn lacks_separator(properties: &[u8]) -> bool {
+    properties.last().is_some_and(|last| *last != PAIR_SEPARATOR)
+}
+
 fn trailer_for(covered: &[u8]) -> [u8; TRAILER_BYTES] {
-    let mut trailer = [crate::protocol::properties::PAIR_SEPARATOR; TRAILER_BYTES];
+    let mut trailer = [PAIR_SEPARATOR; TRAILER_BYTES];
     trailer[..TRAILER_PREFIX.len()].copy_from_slice(TRAILER_PREFIX);
     let mut crc = crc32fast::hash(covered) & 0x7FFF_FFFF;
     for digit in &mut trailer[TRAILER_PREFIX.len()..TRAILER_BYTES - 1] {

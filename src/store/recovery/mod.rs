@@ -26,6 +26,7 @@ pub(super) mod tables;
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
+use super::commit_log::checksummed_tail;
 use super::error::Error;
 use super::options::Options;
 use crate::env::{Disk, LockGuard};
@@ -118,10 +119,13 @@ pub(super) fn lock_store(options: &Options, disk: &dyn Disk) -> Result<Box<dyn L
 }
 
 /// Writes the `abort` file, which marks a running broker and holds the process id, as in Java. mqcontainer adds the
-/// machine's boot id on a second line.
-pub(super) fn write_abort_file(options: &Options, disk: &dyn Disk) -> Result<(), Error> {
+/// machine's boot id on a second line. With `uses_checksums`, it also adds an empty note (`checksummed_tail.rs`).
+pub(super) fn write_abort_file(options: &Options, disk: &dyn Disk, uses_checksums: bool) -> Result<(), Error> {
     let path = options.store.abort();
     let mut content = std::process::id().to_string();
+    if uses_checksums {
+        content += &checksummed_tail::encode(&Default::default());
+    }
     if let Some(boot_id) = disk.boot_id() {
         content = format!("{content}\n{boot_id}");
     }

@@ -23,7 +23,7 @@ pub(in crate::store) struct DiskState {
     pub(in crate::store) files_end: i64,
     /// Length of each log file.
     pub(super) segment_bytes: i64,
-    pub(super) checkpoint: Checkpoint,
+    pub(in crate::store) checkpoint: Checkpoint,
     /// What the log holds at the checkpoint's position.
     pub(super) at_checkpoint: AtCheckpoint,
     /// Start position and first store time of each log file. Collected only when the checkpoint has no usable position.

@@ -40,7 +40,13 @@ impl Store {
         }
         let settings = self.shared.settings.get();
         let Shared { options, log, queues, .. } = &*self.shared;
-        let target = AppendTarget { log, queues, at_startup: &options.store, settings: &settings };
+        let target = AppendTarget {
+            log,
+            queues,
+            at_startup: &options.store,
+            settings: &settings,
+            writes_checksums: options.writes_checksums,
+        };
         let outcome = self.writer.append(target, count, entry, (&self.admission, priority), now);
         let has_written = !outcome.chunks.is_empty();
         for chunk in outcome.chunks {

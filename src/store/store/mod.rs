@@ -24,6 +24,8 @@ mod queue_ends;
 mod replica;
 mod retention;
 mod role;
+#[cfg(test)]
+mod tests;
 mod timers;
 mod truncation;
 

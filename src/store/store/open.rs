@@ -70,20 +70,23 @@ impl Store {
         }
         let device = disk.device(&store_options.commit_log).map_err(Error::io("inspect", &store_options.commit_log))?;
         let disk_state = scan(options, disk)?;
+        let shared =
+            Arc::new(Shared::new(options.clone(), Arc::clone(disk), disk_state.log_start, disk_state.files_end)?);
+        let Shared { log, queues, index, deleted_topics, .. } = &*shared;
+        shared.checksummed_file.load(log, disk.as_ref(), &disk_state.checkpoint, disk_state.crashed)?;
+        let uses_checksums = options.writes_checksums || !log.checksummed.is_empty();
         // The `abort` file exists while the broker runs, so that the next start can detect a crash.
         let write_abort = || {
             reserve::retry_with_reserve(disk.as_ref(), &store_options.reserve(), || {
-                write_abort_file(options, disk.as_ref())
+                write_abort_file(options, disk.as_ref(), uses_checksums)
             })
         };
         if !disk_state.crashed {
             write_abort()?;
         }
-        let shared =
-            Arc::new(Shared::new(options.clone(), Arc::clone(disk), disk_state.log_start, disk_state.files_end)?);
-        let Shared { log, queues, index, deleted_topics, .. } = &*shared;
         let target = RecoveryTarget { options, log, queues, index, deleted_topics };
         let recovered = execute(target, disk.as_ref(), &disk_state, progress, now.wall)?;
+        shared.checksummed_file.truncate(log, disk.as_ref(), recovered.end, &recovered.checkpoint)?;
         // A power loss is detected by comparing the boot id in the old `abort` file with the current one. Replace the
         // file only after recovery, so that the next start still detects the power loss if this recovery fails.
         if disk_state.crashed {
@@ -92,6 +95,9 @@ impl Store {
                 Err(error) if error.is_disk_full() => {}
                 result => result?,
             }
+        }
+        if uses_checksums {
+            log.checksummed.tail.open(disk.as_ref(), store_options.abort())?;
         }
         invalidate_timer_log_if_stale(store_options, queues, disk.as_ref(), recovered.end)?;
         let mut store = Store::new(shared, recovered, device, lock, now.steady);

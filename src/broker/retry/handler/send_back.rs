@@ -44,6 +44,7 @@ use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::sys_flag::{self, perm};
 use crate::protocol::topic_name;
+use crate::store::record::checksum;
 use crate::store::{Append, Appended, MessageLookup, NewMessage, ReadError, ReadMode, View};
 
 use crate::broker::engine::request::RequestId;
@@ -264,6 +265,7 @@ fn on_send_back_record(
         actions.push(Action::Reply { to: send_back.request_id, response: crate::broker::engine::request::ok() });
         return Ok(());
     }
+    let message = checksum::without_trailer(&message);
     let mut properties = message.properties_text().into_owned();
     set_origin(&mut properties, stored_in, &send_back.group);
     if properties::get(&properties, key::ORIGIN_MESSAGE_ID).is_none_or(|id| id.trim().is_empty()) {

@@ -95,6 +95,19 @@ fn a_message_with_full_properties_is_retried_and_becomes_a_dead_letter() {
 }
 
 #[test]
+fn a_record_checksum_does_not_prevent_the_retry_of_a_message_with_full_properties() {
+    for spare_bytes in [0, 19, 20, 40] {
+        let mut broker = broker_with_topic("enabledAppendPropCRC = true");
+        let value = send_with_full_properties(&mut broker, "t", spare_bytes, &[]);
+        assert_eq!([BROKER_CHOSEN_LEVEL, DEAD_LETTER_LEVEL].map(|level| send_back(&mut broker, level)), [0, 0]);
+        advance_seconds(&mut broker, 10);
+        for topic in ["%RETRY%g", "%DLQ%g"] {
+            assert_eq!(property(&messages(&broker, topic)[0], "v"), Some(&*value));
+        }
+    }
+}
+
+#[test]
 fn a_consumer_can_send_a_message_with_full_properties_to_its_retry_topic() {
     let mut broker = broker_with_topic("");
     send_with_full_properties(&mut broker, "t", 0, &[]);

@@ -15,6 +15,7 @@ use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
 use crate::quorum::Member;
+use crate::store::record::checksum;
 use crate::store::{Append, Appended, NewMessage, timers};
 
 use super::levels::Due;
@@ -318,7 +319,7 @@ pub(crate) fn due_message(
         store_host: context.store_host(),
         reconsume_times: message.reconsume_times,
         prepared_transaction_offset: PhysicalOffset(0),
-        properties: record.slice_ref(message.properties),
+        properties: record.slice_ref(checksum::without_trailer(&message).properties),
         body: record.slice_ref(message.body),
     })
 }

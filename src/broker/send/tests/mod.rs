@@ -6,6 +6,7 @@
 //! 2 and 3 wait for 1, 5 and 10 s, and a message with level n waits in queue n - 1 of SCHEDULE_TOPIC_XXXX.
 
 mod batch;
+mod checksums;
 mod fast_path;
 mod light_queue_limit;
 mod low_memory;

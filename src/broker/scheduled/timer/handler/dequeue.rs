@@ -26,6 +26,7 @@ use crate::protocol::ids::{Millis, QueueId};
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
+use crate::store::record::checksum;
 use crate::store::timers::{self, DeliveryMode, DueBatch, DueTimer, ExternalProgress, TimerProgress};
 use crate::store::{Append, Appended, NewMessage};
 
@@ -203,7 +204,7 @@ fn timer_message(
 /// Returns the properties with the timer's enqueue and dequeue times added, as in Java, or `None` if they are not
 /// UTF-8.
 fn properties_with_timer_times(record: &RecordView<'_>, now: Millis) -> Option<String> {
-    let mut text = str::from_utf8(record.properties).ok()?.to_owned();
+    let mut text = str::from_utf8(checksum::without_trailer(record).properties).ok()?.to_owned();
     properties::set(&mut text, key::TIMER_ENQUEUE_MS, itoa::Buffer::new().format(record.store_timestamp.0));
     properties::set(&mut text, key::TIMER_DEQUEUE_MS, itoa::Buffer::new().format(now.0));
     Some(text)
