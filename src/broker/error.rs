@@ -516,7 +516,7 @@ fn append_error_code(error: &AppendError) -> i32 {
         AppendError::StoreFailed(_) | AppendError::DiskFull(_) | AppendError::Stopping => {
             response::SERVICE_NOT_AVAILABLE
         }
-        AppendError::NotLeading | AppendError::Busy => response::SERVICE_NOT_AVAILABLE,
+        AppendError::NotLeading | AppendError::Busy | AppendError::AwaitingRepair => response::SERVICE_NOT_AVAILABLE,
         // These errors arise only in replication, never from a client's request.
         AppendError::NotFollowing
         | AppendError::NotAtEnd { .. }

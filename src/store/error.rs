@@ -22,6 +22,12 @@ pub enum Error {
         /// What happened.
         reason: String,
     },
+    /// A record is damaged, and another replica may still supply it.
+    #[error("the record at commit log offset {position} is damaged and awaits its repair; try again later")]
+    AwaitingRepair {
+        /// The start of the damage.
+        position: PhysicalOffset,
+    },
     /// A file system call failed.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {
@@ -128,7 +134,13 @@ impl Error {
         }
     }
 
-    /// Returns whether the disk was full, which is the only failure that may clear by itself.
+    /// Returns whether the read must be repeated after a repair.
+    #[must_use]
+    pub fn is_awaiting_repair(&self) -> bool {
+        matches!(self, Error::AwaitingRepair { .. })
+    }
+
+    /// Returns whether the disk was full, which may clear by itself.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Error::Io { source, .. } if is_disk_full(source))
@@ -168,6 +180,9 @@ pub enum AppendError {
     /// The disk has no space left, or its usage exceeds `diskSpaceWarningLevelRatio`.
     #[error("the disk is full: {0}")]
     DiskFull(String),
+    /// The queue's next offset is unknown until a damaged part of the log is repaired.
+    #[error("the queue's newest messages may be in a damaged part of the commit log; try again after its repair")]
+    AwaitingRepair,
     /// The store is stopping and accepts no more writes.
     #[error("the store is stopping")]
     Stopping,
@@ -266,4 +281,12 @@ pub enum ReadError {
     /// The read failed.
     #[error(transparent)]
     Failed(#[from] Error),
+}
+
+impl ReadError {
+    /// Returns whether the read must be repeated after a repair.
+    #[must_use]
+    pub fn is_awaiting_repair(&self) -> bool {
+        matches!(self, ReadError::Failed(error) if error.is_awaiting_repair())
+    }
 }

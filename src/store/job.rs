@@ -20,6 +20,8 @@ use super::dispatch::next_offsets::{NextOffsets, scan_next_offsets};
 use super::error::Error;
 use super::floors::load::save_snapshot_if_due;
 use super::recovery::tables::load_floors;
+use super::repair::RepairEffects;
+use super::repair::compare::{Compared, Comparison};
 use super::replica::quarantine;
 use super::replica::truncate::{self, TruncationResult};
 use super::retention::delete::{DeletionTarget, clean_queues, delete_segments};
@@ -29,6 +31,7 @@ use super::timers::{TimerStep, TimerStepResult};
 use super::topic_deletion::{delete_topics, persist_deletions};
 use super::write_tails::{CheckpointWork, TailsWritten, write_tails};
 use crate::env::{DeviceId, Disk, JobLength, LockGuard};
+use crate::protocol::body::log_copy::LogCopy;
 use crate::protocol::ids::PhysicalOffset;
 
 /// With more queues than this, a job that may visit each queue's files counts as long. Creating the directories and the
@@ -95,6 +98,10 @@ pub(super) enum Work {
     Quarantine { from: PhysicalOffset, dir: PathBuf },
     /// Truncate the log.
     Truncate { to: PhysicalOffset, checkpoint: Checkpoint },
+    /// Repair the log from another replica's copy, unless the log's truncation count has changed.
+    Compare { copy: LogCopy, truncations: u64, is_following: bool },
+    /// Resolve the findings that no longer hold, and save the list of damage.
+    Recheck,
     /// Run one batch of timer wheel work.
     TimerStep(Box<TimerStep>),
     /// Run one step of the archive's work.
@@ -145,6 +152,14 @@ pub(super) enum WorkResult {
     ScanNextOffsets(Result<NextOffsets, Error>),
     Quarantine(Result<(), Error>),
     Truncate(Result<TruncationResult, Error>),
+    Compare {
+        effects: RepairEffects,
+        result: Result<Compared, Error>,
+    },
+    Recheck {
+        effects: RepairEffects,
+        result: Result<(), Error>,
+    },
     TimerStep(Box<TimerStepResult>),
     Archive(StepResult),
     Stop(Result<(), Error>),
@@ -201,6 +216,8 @@ impl Job {
             Work::ScanNextOffsets { .. } => "count queues",
             Work::Quarantine { .. } => "quarantine log",
             Work::Truncate { .. } => "truncate log",
+            Work::Compare { .. } => "compare log",
+            Work::Recheck => "recheck damage",
             Work::TimerStep(_) => "turn timer wheel",
             Work::Archive(_) => "archive",
             Work::Stop(_) => "stop",
@@ -264,6 +281,18 @@ impl Job {
                 WorkResult::Quarantine(quarantine::quarantine_tail(log, &store.root, disk, from, &dir))
             }
             Work::Truncate { to, checkpoint } => WorkResult::Truncate(truncate_store(shared, disk, to, checkpoint)),
+            Work::Compare { copy, truncations, is_following } => {
+                let mut effects = RepairEffects::default();
+                let target = &shared.repair_target();
+                let mut comparison = Comparison { target, copy: &copy, is_following, disk, effects: &mut effects };
+                let result = if log.truncations() == truncations { comparison.run() } else { Ok(Compared::default()) };
+                WorkResult::Compare { effects, result }
+            }
+            Work::Recheck => {
+                let mut effects = RepairEffects::default();
+                let result = shared.repair_target().recheck(disk, &mut effects);
+                WorkResult::Recheck { effects, result }
+            }
             Work::TimerStep(step) => WorkResult::TimerStep(Box::new(step.run(shared.wheel_parts(), disk))),
             Work::Archive(step) => WorkResult::Archive(run_archive_step(shared, disk, &step)),
             Work::Stop(stop) => WorkResult::Stop(stop.run(shared, disk)),
@@ -304,8 +333,9 @@ impl WriteTails {
         if written.failure.is_none()
             && let Some(checkpoint_work) = self.checkpoint_work
         {
-            // The checkpoint must not pass a topic deletion that is not yet durable.
+            // The checkpoint must not pass a topic deletion or a finding of damage that is not yet durable.
             let saved = persist_deletions(log, queues, deleted_topics, disk)
+                .and_then(|()| log.damage.save(disk, &options.store.lost_messages()))
                 .and_then(|()| shared.checksummed_file.save(log, disk, &checkpoint_work.checkpoint))
                 .and_then(|()| checkpoint_work.run(&options.store, volume.as_ref(), queues, index, disk, &mut written));
             written.failure = saved.err();

@@ -22,7 +22,7 @@
 //!
 //! The *parts* hold the data:
 //!
-//! - `commit_log/`: the log's files and offsets, and the flush policy.
+//! - `commit_log/`: the log's files and offsets, the flush policy, and the list of damaged ranges.
 //! - `consume_queue/`: the consume queues, including light message queues, and the records of deleted topics.
 //! - `index/`: lookup by message key.
 //! - `floors/`: hides the messages that a topic's own retention or a purge has removed.
@@ -37,6 +37,7 @@
 //!   entries and index keys. `write_tails.rs` writes those to their files.
 //! - `read/`: reads messages from the log.
 //! - `replica/`: a follower's writes, truncation and quarantine.
+//! - `repair/`: replaces damaged records with another replica's.
 //! - `retention/` and `topic_deletion.rs`: deletion of old messages, and of topics.
 //! - `recovery/`: brings the parts up to date after a shutdown or a crash.
 //! - The steps of the timer wheel and the archive, and reads from the archive, are in the directories of those parts.
@@ -94,6 +95,7 @@ mod read;
 mod read_mode;
 pub(crate) mod record;
 mod recovery;
+mod repair;
 mod replica;
 mod retention;
 mod shared;
@@ -104,6 +106,7 @@ mod topic_deletion;
 mod view;
 mod write_tails;
 
+pub use crate::protocol::body::log_copy::LogCopy;
 pub use crate::protocol::retention::TopicRetention;
 pub use append::message::{Append, AppendItem, Appended, NewMessage};
 pub use append::prehashed::PrehashedMessages;
@@ -116,6 +119,7 @@ pub use archive::{
 pub use archive_cache::ArchiveCache;
 pub(crate) use checkpoint::Checkpoint;
 pub(crate) use clock::{Clock, Cutoff, Expiring};
+pub use commit_log::damage::{DamageStatus, Finding, FindingKind};
 pub(crate) use commit_log::durable_offset;
 pub(crate) use consume_queue::end_offsets::encode_queue_ends;
 pub(crate) use consume_queue::expired_ends::complete_queue_ends;
@@ -143,6 +147,7 @@ pub use read_mode::ReadMode;
 pub use record::checksum::{Checksum, verify as verify_checksum};
 pub(crate) use record::corruption::{filler_record, next_candidate};
 pub use recovery::{Phase, Progress, check_log_not_missing};
+pub use repair::compare::Compared;
 pub use replica::quarantine::QuarantineKind;
 pub(crate) use replica::quarantine::{quarantine_entries, quarantine_on_own_disk, whole_store_quarantine_name};
 pub use retention::disk_usage::{OldestPendingMessages, PinSearch};

@@ -7,6 +7,7 @@ use super::archive_cache::ArchiveCache;
 use super::files::owner::StoreOwner;
 use crate::config::{ArchiveTimes, Broker, DelayLevels, STORE_OPEN_FILES_MAX, StoreOptions, Timers, Transfer};
 use crate::env::ObjectStore;
+use crate::protocol::ids::PhysicalOffset;
 
 /// The physical memory size assumed if the caller does not supply one.
 const DEFAULT_PHYSICAL_MEMORY_BYTES: u64 = 4 << 30;
@@ -46,6 +47,11 @@ pub struct Options {
     pub archive_times: ArchiveTimes,
     /// Whether a full disk deletes commit log files that are not archived yet, instead of refusing sends.
     pub drops_unarchived_on_full_disk: bool,
+    /// Whether there are other replicas. Readers then wait at a damaged record until the owner has asked them for it.
+    pub has_replicas: bool,
+    /// The position below which Java may have written the log. Java deletes a topic without writing a record, so there a
+    /// queue may start again at offset 0 without notice.
+    pub java_history_end: PhysicalOffset,
     /// A random number by which the store shortens its intervals between index writes and between checkpoints. Brokers
     /// that start together would otherwise all do this work at the same instant.
     pub jitter: u8,
@@ -83,6 +89,8 @@ impl Options {
             archive: None,
             archive_times: ArchiveTimes::default(),
             drops_unarchived_on_full_disk: false,
+            has_replicas: false,
+            java_history_end: PhysicalOffset(i64::MAX),
             jitter: 0,
         }
     }

@@ -1,6 +1,7 @@
 //! The state shared by the task that owns a store, its jobs and its readers. It owns the parts, and lends each
 //! operation the ones that it needs.
 
+use std::cell::OnceCell;
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex};
 
@@ -22,6 +23,7 @@ use super::index::Index;
 use super::options::{LiveSettings, Options};
 use super::read::LogReader;
 use super::read::block_cache::BlockCache;
+use super::repair::RepairTarget;
 use super::timers::{PublishedTimerState, WheelParts};
 use crate::env::{Disk, Volume};
 use crate::protocol::ids::PhysicalOffset;
@@ -102,6 +104,11 @@ impl Shared {
     pub(super) fn archive_reader(&self) -> ArchiveReader<'_> {
         let Shared { archive, log, queues, floors, tombstones, deleted_topics, .. } = self;
         ArchiveReader { archive, log, queues, floors, tombstones, deleted_topics, may_wait: false }
+    }
+
+    pub(super) fn repair_target(&self) -> RepairTarget<'_> {
+        let Shared { options, tombstones, deleted_topics, .. } = self;
+        RepairTarget { options, reader: self.log_reader(), tombstones, deleted_topics, lite_deletions: OnceCell::new() }
     }
 
     pub(super) fn wheel_parts(&self) -> WheelParts<'_> {

@@ -16,6 +16,7 @@ pub mod group;
 pub mod heartbeat;
 pub mod lite;
 pub mod lock;
+pub(crate) mod log_copy;
 pub mod oversized;
 pub mod pop;
 pub mod progress;
@@ -28,6 +29,7 @@ pub mod stats;
 pub mod timer;
 pub mod topic;
 pub(crate) mod trace;
+pub(crate) mod verify;
 
 use serde::{Deserialize, Serialize};
 

@@ -53,6 +53,13 @@ impl AppendLimits {
                 ));
             }
         }
+        if let Some(damage_end) = target.unknown_queue_ends_before {
+            let mut is_known = true;
+            entry.for_each_record(|record| is_known &= has_known_ends(target, record, damage_end));
+            if !is_known {
+                return Err(AppendError::AwaitingRepair);
+            }
+        }
         if target.queues.created_count() >= self.queue_limits.refuse_at_queue_count && priority() == Priority::Send {
             let mut needs_queue = false;
             entry.for_each_record(|record| needs_queue |= needs_new_queue(target, record));
@@ -63,6 +70,15 @@ impl AppendLimits {
         }
         Ok(())
     }
+}
+
+/// Returns whether each queue of a new record has a message after `damage_end`, so that its next offset is certain.
+fn has_known_ends(target: AppendTarget<'_>, record: &NewRecord<'_>, damage_end: PhysicalOffset) -> bool {
+    let is_known = |topic: &str, queue| {
+        target.queues.get(topic, queue).is_some_and(|queue| queue.sequence().last_position >= Some(damage_end))
+    };
+    let lmqs = lmq::names_and_offsets(record.topic, record.properties);
+    is_known(record.topic, record.queue_id) && lmqs.iter().all(|(name, _)| is_known(name, lmq::LMQ_QUEUE_ID))
 }
 
 /// Returns whether a producer's message would create a queue or a light message queue. For a delayed or half message,

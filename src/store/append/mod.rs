@@ -15,6 +15,7 @@ pub(super) mod writer;
 use super::commit_log::segments::CommitLog;
 use super::consume_queue::table::QueueTable;
 use crate::config::StoreOptions;
+use crate::protocol::ids::PhysicalOffset;
 
 /// The log that an append writes to, the queues that give it offsets, and the options that limit it.
 #[derive(Clone, Copy)]
@@ -27,4 +28,6 @@ pub(super) struct AppendTarget<'a> {
     pub(super) settings: &'a StoreOptions,
     /// `enabledAppendPropCRC`.
     pub(super) writes_checksums: bool,
+    /// The end of damage that awaits repair and may hold the newest message of any queue.
+    pub(super) unknown_queue_ends_before: Option<PhysicalOffset>,
 }

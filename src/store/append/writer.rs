@@ -168,7 +168,7 @@ impl Writer {
         (admission, priority): (&AppendLimits, &dyn Fn(usize) -> Priority),
         now: Millis,
     ) -> AppendOutcome {
-        let AppendTarget { log, queues, at_startup, settings, writes_checksums } = target;
+        let AppendTarget { log, queues, at_startup, settings, writes_checksums, .. } = target;
         let results = Vec::with_capacity(count);
         let mut outcome = AppendOutcome { results, chunks: SmallVec::new(), failure: None, zero_sector_end: None };
         outcome.failure = self.erase_failed_write(log).err();

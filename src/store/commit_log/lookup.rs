@@ -2,35 +2,51 @@
 
 use bytes::Bytes;
 
+use super::check::Condition;
 use super::segments::CommitLog;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::BodyCrc;
 use crate::store::error::ReadError;
 use crate::store::read_mode::ReadMode;
-use crate::store::record::{self, BYTES_THROUGH_STORE_TIME, RecordParseResult, corruption, store_time_of};
+use crate::store::record::{self, BYTES_THROUGH_STORE_TIME, RecordParseResult, range_of, store_time_of};
 
 /// Size of the first read of a record of unknown length. Most records are shorter, and longer ones need a second read.
 const FIRST_READ_BYTES: usize = 4096;
 
 impl CommitLog {
-    /// Returns the dispatched record at `position`, which must come from the store itself, if it is intact.
+    /// Returns the dispatched record at `position`, which must come from the store itself, if it is intact. Fails
+    /// like `check_record` while it awaits repair.
     pub(crate) fn record_at(&self, position: PhysicalOffset, read_mode: ReadMode) -> Result<Option<Bytes>, ReadError> {
         let end = self.dispatched();
         if position.0 < 0 || position >= end {
             return Ok(None);
         }
+        let truncations = self.truncations();
         let Some(mut bytes) = self.read_up_to(position, end, FIRST_READ_BYTES, read_mode)? else { return Ok(None) };
         if let RecordParseResult::Incomplete { needed } = record::parse_at(&bytes, position, BodyCrc::Trust) {
-            let Some(whole) = self.read(position, needed, read_mode)? else { return Ok(None) };
-            bytes = whole;
+            bytes = self.read(position, needed, read_mode)?.unwrap_or_default();
         }
-        Ok(match record::parse_at(&bytes, position, BodyCrc::Check) {
-            RecordParseResult::Record(record) if !corruption::is_lost_message_placeholder(&record) => {
-                let len = record.bytes.len();
-                Some(bytes.slice(..len))
+        match record::parse_at(&bytes, position, BodyCrc::Trust) {
+            RecordParseResult::Record(record) => {
+                let is_readable = self.admit(self.condition_of(&record), range_of(&record))?;
+                Ok((is_readable && !record.topic.is_empty()).then(|| bytes.slice(..record.bytes.len())))
             }
-            _ => None,
-        })
+            RecordParseResult::Blank => Ok(None),
+            _ if self.truncations() != truncations => Ok(None),
+            _ => Ok(self.admit(Condition::Damaged, position..position + 1).map(|_| None)?),
+        }
+    }
+
+    /// Like `record_at`, for a position that may be outdated. If no record starts there, that is no sign of damage.
+    pub(crate) fn record_if_any_at(
+        &self,
+        position: PhysicalOffset,
+        read_mode: ReadMode,
+    ) -> Result<Option<Bytes>, ReadError> {
+        let header =
+            self.read_up_to(position, self.dispatched(), BYTES_THROUGH_STORE_TIME, read_mode)?.unwrap_or_default();
+        let is_record = record::corruption::next_candidate(&header, position, 0, self.file_end(position)) == Some(0);
+        if is_record || self.damage.at(position).is_some() { self.record_at(position, read_mode) } else { Ok(None) }
     }
 
     /// Returns when the oldest message of the log was stored, or `None` if the log is empty.

@@ -15,9 +15,11 @@
 //! - With `SYNC_FLUSH`, only fsynced bytes are confirmed, which means that they may be dispatched and read. In a
 //!   DLedger group, only committed bytes are confirmed.
 
+pub(super) mod check;
 pub(super) mod checksummed;
 pub(super) mod checksummed_file;
 pub(super) mod checksummed_tail;
+pub(super) mod damage;
 pub(crate) mod durable_offset;
 pub(super) mod flush;
 pub(super) mod iter;

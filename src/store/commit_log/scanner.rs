@@ -119,7 +119,7 @@ fn is_valid_at(log: &CommitLog, position: PhysicalOffset, end: PhysicalOffset) -
 
 /// Reads up to `len` bytes, stopping at the end of the file or of the log.
 pub(crate) fn read(log: &CommitLog, position: PhysicalOffset, end: PhysicalOffset, len: usize) -> Result<Bytes, Error> {
-    match log.read_up_to(position, end, len, ReadMode::Blocking) {
+    match log.read_up_to(position, end.min(log.written()), len, ReadMode::Blocking) {
         Ok(bytes) => Ok(bytes.unwrap_or_default()),
         Err(ReadError::Failed(error)) => Err(error),
         Err(ReadError::WouldBlock) => Ok(Bytes::new()),

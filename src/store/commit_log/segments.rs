@@ -11,6 +11,7 @@
 //! base is the offset of its first byte, which is also its name.
 
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,6 +19,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 
 use super::checksummed::ChecksummedRanges;
+use super::damage::DamageList;
 use super::tail_cache::TailCache;
 use crate::env::{File, OpenMode};
 use crate::protocol::ids::PhysicalOffset;
@@ -42,14 +44,16 @@ pub(crate) struct CommitLog {
     /// in their consume queues and can be read.
     flushed: AtomicI64,
     dispatched: AtomicI64,
-    /// End of the log after recovery. Data below it was written before this start of the broker.
-    recovered_end: AtomicI64,
-    /// Where a broker is known to have written record checksums.
-    pub(crate) checksummed: ChecksummedRanges,
+    /// Data from here on was written recently, and has not left the page cache.
+    in_memory_from: AtomicI64,
     /// Number of truncations so far.
     truncations: AtomicU64,
-    /// Position of the last corrupt record for which a warning was logged.
-    last_reported_corrupt: AtomicI64,
+    /// Number of times that bytes may have changed in place.
+    rewrites: AtomicU64,
+    /// See [`crate::store::Options::java_history_end`].
+    java_history_end: AtomicI64,
+    pub(crate) damage: DamageList,
+    pub(crate) checksummed: ChecksummedRanges,
     /// Base offset of the newest file created. The lock is held while a file is being created.
     newest_created_base: Mutex<Option<i64>>,
     /// Whether an fsync by `sync` has failed. The lock is held during each such fsync.
@@ -69,10 +73,12 @@ impl CommitLog {
             written: AtomicI64::new(written),
             flushed: AtomicI64::new(written),
             dispatched: AtomicI64::new(written),
-            recovered_end: AtomicI64::new(written),
+            in_memory_from: AtomicI64::new(written),
             checksummed: ChecksummedRanges::default(),
             truncations: AtomicU64::new(0),
-            last_reported_corrupt: AtomicI64::new(-1),
+            rewrites: AtomicU64::new(0),
+            java_history_end: AtomicI64::new(i64::MAX),
+            damage: DamageList::default(),
             newest_created_base: Mutex::default(),
             has_sync_failed: Mutex::new(false),
             tail_cache: TailCache::default(),
@@ -103,15 +109,27 @@ impl CommitLog {
         PhysicalOffset(self.dispatched.load(Ordering::Acquire))
     }
 
-    /// Returns whether the data at `position` was written by an earlier run, and so may have been corrupted on disk
-    /// since.
-    pub(crate) fn is_from_previous_run(&self, position: PhysicalOffset) -> bool {
-        position.0 < self.recovered_end.load(Ordering::Relaxed)
+    /// Returns whether the data at `position` may have been read back from the disk, and so must be checked.
+    pub(crate) fn may_be_from_disk(&self, position: PhysicalOffset) -> bool {
+        position.0 < self.in_memory_from.load(Ordering::Acquire)
+    }
+
+    /// Records that the data before `end` may be read back from the disk.
+    pub(crate) fn expect_from_disk(&self, end: PhysicalOffset) {
+        self.in_memory_from.fetch_max(end.0, Ordering::AcqRel);
+    }
+
+    pub(crate) fn may_be_from_java(&self, position: PhysicalOffset) -> bool {
+        position.0 < self.java_history_end.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_java_history_end(&self, end: PhysicalOffset) {
+        self.java_history_end.store(end.0, Ordering::Relaxed);
     }
 
     /// Publishes the log's end and the dispatched offset after recovery.
     pub(crate) fn publish_recovered_offsets(&self, end: PhysicalOffset, dispatched: PhysicalOffset) {
-        self.recovered_end.store(end.0, Ordering::Release);
+        self.in_memory_from.store(end.0, Ordering::Release);
         self.flushed.store(end.0, Ordering::Release);
         self.dispatched.store(dispatched.0, Ordering::Release);
     }
@@ -127,6 +145,7 @@ impl CommitLog {
     pub(crate) fn set_start(&self, start: PhysicalOffset) {
         assert!(start >= self.start(), "retention only moves forward");
         self.start.store(start.0, Ordering::Release);
+        self.damage.remove_within(PhysicalOffset(0)..start);
     }
 
     pub(crate) fn set_written(&self, written: PhysicalOffset) {
@@ -148,12 +167,36 @@ impl CommitLog {
         self.truncations.load(Ordering::Acquire)
     }
 
-    /// Logs that a reader hit a corrupt record. Repeated attempts on the same record are logged once.
-    pub(crate) fn report_corrupt(&self, position: PhysicalOffset) {
-        if self.last_reported_corrupt.swap(position.0, Ordering::Relaxed) != position.0 {
-            let path = self.path_of(self.file_start(position));
-            tracing::warn!(path = %path.display(), %position, "cannot read a message because its commit log record is corrupt");
-        }
+    /// Returns a number that changes whenever cached bytes of the log become stale.
+    pub(crate) fn generation(&self) -> u64 {
+        self.truncations() + self.rewrites.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn discard_cached_reads(&self) {
+        self.rewrites.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Durably replaces bytes within one file.
+    pub(crate) fn overwrite(&self, position: PhysicalOffset, bytes: &[u8]) -> Result<(), Error> {
+        self.change_in_place(position, |file, offset| file.write_all_at(offset, bytes))
+    }
+
+    /// Durably zeroes a range within one file.
+    pub(crate) fn erase(&self, range: Range<PhysicalOffset>) -> Result<(), Error> {
+        let len = (range.end - range.start).unsigned_abs();
+        if range.is_empty() { Ok(()) } else { self.change_in_place(range.start, |file, offset| file.zero(offset, len)) }
+    }
+
+    fn change_in_place(
+        &self,
+        position: PhysicalOffset,
+        change: impl FnOnce(&dyn File, u64) -> io::Result<()>,
+    ) -> Result<(), Error> {
+        let base = self.file_start(position);
+        let result = change(self.open_segment(base)?.as_ref(), (position.0 - base).unsigned_abs());
+        self.discard_cached_reads();
+        result.map_err(Error::io("repair", &self.path_of(base)))?;
+        self.sync(position, position + 1)
     }
 
     /// Returns the base offset of the file that contains `position`.
@@ -279,6 +322,10 @@ impl CommitLog {
             ReadMode::Blocking => file.read_exact_at(file_offset, buffer).map(|()| true),
             ReadMode::CacheOnly => file.try_read_exact_at(file_offset, buffer),
         };
+        if read_mode == ReadMode::Blocking || !matches!(read, Ok(true)) {
+            // The kernel reads ahead, so later reads of other records can find pages from the disk in the cache.
+            self.expect_from_disk(self.written());
+        }
         if self.truncations() != truncations {
             return Ok(false);
         }

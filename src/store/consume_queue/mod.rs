@@ -22,6 +22,7 @@ pub(super) mod lmq;
 pub(super) mod queue;
 pub(super) mod queue_files;
 pub(super) mod search;
+pub(super) mod sequence;
 pub(super) mod table;
 mod tail;
 pub(super) mod tombstones;

@@ -239,14 +239,16 @@ impl QueueTable {
     ) -> Result<(LoadedQueue, Option<i64>), Error> {
         let end = reader.valid_end(file_starts, log_range.end)?;
         let used_file_count = file_starts.partition_point(|file_start| *file_start < end);
-        let mut bounds = LoadedQueue { first_file_start: None, end: 0, min: 0, min_physical: i64::MAX };
+        let mut bounds = LoadedQueue::EMPTY;
         let mut has_stale_entries = used_file_count < file_starts.len();
         if let Some(&newest) = file_starts[..used_file_count].last() {
             let oldest = self.first_contiguous_file(reader.queue, &file_starts[..used_file_count]);
             let file_end = newest + self.entries_per_file;
+            let last_position =
+                Some(reader.read_unit(end - 1)?).filter(|last| !last.is_blank()).map(|last| last.physical_offset);
             let min = reader.boundary(oldest..end, |unit| unit.physical_offset < log_range.start)?.end;
             let min_physical = if min < end { reader.read_unit(min)?.physical_offset.0 } else { i64::MAX };
-            bounds = LoadedQueue { first_file_start: Some(oldest), end, min, min_physical };
+            bounds = LoadedQueue { first_file_start: Some(oldest), end, min, min_physical, last_position };
             has_stale_entries |= end < file_end && reader.read_unit(end)?.is_written();
         }
         let stale_end = match file_starts.last().filter(|_| has_stale_entries) {

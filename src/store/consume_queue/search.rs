@@ -113,7 +113,7 @@ impl<'a> EntryReader<'a> {
         self.batch.get(usize::try_from(offset - self.batch_start).ok()?).copied()
     }
 
-    fn read_blocking(&mut self, offset: i64) -> Result<Option<ConsumeQueueEntry>, Error> {
+    pub(crate) fn read_blocking(&mut self, offset: i64) -> Result<Option<ConsumeQueueEntry>, Error> {
         match self.read(offset, ReadMode::Blocking) {
             Ok(entry) => Ok(entry),
             Err(ReadError::Failed(error)) => Err(error),

@@ -82,6 +82,11 @@ impl Tail {
         self.bytes.extend_from_slice(&entry.to_bytes());
     }
 
+    /// Replaces an entry that the tail has.
+    pub(super) fn set(&mut self, index: usize, entry: ConsumeQueueEntry) {
+        self.bytes.as_chunks_mut::<QUEUE_ENTRY_BYTES>().0[index] = entry.to_bytes();
+    }
+
     /// Returns up to `count` entries after skipping the first `skip`.
     pub(crate) fn entries(&self, skip: usize, count: usize) -> Vec<ConsumeQueueEntry> {
         let encoded_entries = self.bytes.as_chunks::<QUEUE_ENTRY_BYTES>().0;

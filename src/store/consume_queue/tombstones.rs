@@ -102,8 +102,11 @@ impl Tombstones {
 
 impl State {
     fn add(&mut self, position: PhysicalOffset, topic: Arc<str>, log_start: PhysicalOffset) {
-        self.newest.insert(Arc::clone(&topic), position);
-        self.all.push_back((position, topic));
+        // A repaired tombstone arrives late, and may be known already.
+        let Err(index) = self.all.binary_search_by_key(&position, |(position, _)| *position) else { return };
+        let newest = self.newest.entry(Arc::clone(&topic)).or_default();
+        *newest = position.max(*newest);
+        self.all.insert(index, (position, topic));
         loop {
             let is_full = self.all.len() > TOMBSTONES_MAX;
             let Some((position, topic)) = self.all.pop_front_if(|(oldest, _)| is_full || *oldest < log_start) else {

@@ -7,13 +7,17 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::chunk::{PrehashedRecord, QueueAssignment};
+use super::jumps;
 use crate::config::DelayLevels;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset, millis};
 use crate::protocol::lmq::{dispatch_list, is_non_lite_lmq};
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::RecordView;
 use crate::protocol::{java_hash, lite, sys_flag, topic_name};
+use crate::store::commit_log::segments::CommitLog;
+use crate::store::consume_queue::lite_deletions::{LITE_DELETIONS_QUEUE, LiteDeletion};
 use crate::store::consume_queue::queue::{ConsumeQueueEntry, OffsetSource, PushOutcome, Queue, is_valid_offset};
+use crate::store::consume_queue::sequence::Step;
 use crate::store::consume_queue::table::QueueTable;
 use crate::store::consume_queue::{lite_deletions, lmq, tombstones};
 use crate::store::files::layout;
@@ -43,6 +47,26 @@ pub struct Arrival {
     pub physical_offset: PhysicalOffset,
 }
 
+impl Arrival {
+    pub(in crate::store) fn new(
+        queue: &Queue,
+        queue_offset: QueueOffset,
+        entry: ConsumeQueueEntry,
+        store_time: Millis,
+    ) -> Arrival {
+        let ConsumeQueueEntry { physical_offset, size, tags_code } = entry;
+        Arrival {
+            topic: Arc::clone(&queue.topic),
+            queue: queue.id,
+            queue_offset,
+            tags_code,
+            store_time,
+            size,
+            physical_offset,
+        }
+    }
+}
+
 /// A mismatch between a record's queue offset and the offset that its queue expected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct QueueGap {
@@ -57,7 +81,7 @@ pub(crate) enum Dispatched {
     /// The record was added to its queue.
     Readable(Enqueued),
     /// The record gets no queue entry: it is a half or rolled back message, its topic is not a
-    /// valid directory name, or a master sent it with an invalid queue offset.
+    /// valid directory name, or its queue offset does not fit its queue.
     NotEnqueued,
 }
 
@@ -112,6 +136,22 @@ pub(crate) fn is_metadata_change(options: &Options, record: &RecordView<'_>) -> 
         && matches!(record.topic, topic_name::DLEDGER_TABLES | topic_name::DLEDGER_OFFSETS)
 }
 
+/// Returns the topics and lite queues that a record may delete.
+pub(crate) fn deleted_names<'r>(options: &Options, record: &RecordView<'r>) -> Vec<&'r str> {
+    let name = |deletion| match deletion {
+        LiteDeletion::Expired { queue: name, .. } | LiteDeletion::Parent(name) => name,
+    };
+    match record.topic {
+        _ if corruption::is_lost_message_placeholder(record) => Vec::new(),
+        topic_name::TOPIC_TOMBSTONES => Vec::from_iter(tombstones::deleted_topic(record)),
+        topic_name::LITE_JOURNAL if record.queue_id == LITE_DELETIONS_QUEUE => {
+            LiteDeletion::parse_all(record.body).map(name).collect()
+        }
+        _ if is_metadata_change(options, record) => Vec::from_iter(record.property(key::DELETED_TOPIC)),
+        _ => Vec::new(),
+    }
+}
+
 /// If the record marks the deletion of a topic or of lite topics, removes their queues. All messages before the record
 /// are already dispatched, and messages after it start again at queue offset 0. Returns each removed topic with the
 /// number of queue entries that it held in memory. The caller must schedule the deletion of the files.
@@ -127,7 +167,7 @@ pub(crate) fn remove_deleted_queues(
     if !is_metadata_change(options, record) {
         return lite_deletions::apply(queues, record, offset_source);
     }
-    let topic = record.property(key::DELETED_TOPIC).filter(|topic| layout::check_topic(topic).is_ok());
+    let topic = deleted_names(options, record).pop().filter(|topic| layout::check_topic(topic).is_ok());
     let remove_queues = |topic: &str| match is_non_lite_lmq(topic) {
         // While the deletion of an ordinary topic is uncommitted, the leader holds back sends to that topic. It does
         // not do so for a light message queue, so messages after this record may already have offsets in the deleted
@@ -143,6 +183,7 @@ pub(crate) fn remove_deleted_queues(
 /// which saves a lookup. Recovery must leave out the records of deleted topics itself.
 pub(crate) fn dispatch(
     options: &Options,
+    log: &CommitLog,
     queues: &QueueTable,
     index: &Index,
     record: &RecordView<'_>,
@@ -151,26 +192,16 @@ pub(crate) fn dispatch(
 ) -> Result<Dispatched, QueueGap> {
     let props = DispatchProperties::parse(record.properties);
     let known_queue = known_queue.filter(|queue| !queue.is_deleted());
-    let is_from_master = matches!(offset_source, OffsetSource::Replicated | OffsetSource::Inherited);
     let dispatched = match known_queue.or_else(|| get_or_create_queue(queues, record)) {
-        // A queue follows any jump in a master's offsets, and would drop all its entries for this one.
-        Some(_) if is_from_master && !is_valid_offset(record.queue_offset) => {
-            tracing::error!(position = %record.physical_offset, topic = record.topic, queue = %record.queue_id,
-                "commit log corruption: one message has an invalid queue offset, so consumers of this replica skip it");
-            Dispatched::NotEnqueued
+        Some(queue) => {
+            let entry = entry_with(options, record, &props);
+            enqueue(log, queues, &queue, record.queue_offset, entry, record, offset_source)?
         }
-        Some(queue) => Dispatched::Readable(enqueue(
-            options,
-            queues,
-            (&queue, record.queue_offset),
-            record,
-            &props,
-            offset_source,
-        )?),
         None => Dispatched::NotEnqueued,
     };
     let rolled_back = sys_flag::transaction(record.sys_flag) == sys_flag::TRANSACTION_ROLLBACK;
-    if index.is_enabled() && !rolled_back {
+    // The index takes keys only in log order, so a placeholder gets the keys of the record that a repair restores.
+    if index.is_enabled() && (!rolled_back || corruption::is_lost_message_placeholder(record)) {
         let key = |hash| Key { hash, physical_offset: record.physical_offset, store_time: record.store_timestamp };
         index.push(key_hashes(record.topic, &props).map(key));
     }
@@ -230,6 +261,7 @@ pub(super) fn dispatch_prehashed(
 /// for [`get_or_create_lmqs`].
 pub(crate) fn dispatch_to_lmqs(
     options: &Options,
+    log: &CommitLog,
     queues: &QueueTable,
     record: &RecordView<'_>,
     offset_source: OffsetSource,
@@ -241,13 +273,13 @@ pub(crate) fn dispatch_to_lmqs(
         return;
     }
     // A Java broker deletes an LMQ without writing a record to the log, so the LMQ's offsets may jump even in an intact
-    // log. Recovery therefore treats them as `Replicated`, for which a queue accepts any jump instead of reporting a
-    // gap.
+    // log. Recovery therefore treats them as `Replicated`, so that a jump does not start a rebuild.
     let offset_source = if offset_source == OffsetSource::Recovered { OffsetSource::Replicated } else { offset_source };
-    let props = DispatchProperties::parse(record.properties);
+    let entry = entry_of(options, record);
     for (queue, offset) in lmqs {
-        match enqueue(options, queues, (&queue, offset), record, &props, offset_source) {
-            Ok(enqueued) => on_enqueued(enqueued),
+        match enqueue(log, queues, &queue, offset, entry, record, offset_source) {
+            Ok(Dispatched::Readable(enqueued)) => on_enqueued(enqueued),
+            Ok(Dispatched::NotEnqueued) => {}
             Err(gap) => tracing::error!(
                 ?gap,
                 "a message was not added to a light message queue because its offset does not follow the previous one"
@@ -256,19 +288,56 @@ pub(crate) fn dispatch_to_lmqs(
     }
 }
 
-fn enqueue(
-    options: &Options,
-    queues: &QueueTable,
-    (queue, offset): (&Arc<Queue>, QueueOffset),
-    record: &RecordView<'_>,
-    props: &DispatchProperties<'_>,
-    offset_source: OffsetSource,
-) -> Result<Enqueued, QueueGap> {
+/// Returns the consume queue entry for a record.
+pub(crate) fn entry_of(options: &Options, record: &RecordView<'_>) -> ConsumeQueueEntry {
+    entry_with(options, record, &DispatchProperties::parse(record.properties))
+}
+
+fn entry_with(options: &Options, record: &RecordView<'_>, props: &DispatchProperties<'_>) -> ConsumeQueueEntry {
     // The size always fits, because a record is no larger than a commit log file.
     let size = i32::try_from(record.bytes.len()).unwrap_or(i32::MAX);
     let tags_code = tags_code(record, props, &options.delay_levels);
-    let entry = ConsumeQueueEntry { physical_offset: record.physical_offset, size, tags_code };
-    push_entry(queues, (queue, offset), (entry, record.store_timestamp), offset_source)
+    ConsumeQueueEntry { physical_offset: record.physical_offset, size, tags_code }
+}
+
+fn enqueue(
+    log: &CommitLog,
+    queues: &QueueTable,
+    queue: &Arc<Queue>,
+    offset: QueueOffset,
+    entry: ConsumeQueueEntry,
+    record: &RecordView<'_>,
+    offset_source: OffsetSource,
+) -> Result<Dispatched, QueueGap> {
+    let push = || push_entry(queues, (queue, offset), (entry, record.store_timestamp), offset_source);
+    let sequence = queue.sequence();
+    if offset_source == OffsetSource::Local || offset.0 == sequence.expected {
+        return push().map(Dispatched::Readable);
+    }
+    let has_explanation = offset.0 == 0 && log.may_be_from_java(record.physical_offset)
+        || sequence.is_empty && offset.0 > sequence.expected
+        || sequence.jump.is_some();
+    if offset_source == OffsetSource::Recovered && !(has_explanation && is_valid_offset(offset)) {
+        return Err(QueueGap {
+            topic: queue.topic.to_string(),
+            queue: queue.id,
+            expected: sequence.expected,
+            found: offset,
+        });
+    }
+    let step = jumps::decide(log, &sequence, record, offset);
+    let jump = jumps::jump_of(&sequence, offset, entry);
+    let mut dispatched = Dispatched::NotEnqueued;
+    if step != Step::Hold {
+        let change = jumps::prepare(log, queues, queue, step, jump, offset_source);
+        let mut enqueued = push()?;
+        enqueued.tail_growth += change.tail_growth;
+        enqueued.reset_queue = enqueued.reset_queue.or(change.has_dropped_entries.then(|| Arc::clone(queue)));
+        dispatched = Dispatched::Readable(enqueued);
+    }
+    // An invalid offset can never be confirmed.
+    queue.set_jump(sequence.after(step, jump).jump.filter(|_| is_valid_offset(offset)));
+    Ok(dispatched)
 }
 
 fn push_entry(
@@ -277,16 +346,7 @@ fn push_entry(
     (entry, store_time): (ConsumeQueueEntry, Millis),
     offset_source: OffsetSource,
 ) -> Result<Enqueued, QueueGap> {
-    let ConsumeQueueEntry { physical_offset, size, tags_code } = entry;
-    let arrival = Arrival {
-        topic: Arc::clone(&queue.topic),
-        queue: queue.id,
-        queue_offset: offset,
-        tags_code,
-        store_time,
-        size,
-        physical_offset,
-    };
+    let arrival = Arrival::new(queue, offset, entry, store_time);
     let pushed = queue.push(offset, entry, offset_source, &queues.slabs);
     queues.add_to_write_lists(queue, pushed.write_lists);
     let reset_queue = match pushed.outcome {

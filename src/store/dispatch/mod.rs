@@ -4,7 +4,7 @@
 //! `reput` advances the dispatched offset towards the confirmed offset, which is the end of the data that is flushed or
 //! committed as the configuration requires. `dispatcher` handles each record and reports its arrival, which wakes long
 //! polls. The records wait in memory as `chunk`s. When the broker becomes master, `next_offsets` derives each queue's
-//! next offset from the records that are not dispatched yet.
+//! next offset from the records that are not dispatched yet. `jumps` handles queue offsets that are out of sequence.
 //!
 //! Invariants:
 //!
@@ -13,5 +13,6 @@
 
 pub(super) mod chunk;
 pub(super) mod dispatcher;
+pub(super) mod jumps;
 pub(super) mod next_offsets;
 pub(super) mod reput;

@@ -8,12 +8,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::dispatcher;
+use super::{dispatcher, jumps};
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};
+use crate::protocol::lite;
+use crate::protocol::record::RecordView;
 use crate::protocol::topic_name::TOPIC_TOMBSTONES;
-use crate::store::commit_log::iter::walk;
+use crate::store::commit_log::check::Condition;
+use crate::store::commit_log::damage::{Finding, FindingKind};
+use crate::store::commit_log::iter::{Piece, walk_pieces};
 use crate::store::commit_log::segments::CommitLog;
-use crate::store::consume_queue::queue::{Queue, is_valid_offset};
+use crate::store::consume_queue::queue::Queue;
+use crate::store::consume_queue::sequence::Sequence;
 use crate::store::consume_queue::table::QueueTable;
 use crate::store::consume_queue::tombstones;
 use crate::store::error::Error;
@@ -25,18 +30,26 @@ use crate::store::record::corruption;
 pub(crate) struct NextOffsets {
     /// End of the log at the time of the scan.
     pub(crate) end: PhysicalOffset,
-    /// For each queue: the queue, its next offset, and the commit log position of the last record that affected it.
-    /// That record is a message or the tombstone of the queue's topic.
-    queues: Vec<(Arc<Queue>, QueueOffset, PhysicalOffset)>,
+    /// The log's generation when the scan began. A repair during the scan outdates the result.
+    pub(crate) generation: u64,
+    queues: Vec<ScannedQueue>,
     /// The records found by the scan that change the metadata of a DLedger group (such as topics and subscription
     /// groups), each with its position.
     pub(crate) metadata_changes: Vec<(PhysicalOffset, Bytes)>,
 }
 
+/// A queue as it will be when the scanned records are dispatched.
+struct ScannedQueue {
+    queue: Arc<Queue>,
+    sequence: Sequence,
+    /// The position of the last record that affected it: a message, or the tombstone of its topic.
+    position: PhysicalOffset,
+}
+
 impl NextOffsets {
     /// Creates the result for a log in which all records up to `end` are dispatched.
     pub(crate) fn all_dispatched(end: PhysicalOffset) -> NextOffsets {
-        NextOffsets { end, queues: Vec::new(), metadata_changes: Vec::new() }
+        NextOffsets { end, generation: 0, queues: Vec::new(), metadata_changes: Vec::new() }
     }
 
     /// Sets the queue offset that each queue gives to its next message. While the scan ran, dispatch continued up to
@@ -44,11 +57,12 @@ impl NextOffsets {
     /// has undispatched records, the offset goes to the new queue that replaces it.
     pub(crate) fn apply(&self, queues: &QueueTable, dispatched_end: PhysicalOffset) {
         queues.all().iter().for_each(|queue| queue.reset_next_offset_to_max());
-        for (queue, next_offset, last_position) in &self.queues {
-            if queue.is_deleted() && *last_position >= dispatched_end {
-                queues.get_or_create_replacement(queue).preset_next_offset(*next_offset);
+        for ScannedQueue { queue, sequence, position } in &self.queues {
+            let next_offset = QueueOffset(sequence.expected);
+            if queue.is_deleted() && *position >= dispatched_end {
+                queues.get_or_create_replacement(queue).preset_next_offset(next_offset);
             } else {
-                queue.preset_next_offset(*next_offset);
+                queue.preset_next_offset(next_offset);
             }
         }
     }
@@ -65,38 +79,81 @@ pub(in crate::store) fn scan_next_offsets(
     to: PhysicalOffset,
     deleted_topics: &HashMap<String, PhysicalOffset>,
 ) -> Result<NextOffsets, Error> {
-    // The key is the queue's serial, a number that is unique to the queue within the store.
-    let mut scanned: BTreeMap<u64, (Arc<Queue>, QueueOffset, PhysicalOffset)> = BTreeMap::new();
+    let generation = log.generation();
+    let mut scan = OffsetScan { options, log, queues, scanned: BTreeMap::new(), deletions: HashMap::new() };
     let mut metadata_changes = Vec::new();
-    walk(log, from, to, |record| {
-        if dispatcher::is_metadata_change(options, record) && !corruption::is_lost_message_placeholder(record) {
-            metadata_changes.push((record.physical_offset, Bytes::copy_from_slice(record.bytes)));
+    walk_pieces(log, from, to, |piece| {
+        let is_damaged = piece.condition(log) == Condition::Damaged;
+        if is_damaged {
+            log.damage.add(Finding::new(FindingKind::Unidentified, piece.range()));
         }
-        // The new master serves reads before it has dispatched these records, and their floors may be acknowledged.
-        floors.on_record(record);
+        let Piece::Record(record) = &piece else { return Ok(ControlFlow::Continue(())) };
+        log.examine_before_dispatch(record);
+        if !is_damaged && !corruption::is_lost_message_placeholder(record) {
+            if dispatcher::is_metadata_change(options, record) {
+                metadata_changes.push((record.physical_offset, Bytes::copy_from_slice(record.bytes)));
+            }
+            // The new master serves reads before it has dispatched these records, and their floors may be acknowledged.
+            floors.on_record(record);
+            scan.apply_deletions(record);
+        }
+        let is_deleted =
+            |topic: &str| deleted_topics.get(topic).is_some_and(|deleted_at| record.physical_offset < *deleted_at);
+        if !is_deleted(record.topic)
+            && let Some(queue) = dispatcher::get_or_create_queue(queues, record)
+        {
+            scan.add(queue, record.queue_offset, record);
+        }
+        for (queue, offset) in dispatcher::get_or_create_lmqs(queues, record, is_deleted) {
+            scan.add(queue, offset, record);
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(NextOffsets { end: to, generation, queues: scan.scanned.into_values().collect(), metadata_changes })
+}
+
+/// Takes the decisions that dispatch will take, without changing the queues.
+struct OffsetScan<'a> {
+    options: &'a Options,
+    log: &'a CommitLog,
+    queues: &'a QueueTable,
+    /// The key is the queue's serial, a number that is unique to the queue within the store.
+    scanned: BTreeMap<u64, ScannedQueue>,
+    /// The position of the last scanned record that may have deleted each topic or lite queue.
+    deletions: HashMap<String, PhysicalOffset>,
+}
+
+impl OffsetScan<'_> {
+    fn apply_deletions(&mut self, record: &RecordView<'_>) {
+        let position = record.physical_offset;
+        let names = dispatcher::deleted_names(self.options, record);
+        self.deletions.extend(names.into_iter().map(|name| (name.to_owned(), position)));
         if record.topic == TOPIC_TOMBSTONES
             && let Some(topic) = tombstones::deleted_topic(record)
         {
             // The topic was deleted, so the offsets of its queues restart at 0. Include the queues seen earlier in this
             // scan, because dispatch runs concurrently and may already have removed them from `queues`.
-            let scanned_queues = scanned.values().map(|(queue, ..)| queue).filter(|queue| *queue.topic == *topic);
-            let deleted_queues: Vec<_> = scanned_queues.cloned().chain(queues.queues_for_topic(topic)).collect();
+            let scanned_queues = self.scanned.values().map(|it| &it.queue).filter(|queue| *queue.topic == *topic);
+            let deleted_queues: Vec<_> = scanned_queues.cloned().chain(self.queues.queues_for_topic(topic)).collect();
             for queue in deleted_queues {
-                scanned.insert(queue.serial, (queue, QueueOffset(0), record.physical_offset));
+                self.scanned.insert(queue.serial, ScannedQueue { queue, sequence: Sequence::EMPTY, position });
             }
         }
-        let is_deleted =
-            |topic: &str| deleted_topics.get(topic).is_some_and(|deleted_at| record.physical_offset < *deleted_at);
-        if !is_deleted(record.topic)
-            && is_valid_offset(record.queue_offset)
-            && let Some(queue) = dispatcher::get_or_create_queue(queues, record)
-        {
-            scanned.insert(queue.serial, (queue, record.queue_offset + 1, record.physical_offset));
+    }
+
+    fn add(&mut self, queue: Arc<Queue>, offset: QueueOffset, record: &RecordView<'_>) {
+        let position = record.physical_offset;
+        let mut sequence = self.scanned.get(&queue.serial).map_or_else(|| queue.sequence(), |it| it.sequence);
+        // Dispatch may have overtaken the scan.
+        if sequence.last_position < Some(position) {
+            let names = [&queue.topic, lite::parent_or_self(&queue.topic)];
+            if names.iter().any(|name| self.deletions.get(*name).copied() > sequence.last_position) {
+                sequence = Sequence::EMPTY;
+            }
+            let step = jumps::decide(self.log, &sequence, record, offset);
+            sequence =
+                sequence.after(step, jumps::jump_of(&sequence, offset, dispatcher::entry_of(self.options, record)));
         }
-        for (queue, offset) in dispatcher::get_or_create_lmqs(queues, record, is_deleted) {
-            scanned.insert(queue.serial, (queue, offset + 1, record.physical_offset));
-        }
-        ControlFlow::Continue(())
-    })?;
-    Ok(NextOffsets { end: to, queues: scanned.into_values().collect(), metadata_changes })
+        self.scanned.insert(queue.serial, ScannedQueue { queue, sequence, position });
+    }
 }

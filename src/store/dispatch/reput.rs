@@ -21,6 +21,7 @@ use super::dispatcher::{self, Arrival, Dispatched, QueueGap};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
+use crate::store::commit_log::check::Condition;
 use crate::store::commit_log::segments::CommitLog;
 use crate::store::consume_queue::queue::{OffsetSource, Queue};
 use crate::store::consume_queue::table::QueueTable;
@@ -60,6 +61,8 @@ pub(crate) struct Reput {
     newest_time: Millis,
     /// Whether a read-back from the log is requested or running.
     read_back: ReadBack,
+    /// The end of the last read-back. The records before it may come from the disk.
+    read_back_end: PhysicalOffset,
     /// Topics deleted while they had undispatched records, with the log's end at the deletion. The topic's records
     /// before that position get no queue entry.
     deleted_topics: HashMap<String, PhysicalOffset>,
@@ -71,6 +74,8 @@ enum ReadBack {
     /// A read of this many bytes is needed.
     Requested(usize),
     Running,
+    /// A repair has changed the log since the running read began.
+    Outdated,
 }
 
 /// The reason why dispatch cannot continue.
@@ -158,6 +163,7 @@ impl Reput {
             dispatched,
             newest_time,
             read_back: ReadBack::None,
+            read_back_end: dispatched,
             deleted_topics: HashMap::new(),
         }
     }
@@ -178,12 +184,21 @@ impl Reput {
 
     /// Resets dispatch after the log was truncated to `end`.
     pub(crate) fn truncate(&mut self, end: PhysicalOffset) {
-        assert!(self.read_back != ReadBack::Running, "the log must not be truncated during a read-back");
+        assert!(!self.is_reading_back(), "the log must not be truncated during a read-back");
         self.read_back = ReadBack::None;
         self.chunks = VecDeque::new();
         self.buffered_bytes = 0;
         self.dispatched = self.dispatched.min(end);
         self.deleted_topics.values_mut().for_each(|deleted_at| *deleted_at = end.min(*deleted_at));
+    }
+
+    /// Makes dispatch read the log again, after a repair has changed it.
+    pub(crate) fn discard_buffered(&mut self) {
+        self.chunks.clear();
+        self.buffered_bytes = 0;
+        if self.is_reading_back() {
+            self.read_back = ReadBack::Outdated;
+        }
     }
 
     /// Returns the deleted topics, each with the position before which its records get no queue entry.
@@ -215,7 +230,7 @@ impl Reput {
         origin: OffsetSourceByPosition,
         output: &mut ReputOutput<'_>,
     ) -> Result<(), ReputError> {
-        let DispatchTarget { options, log, queues, index, tombstones, floors } = target;
+        let DispatchTarget { log, queues, index, .. } = target;
         if self.dispatched < confirmed {
             output.arrivals.reserve(self.chunks.front().map_or(0, |chunk| chunk.assignments.len()));
         }
@@ -241,26 +256,17 @@ impl Reput {
                     break;
                 }
                 RecordParseResult::Record(record) => {
-                    if !self.is_topic_deleted(record.topic) {
-                        let queue = self.take_assigned_queue(position);
-                        let dispatched =
-                            dispatcher::dispatch(options, queues, index, &record, origin.source_at(position), queue);
-                        output.add(dispatched.map_err(ReputError::Gap)?);
+                    if !self.may_dispatch(target, &record, origin.source_at(position))? {
+                        break;
                     }
-                    let (is_deleted, add) =
-                        (|name: &str| self.is_topic_deleted(name), |entry| output.add(Dispatched::Readable(entry)));
-                    dispatcher::dispatch_to_lmqs(options, queues, &record, origin.source_at(position), is_deleted, add);
-                    if record.topic == topic_name::TOPIC_TOMBSTONES {
-                        tombstones.add(&record, log.start());
-                    }
-                    floors.on_record(&record);
-                    output.handle_metadata_changes(options, queues, &record, &bytes, origin.source_at(position));
+                    self.dispatch_record(target, &record, &bytes, origin.source_at(position), output)?;
                     self.advance_past_record(i64::try_from(record.bytes.len()).unwrap_or(0), record.store_timestamp);
                     records_left -= 1;
                 }
                 // A blank is the marker that ends a log file.
                 RecordParseResult::Blank if log.file_end(position) > confirmed => break,
                 RecordParseResult::Blank => {
+                    log.examine_blank(position);
                     self.dispatched = log.file_end(position);
                 }
                 RecordParseResult::Incomplete { needed } if ends_at_or_before(position, needed, confirmed) => {
@@ -289,6 +295,57 @@ impl Reput {
             self.chunks.shrink_to(IDLE_CHUNK_CAPACITY);
         }
         self.deleted_topics.retain(|_, deleted_at| self.dispatched < *deleted_at);
+        Ok(())
+    }
+
+    /// Checks a record that is not known to be intact. Returns `false` if a follower must wait for its repair.
+    fn may_dispatch(
+        &self,
+        target: DispatchTarget<'_>,
+        record: &RecordView<'_>,
+        source: OffsetSource,
+    ) -> Result<bool, ReputError> {
+        let DispatchTarget { options, log, .. } = target;
+        let position = record.physical_offset;
+        if source != OffsetSource::Local {
+            log.examine_before_dispatch(record);
+        }
+        if source == OffsetSource::Replicated && log.damage.dispatch_limit(position) == Some(position) {
+            return Ok(false);
+        }
+        // The broker's own records take effect now, so recovery must first replace a damaged one with a placeholder.
+        // Other records are checked when they are read.
+        let is_doubtful = position < self.read_back_end || !log.damage.is_idle();
+        let is_checked = is_doubtful && options.store.check_crc_on_recover && topic_name::is_system(record.topic);
+        if is_checked && log.condition_of(record) == Condition::Damaged {
+            return Err(ReputError::Corrupt { position, reason: "the record does not match its checksum".to_owned() });
+        }
+        Ok(true)
+    }
+
+    /// `bytes` starts with `record`.
+    fn dispatch_record(
+        &mut self,
+        target: DispatchTarget<'_>,
+        record: &RecordView<'_>,
+        bytes: &Bytes,
+        source: OffsetSource,
+        output: &mut ReputOutput<'_>,
+    ) -> Result<(), ReputError> {
+        let DispatchTarget { options, log, queues, index, tombstones, floors } = target;
+        if !self.is_topic_deleted(record.topic) {
+            let queue = self.take_assigned_queue(record.physical_offset);
+            let dispatched = dispatcher::dispatch(options, log, queues, index, record, source, queue);
+            output.add(dispatched.map_err(ReputError::Gap)?);
+        }
+        let is_deleted = |name: &str| self.is_topic_deleted(name);
+        let add = |entry| output.add(Dispatched::Readable(entry));
+        dispatcher::dispatch_to_lmqs(options, log, queues, record, source, is_deleted, add);
+        if record.topic == topic_name::TOPIC_TOMBSTONES {
+            tombstones.add(record, log.start());
+        }
+        floors.on_record(record);
+        output.handle_metadata_changes(options, queues, record, bytes, source);
         Ok(())
     }
 
@@ -379,16 +436,17 @@ impl Reput {
 
     /// Completes the read-back and buffers the chunk that it read.
     pub(crate) fn finish_read_back(&mut self, chunk: Option<Chunk>) {
-        self.read_back = ReadBack::None;
-        if let Some(chunk) = chunk
+        if std::mem::replace(&mut self.read_back, ReadBack::None) != ReadBack::Outdated
+            && let Some(chunk) = chunk
             && chunk.start == self.dispatched
         {
+            self.read_back_end = chunk.start + chunk.bytes.len() as i64;
             self.buffered_bytes += chunk.bytes.len();
             self.chunks.push_front(chunk);
         }
     }
 
     pub(crate) fn is_reading_back(&self) -> bool {
-        self.read_back == ReadBack::Running
+        matches!(self.read_back, ReadBack::Running | ReadBack::Outdated)
     }
 }

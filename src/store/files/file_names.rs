@@ -94,6 +94,9 @@ table! {
     RESYNC_MARKER      = "give-way",                Backup::Omitted, Restore::OwnStep;
 }
 
+/// The directory in [`QUARANTINE`] for the bytes that repairs have replaced. It is not a quarantined log.
+pub const DAMAGED_RECORDS: &str = "damaged";
+
 /// The only file in [`CONFIG`] that a backup omits. It belongs to the timer log, which is rebuilt.
 pub const TIMER_SLOTS: &str = "timerslots";
 

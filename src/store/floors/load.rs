@@ -41,7 +41,7 @@ impl RecordId {
     }
 
     fn is_in_log(self, log: &CommitLog) -> bool {
-        let record = log.record_at(PhysicalOffset(self.position), ReadMode::Blocking);
+        let record = log.record_if_any_at(PhysicalOffset(self.position), ReadMode::Blocking);
         record.ok().flatten().is_some_and(|bytes| crc32fast::hash(&bytes) == self.checksum)
     }
 }

@@ -55,9 +55,9 @@ struct Table {
 #[derive(Clone, Default)]
 struct CacheSlot {
     start: PhysicalOffset,
-    /// The log's truncation count when this slot was filled. Its block is stale if the commit log has been truncated
-    /// since.
-    truncations: u64,
+    /// The log's generation when this slot was filled. Its block is stale if the commit log has been truncated or
+    /// repaired since.
+    generation: u64,
     /// Number of records requested from this block while it was not cached.
     misses: usize,
     block: Option<Arc<Block>>,
@@ -114,16 +114,16 @@ impl Drop for Block {
 }
 
 impl BlockCache {
-    /// Looks up the block at `start` for one record, and counts a miss if it is not cached. `truncations` is the log's
-    /// current truncation count; a block cached under another count is evicted. The caller will need `upcoming_records`
+    /// Looks up the block at `start` for one record, and counts a miss if it is not cached. `generation` is the log's
+    /// current generation; a block cached under another one is evicted. The caller will need `upcoming_records`
     /// more records from the block right afterwards.
-    pub(crate) fn lookup(&self, start: PhysicalOffset, truncations: u64, upcoming_records: usize) -> BlockLookup {
+    pub(crate) fn lookup(&self, start: PhysicalOffset, generation: u64, upcoming_records: usize) -> BlockLookup {
         let mut table = self.lock();
         table.was_used_since_idle_check = true;
         let slot = table.slot(start);
         let mut evicted = None;
-        if slot.start != start || slot.truncations != truncations {
-            evicted = std::mem::replace(slot, CacheSlot { start, truncations, misses: 0, block: None }).block;
+        if slot.start != start || slot.generation != generation {
+            evicted = std::mem::replace(slot, CacheSlot { start, generation, misses: 0, block: None }).block;
         }
         if let Some(block) = &slot.block {
             return BlockLookup::Hit(Arc::clone(block));
@@ -134,10 +134,10 @@ impl BlockCache {
         if should_load { BlockLookup::Load(table.spare.take()) } else { BlockLookup::Bypass }
     }
 
-    /// Caches a block that was read while the log's truncation count was `truncations`.
-    pub(crate) fn insert(&self, block: Block, truncations: u64) -> Arc<Block> {
+    /// Caches a block that was read while the log's generation was `generation`.
+    pub(crate) fn insert(&self, block: Block, generation: u64) -> Arc<Block> {
         let (start, block) = (block.start, Arc::new(block));
-        *self.lock().slot(start) = CacheSlot { start, truncations, misses: 0, block: Some(Arc::clone(&block)) };
+        *self.lock().slot(start) = CacheSlot { start, generation, misses: 0, block: Some(Arc::clone(&block)) };
         block
     }
 
@@ -180,8 +180,8 @@ mod tests {
     const BYPASS: char = 'B';
 
     /// Looks up a block and returns `HIT`, `LOAD` or `BYPASS`.
-    fn lookup(cache: &BlockCache, start: PhysicalOffset, truncations: u64, upcoming_records: usize) -> char {
-        match cache.lookup(start, truncations, upcoming_records) {
+    fn lookup(cache: &BlockCache, start: PhysicalOffset, generation: u64, upcoming_records: usize) -> char {
+        match cache.lookup(start, generation, upcoming_records) {
             BlockLookup::Hit(block) => {
                 assert_eq!(block.start, start);
                 HIT

@@ -20,9 +20,9 @@ pub(crate) struct RecordGatherer<'a> {
     log: &'a CommitLog,
     block_cache: &'a BlockCache,
     read_mode: ReadMode,
-    /// How often the log had been truncated when gathering began. If the count has changed by the time a block is read,
-    /// the block may be stale and is not cached.
-    initial_truncations: u64,
+    /// The log's generation when gathering began. If it has changed by the time a block is read, the block may be stale
+    /// and is not cached.
+    generation: u64,
     /// The block in which the previous record ended.
     block: Option<Arc<Block>>,
     pub(crate) bytes: Vec<u8>,
@@ -40,7 +40,7 @@ impl<'a> RecordGatherer<'a> {
             log,
             block_cache,
             read_mode,
-            initial_truncations: log.truncations(),
+            generation: log.generation(),
             block: None,
             bytes: Vec::with_capacity(len),
         }
@@ -108,7 +108,7 @@ impl<'a> RecordGatherer<'a> {
             return None;
         }
         let upcoming_records = entries.iter().skip(1).take_while(|entry| entry.physical_offset < end).count();
-        match self.block_cache.lookup(start, self.initial_truncations, upcoming_records) {
+        match self.block_cache.lookup(start, self.generation, upcoming_records) {
             BlockLookup::Hit(block) => Some(block),
             BlockLookup::Bypass => None,
             BlockLookup::Load(reusable_block) => {
@@ -116,8 +116,8 @@ impl<'a> RecordGatherer<'a> {
                 // Ignore a read error: it may affect only a part of the block that is not needed, and the caller falls
                 // back to a direct read.
                 let read_result = self.log.read_into(start, block.bytes_mut(), self.read_mode);
-                let is_valid = matches!(read_result, Ok(true)) && self.log.truncations() == self.initial_truncations;
-                is_valid.then(|| self.block_cache.insert(block, self.initial_truncations))
+                let is_valid = matches!(read_result, Ok(true)) && self.log.generation() == self.generation;
+                is_valid.then(|| self.block_cache.insert(block, self.generation))
             }
         }
     }

@@ -8,8 +8,8 @@ use super::LogReader;
 use super::gather::RecordGatherer;
 use crate::config::Transfer;
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
-use crate::store::consume_queue::queue::{ConsumeQueueEntry, QueueRange};
-use crate::store::error::ReadError;
+use crate::store::consume_queue::queue::{ConsumeQueueEntry, Queue, QueueRange};
+use crate::store::error::{Error, ReadError};
 use crate::store::options::{LiveSettings, Options};
 use crate::store::read_mode::ReadMode;
 use crate::store::record::corruption;
@@ -145,7 +145,8 @@ impl LogReader<'_> {
             return Ok(ReadBatch::empty(GetStatus::OffsetFoundNull, range.min.max(from), range));
         }
         let selection = self.select_entries(request, &entries, &limits, options.hot_bytes(&limits.transfer));
-        let batch = self.load_records(selection, range, read_mode)?;
+        let source = EntrySource { queue: &queue, from, entries: &entries, truncations: truncation_count_before };
+        let batch = self.load_records(selection, source, range, read_mode)?;
         if self.log.truncations() != truncation_count_before {
             // The log was truncated, so the entries may now point to different records.
             return Ok(ReadBatch::empty(GetStatus::OffsetFoundNull, from, queue.readable_range()));
@@ -186,6 +187,7 @@ impl LogReader<'_> {
     fn load_records(
         &self,
         selection: Selection,
+        mut source: EntrySource<'_>,
         range: QueueRange,
         read_mode: ReadMode,
     ) -> Result<ReadBatch, ReadError> {
@@ -201,13 +203,25 @@ impl LogReader<'_> {
             let start = adjacent_entries.first().map_or(PhysicalOffset(0), |entry| entry.physical_offset);
             let buffer_start = gatherer.bytes.len();
             if gatherer.try_append_range(start, len, remaining_entries)? {
-                self.retain_valid_records(
-                    &mut gatherer.bytes,
+                if log.truncations() != source.truncations {
+                    break;
+                }
+                let bytes = &mut gatherer.bytes;
+                match self.retain_valid_records(
+                    bytes,
                     buffer_start,
                     adjacent_entries,
+                    &mut source,
                     read.is_cold,
                     &mut lengths,
-                );
+                ) {
+                    Ok(()) => {}
+                    Err(error) if lengths.is_empty() => return Err(error.into()),
+                    Err(_) => {
+                        read.next = source.from;
+                        break;
+                    }
+                }
             } else if lengths.is_empty() {
                 // Retention deleted the records in the meantime.
                 read.status = GetStatus::MessageWasRemoving;
@@ -223,36 +237,58 @@ impl LogReader<'_> {
 
     /// Removes corrupt records from the buffer, because clients stop at such a record and drop all that follow. The
     /// records of `adjacent_entries` begin at `bytes[start]`, and the length of each valid one is added to `lengths`.
-    /// Body CRCs are checked only for records that are likely to come from the disk: cold ones, and those written
-    /// before this run.
+    /// Only records that may come from the disk are checked in full. At a record that awaits repair, this fails, and
+    /// removes the rest.
     fn retain_valid_records(
         &self,
         bytes: &mut Vec<u8>,
         start: usize,
         adjacent_entries: &[ConsumeQueueEntry],
+        source: &mut EntrySource<'_>,
         is_cold: bool,
         lengths: &mut Vec<usize>,
-    ) {
+    ) -> Result<(), Error> {
+        let checks_all = is_cold || !self.log.damage.is_idle();
         let (mut read_at, mut write_at) = (start, start);
         for entry in adjacent_entries {
             let end = read_at + usize::try_from(entry.size).unwrap_or(0);
             let record = bytes.get(read_at..end).unwrap_or_default();
-            if corruption::is_readable(
-                record,
-                entry.physical_offset,
-                is_cold || self.log.is_from_previous_run(entry.physical_offset),
-            ) {
+            let is_trusted = !checks_all && !self.log.may_be_from_disk(entry.physical_offset);
+            let is_readable = match is_trusted && corruption::is_well_formed(record, entry.physical_offset) {
+                true => Ok(true),
+                false => self.check_record_of(source.queue, source.advance_to(entry), entry, record),
+            };
+            if is_readable.inspect_err(|_| bytes.truncate(write_at))? {
                 lengths.push(end - read_at);
                 if read_at != write_at {
                     bytes.copy_within(read_at..end, write_at);
                 }
                 write_at += end - read_at;
-            } else {
-                self.log.report_corrupt(entry.physical_offset);
             }
             read_at = end;
         }
         bytes.truncate(write_at);
+        Ok(())
+    }
+}
+
+/// The consecutive entries from which a read has selected, which tell the queue offset of each selected one.
+struct EntrySource<'a> {
+    queue: &'a Queue,
+    /// The offset of the first of `entries`.
+    from: QueueOffset,
+    entries: &'a [ConsumeQueueEntry],
+    /// The log's truncation count before the entries were read.
+    truncations: u64,
+}
+
+impl EntrySource<'_> {
+    /// Drops the entries before `entry`, and returns its offset.
+    fn advance_to(&mut self, entry: &ConsumeQueueEntry) -> QueueOffset {
+        let index = self.entries.iter().position(|other| other == entry).unwrap_or(0);
+        self.entries = &self.entries[index..];
+        self.from = self.from + index as i64;
+        self.from
     }
 }
 

@@ -58,7 +58,7 @@ impl LogReader<'_> {
         lookup.positions.sort();
         let mut records = Vec::with_capacity(lookup.positions.len());
         for position in lookup.positions {
-            let record = match self.log.record_at(position, ReadMode::Blocking) {
+            let record = match self.log.record_if_any_at(position, ReadMode::Blocking) {
                 Ok(Some(record)) => record,
                 Ok(None) | Err(ReadError::WouldBlock) => continue,
                 Err(ReadError::Failed(error)) => return Err(error),

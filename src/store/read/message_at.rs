@@ -12,7 +12,7 @@ use crate::protocol::record::{MAGIC_V1, RECORD_SIZE_MIN, RecordHeader};
 use crate::protocol::sys_flag::{BORN_HOST_V6, STORE_HOST_V6};
 use crate::store::consume_queue::deleted_topics::DeletedTopics;
 use crate::store::consume_queue::tombstones::Tombstones;
-use crate::store::error::ReadError;
+use crate::store::error::{Error, ReadError};
 use crate::store::read_mode::ReadMode;
 use crate::store::record::store_time_of;
 
@@ -87,6 +87,9 @@ impl LogReader<'_> {
         let end = log.dispatched();
         if position.0 < 0 || position >= end {
             return Ok(MessageLookup::NotFound);
+        }
+        if log.damage.at(position).is_some_and(|finding| finding.delays_readers()) {
+            return Err(Error::AwaitingRepair { position }.into());
         }
         let head = log.read_up_to(position, end, HEAD_BYTES_MAX, read_mode)?.unwrap_or_default();
         let Some(claim) = Claim::parse(&head).filter(|claim| position + claim.topic_at < end) else {

@@ -11,6 +11,7 @@
 //! Invariants:
 //!
 //! - Any number of tasks may read while the store's owner writes. No lock is held across I/O.
+//! - No read passes a record that awaits repair. It ends before it, or fails with `Error::AwaitingRepair`.
 //! - A cache-only read never waits for the disk. It fails with `ReadError::WouldBlock` instead.
 //! - Readers discard what they have read if the log was truncated meanwhile, which they detect by comparing the log's
 //!   truncation count before and after the read. A truncation also invalidates cached blocks.
@@ -27,11 +28,12 @@ pub(super) mod time_search;
 use super::commit_log::segments::CommitLog;
 use super::consume_queue::queue::{ConsumeQueueEntry, Queue, QueueRange};
 use super::consume_queue::table::QueueTable;
-use super::error::ReadError;
+use super::error::{Error, ReadError};
 use super::floors::Floors;
 use super::read_mode::ReadMode;
 use super::record::{BYTES_THROUGH_STORE_TIME, store_time_of};
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
+use crate::protocol::topic_name;
 use block_cache::BlockCache;
 
 /// Reads messages from the commit log through their consume queues, without those that a floor hides.
@@ -91,7 +93,22 @@ impl LogReader<'_> {
         Ok(store_time_of(&bytes))
     }
 
-    /// Reads queue entries, with blanks for those below the floor. The queue's min offset may not exclude them yet.
+    /// Like `CommitLog::check_record`, but the record must also name the queue and the offset that point to it.
+    fn check_record_of(
+        &self,
+        queue: &Queue,
+        offset: QueueOffset,
+        entry: &ConsumeQueueEntry,
+        bytes: &[u8],
+    ) -> Result<bool, Error> {
+        self.log.check_expected_record(bytes, entry.physical_offset, |record| {
+            record.queue_offset == offset && record.queue_id == queue.id && *record.topic == *queue.topic
+                || topic_name::is_lmq(&queue.topic)
+        })
+    }
+
+    /// Reads queue entries, with blanks for those below the floor. The queue's min offset may not exclude them yet. The
+    /// entries end before a blank that a repair may fill.
     fn visible_entries(
         &self,
         queue: &Queue,
@@ -99,7 +116,18 @@ impl LogReader<'_> {
         count: usize,
         read_mode: ReadMode,
     ) -> Result<Vec<ConsumeQueueEntry>, ReadError> {
+        // A repair may end during the read, or dispatch may add a blank.
+        let awaited_damage = self.log.damage.awaited_by_blanks();
         let mut entries = self.queues.read(queue, from.0, count, read_mode)?;
+        let awaited_damage = awaited_damage.or_else(|| self.log.damage.awaited_by_blanks());
+        if let Some(position) = awaited_damage
+            && let Some(index) = entries.iter().position(ConsumeQueueEntry::is_blank)
+        {
+            if index == 0 {
+                return Err(Error::AwaitingRepair { position }.into());
+            }
+            entries.truncate(index);
+        }
         let floor = self.floors.of(&queue.topic);
         for entry in entries.iter_mut().take_while(|entry| (0..floor.0).contains(&entry.physical_offset.0)) {
             *entry = ConsumeQueueEntry::BLANK;

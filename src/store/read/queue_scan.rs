@@ -10,7 +10,6 @@ use crate::protocol::record::{BodyCrc, RecordView};
 use crate::store::consume_queue::queue::ConsumeQueueEntry;
 use crate::store::error::{Error, ReadError};
 use crate::store::read_mode::ReadMode;
-use crate::store::record::corruption;
 
 /// The size of each read of [`LogReader::for_each_record`].
 const REPLAY_LIMIT: ScanLimit = ScanLimit { messages: 4_096, bytes: 1 << 20 };
@@ -49,7 +48,7 @@ pub struct ScanEntry {
 }
 
 impl LogReader<'_> {
-    /// Scans a queue from `from`, or from its min offset if that is greater. Verifies body CRCs.
+    /// Scans a queue from `from`, or from its min offset if that is greater. Verifies checksums.
     pub(in crate::store) fn scan_queue(
         &self,
         topic: &str,
@@ -74,10 +73,14 @@ impl LogReader<'_> {
             return empty_scan(first_offset);
         }
         let mut scan = QueueScan { entries: Vec::with_capacity(lengths.len()), next: first_offset };
-        let check_body_crc = true;
         for (entry, len) in entries.iter().zip(lengths) {
-            let record = Some(records.split_to(len))
-                .filter(|record| corruption::is_readable(record, entry.physical_offset, check_body_crc));
+            let bytes = records.split_to(len);
+            let is_readable = if len == 0 { Ok(false) } else { self.check_record_of(&queue, scan.next, entry, &bytes) };
+            let record = match is_readable {
+                Ok(is_readable) => is_readable.then_some(bytes),
+                Err(error) if scan.entries.is_empty() => return Err(error.into()),
+                Err(_) => break,
+            };
             scan.entries.push(ScanEntry {
                 offset: scan.next,
                 physical_offset: entry.physical_offset,
@@ -101,6 +104,10 @@ impl LogReader<'_> {
             let scan = match self.scan_queue(topic, QueueId(0), from, REPLAY_LIMIT, ReadMode::Blocking) {
                 Ok(scan) if scan.next > from => scan,
                 Ok(_) | Err(ReadError::WouldBlock) => return Ok(()),
+                // The repair applies the record.
+                Err(error) if error.is_awaiting_repair() => {
+                    QueueScan { entries: Vec::new(), next: from.max(self.queue_range(topic, QueueId(0)).min) + 1 }
+                }
                 Err(ReadError::Failed(error)) => return Err(error),
             };
             let records = scan.entries.iter().filter_map(|entry| entry.record.as_ref());

@@ -41,17 +41,36 @@ pub(crate) struct Replacement {
     pub(crate) bytes: Vec<u8>,
     /// Whether the message was fully restored, because only its framing or one bit of its stored CRC was corrupt.
     pub(crate) is_lossless: bool,
-    /// Whether the replacement is an end-of-file blank, because the rest of the file is unreadable.
+    /// Whether the replacement is an end-of-file blank.
     pub(crate) ends_file: bool,
 }
 
 impl Replacement {
-    /// Returns an end-of-file blank for a file that is unreadable from `position` on.
+    /// Returns the blank that ends a file at `position`.
     pub(crate) fn end_of_file_blank(position: PhysicalOffset, file_end: PhysicalOffset) -> Replacement {
         let remaining = i32::try_from(file_end - position).unwrap_or(i32::MAX);
         let mut bytes = blank(remaining).to_vec();
         bytes.truncate(usize::try_from(remaining).unwrap_or(0));
-        Replacement { bytes, is_lossless: false, ends_file: true }
+        Replacement { bytes, is_lossless: true, ends_file: true }
+    }
+
+    /// Returns a placeholder for a record whose framing is valid.
+    pub(crate) fn placeholder(record: &RecordView<'_>) -> Replacement {
+        let mut bytes = record.bytes.to_vec();
+        mark_lost(&mut bytes, record.physical_offset, body_crc(record.body), record.sys_flag);
+        Replacement { bytes, ..Replacement::default() }
+    }
+
+    /// Returns the first replacement for a file that has nothing valid from `position` on. `corrupt` starts there. If
+    /// the rest may have held messages, a filler precedes the blank, so that replicas see the damage too.
+    pub(crate) fn for_rest_of_file(corrupt: &[u8], position: PhysicalOffset, file_end: PhysicalOffset) -> Replacement {
+        let blank = Replacement::end_of_file_blank(position, file_end);
+        let flipped_bits: u32 = corrupt.iter().zip(&blank.bytes).map(|(old, new)| (old ^ new).count_ones()).sum();
+        let len = replacement_len(usize::try_from(file_end - position).unwrap_or(0).saturating_sub(BLANK_SIZE));
+        match corrupt.get(..len).filter(|_| len > RECORD_SIZE_MIN && flipped_bits > 1) {
+            Some(corrupt) => Replacement { bytes: filler_record(corrupt, position), ..Replacement::default() },
+            None => blank,
+        }
     }
 }
 
@@ -89,7 +108,7 @@ impl CorruptionEndSearch {
             }
         }
         if position + i64::try_from(bytes.len()).unwrap_or(0) >= file_end {
-            return Some(Replacement::end_of_file_blank(position, file_end));
+            return Some(Replacement::for_rest_of_file(bytes, position, file_end));
         }
         (bytes.len() >= REPLACEMENT_BYTES_MAX + RECORD_SIZE_MIN)
             .then(|| repair(&bytes[..REPLACEMENT_BYTES_MAX], position))
@@ -102,13 +121,10 @@ pub(crate) fn is_lost_message_placeholder(record: &RecordView<'_>) -> bool {
         && sys_flag::transaction(record.sys_flag) == sys_flag::TRANSACTION_ROLLBACK
 }
 
-/// Returns whether the record at `position`, to which a consume queue entry points, can be sent to a client. A corrupt
-/// record would also make the following records of the response unreadable.
-pub(crate) fn is_readable(bytes: &[u8], position: PhysicalOffset, check_body: bool) -> bool {
+/// Returns whether `bytes` are one deliverable record at `position`, without verifying any checksum.
+pub(crate) fn is_well_formed(bytes: &[u8], position: PhysicalOffset) -> bool {
     RecordFrame::parse(bytes).is_some_and(|frame| {
-        let is_deliverable = sys_flag::transaction(frame.sys_flag) != sys_flag::TRANSACTION_ROLLBACK;
-        let crc_matches = || body_crc(frame.body) == frame.body_crc;
-        frame.physical_offset == position && is_deliverable && (!check_body || frame.body.is_empty() || crc_matches())
+        frame.physical_offset == position && sys_flag::transaction(frame.sys_flag) != sys_flag::TRANSACTION_ROLLBACK
     })
 }
 

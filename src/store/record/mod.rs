@@ -14,6 +14,8 @@
 pub(crate) mod checksum;
 pub(super) mod corruption;
 
+use std::ops::Range;
+
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::{BodyCrc, RecordError, RecordView};
 
@@ -53,6 +55,11 @@ pub(crate) fn parse_at(bytes: &[u8], position: PhysicalOffset, crc: BodyCrc) -> 
         Err(RecordError::NeedMore { needed, .. }) => RecordParseResult::Incomplete { needed },
         Err(error) => RecordParseResult::Invalid(error.into()),
     }
+}
+
+/// Returns the part of the log that a record occupies.
+pub(crate) fn range_of(record: &RecordView<'_>) -> Range<PhysicalOffset> {
+    record.physical_offset..record.physical_offset + record.bytes.len() as i64
 }
 
 /// The unit that a disk writes atomically.

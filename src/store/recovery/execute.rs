@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 use super::plan::{self, DiskState, Plan};
 use super::repair::{ExpectedOffsets, OffsetCheck};
-use super::{Phase, Progress, lost_messages};
+use super::{Phase, Progress};
 use crate::env::Disk;
 use crate::protocol::ids::{Millis, PhysicalOffset};
-use crate::protocol::record::{BLANK_SIZE, BodyCrc};
+use crate::protocol::record::{BLANK_SIZE, BodyCrc, RecordView};
 use crate::store::checkpoint::Checkpoint;
 use crate::store::commit_log::durable_offset;
 use crate::store::commit_log::segments::CommitLog;
@@ -63,8 +63,6 @@ pub(in crate::store) struct RecoveredStore {
     pub(in crate::store) unsynced_index_files: Vec<u64>,
     /// Position of the first message that this recovery lost to corruption.
     pub(in crate::store) first_lost_position: Option<PhysicalOffset>,
-    /// Whether this replica lacks messages because of corruption found now or earlier.
-    pub(in crate::store) has_lost_messages: bool,
     /// Whether the previous run ended with a machine crash or power loss.
     pub(in crate::store) has_lost_power: bool,
 }
@@ -154,11 +152,15 @@ pub(in crate::store) fn execute(
             "an earlier release, which built no light message queues, used this store; rebuilding the queues from the commit log"
         );
     }
+    log.damage.set_has_replicas(options.has_replicas);
+    log.damage.load(disk, &options.store.lost_messages())?;
+    log.damage.remove_within(PhysicalOffset(0)..log.start());
+    // Java does not record its epochs, so only its checkpoint shows that it has used the store.
+    let is_from_java = disk_state.checkpoint.extension.is_none() && disk_state.checkpoint != Checkpoint::default();
+    log.set_java_history_end(if is_from_java { PhysicalOffset(i64::MAX) } else { options.java_history_end });
     let plan = plan::plan(disk_state);
     let (end, newest_time) = if plan.is_log_empty { recovery.start_empty()? } else { recovery.run(plan)? };
-    let lost_messages_path = &options.store.lost_messages();
-    let has_lost_messages =
-        lost_messages::has_loss_at_or_after(recovery.disk, lost_messages_path, PhysicalOffset(disk_state.log_start))?;
+    log.damage.remove_within(end..PhysicalOffset(i64::MAX));
     Ok(RecoveredStore {
         end,
         dispatched: recovery.dispatched,
@@ -168,7 +170,6 @@ pub(in crate::store) fn execute(
         unsynced_files: recovery.unsynced_files,
         unsynced_index_files: recovery.unsynced_index_files,
         first_lost_position: recovery.first_lost_position,
-        has_lost_messages,
         has_lost_power: disk_state.power_lost,
     })
 }
@@ -189,7 +190,6 @@ impl Recovery<'_> {
                 self.disk.sync_dir(&dir).map_err(Error::io("sync", &dir))?;
             }
         }
-        lost_messages::remove_file(self.disk, &self.options.store.lost_messages())?;
         end_offsets::remove_file(self.disk, &self.options.store.queue_ends())?;
         self.lower_checkpoint(PhysicalOffset(0))?;
         durable_offset::lower(self.disk, &durable_offset::path(&self.options.store), PhysicalOffset(0))?;
@@ -259,6 +259,7 @@ impl Recovery<'_> {
         self.stale_entries = self.queues.load(self.disk, &(log_start..plan.start), search)?;
         self.queues_to_trim.clear();
         self.queues.ends_file.load(self.disk, self.queues, log_start)?;
+        self.restore_held_records(plan.start)?;
         self.unsynced_files.clear();
         self.tail_units = 0;
         if self.index.is_enabled() {
@@ -290,7 +291,7 @@ impl Recovery<'_> {
         self.progress.begin_replay(files_end - start);
         // If the log has a commit offset, dispatch only the records known to be committed, which restores any entries
         // that the queues have lost. Later records are only validated here, and are dispatched after recovery.
-        let dispatch_until = self.committed.map_or(files_end, |committed| committed.max(start));
+        let mut dispatch_until = self.committed.map_or(files_end, |committed| committed.max(start));
         self.dispatched = start;
         while position < files_end {
             match record::parse_at(&window, position, crc) {
@@ -298,7 +299,9 @@ impl Recovery<'_> {
                     tracing::debug!(%position, "end of the log: a sector was never written");
                     break;
                 }
-                RecordParseResult::Record(record) if self.repair_invalid_topic(&record)? => {
+                RecordParseResult::Record(record)
+                    if self.repair_checksum_mismatch(&record)? || self.repair_invalid_topic(&record)? =>
+                {
                     window = bytes::Bytes::new()
                 }
                 RecordParseResult::Record(record)
@@ -309,6 +312,7 @@ impl Recovery<'_> {
                     window = bytes::Bytes::new();
                 }
                 RecordParseResult::Record(record) => {
+                    dispatch_until = self.examine(&record, dispatch_until);
                     if position < dispatch_until
                         && let Err(gap) = self.dispatch(&record, OffsetSource::Recovered)?
                     {
@@ -318,7 +322,7 @@ impl Recovery<'_> {
                                 continue;
                             }
                             OffsetCheck::Valid if accept_gaps || gap.found.0 < gap.expected => {
-                                // Accept the offset stored in the record, as a slave does.
+                                // Leave the decision to the queue, as a slave does.
                                 if let Err(gap) = self.dispatch(&record, OffsetSource::Replicated)? {
                                     return Ok(ScanEnd::Gap(gap));
                                 }
@@ -338,7 +342,7 @@ impl Recovery<'_> {
                 }
                 // A blank is the marker that ends a log file.
                 RecordParseResult::Blank => {
-                    self.data_ends.insert(self.log.file_start(position), position + BLANK_SIZE as i64);
+                    self.on_blank(position);
                     let next = self.log.file_end(position);
                     if position < dispatch_until {
                         self.dispatched = next;
@@ -355,14 +359,25 @@ impl Recovery<'_> {
                     }
                 }
                 RecordParseResult::Invalid(_) if self.try_repair(position)? => window = bytes::Bytes::new(),
-                RecordParseResult::Invalid(reason) => {
-                    tracing::debug!(%position, %reason, "end of the log");
-                    break;
-                }
+                RecordParseResult::Invalid(_) => break,
             }
         }
         self.progress.set_replayed(position - start, record_count);
         Ok(ScanEnd::LogEnd { position, newest_time })
+    }
+
+    /// Returns the position at which dispatch must stop. A member of an elected group starts as a follower, and
+    /// dispatches damaged records and those after them only after the repair.
+    fn examine(&self, record: &RecordView<'_>, dispatch_until: PhysicalOffset) -> PhysicalOffset {
+        let position = record.physical_offset;
+        self.log.examine_before_dispatch(record);
+        let must_wait = self.committed.is_some() && self.log.damage.dispatch_limit(position) == Some(position);
+        if must_wait { dispatch_until.min(position) } else { dispatch_until }
+    }
+
+    fn on_blank(&mut self, position: PhysicalOffset) {
+        self.log.examine_blank(position);
+        self.data_ends.insert(self.log.file_start(position), position + BLANK_SIZE as i64);
     }
 
     /// Reads the next window of the log. Returns `None` if the file has fewer than `needed` bytes left.
@@ -380,7 +395,7 @@ impl Recovery<'_> {
     /// failure. The inner error means that the record's queue offset is not the next offset of its queue.
     fn dispatch(
         &mut self,
-        record: &crate::protocol::record::RecordView<'_>,
+        record: &RecordView<'_>,
         offset_source: OffsetSource,
     ) -> Result<Result<(), QueueGap>, Error> {
         let mut on_enqueued = |enqueued: Enqueued| {
@@ -390,13 +405,21 @@ impl Recovery<'_> {
         let is_deleted = |name: &str| self.deleted_topics.covers(name, record.physical_offset, record.store_timestamp);
         // Recovery must not bring back a message that was deleted with its topic.
         if offset_source != OffsetSource::Recovered || !is_deleted(record.topic) {
-            match dispatcher::dispatch(self.options, self.queues, self.index, record, offset_source, None) {
+            match dispatcher::dispatch(self.options, self.log, self.queues, self.index, record, offset_source, None) {
                 Ok(Dispatched::Readable(enqueued)) => on_enqueued(enqueued),
                 Ok(Dispatched::NotEnqueued) => {}
                 Err(gap) => return Ok(Err(gap)),
             }
         }
-        dispatcher::dispatch_to_lmqs(self.options, self.queues, record, offset_source, is_deleted, on_enqueued);
+        dispatcher::dispatch_to_lmqs(
+            self.options,
+            self.log,
+            self.queues,
+            record,
+            offset_source,
+            is_deleted,
+            on_enqueued,
+        );
         let (topics, entry_counts): (Vec<_>, Vec<_>) =
             dispatcher::remove_deleted_queues(self.options, self.queues, record, offset_source).into_iter().unzip();
         if !topics.is_empty() {

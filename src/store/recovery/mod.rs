@@ -17,7 +17,6 @@
 //! - The checkpoint is lowered before any data is removed, so that after a crash it does not claim removed data.
 
 pub(super) mod execute;
-mod lost_messages;
 mod missing_log;
 mod plan;
 mod repair;

@@ -16,29 +16,33 @@
 //!
 //! No CRC covers the queue offset of a record. An out-of-sequence offset is accepted if the next record of the queue
 //! continues from it.
+//!
+//! These repairs need no other replica. Whatever they give up or guess is listed, so that `store/repair` can fetch it.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use super::execute::Recovery;
-use super::lost_messages;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::record::{BLANK_SIZE, BodyCrc, RECORD_SIZE_MIN, RecordHeader, RecordView};
-use crate::protocol::sys_flag;
+use crate::protocol::{sys_flag, topic_name};
+use crate::store::commit_log::damage::{Finding, FindingKind};
 use crate::store::commit_log::iter::walk;
 use crate::store::commit_log::scanner;
-use crate::store::consume_queue::queue::GAP_UNITS_MAX;
+use crate::store::consume_queue::queue::{GAP_UNITS_MAX, is_valid_offset};
 use crate::store::dispatch::dispatcher::{self, QueueGap};
+use crate::store::dispatch::jumps;
 use crate::store::error::Error;
 use crate::store::files::layout;
+use crate::store::record::checksum::{self, Checksum};
 use crate::store::record::corruption::{self, Replacement};
-use crate::store::record::{self, RecordParseResult};
+use crate::store::record::{self, RecordParseResult, range_of};
 
 /// The unit that a disk writes atomically.
 const SECTOR_BYTES: i64 = 512;
 
 /// Maximum number of out-of-sequence queue offsets to check, since each check may read much of the log. Further ones
-/// are accepted unchecked.
+/// are left to their queues.
 const SUSPECT_OFFSETS_MAX: usize = 64;
 /// Number of log bytes to search for the next record of the same queue.
 const LOOK_AHEAD_BYTES: i64 = 16 << 20;
@@ -46,9 +50,9 @@ const LOOK_AHEAD_BYTES: i64 = 16 << 20;
 /// The result of checking an out-of-sequence queue offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OffsetCheck {
-    /// The offset is accepted, because nothing shows that it is corrupt or because `SUSPECT_OFFSETS_MAX` checks have
-    /// already been made. An intact offset can be out of sequence if queue entries are missing or the topic was
-    /// recreated.
+    /// The record is left to its queue (`consume_queue/sequence.rs`), because nothing shows that it is corrupt or
+    /// because `SUSPECT_OFFSETS_MAX` checks have already been made. An intact offset can be out of sequence if queue
+    /// entries are missing or the topic was recreated.
     Valid,
     /// The record was corrupt and has been rewritten. The caller must read it again.
     Repaired,
@@ -61,8 +65,7 @@ pub(super) type ExpectedOffsets = BTreeMap<(String, QueueId), (i64, bool)>;
 
 impl Recovery<'_> {
     /// Checks the queue offset of a record that is not known to be committed (DLedger and Controller mode). Such a
-    /// record is added to its queue only after recovery, without any further check, and a corrupt offset would then
-    /// make the queue drop all its older messages.
+    /// record is added to its queue only after recovery, when its offset can no longer be corrected locally.
     pub(super) fn check_and_repair_uncommitted_offset(
         &mut self,
         record: &RecordView<'_>,
@@ -100,17 +103,15 @@ impl Recovery<'_> {
     /// A difference in the lowest bit does not count. An offset is also off by one if an earlier message is missing
     /// from the queue because its topic or queue id is corrupt.
     fn is_bit_flip(&self, gap: &QueueGap, position: PhysicalOffset) -> Result<bool, Error> {
-        let (differing_bits, lost_messages_path) = (gap.found.0 ^ gap.expected, self.options.store.lost_messages());
+        let differing_bits = gap.found.0 ^ gap.expected;
         let has_commit_offset = self.committed.is_some();
         let looks_like_bit_flip = has_commit_offset && differing_bits.count_ones() == 1 && differing_bits != 1;
-        Ok(looks_like_bit_flip
-            && !lost_messages::has_loss_at_or_after(self.disk, &lost_messages_path, PhysicalOffset(0))?
-            && !self.has_filler_record(gap, position)?)
+        Ok(looks_like_bit_flip && !self.log.damage.has_recovery_loss() && !self.has_filler_record(gap, position)?)
     }
 
     /// Returns whether a filler record lies between the queue's last message and `position`. A filler is the
     /// placeholder that a repair writes over messages so corrupt that their queues are unknown. The log itself is
-    /// searched, because the `lostMessages` file does not list fillers that were replicated from another member.
+    /// searched, because the list of damage lacks fillers that an earlier release has replicated.
     fn has_filler_record(&self, gap: &QueueGap, position: PhysicalOffset) -> Result<bool, Error> {
         let queues = self.queues;
         let last =
@@ -135,6 +136,9 @@ impl Recovery<'_> {
         record: &RecordView<'_>,
         gap: &QueueGap,
     ) -> Result<OffsetCheck, Error> {
+        if checksum::verify(record.bytes) == Checksum::Valid {
+            return Ok(OffsetCheck::Valid);
+        }
         self.suspect_offset_count += 1;
         if self.suspect_offset_count > SUSPECT_OFFSETS_MAX {
             return Ok(OffsetCheck::Valid);
@@ -143,12 +147,16 @@ impl Recovery<'_> {
         let next = self.offset_of_next_record_in_queue(record)?;
         let found = gap.found.0;
         let is_valid = match next {
-            Some(next) if next == found + 1 => true,
+            Some(next) if Some(next) == found.checked_add(1) => true,
             Some(next) if next == gap.expected || next == gap.expected + 1 => false,
+            // The first record of a recreated topic, or of another queue, is more likely than a flipped bit.
+            _ if found == 0 => true,
             _ if self.is_bit_flip(gap, position)? => false,
-            // There is no evidence either way. Accept only a forward jump that is small enough to be filled with blank
-            // entries. Any other offset would make the queue drop its existing entries and restart at that offset.
-            _ => found > gap.expected && found - gap.expected <= GAP_UNITS_MAX,
+            // The record may belong to another queue, so it is rewritten only if one bit explains an implausible offset.
+            _ => {
+                (found ^ gap.expected).count_ones() > 1
+                    || (gap.expected - 1..=gap.expected + GAP_UNITS_MAX).contains(&found)
+            }
         };
         if is_valid {
             return Ok(OffsetCheck::Valid);
@@ -157,11 +165,13 @@ impl Recovery<'_> {
         if next == Some(gap.expected) {
             // A record that is marked as a rolled-back transaction is added to no queue.
             corruption::mark_rolled_back(&mut bytes, record);
-            self.record_loss(position)?;
+            self.record_loss(FindingKind::Unidentified, range_of(record))?;
         } else {
+            self.log.damage.add(Finding::new(FindingKind::Suspect, range_of(record)));
+            self.log.damage.count_repaired(1);
             corruption::set_queue_offset(&mut bytes, gap.expected);
         }
-        self.overwrite_and_fsync(position, &bytes)?;
+        self.log.overwrite(position, &bytes)?;
         let path = self.log.path_of(self.log.file_start(position));
         let (topic, queue, expected) = (&gap.topic, gap.queue, gap.expected);
         tracing::warn!(path = %path.display(), %position, topic, %queue, found, expected, "repaired a corrupt queue offset in the commit log");
@@ -180,8 +190,8 @@ impl Recovery<'_> {
         let position = record.physical_offset;
         let mut bytes = record.bytes.to_vec();
         corruption::mark_rolled_back(&mut bytes, record);
-        self.record_loss(position)?;
-        self.overwrite_and_fsync(position, &bytes)?;
+        self.record_loss(FindingKind::Unidentified, range_of(record))?;
+        self.log.overwrite(position, &bytes)?;
         let path = self.log.path_of(self.log.file_start(position));
         tracing::error!(path = %path.display(), %position, topic = ?record.topic, "commit log corruption: one message has an invalid topic and is lost");
         Ok(true)
@@ -276,32 +286,70 @@ impl Recovery<'_> {
         let log = self.log;
         let file_end = log.file_end(position);
         let repaired = if next_valid_position >= file_end {
-            Replacement::end_of_file_blank(position, file_end)
+            let len = corruption::REPLACEMENT_BYTES_MAX + RECORD_SIZE_MIN;
+            Replacement::for_rest_of_file(&scanner::read(log, position, file_end, len)?, position, file_end)
         } else {
             let len = corruption::replacement_len(usize::try_from(next_valid_position - position).unwrap_or(0));
             corruption::repair(&scanner::read(log, position, next_valid_position, len)?, position)
         };
-        if !repaired.is_lossless {
-            self.record_loss(position)?;
+        if repaired.is_lossless {
+            log.damage.count_repaired(u64::from(!repaired.ends_file));
+        } else {
+            // If only the body of a message is damaged, its placeholder takes the right place in its queue.
+            let corrupt = scanner::read(log, position, file_end, repaired.bytes.len())?;
+            let kind = match record::parse_at(&corrupt, position, BodyCrc::Trust) {
+                RecordParseResult::Record(record) if !topic_name::is_system(record.topic) => FindingKind::Corrupt,
+                _ => FindingKind::Unidentified,
+            };
+            self.record_loss(kind, position..position + repaired.bytes.len() as i64)?;
         }
-        self.overwrite_and_fsync(position, &repaired.bytes)?;
+        self.log.overwrite(position, &repaired.bytes)?;
         self.log_repair(position, next_valid_position, &repaired);
         Ok(())
     }
 
-    fn overwrite_and_fsync(&self, position: PhysicalOffset, bytes: &[u8]) -> Result<(), Error> {
-        let log = self.log;
-        let base = log.file_start(position);
-        let path = log.path_of(base);
-        let file = log.open_segment(base)?;
-        file.write_all_at((position.0 - base).unsigned_abs(), bytes).map_err(Error::io("repair", &path))?;
-        file.sync().map_err(Error::io("sync", &path))
+    /// Replaces a record with a placeholder if it does not match a record checksum that a broker is known to have
+    /// written. Returns `true` if the record was rewritten and must be read again.
+    pub(super) fn repair_checksum_mismatch(&mut self, record: &RecordView<'_>) -> Result<bool, Error> {
+        let position = record.physical_offset;
+        if !self.log.checksummed.covers(position)
+            || corruption::is_lost_message_placeholder(record)
+            || checksum::verify(record.bytes) != Checksum::Mismatch
+        {
+            return Ok(false);
+        }
+        let placeholder = Replacement::placeholder(record);
+        self.record_loss(FindingKind::Unidentified, range_of(record))?;
+        self.log.overwrite(position, &placeholder.bytes)?;
+        self.log_repair(position, range_of(record).end, &placeholder);
+        Ok(true)
     }
 
-    /// Records a lost message. Call this before the repair, which removes the evidence of the loss.
-    fn record_loss(&mut self, position: PhysicalOffset) -> Result<(), Error> {
-        self.first_lost_position = self.first_lost_position.or(Some(position));
-        lost_messages::record_loss(self.disk, &self.options.store.lost_messages(), position)
+    /// Makes the queues hold back the same records before `replay_start` as in the previous run.
+    pub(super) fn restore_held_records(&self, replay_start: PhysicalOffset) -> Result<(), Error> {
+        let findings = self.log.damage.all().into_iter();
+        for held in findings.filter(|it| it.kind == FindingKind::OutOfSequence && it.range.end <= replay_start) {
+            walk(self.log, held.range.start, held.range.end, |record| {
+                if let Some(queue) = self.queues.get(record.topic, record.queue_id)
+                    && queue.sequence().last_position < Some(record.physical_offset)
+                    && is_valid_offset(record.queue_offset)
+                {
+                    let entry = dispatcher::entry_of(self.options, record);
+                    queue.set_jump(Some(jumps::jump_of(&queue.sequence(), record.queue_offset, entry)));
+                }
+                ControlFlow::Break(())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Durably lists lost messages. Call this before the repair, which removes the evidence of the loss.
+    fn record_loss(&mut self, kind: FindingKind, range: Range<PhysicalOffset>) -> Result<(), Error> {
+        self.first_lost_position = self.first_lost_position.or(Some(range.start));
+        let mut finding = Finding::new(kind, range);
+        finding.is_lost_in_recovery = true;
+        self.log.damage.replace(finding);
+        self.log.damage.save(self.disk, &self.options.store.lost_messages())
     }
 
     fn log_repair(&self, position: PhysicalOffset, next: PhysicalOffset, repaired: &Replacement) {
@@ -314,11 +362,11 @@ impl Recovery<'_> {
         match record::parse_at(&repaired.bytes, position, BodyCrc::Trust) {
             RecordParseResult::Record(record) if !record.topic.is_empty() => {
                 let (topic, queue, offset) = (record.topic, record.queue_id, record.queue_offset);
-                tracing::error!(%path, %position, topic, %queue, %offset, "commit log corruption: one message is lost");
+                tracing::error!(%path, %position, topic, %queue, %offset, "commit log corruption: this replica has lost one message");
             }
             _ => {
                 let bytes = next - position;
-                tracing::error!(%path, %position, bytes, "commit log corruption: the messages in these bytes are lost");
+                tracing::error!(%path, %position, bytes, "commit log corruption: this replica has lost the messages in these bytes");
             }
         }
     }

@@ -113,6 +113,9 @@ impl ReplicaStream {
             self.partial.clear();
             return Some(ReplicatedChunk { ends_file: true, ..self.take_chunk(repaired.bytes.into()) });
         }
+        // The damage is already confirmed, so the corrupt bytes that a filler leaves for the blank are not rejected.
+        let blank_at = end + i64::try_from(repaired.bytes.len()).unwrap_or(0);
+        self.corrupt_region = (file_end - blank_at == BLANK_SIZE as i64).then(CorruptionEndSearch::default);
         // Put the bytes after the repaired record back into the input, to be parsed normally.
         let rest = self.partial.split_off(repaired.bytes.len());
         self.partial.clear();

@@ -64,6 +64,8 @@ pub(in crate::store) fn truncate(
     durable_offset::lower(disk, &durable_offset::path(store), end)?;
     timers::invalidate_timer_log_if_stale(store, queues, disk, end)?;
     erase_after(store, log, disk, end)?;
+    log.damage.remove_within(end..PhysicalOffset(i64::MAX));
+    log.damage.save(disk, &store.lost_messages())?;
     for queue in &shortened_queues {
         queues.erase_stale_entries(disk, queue)?;
     }
@@ -90,6 +92,7 @@ pub(crate) fn record_boundary(log: &CommitLog, to: PhysicalOffset) -> Result<Phy
 fn truncate_queues(queues: &QueueTable, end: PhysicalOffset) -> Result<(usize, Vec<Arc<Queue>>), Error> {
     let (mut dropped_queue_entries, mut shortened_queues) = (0, Vec::new());
     for queue in queues.all() {
+        queue.set_jump(queue.sequence().jump.filter(|jump| jump.position < end));
         if let Some(offset) = queues.first_offset_at_or_after(&queue, end)? {
             dropped_queue_entries += queue.truncate(offset);
             shortened_queues.push(queue);

@@ -40,7 +40,11 @@ impl Store {
         }
         let settings = self.shared.settings.get();
         let Shared { options, log, queues, .. } = &*self.shared;
+        // An elected master waits for such repairs before its promotion, because it must be able to write its own records.
+        let unknown_queue_ends_before =
+            log.damage.unknown_queue_ends_before().filter(|_| options.commit_offset_source.is_none());
         let target = AppendTarget {
+            unknown_queue_ends_before,
             log,
             queues,
             at_startup: &options.store,

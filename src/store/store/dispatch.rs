@@ -25,10 +25,11 @@ impl Store {
         }
         // After a failure, dispatch only fsynced data, because the rest may be lost.
         let confirmed = if self.poisoned.is_some() {
-            self.flush.flushed().min(self.flush.confirmed())
+            self.flush.flushed().min(self.dispatch_limit())
         } else {
-            self.flush.confirmed()
+            self.dispatch_limit()
         };
+        arrivals.append(&mut self.repair.arrivals);
         let records_max = TAIL_UNITS_MAX.saturating_sub(self.maintenance.tail_units);
         let (origin, metadata_changes) = (self.offset_source_by_position(), &mut self.metadata_changes);
         let mut output = ReputOutput {

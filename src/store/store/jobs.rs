@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::truncation::Truncation;
 use super::{Event, Store};
 use crate::protocol::ids::{Millis, Moment, Now};
+use crate::store::error::Error;
 use crate::store::job::{Job, JobDone, StopWork, Work, WorkResult, WriteTails};
 
 impl Store {
@@ -106,16 +107,7 @@ impl Store {
                 self.flush.on_sync_failed();
                 self.fail(error, &mut events);
             }
-            WorkResult::CreateSegment(result) => {
-                self.maintenance.creating_segment = None;
-                match result {
-                    Ok(base) => self.writer.on_file_created(base),
-                    // The append that needs the file retries and reports the error to its producer.
-                    Err(error) => {
-                        tracing::warn!(%error, "cannot create the next commit log file in advance; the append that needs it will retry")
-                    }
-                }
-            }
+            WorkResult::CreateSegment(result) => self.on_segment_created(result),
             WorkResult::ReadBack(Ok(chunk)) => self.reput.finish_read_back(chunk),
             WorkResult::ReadBack(Err(error)) => {
                 self.reput.finish_read_back(None);
@@ -124,6 +116,7 @@ impl Store {
             WorkResult::WriteTails(written) => self.on_tails_written(written, &mut events),
             WorkResult::CheckDisk(result) => {
                 self.retention.is_checking_disk = false;
+                self.repair.is_paused = false;
                 match result {
                     Ok(report) => self.on_disk_checked(&report, now, &mut events),
                     // A failed check is not fatal. If the disk is really gone, writes will fail.
@@ -159,6 +152,8 @@ impl Store {
                 self.truncation = None;
                 self.fail(error, &mut events);
             }
+            WorkResult::Compare { effects, result } => events.push(self.on_compared(effects, result)),
+            WorkResult::Recheck { effects, result } => self.on_rechecked(effects, result),
             WorkResult::TimerStep(step_result) => self.on_wheel_step_done(*step_result, &mut events),
             WorkResult::Archive(result) => self.on_archive_step_done(result),
             WorkResult::Stop(Ok(())) => events.push(Event::Stopped),
@@ -170,12 +165,23 @@ impl Store {
         events
     }
 
+    fn on_segment_created(&mut self, result: Result<i64, Error>) {
+        self.maintenance.creating_segment = None;
+        match result {
+            Ok(base) => self.writer.on_file_created(base),
+            // The append that needs the file retries and reports the error to its producer.
+            Err(error) => {
+                tracing::warn!(%error, "cannot create the next commit log file in advance; the append that needs it will retry")
+            }
+        }
+    }
+
     /// Returns whether everything appended is durable, everything confirmed is dispatched and no job is running. A
     /// failed store counts as drained as soon as no job is running.
     #[must_use]
     pub fn is_drained(&self) -> bool {
         let is_caught_up =
-            self.flush.flushed() == self.flush.written() && self.reput.dispatched() == self.flush.confirmed();
+            self.flush.flushed() == self.flush.written() && self.reput.dispatched() == self.dispatch_limit();
         // A failed store never starts a requested truncation, so do not wait for one.
         let is_truncating = self
             .truncation
@@ -211,7 +217,7 @@ impl Store {
     pub fn create_final_job(&mut self, now: Now) -> Job {
         self.stopping = true;
         let is_healthy = self.poisoned.is_none();
-        let is_clean = is_healthy && self.reput.dispatched() == self.flush.confirmed();
+        let is_clean = is_healthy && self.reput.dispatched() == self.dispatch_limit();
         let tails = if is_healthy {
             self.plan_tail_write(now, is_clean)
         } else {

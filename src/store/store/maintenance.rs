@@ -144,6 +144,12 @@ impl Maintenance {
         (self.is_checkpoint_requested, self.check_disk_after_checkpoint) = (true, true);
     }
 
+    /// Requests a checkpoint after a repair has changed the queues, which outdates a planned one.
+    pub(super) fn request_new_checkpoint(&mut self) {
+        self.checkpoint_target = None;
+        self.is_checkpoint_requested = true;
+    }
+
     /// Moves `queues_to_trim` to `queues_being_trimmed`, and returns all queues whose stale entries the next job must
     /// erase.
     fn start_trimming(&mut self) -> Vec<Arc<Queue>> {
@@ -172,7 +178,7 @@ impl Maintenance {
     }
 
     /// Records written files that need an fsync. A file stays marked as new until its directory has been fsynced.
-    fn track_unsynced(&mut self, files: impl Iterator<Item = QueueFile>) {
+    pub(super) fn track_unsynced(&mut self, files: impl Iterator<Item = QueueFile>) {
         for written in files {
             let entry = self.unsynced_files.entry((written.queue.serial, written.file.file_start));
             let file = entry.or_insert_with(|| written.clone());
@@ -201,7 +207,7 @@ impl Store {
             self.maintenance.last_tail_write = now.steady;
             return Some(Work::WriteTails(self.plan_tail_write(now, with_checkpoint)));
         }
-        self.shared.floors.has_unapplied().then_some(Work::ApplyFloors)
+        self.shared.floors.has_unapplied().then_some(Work::ApplyFloors).or_else(|| self.take_repair_work())
     }
 
     fn is_tail_write_due(&self, now: Moment) -> bool {
@@ -366,6 +372,9 @@ impl Store {
             if std::mem::take(&mut self.maintenance.check_disk_after_checkpoint) {
                 self.request_disk_check();
             }
+            // Older pages may have been evicted, and then read again by another process, such as a backup.
+            self.shared.log.expect_from_disk(self.maintenance.checkpoint.queues_flushed_up_to);
+            self.shared.log.damage.on_checkpoint();
             self.maintenance.checkpoint = checkpoint;
             self.maintenance.unsynced_files.clear();
             self.maintenance.unsynced_index_files.clear();

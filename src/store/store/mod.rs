@@ -21,6 +21,7 @@ mod jobs;
 mod maintenance;
 mod open;
 mod queue_ends;
+mod repair;
 mod replica;
 mod retention;
 mod role;
@@ -39,6 +40,7 @@ use super::archive::schedule::ArchiveSchedule;
 use super::commit_log::flush::FlushState;
 use super::dispatch::reput::Reput;
 use super::error::Error;
+use super::repair::compare::Compared;
 use super::shared::Shared;
 use super::timers::{DueBatch, TimerScheduler};
 use super::view::View;
@@ -47,6 +49,7 @@ use crate::env::{DeviceId, LockGuard};
 use crate::protocol::ids::PhysicalOffset;
 use disk_shares::ShareState;
 use maintenance::Maintenance;
+use repair::RepairState;
 use retention::RetentionState;
 use role::Role;
 use truncation::Truncation;
@@ -76,6 +79,8 @@ pub enum Event {
     Promoted,
     /// A batch of timer messages is due, and the broker must deliver it ([`Store::set_timer_delivery`]).
     TimersDue(DueBatch),
+    /// A comparison with another replica's log has ended ([`Store::compare`]).
+    Compared(Result<Compared, String>),
     /// The last job has finished. The store must not be used any more.
     Stopped,
 }
@@ -92,6 +97,7 @@ pub struct Store {
     /// The state of dispatch (Java: `ReputMessageService`).
     reput: Reput,
     maintenance: Maintenance,
+    repair: RepairState,
     retention: RetentionState,
     shares: ShareState,
     timers: TimerScheduler,
@@ -113,7 +119,6 @@ pub struct Store {
     /// The lock that keeps other processes from opening the store. The final job takes and releases it.
     lock: Option<Box<dyn LockGuard>>,
     first_lost_position: Option<PhysicalOffset>,
-    has_lost_messages: bool,
     has_lost_power: bool,
     /// The commit log offset at which another broker reported the max offsets ("ends") of its queues, or `None`
     /// until this store has saved such a report. A replica needs the report for queues whose messages all expired
@@ -122,11 +127,11 @@ pub struct Store {
 }
 
 impl Store {
-    /// Returns whether this replica has lost messages to corruption, in this run or an earlier one. Other replicas may
-    /// still have them.
+    /// Returns whether a recovery has given up corrupt messages that are not repaired yet. Other replicas may still
+    /// have them.
     #[must_use]
     pub fn has_lost_messages(&self) -> bool {
-        self.has_lost_messages
+        self.shared.log.damage.has_recovery_loss()
     }
 
     /// Returns whether the previous run ended with a machine crash or power loss, in which case the log may have lost

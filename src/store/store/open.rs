@@ -6,6 +6,7 @@ use std::sync::{Arc, PoisonError};
 use super::Store;
 use super::disk_shares::ShareState;
 use super::maintenance::Maintenance;
+use super::repair::RepairState;
 use super::retention::RetentionState;
 use super::role::Role;
 use crate::env::{DeviceId, Disk, LockGuard};
@@ -122,16 +123,7 @@ impl Store {
         lock: Box<dyn LockGuard>,
         now: Moment,
     ) -> Store {
-        let RecoveredStore {
-            end,
-            dispatched,
-            committed,
-            newest_time,
-            checkpoint,
-            first_lost_position,
-            has_lost_messages,
-            ..
-        } = recovered;
+        let RecoveredStore { end, dispatched, committed, newest_time, checkpoint, first_lost_position, .. } = recovered;
         let (unsynced_files, unsynced_index_files) = (recovered.unsynced_files, recovered.unsynced_index_files);
         shared.newest_time.store(newest_time.0, Ordering::Relaxed);
         shared.deleted_topics.truncate(end);
@@ -164,6 +156,7 @@ impl Store {
                 unsynced_index_files,
             ),
             timers: TimerScheduler::new(&shared.options, &shared.queues, &shared.timers),
+            repair: RepairState::default(),
             retention: RetentionState::default(),
             shares: ShareState::new(&shared.options.store.commit_log),
             archive: ArchiveSchedule::default(),
@@ -178,7 +171,6 @@ impl Store {
             stopping: false,
             lock: Some(lock),
             first_lost_position,
-            has_lost_messages,
             has_lost_power: recovered.has_lost_power,
             reported_ends_position: None,
         }

@@ -96,7 +96,7 @@ impl Store {
     fn promote_if_all_dispatched(&mut self) {
         let end = self.written();
         let is_requested = matches!(self.role, Role::Following { promotion: Promotion::Requested, .. });
-        if is_requested && !self.is_truncating() && self.reput.dispatched() == end {
+        if is_requested && !self.is_truncating() && self.reput.dispatched() == end && !self.promotion_awaits_repair() {
             self.become_leader(NextOffsets::all_dispatched(end));
         }
     }
@@ -104,7 +104,7 @@ impl Store {
     /// If a requested promotion needs the undispatched records scanned, marks the scan as started and returns the job
     /// that performs it.
     pub(super) fn start_offset_scan(&mut self) -> Option<Work> {
-        if self.is_truncating() || self.maintenance.is_scanning_offsets {
+        if self.is_truncating() || self.maintenance.is_scanning_offsets || self.promotion_awaits_repair() {
             return None;
         }
         let (from, to) = (self.reput.dispatched(), self.written());
@@ -122,7 +122,13 @@ impl Store {
     pub(super) fn on_offsets_scanned(&mut self, next_offsets: NextOffsets, events: &mut Vec<Event>) {
         self.maintenance.is_scanning_offsets = false;
         // If the promotion was cancelled during the scan, the log may have grown and the result is stale.
-        if self.promotion_awaits_scan() {
+        if !self.promotion_awaits_scan() {
+            return;
+        }
+        let must_repeat = self.promotion_awaits_repair() || next_offsets.generation != self.shared.log.generation();
+        if must_repeat && let Role::Following { promotion, .. } = &mut self.role {
+            *promotion = Promotion::Requested;
+        } else {
             self.become_leader(next_offsets);
             events.push(Event::Promoted);
         }

@@ -4,6 +4,7 @@
 //! log as a whole, and each other file has one subject.
 
 mod archive;
+mod damage;
 mod messages;
 mod queues;
 mod retention;
@@ -15,7 +16,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::commit_log::iter::walk;
+use super::commit_log::iter::{Piece, walk_pieces};
 use super::disk_space::DiskShare;
 use super::error::ReadError;
 use super::read_mode::ReadMode;
@@ -129,12 +130,12 @@ impl View {
         log.read_up_to(from, written, max_bytes, read_mode)
     }
 
-    /// Calls `visit` for the records in `range`, stopping after about `max_bytes`. Returns the offset at which to
+    /// Calls `visit` for the intact records in `range`, stopping after about `max_bytes`. Returns the offset at which to
     /// continue. The range must start at a record or before the start of the log.
     ///
     /// # Errors
     /// Always returns [`ReadError::WouldBlock`] if `read_mode` is `ReadMode::CacheOnly`. Otherwise fails if a read
-    /// fails.
+    /// fails or a record awaits repair.
     pub fn walk(
         &self,
         range: Range<PhysicalOffset>,
@@ -146,9 +147,16 @@ impl View {
             return Err(ReadError::WouldBlock);
         }
         let from = range.start.max(self.log_range().0);
-        let next = walk(&self.shared.log, from, range.end, |record| {
-            visit(record);
-            if record.physical_offset - from < max_bytes { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        let log = &self.shared.log;
+        let truncations = log.truncations();
+        let next = walk_pieces(log, from, range.end, |piece| {
+            if log.truncations() == truncations
+                && log.admit(piece.condition(log), piece.range())?
+                && let Piece::Record(record) = &piece
+            {
+                visit(record);
+            }
+            Ok(if piece.range().start - from < max_bytes { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
         });
         // Retention may have deleted the range in the meantime, so never return an offset before the start of the log.
         // If the walk has not advanced, the range has no complete record left, so return the end of the range.

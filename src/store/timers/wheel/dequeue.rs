@@ -29,7 +29,6 @@ use crate::store::disk_space::DiskStatus;
 use crate::store::error::{Error, ReadError};
 use crate::store::read::LogReader;
 use crate::store::read_mode::ReadMode;
-use crate::store::record::corruption;
 use crate::store::timers::progress::{Tick, TimerProgress};
 use crate::store::timers::slots::{self, Slot};
 use crate::store::timers::unit::{TimerLogOffset, TimerUnit};
@@ -481,12 +480,12 @@ impl Wheel {
     /// Reads a unit's record from the commit log. Returns `None` if the record is corrupt or deleted, and then sets
     /// `has_lost_timers` unless the timer is already done.
     fn read_record(&mut self, reader: LogReader<'_>, unit: &TimerUnit) -> Result<Option<Bytes>, Error> {
-        let check_body = true;
         let record = match reader.log.read(unit.physical_offset, unit.size as usize, ReadMode::Blocking) {
             Err(ReadError::Failed(error)) => return Err(error),
-            read => {
-                read.ok().flatten().filter(|record| corruption::is_readable(record, unit.physical_offset, check_body))
-            }
+            read => read
+                .ok()
+                .flatten()
+                .filter(|record| reader.log.check_record(record, unit.physical_offset).unwrap_or(false)),
         };
         if record.is_none() && !self.done.is_done(unit.tick, unit.queue_offset) {
             tracing::error!(position = %unit.physical_offset, "the record of a timer message is corrupt or deleted; skipping it");

@@ -16,10 +16,14 @@
 //! is appended to the log. A queue's "end" is its max offset. A queue "restarts" when it drops entries to continue at
 //! an offset other than the next one, for example at 0 after its topic was recreated.
 
+mod corrections;
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::sequence::{Jump, Sequence};
 use super::tail::{Slabs, Tail};
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+pub(crate) use corrections::Replacement;
 
 /// Size of one consume queue entry.
 pub(crate) const QUEUE_ENTRY_BYTES: usize = 20;
@@ -115,6 +119,9 @@ struct State {
     /// Commit log offset of the record at `min`, which shows whether retention may have deleted that record. It is 0 if
     /// the offset is unknown (see `set_min`).
     min_physical: i64,
+    /// The last two fields of the queue's `Sequence`.
+    last_position: Option<PhysicalOffset>,
+    jump: Option<Box<Jump>>,
     /// Kept apart from `min`, because recovery and truncation must still see the hidden entries.
     floor: QueueFloor,
     /// Queue offset after the last entry that is in a file.
@@ -159,6 +166,13 @@ pub(crate) struct LoadedQueue {
     pub(crate) min: i64,
     /// Physical offset of the record at `min`, or `i64::MAX` if the queue is empty.
     pub(super) min_physical: i64,
+    /// Physical offset of the last entry's record.
+    pub(super) last_position: Option<PhysicalOffset>,
+}
+
+impl LoadedQueue {
+    pub(super) const EMPTY: LoadedQueue =
+        LoadedQueue { first_file_start: None, end: 0, min: 0, min_physical: i64::MAX, last_position: None };
 }
 
 /// Entries to write to a queue's files.
@@ -207,13 +221,12 @@ pub(crate) fn is_valid_offset(offset: QueueOffset) -> bool {
 pub(crate) enum OffsetSource {
     /// This store assigned the offset, so gaps and duplicates are errors.
     Local,
-    /// The master assigned the offset. Its log is authoritative, so the queue adapts to any jump.
+    /// The master assigned the offset. `sequence.rs` decides whether the queue follows a jump.
     Replicated,
     /// A former master assigned the offset. This store has since become master and assigns the offsets of later
     /// records.
     Inherited,
-    /// Recovery read the offset from a log that may be corrupt. A queue with messages therefore accepts only a jump
-    /// back to 0, as for a recreated topic.
+    /// Recovery read the offset from the log. It examines a jump first, because the queue's files may be incomplete.
     Recovered,
 }
 
@@ -244,7 +257,7 @@ pub(crate) struct PushResult {
 impl Queue {
     /// A queue without messages.
     pub(crate) fn new(topic: Arc<str>, id: QueueId, serial: u64) -> Queue {
-        Self::loaded(topic, id, serial, LoadedQueue { first_file_start: None, end: 0, min: 0, min_physical: i64::MAX })
+        Self::loaded(topic, id, serial, LoadedQueue::EMPTY)
     }
 
     /// A queue as recovery found it.
@@ -253,6 +266,8 @@ impl Queue {
         let state = State {
             min: on_disk.min,
             min_physical: on_disk.min_physical,
+            last_position: on_disk.last_position,
+            jump: None,
             floor: QueueFloor::default(),
             written_end: on_disk.end,
             tail: Tail::default(),
@@ -338,7 +353,24 @@ impl Queue {
         state.next_offset = offset.0;
     }
 
-    /// Adds the entry for the message at queue offset `offset`.
+    /// Returns what the queue expects of its next record.
+    pub(crate) fn sequence(&self) -> Sequence {
+        let state = self.lock();
+        let expected = state.max();
+        Sequence {
+            expected,
+            is_empty: state.min == expected,
+            last_position: state.last_position,
+            jump: state.jump.as_deref().copied(),
+        }
+    }
+
+    pub(crate) fn set_jump(&self, jump: Option<Jump>) {
+        self.lock().jump = jump.map(Box::new);
+    }
+
+    /// Adds the entry for the message at queue offset `offset`. Unless this store assigned the offset, the queue
+    /// follows any jump, so the caller must have consulted its `Sequence`.
     pub(crate) fn push(
         &self,
         offset: QueueOffset,
@@ -350,11 +382,9 @@ impl Queue {
         let tail_len_before = state.tail.len();
         let entries_before = state.min..state.max();
         let outcome = state.seek_to(offset.0, offset_source, slabs);
-        // A recreated topic starts at 0. Any other jump may be corruption, because no CRC covers a queue offset.
         if outcome == PushOutcome::Restarted && offset.0 != 0 && !entries_before.is_empty() {
             tracing::warn!(topic = %self.topic, queue = %self.id, expected = entries_before.end, found = %offset,
-                "a queue offset in the commit log is out of sequence, so this broker hides earlier messages of the queue; \
-                 if the master still serves them, stop this broker and delete its consumequeue directory to rebuild it");
+                "a master has continued this queue at another offset, so the messages that had those offsets are hidden");
         }
         if matches!(outcome, PushOutcome::Gap { .. }) {
             return PushResult { outcome, write_lists: WriteLists::default(), tail_growth: 0 };
@@ -364,6 +394,8 @@ impl Queue {
         }
         let has_high_traffic = state.has_high_traffic;
         state.tail.push(entry, slabs, has_high_traffic);
+        state.last_position = Some(entry.physical_offset);
+        state.jump = None;
         match offset_source {
             OffsetSource::Replicated | OffsetSource::Recovered => state.next_offset = state.max(),
             OffsetSource::Local => {
@@ -632,19 +664,14 @@ impl State {
         if offset == expected {
             return PushOutcome::Appended;
         }
-        if offset_source == OffsetSource::Recovered && offset > QUEUE_OFFSET_MAX {
-            return PushOutcome::Gap { expected };
-        }
         if offset > expected && self.min == expected {
             // An empty queue may continue at any later offset, since the messages before it were deleted.
             let had_entries = self.first_file_start.is_some() || !self.tail.is_empty();
             self.restart(offset);
             return if had_entries { PushOutcome::Restarted } else { PushOutcome::Appended };
         }
-        match offset_source {
-            OffsetSource::Local => return PushOutcome::Gap { expected },
-            OffsetSource::Recovered if offset != 0 => return PushOutcome::Gap { expected },
-            _ => {}
+        if offset_source == OffsetSource::Local {
+            return PushOutcome::Gap { expected };
         }
         let offset_jump = offset - expected;
         if offset_jump < 0 {
@@ -673,6 +700,8 @@ impl State {
     fn truncate(&mut self, offset: i64) {
         let entries_to_keep = usize::try_from(offset - self.written_end).unwrap_or(0);
         self.tail.truncate(entries_to_keep);
+        self.last_position = None;
+        self.jump = None;
         self.written_end = self.written_end.min(offset);
         self.min = self.min.min(offset);
         self.floor = QueueFloor { offset: self.floor.offset.min(offset), ..QueueFloor::default() };

@@ -1,0 +1,92 @@
+//! Chooses between two different copies of a record. A checksum decides, or else the queues. The number of replicas
+//! that have a copy does not, because damage is replicated too.
+
+use super::RepairTarget;
+use super::places::places_of;
+use crate::protocol::body::log_copy::{DoubtLevel, LogCopy};
+use crate::protocol::record::RecordView;
+use crate::store::commit_log::check::Condition;
+use crate::store::commit_log::damage::FindingKind;
+use crate::store::error::Error;
+use crate::store::record::checksum::{self, Checksum};
+use crate::store::record::corruption;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Choice {
+    Keep,
+    Replace,
+    /// Nothing shows which copy is right.
+    Undecided,
+}
+
+impl RepairTarget<'_> {
+    /// `local` is `None` if this log has no readable record at the position. The body of `other` matches its CRC.
+    pub(super) fn choose(
+        &self,
+        local: Option<&RecordView<'_>>,
+        other: &RecordView<'_>,
+        copy: &LogCopy,
+    ) -> Result<Choice, Error> {
+        let log = self.reader.log;
+        let position = other.physical_offset;
+        let other_checksum = checksum::verify(other.bytes);
+        let is_proven = other_checksum == Checksum::Valid;
+        let is_doubtful = corruption::is_lost_message_placeholder(other)
+            || log.condition_of(other) != Condition::Intact
+            || copy.doubt_at(position) >= Some(DoubtLevel::Suspect)
+            || other_checksum == Checksum::Mismatch && position >= copy.dispatched;
+        if is_doubtful && !is_proven {
+            return Ok(Choice::Keep);
+        }
+        let Some(local) = local else { return Ok(Choice::Replace) };
+        Ok(match (checksum::verify(local.bytes) == Checksum::Valid, is_proven) {
+            // These are two messages, not two copies of one.
+            _ if local.bytes.len() != other.bytes.len() || local.body != other.body => Choice::Undecided,
+            (true, true) => Choice::Undecided,
+            (true, false) => Choice::Keep,
+            (false, true) => Choice::Replace,
+            (false, false) => self.choose_by_queues(local, other, copy)?,
+        })
+    }
+
+    fn choose_by_queues(
+        &self,
+        local: &RecordView<'_>,
+        other: &RecordView<'_>,
+        copy: &LogCopy,
+    ) -> Result<Choice, Error> {
+        let log = self.reader.log;
+        let position = local.physical_offset;
+        let local_places = places_of(local);
+        let other_places = places_of(other);
+        if local_places == other_places {
+            return Ok(Choice::Undecided);
+        }
+        if other_places.is_empty() || copy.doubt_at(position).is_some() {
+            return Ok(Choice::Keep);
+        }
+        if position >= log.dispatched() {
+            let kind = log.damage.at(position).map(|finding| finding.kind);
+            let is_refuted = matches!(kind, Some(FindingKind::Unidentified | FindingKind::OutOfSequence));
+            return Ok(if is_refuted { Choice::Replace } else { Choice::Keep });
+        }
+        let Some(&local_place) = local_places.first() else { return Ok(Choice::Replace) };
+        if !self.missing_places(local)?.is_empty() {
+            return Ok(Choice::Replace);
+        }
+        // Each copy is in a queue on its own replica. The right one fills a hole here, or continues a queue.
+        let Some(&place) = other_places.iter().find(|place| !local_places.contains(place)) else {
+            return Ok(Choice::Undecided);
+        };
+        let is_disputed = log.damage.at(position).is_some_and(|finding| finding.kind == FindingKind::Suspect);
+        let local_range = self.queue_of(local_place).map(|queue| queue.range()).unwrap_or_default();
+        let is_alone = local_range.max - local_range.min == 1;
+        let max = self.queue_of(place).map_or(0, |queue| queue.range().max.0);
+        let fits = match self.entry_at(place)? {
+            Some(entry) => entry.is_blank(),
+            None if is_disputed => place.offset.0 == max || is_alone,
+            None => is_alone && max > 0 && place.offset.0 == max,
+        };
+        Ok(if fits { Choice::Replace } else { Choice::Undecided })
+    }
+}

@@ -1,0 +1,85 @@
+//! Reads the listed ranges again, dispatches the records that have been repaired, and resolves the findings that no
+//! longer hold.
+
+use std::ops::ControlFlow;
+
+use super::places::{Place, places_of};
+use super::{RepairEffects, RepairTarget};
+use crate::env::Disk;
+use crate::protocol::record::RecordView;
+use crate::protocol::topic_name;
+use crate::store::commit_log::damage::{Finding, FindingKind};
+use crate::store::commit_log::iter::{Piece, walk_pieces};
+use crate::store::dispatch::dispatcher;
+use crate::store::error::Error;
+
+impl RepairTarget<'_> {
+    pub(in crate::store) fn recheck(&self, disk: &dyn Disk, effects: &mut RepairEffects) -> Result<(), Error> {
+        let log = self.reader.log;
+        for finding in log.damage.to_check() {
+            let range = match finding.kind {
+                FindingKind::Gap => finding.range.end..finding.range.end + 1,
+                _ => finding.range.clone(),
+            };
+            let mut is_intact = true;
+            walk_pieces(log, range.start, log.written(), |piece| {
+                is_intact &= self.recheck_piece(&finding, &piece, disk, effects)?;
+                Ok(if piece.range().end < range.end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+            })?;
+            if is_intact {
+                log.discard_cached_reads();
+            }
+            effects.has_resolved_findings |= log.damage.complete_check(&finding, is_intact);
+        }
+        log.damage.save(disk, &self.options.store.lost_messages())
+    }
+
+    /// Returns whether nothing is wrong with a piece of a finding any more.
+    fn recheck_piece(
+        &self,
+        finding: &Finding,
+        piece: &Piece<'_>,
+        disk: &dyn Disk,
+        effects: &mut RepairEffects,
+    ) -> Result<bool, Error> {
+        let log = self.reader.log;
+        if !piece.condition(log).is_readable() {
+            return Ok(false);
+        }
+        let record = match piece {
+            Piece::Record(record) if record.physical_offset < log.dispatched() => record,
+            _ => return Ok(finding.is_confirmed || finding.kind == FindingKind::Corrupt),
+        };
+        if finding.is_confirmed {
+            self.add_entries(record, disk, effects)?;
+            self.reader.floors.on_record(record);
+            if record.topic == topic_name::TOPIC_TOMBSTONES {
+                self.tombstones.add(record, log.start());
+            }
+        }
+        match finding.kind {
+            FindingKind::Gap => self.follows_a_message(record),
+            FindingKind::Suspect | FindingKind::Conflict => Ok(finding.is_confirmed),
+            // Damage can make a message look like a rolled-back transaction, which has no queue entry.
+            _ if !dispatcher::has_queue_offset(record) => Ok(finding.is_confirmed),
+            _ => Ok(self.missing_places(record)?.is_empty()),
+        }
+    }
+
+    /// Returns whether no queue lacks the message before this record.
+    fn follows_a_message(&self, record: &RecordView<'_>) -> Result<bool, Error> {
+        for place in places_of(record).into_iter().filter(|place| place.offset.0 > 0) {
+            let Some(queue) = self.queue_of(place) else { continue };
+            let previous = Place { offset: place.offset + -1, ..place };
+            let is_missing = self.entry_at(previous)?.is_none_or(|entry| entry.is_blank());
+            // After a deletion, a queue may continue at its old offset.
+            let was_deleted = self.tombstones.newest(place.topic).max(self.deleted_topics.end_of(place.topic)).0 > 0;
+            let may_start_here =
+                previous.offset <= queue.range().min && (was_deleted || topic_name::is_lmq(place.topic));
+            if is_missing && !may_start_here && !self.is_deleted(record, place.topic)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,58 @@
+//! The list of damaged ranges (`commit_log/damage`), and the reads that a repair or a verification needs.
+
+use std::ops::Range;
+
+use super::View;
+use crate::protocol::body::log_copy::LogCopy;
+use crate::protocol::ids::PhysicalOffset;
+use crate::store::commit_log::damage::{DamageStatus, Finding};
+use crate::store::error::Error;
+
+impl View {
+    /// Summarizes the damage that has been found in the commit log.
+    #[must_use]
+    pub fn damage_status(&self) -> DamageStatus {
+        self.shared.log.damage.status()
+    }
+
+    /// Records that an operator knows of the damage and the repairs so far. The store's next job saves that.
+    pub fn acknowledge_damage(&self) {
+        self.shared.log.damage.acknowledge();
+    }
+
+    /// Returns the damaged and doubtful ranges.
+    #[must_use]
+    pub fn findings(&self) -> Vec<Finding> {
+        self.shared.log.damage.all()
+    }
+
+    /// Lets readers pass a finding for which no copy can be had now.
+    pub fn skip_finding(&self, id: u64) {
+        self.shared.log.damage.skip(id);
+    }
+
+    /// Checks the first records of `range`, lists their damage and returns them. The range must start at a record.
+    /// Returns `None` if the log does not have it. Blocks on I/O.
+    ///
+    /// # Errors
+    /// The error of a failed read.
+    pub fn inspect_log(&self, range: Range<PhysicalOffset>) -> Result<Option<LogCopy>, Error> {
+        self.shared.repair_target().inspect(range)
+    }
+
+    /// Removes a conflict that no replica has any more.
+    pub(crate) fn dismiss_finding(&self, id: u64) {
+        self.shared.log.damage.remove(id);
+    }
+
+    /// Returns a number that changes whenever the findings do.
+    pub(crate) fn damage_revision(&self) -> u64 {
+        self.shared.log.damage.revision()
+    }
+
+    /// Updates [`crate::store::Options::has_replicas`] and [`crate::store::Options::java_history_end`].
+    pub(crate) fn describe_group(&self, has_replicas: bool, java_history_end: PhysicalOffset) {
+        self.shared.log.damage.set_has_replicas(has_replicas);
+        self.shared.log.set_java_history_end(java_history_end);
+    }
+}
