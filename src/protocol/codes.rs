@@ -47,6 +47,8 @@ pub mod own {
     pub const SYNC_USERS: i32 = 990_104;
     /// A replica asks another for the id of the archive, or for its objects (store/archive/peer.rs).
     pub const READ_ARCHIVE: i32 = 990_105;
+    /// A replica asks another for a part of the commit log, to repair or verify its own (body/log_copy.rs).
+    pub const READ_LOG: i32 = 990_106;
     /// A replica returns to its master the topics and groups that the master has lost
     /// (broker/ha/slave_sync/handler/restore.rs).
     pub const RESTORE_ENTRIES: i32 = 990_110;
@@ -67,6 +69,9 @@ pub mod own {
     pub const START_RELOAD: i32 = 990_451;
     /// Query for the progress of a reload (headers/container.rs).
     pub const GET_RELOAD: i32 = 990_452;
+
+    /// Starts, stops or queries the verification of a replica's commit log (body/verify.rs).
+    pub const VERIFY_STORE: i32 = 990_460;
 
     /// A message from one Controller to another (controller/peer.rs).
     pub const CONTROLLER_PEER: i32 = 990_201;

@@ -317,8 +317,10 @@ table! {
         GET_ALL_DELAY_OFFSET                     | ClusterGet    | Control | Source;
         own::WATCH_TABLES                        | ClusterGet    | Control | Source;
         own::QUEUE_ENDS                          | ClusterGet    | Control | Source;
-        // READ_ARCHIVE reaches the messages of all topics, so the broker also requires a super user.
+        // READ_ARCHIVE and READ_LOG reach the messages of all topics, so the broker also requires a super user.
         own::READ_ARCHIVE                        | ClusterUpdate | Control | Nothing;
+        own::READ_LOG                            | ClusterUpdate | Control | Nothing;
+        own::VERIFY_STORE                        | ClusterUpdate | Control | Nothing;
         own::RESTORE_ENTRIES                     | ClusterUpdate | Control | Tables;
         own::PURGE_TOPIC                         | Delete        | Control | Tables;
         own::PREVIEW_PURGE                       | Get           | Control | Nothing;

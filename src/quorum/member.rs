@@ -216,6 +216,11 @@ impl Member {
         self.has_missing_messages = true;
     }
 
+    /// Records that the log has no known damage any more.
+    pub(crate) fn on_messages_repaired(&mut self) {
+        self.has_missing_messages = false;
+    }
+
     /// Returns whether this replica lacks messages and the group has another voter, which may still have them and could
     /// serve them if it became leader.
     #[must_use]

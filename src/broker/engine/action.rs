@@ -17,7 +17,7 @@ use crate::protocol::ids::{BrokerId, BrokerIdentity, PhysicalOffset, QueueOffset
 use crate::protocol::raft::{MemberId, Message, Term};
 use crate::raft::HardState;
 use crate::remoting::{ConnectionId, LazyResponse};
-use crate::store::{Append, NewMessage};
+use crate::store::{Append, LogCopy, NewMessage};
 
 use super::event::Event;
 use super::scan::Scan;
@@ -257,6 +257,15 @@ pub enum Action {
         /// The operation that needs the response.
         then: AfterCall,
     },
+    /// Looks up the other replicas of this broker. The result is `Event::ReplicasFound`.
+    FindReplicas,
+    /// Repairs the commit log from another replica's. The result is an `Event::Repair`.
+    CompareLog {
+        /// A part of the other log.
+        copy: LogCopy,
+        /// The local log's truncation count when the copy was requested.
+        truncations: u64,
+    },
     /// Sends a request to the broker that this one replicates from. The result is `Event::CallCompleted`.
     CallUpstream {
         /// The request.
@@ -445,6 +454,8 @@ pub enum AfterCall {
     ControllerMode(controller_mode::ReplicaCall),
     /// A slave's query for its master's timer delivery progress.
     TimerProgress,
+    /// A request for a part of another replica's commit log.
+    Repair,
     /// A call whose response is ignored.
     Ignore,
 }

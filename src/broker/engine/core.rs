@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use crate::broker::ha::repair::handler::Repair;
 use crate::config::Broker;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::command::Command;
@@ -190,6 +191,7 @@ impl Core {
             links: ReplicationLinks::default(),
             catch_up: CatchUp::default(),
             queue_ends_fetcher: QueueEndsFetcher::default(),
+            repair: Repair::default(),
             next_offsets_record_at: time.steady,
             pending_shutdown: None,
             log_end_at_startup,
@@ -292,6 +294,8 @@ impl Core {
             Event::MembersUpdated(members) => {
                 on_live_members_reported(consumer_state, schedule, ha, context, members, actions)
             }
+            Event::ReplicasFound(addresses) => ha.on_replicas_found(context, addresses),
+            Event::Repair(event) => ha.on_repair_work_completed(context, event.0, actions),
             Event::CallCompleted { then, response } => self.on_call_completed(now, then, response, actions),
             Event::Escaped { then, result } => {
                 on_escaped(transactions, schedule, stats, context, then, result, actions)
@@ -329,6 +333,7 @@ impl Core {
         self.lite_handler().tick(actions);
         self.consumer_state.throttles.refund_unused_grants();
         self.retention_handler().tick(actions);
+        self.ha.advance_repair(&self.context, actions);
         self.ha.queue_ends_fetcher.query_if_due(&self.context, actions);
         maintain_timers(&self.metadata, &mut self.schedule, &self.ha, &self.context, actions);
         if self.ha.may_start_deliveries(&self.context) {
@@ -394,6 +399,7 @@ impl Core {
             self.ha.controller_replica().and_then(|replica| replica.next_deadline(self.context.view.log_range().1)),
             deferred_queries_deadline(&self.ha, &self.deferred_queries, &self.context),
             self.ha.queue_ends_fetcher.next_deadline(),
+            self.ha.repair.schedule.deadline(),
             self.ha.links.shutdown_deadline,
         ];
         deadlines.into_iter().flatten().min().unwrap_or(self.last_housekeeping)
@@ -494,6 +500,7 @@ impl Core {
             AfterCall::TimerProgress => {
                 response.iter().for_each(|response| on_checkpoint_response(&mut self.schedule, response))
             }
+            AfterCall::Repair => self.ha.on_log_fetched(&self.context, response, actions),
             AfterCall::Ignore => {}
         }
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::broker::admin::handler::trace::TraceScanResult;
+use crate::broker::ha::repair::scans::RepairEvent;
 use crate::broker::metadata::snapshot::Differences;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
@@ -177,6 +178,10 @@ pub enum Event {
     MasterLogStart(PhysicalOffset),
     /// The NameServers reported the members of the broker group.
     MembersUpdated(Members),
+    /// The request addresses of the other replicas have been looked up.
+    ReplicasFound(Vec<String>),
+    /// A read or a comparison for a repair finished.
+    Repair(Box<RepairEvent>),
     /// A request to another broker of the group finished.
     CallCompleted {
         /// The operation that continues with the response.

@@ -18,6 +18,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::broker::ha::repair::scans::Completed;
 use crate::env::{Computation, Disk};
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, Now};
@@ -310,6 +311,7 @@ impl Machine {
                 self.core.metadata.pending_tombstones.truncate(to);
                 self.core.handle(now, Event::Replication(LinkEvent::Truncate { to, term: None }), actions);
             }
+            store::Event::Compared(result) => self.core.handle(now, Completed::Comparison(result).into(), actions),
             store::Event::QuarantineFailed(error) => {
                 self.core.ha.mark_diverged(
                     &self.core.context,
@@ -532,6 +534,7 @@ impl Machine {
             Action::DeleteTopic { topic } => self.store.delete_topic(&topic),
             Action::DeleteExpiredFiles(CleanupTarget::Log) => self.store.request_expired_deletion(),
             Action::DeleteExpiredFiles(CleanupTarget::Queues) => self.store.request_queue_cleanup(),
+            Action::CompareLog { copy, truncations } => self.store.compare(copy, truncations),
             Action::FlushLog => self.store.request_flush(),
             Action::BecomeFollower => self.store.follow_master(),
             Action::Commit { end } => self.store.commit(end),

@@ -2,6 +2,7 @@
 //! `brokerName`.
 //!
 //! - `replication/` replicates the commit log, in every mode.
+//! - `repair/` fetches damaged records from the other replicas, in every mode.
 //! - `slave_sync/` copies topics, groups and offsets to a slave.
 //! - `acting_master/` applies when the role comes from the configuration. It implements the pre-online phase, in which
 //!   a starting broker catches up with its group, and the role of a slave that stands in for its master.
@@ -21,6 +22,7 @@ pub mod acting_master;
 pub mod controller_mode;
 pub mod dledger;
 pub mod member_group;
+pub(crate) mod repair;
 pub mod replication;
 pub mod slave_sync;
 pub mod state_error;
@@ -33,6 +35,7 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::quorum::ReplicatedLog;
 use acting_master::GroupState;
 use controller_mode::Replica;
+use repair::handler::Repair;
 use replication::catch_up::CatchUp;
 use replication::queue_ends::QueueEndsFetcher;
 use replication::slaves_ahead::SlavesAhead;
@@ -57,6 +60,8 @@ pub struct HaState {
     pub(super) slaves_ahead: SlavesAhead,
     /// Fetches the max offsets ("ends") of queues whose messages expired before this replica could receive them.
     pub(super) queue_ends_fetcher: QueueEndsFetcher,
+    /// Repairs and verifies the commit log.
+    pub(super) repair: Repair,
     /// When the leader of a DLedger group may append the next consumer offset record.
     pub(super) next_offsets_record_at: Moment,
     /// Set while a DLedger member is shutting down.

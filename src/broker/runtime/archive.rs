@@ -1,6 +1,5 @@
 //! What the brokers of a container share for their archives, and the requests that one replica's archive sends to another.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -9,16 +8,14 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::replicas::registered_replicas;
 use super::startup::NameServers;
 use crate::broker::ha::upstream::MasterAddresses;
 use crate::config::{ArchiveOptions, Broker};
 use crate::env::{Bucket, WaitingThreads};
-use crate::protocol::body::route::BrokerMemberGroupBody;
-use crate::protocol::codes::{own, request, response};
+use crate::protocol::codes::{own, response};
 use crate::protocol::command::Command;
-use crate::protocol::headers::namesrv::BrokerMemberGroupRequest;
 use crate::protocol::ids::BrokerIdentity;
-use crate::protocol::json;
 use crate::remoting::Client;
 use crate::store::stored_archive::bucket_dir;
 use crate::store::{ArchiveAccess, ArchiveCache, ArchivePeer, ArchivePeers, PeerRequest};
@@ -108,15 +105,6 @@ impl RemotePeers {
     fn peer(&self, address: &str) -> Arc<dyn ArchivePeer> {
         Arc::new(RemotePeer { caller: self.brokers.clone(), address: address.to_owned() })
     }
-
-    fn members_at(&self, name_server: &str) -> Option<BTreeMap<i64, String>> {
-        let mut command = Command { code: request::GET_BROKER_MEMBER_GROUP, ..Command::default() };
-        let header =
-            BrokerMemberGroupRequest { cluster_name: &self.identity.cluster, broker_name: &self.identity.name };
-        header.encode(&mut command.ext);
-        let body = self.name_server_caller.call(name_server, command).ok()?;
-        Some(json::from_java::<BrokerMemberGroupBody>(&body).ok()?.broker_member_group.broker_addrs)
-    }
 }
 
 impl ArchivePeers for RemotePeers {
@@ -124,12 +112,11 @@ impl ArchivePeers for RemotePeers {
         self.upstream.borrow().address.as_deref().map(|address| self.peer(address))
     }
 
-    /// Asks the NameServers, because only a broker with `enableSlaveActingMaster` keeps a list of its group.
     fn others(&self) -> Vec<Arc<dyn ArchivePeer>> {
         let name_servers = (self.name_servers)();
-        let groups = name_servers.iter().filter_map(|name_server| self.members_at(name_server));
-        let addresses: BTreeSet<_> = groups.flat_map(BTreeMap::into_values).collect();
-        addresses.iter().filter(|address| **address != self.own_address).map(|address| self.peer(address)).collect()
+        let Caller { client, runtime, stop } = &self.name_server_caller;
+        let lookup = registered_replicas(client, &name_servers, &self.identity, &self.own_address);
+        runtime.block_on(stop.run_until_cancelled(lookup)).iter().flatten().map(|address| self.peer(address)).collect()
     }
 
     fn cancel(&self) {

@@ -15,5 +15,6 @@ pub mod handle;
 pub(crate) mod inventory;
 pub(crate) mod live_settings;
 pub(crate) mod readers;
+mod replicas;
 pub(crate) mod replication_tasks;
 pub(crate) mod startup;

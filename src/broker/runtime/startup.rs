@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::broker::ha::repair::handler::java_history_end;
 use crate::config::{Broker, Dledger, Role};
 use crate::env::{Device, Disk, Env, JobLength, Panicked, PoolShare, TaskKind, is_disk_full, mailbox};
 use crate::protocol::ha::Epoch;
@@ -345,22 +346,14 @@ pub fn open_with_archive(
     } else if let Some(mode) = &config.controller_mode {
         controller_mode::forget_starts_if_copied(&**disk, config, mode)?;
     }
+    let (slaves, awaited_slaves) = load_slaves(config, &**disk)?;
     let options = store::Options {
         commit_offset_source,
-        // A Controller may elect a replica that lacks committed data, so this store may have to truncate such data.
-        may_truncate_committed: config.controller_mode.is_some(),
-        is_resyncing: needs_resync(&**disk, config),
         owner: Some((store_owner, seed)),
-        timers: Some(config.timers.clone()).filter(|timers| timers.enabled),
-        open_files_max: config.limits.open_files,
         archive,
-        archive_times: config.archive_times,
-        drops_unarchived_on_full_disk: config.archive.drops_on_full_disk,
-        writes_checksums: config.writes_checksums(),
-        jitter: seed.to_le_bytes()[0],
-        ..store::Options::new(config.store.clone(), config.delay_levels.clone())
+        has_replicas: config.uses_elections() || is_slave || !slaves.ids.is_empty(),
+        ..store_options(config, &**disk, seed)
     };
-    let (slaves, awaited_slaves) = load_slaves(config, &**disk)?;
     let mut store = Store::open(options, Arc::clone(disk), now, progress)?;
     store.set_space_limits(SpaceLimits::of(config));
     let starts_as_master = !is_slave && !always_starts_pre_online(config) && awaited_slaves.is_none();
@@ -409,6 +402,23 @@ pub fn open_with_archive(
         core.ha.controller_replica = Some(Box::new(Replica::new((config, mode), saved, now.steady)));
     }
     Ok((store, core))
+}
+
+fn store_options(config: &Broker, disk: &dyn Disk, seed: u64) -> store::Options {
+    store::Options {
+        // A Controller may elect a replica that lacks committed data, so this store may have to truncate such data.
+        may_truncate_committed: config.controller_mode.is_some(),
+        is_resyncing: needs_resync(disk, config),
+        timers: Some(config.timers.clone()).filter(|timers| timers.enabled),
+        open_files_max: config.limits.open_files,
+        archive_times: config.archive_times,
+        drops_unarchived_on_full_disk: config.archive.drops_on_full_disk,
+        writes_checksums: config.writes_checksums(),
+        // An unreadable epoch file is reported later, unless a resync removes it.
+        java_history_end: java_history_end(config, &read_epochs(config, disk).unwrap_or_default()),
+        jitter: seed.to_le_bytes()[0],
+        ..store::Options::new(config.store.clone(), config.delay_levels.clone())
+    }
 }
 
 /// In DLedger and Controller mode, the store tracks the offset up to which the group has committed the log. The store's
@@ -541,19 +551,7 @@ fn load_epochs(
     let path = config.epoch_file();
     let to_error = |reason: String| StartError::EpochOrSlavesFile { path: path.display().to_string(), reason };
     let backup = path.with_added_extension("bak");
-    let read = |path: &Path| match disk.exists(path) {
-        false => Ok(None),
-        true => {
-            let content = disk.read(path).map_err(|error| to_error(error.to_string()))?;
-            Epochs::from_file(&String::from_utf8_lossy(&content)).map(Some).map_err(|error| to_error(error.to_string()))
-        }
-    };
-    let mut epochs = match read(&path) {
-        Ok(Some(epochs)) => epochs,
-        Ok(None) => read(&backup)?.unwrap_or_default(),
-        // mqcontainer replaces this file atomically, but Java does not and may leave it incomplete.
-        Err(error) => read(&backup)?.ok_or(error)?,
-    };
+    let mut epochs = read_epochs(config, disk)?;
     let (log_start, log_end) = store.view().log_range();
     // Drop epochs that start beyond the end of the log, because their data was lost.
     epochs.truncate(log_end + 1);
@@ -575,6 +573,25 @@ fn load_epochs(
         }
     }
     Ok((epochs, false))
+}
+
+fn read_epochs(config: &Broker, disk: &dyn Disk) -> Result<Epochs, StartError> {
+    let path = config.epoch_file();
+    let to_error = |reason: String| StartError::EpochOrSlavesFile { path: path.display().to_string(), reason };
+    let backup = path.with_added_extension("bak");
+    let read = |path: &Path| match disk.exists(path) {
+        false => Ok(None),
+        true => {
+            let content = disk.read(path).map_err(|error| to_error(error.to_string()))?;
+            Epochs::from_file(&String::from_utf8_lossy(&content)).map(Some).map_err(|error| to_error(error.to_string()))
+        }
+    };
+    Ok(match read(&path) {
+        Ok(Some(epochs)) => epochs,
+        Ok(None) => read(&backup)?.unwrap_or_default(),
+        // mqcontainer replaces this file atomically, but Java does not and may leave it incomplete.
+        Err(error) => read(&backup)?.ok_or(error)?,
+    })
 }
 
 #[cfg(test)]

@@ -140,8 +140,10 @@ impl UserService {
     pub(crate) fn require_super_user_if_needed(&self, command: &Command) -> Result<(), Error> {
         match command.code {
             request::UPDATE_BROKER_CONFIG => self.authorize_address_change(command),
-            // The request returns the messages of all topics. ACL 1.0 has already limited it to admin accounts.
-            own::READ_ARCHIVE if self.config.access.authenticates && !self.is_from_super_user(command) => {
+            // These return the messages of all topics. ACL 1.0 has already limited them to admin accounts.
+            own::READ_ARCHIVE | own::READ_LOG
+                if self.config.access.authenticates && !self.is_from_super_user(command) =>
+            {
                 Err(Error::SuperUserRequired)
             }
             _ => Ok(()),

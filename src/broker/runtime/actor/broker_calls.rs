@@ -12,6 +12,8 @@ use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
 use crate::broker::ha::acting_master::escape::EscapeRequest;
 use crate::broker::ha::upstream::MasterAddresses;
+use crate::broker::runtime::replicas::registered_replicas;
+use crate::config::Broker;
 use crate::env::TaskKind;
 use crate::env::mailbox::oneshot;
 use crate::protocol::body::stats::KvTable;
@@ -60,6 +62,23 @@ impl ActorHost {
             // The send fails only if the actor has ended and no longer needs the result.
             let _send_result =
                 task_result_sender.send(TaskResult::Event(Event::CallCompleted { then, response })).await;
+        };
+        drop(self.resources.env.tasks.spawn(TaskKind::RemoteCall, &self.resources.broker_label, task));
+    }
+
+    /// Always ends in an `Event::ReplicasFound`.
+    pub(super) fn find_replicas(&self, config: &Broker) {
+        let client = self.resources.peers.namesrv_and_controller_client.clone();
+        let name_servers = (self.resources.peers.name_servers)();
+        let upstream = self.resources.replication.upstream.borrow().address.clone();
+        let identity = config.identity.clone();
+        let own_address = config.client_endpoint();
+        let task_result_sender = self.resources.task_result_sender.clone();
+        let task = async move {
+            let mut addresses = registered_replicas(&client, &name_servers, &identity, &own_address).await;
+            addresses.extend(upstream.filter(|address| *address != own_address));
+            let event = Event::ReplicasFound(addresses.into_iter().collect());
+            let _send_result = task_result_sender.send(TaskResult::Event(event)).await;
         };
         drop(self.resources.env.tasks.spawn(TaskKind::RemoteCall, &self.resources.broker_label, task));
     }

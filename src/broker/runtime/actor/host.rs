@@ -119,6 +119,7 @@ impl Host for ActorHost {
             Action::CallPeer { address, command, timeout_millis, then } => {
                 self.call_member_or_controller(Some(address), command, timeout_millis, then);
             }
+            Action::FindReplicas => self.find_replicas(&core.context.config),
             Action::CallUpstream { command, then } => self.call_upstream(command, then),
             Action::ForwardToMaster { command, reply_to } => self.forward_to_master(command, reply_to),
             Action::Escape { message, write_queue_count, then } => self.escape(*message, write_queue_count, then),
@@ -136,6 +137,7 @@ impl Host for ActorHost {
             | Action::DeleteExpiredFiles(_)
             | Action::BecomeFollower
             | Action::FlushLog
+            | Action::CompareLog { .. }
             | Action::Commit { .. }
             | Action::AdoptQueueEnds { .. }
             | Action::ClearQueueEnds

@@ -41,6 +41,7 @@ impl Core {
     pub(crate) fn on_replication(&mut self, now: Millis, link_event: LinkEvent, actions: &mut Vec<Action>) {
         match link_event {
             LinkEvent::SlaveHandshake { slave, address, end } => {
+                self.ha.repair.on_slave_handshake(slave, address.as_deref());
                 self.ha.query_slave_log(&self.context, slave, address.as_deref(), actions);
                 self.ha.on_slave_handshake(&self.context, slave, address, end);
                 self.ha.check_handshake_for_divergence(&self.context, slave, end);
@@ -77,19 +78,8 @@ impl Core {
                     on_master_online(&mut self.consumer_state, &self.context, actions);
                 }
             }
-            // Reconnection is retried many times, so log above debug level only when an established link is lost.
             LinkEvent::LeaderDisconnected { leader, reason, leader_changed } => {
-                match self.ha.links.leader_address.take() {
-                    Some(_) if leader_changed || self.ha.links.shutdown_deadline.is_some() => {
-                        tracing::info!(broker = %self.context.label, leader, reason, "stopped replicating from the leader");
-                    }
-                    Some(_) if !self.ha.links.is_behind_retention => {
-                        tracing::warn!(broker = %self.context.label, leader, reason, "lost the replication link to the leader")
-                    }
-                    _ => {
-                        tracing::debug!(broker = %self.context.label, leader, reason, "cannot replicate from the leader yet")
-                    }
-                }
+                self.ha.on_leader_disconnected(&self.context, &leader, &reason, leader_changed)
             }
             LinkEvent::AdoptEpochs { term, .. } if !self.ha.is_following_in(term) => {}
             LinkEvent::AdoptEpochs { epochs, term } if self.ha.may_adopt_epochs() => {
@@ -121,6 +111,7 @@ impl Core {
             }
             LinkEvent::Truncate { to, .. } => {
                 self.ha.log.epoch_log.truncate(to);
+                self.ha.repair.schedule.on_truncated(to);
                 // Discard the POP state, because its offsets may now refer to different messages in the master's log.
                 self.pop.stop_service(&self.context, actions);
                 self.consumer_state.offsets.set_log_position(self.consumer_state.offsets.log_position().min(Some(to)));
@@ -171,6 +162,7 @@ impl HaState {
     fn on_leader_connected(&mut self, context: &BrokerContext, now: Millis, leader: String, dialect: Dialect) {
         // `Dialect::Ours` is mqcontainer's replication protocol. Unlike Java's, it carries epochs.
         let has_epochs = dialect == Dialect::Ours;
+        self.repair.has_java_leader = !has_epochs;
         if !self.links.is_behind_retention {
             tracing::info!(broker = %context.label, leader, has_epochs, "replicating from the leader");
         }
@@ -181,6 +173,21 @@ impl HaState {
             self.links.divergence_reason = None;
         }
         self.record_contact(now);
+    }
+
+    fn on_leader_disconnected(&mut self, context: &BrokerContext, leader: &str, reason: &str, leader_changed: bool) {
+        // Reconnection is retried many times, so log above debug level only when an established link is lost.
+        match self.links.leader_address.take() {
+            Some(_) if leader_changed || self.links.shutdown_deadline.is_some() => {
+                tracing::info!(broker = %context.label, leader, reason, "stopped replicating from the leader");
+            }
+            Some(_) if !self.links.is_behind_retention => {
+                tracing::warn!(broker = %context.label, leader, reason, "lost the replication link to the leader")
+            }
+            _ => {
+                tracing::debug!(broker = %context.label, leader, reason, "cannot replicate from the leader yet")
+            }
+        }
     }
 
     /// Handles the start of the master's log, as polled by a slave that makes no progress. A statically configured
