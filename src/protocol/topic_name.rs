@@ -155,6 +155,21 @@ pub fn has_legal_characters(name: &str) -> bool {
     name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'%' | b'|' | b'-' | b'_'))
 }
 
+/// Returns whether a topic holds the broker's own small records, as opposed to clients' messages or copies of them.
+pub(crate) fn holds_control_records(topic: &str) -> bool {
+    let topics = [
+        DLEDGER_EPOCH,
+        DLEDGER_TABLES,
+        DLEDGER_OFFSETS,
+        TOPIC_TOMBSTONES,
+        TOPIC_FLOORS,
+        LITE_JOURNAL,
+        TIMER_PROGRESS,
+        TRANSACTION_OP_HALF,
+    ];
+    topics.contains(&topic) || topic.starts_with(REVIVE_LOG_PREFIX)
+}
+
 /// Checks a topic (`TopicValidator.validateTopic`).
 ///
 /// # Errors

@@ -63,18 +63,25 @@ impl AfterAppend {
             // A tombstone marks the deletion of a topic. The lite journal records the lifecycle of lite topics.
             AfterAppend::Tombstones { .. } | AfterAppend::LiteJournal => Priority::Essential,
             AfterAppend::Pop(append) if append.is_allowed_on_full_disk() => Priority::Essential,
-            AfterAppend::Transaction(append) if append.is_copy_forward() => Priority::Essential,
+            AfterAppend::Transaction(append) if append.is_copy_forward() || append.has_only_op_records() => {
+                Priority::Essential
+            }
             // This is a delayed message that is copied forward as a timer message.
             AfterAppend::Delayed { topic, .. } if **topic == *WHEEL_TIMER => Priority::Essential,
             AfterAppend::Transaction(_) | AfterAppend::Delayed { .. } | AfterAppend::Recall { .. } => {
                 Priority::PendingWork
             }
-            // These are a DLedger leader's first record of a term and its consumer offsets. The leader needs both in
-            // order to complete accepted work, so they have the same priority as that work.
-            AfterAppend::TermMarker { .. } | AfterAppend::Offsets { .. } => Priority::PendingWork,
+            // Without these, a group has no leader, forgets its consumers' progress, and can neither admit a new consumer
+            // group nor delete a topic.
+            AfterAppend::TermMarker { .. } | AfterAppend::Offsets { .. } | AfterAppend::MetadataChange { .. } => {
+                Priority::Essential
+            }
             // A floor may be the only way to free a disk that the archive has filled.
             AfterAppend::Floor(_) => Priority::Essential,
-            _ => Priority::Send,
+            AfterAppend::Send(_)
+            | AfterAppend::ReplyMessage { .. }
+            | AfterAppend::SendBack { .. }
+            | AfterAppend::Pop(_) => Priority::Send,
         }
     }
 }

@@ -165,6 +165,11 @@ impl TransactionWrite {
         self.request_id.is_none() && matches!(self.kind, WriteKind::Copy { sends_check: false, .. })
     }
 
+    /// Returns whether the append only marks transactions as ended, and stores no message.
+    pub(crate) fn has_only_op_records(&self) -> bool {
+        matches!(self.kind, WriteKind::Rollback { .. } | WriteKind::OpRecordOnly)
+    }
+
     /// Returns whether the append gives up a transaction after too many check-backs.
     #[must_use]
     pub fn is_give_up(&self) -> bool {

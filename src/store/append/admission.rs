@@ -3,14 +3,17 @@
 //!
 //! An append has one of three priorities. `Send` (a new message) is allowed until the log reaches the position
 //! `send_limit_offset` or the disk is marked as full. `PendingWork` (work that the broker has already accepted, such as
-//! the delivery of a delayed message) is allowed until `pending_work_limit_offset`. `Essential` (such as a write that
-//! lets retention delete a file) is always allowed.
+//! the delivery of a delayed message) is allowed until `pending_work_limit_offset`. `Essential` (the broker's own
+//! records, and writes that let retention delete a file) is always allowed.
+//!
+//! A follower does not know the priorities of its leader's records. It treats all messages as pending work, and
+//! recognizes the broker's own records by their topics.
 
 use super::AppendTarget;
 use super::message::AppendItem;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::properties::{self, key};
-use crate::protocol::record::NewRecord;
+use crate::protocol::record::{BodyCrc, NewRecord, records};
 use crate::protocol::topic_name;
 use crate::store::consume_queue::lmq;
 use crate::store::disk_space::limits::{ByteLimits, Priority, QueueLimits};
@@ -27,6 +30,8 @@ pub(crate) struct AppendLimits {
     pub(crate) queue_limits: QueueLimits,
     /// Whether the last disk usage check left no inodes for new queues.
     pub(crate) lacks_inodes: bool,
+    /// The bytes of messages that a follower has accepted since it reached its limit.
+    replicated_beyond_limit: u64,
 }
 
 impl AppendLimits {
@@ -68,6 +73,25 @@ impl AppendLimits {
                 return Err(AppendError::DiskFull(format!("{reason}, and the message needs a new queue")));
             }
         }
+        Ok(())
+    }
+
+    /// Checks whether a follower may write `chunk`, which holds whole records, at log offset `position`.
+    pub(crate) fn admit_replicated(&mut self, position: PhysicalOffset, chunk: &[u8]) -> Result<(), AppendError> {
+        let is_at_limit = position >= self.byte_limits.pending_work_limit_offset;
+        let Some(reason) = self.disk_full_reason.as_ref().filter(|_| is_at_limit) else {
+            self.replicated_beyond_limit = 0;
+            return Ok(());
+        };
+        let message_bytes: u64 = records(chunk, BodyCrc::Trust)
+            .flatten()
+            .filter(|record| !topic_name::holds_control_records(record.topic))
+            .map(|record| record.bytes.len() as u64)
+            .sum();
+        if message_bytes > 0 && self.replicated_beyond_limit >= self.byte_limits.in_flight_allowance {
+            return Err(AppendError::DiskFull(reason.clone()));
+        }
+        self.replicated_beyond_limit += message_bytes;
         Ok(())
     }
 }

@@ -42,6 +42,9 @@ const MIN_FREE_PERCENT_OF_FILE: u64 = 150;
 /// copies forward.
 const FOLLOWER_HEADROOM_DIVISOR: u64 = 4;
 
+/// A follower at its limit still accepts messages for 1/50 of the free space (`ByteLimits::in_flight_allowance`).
+const IN_FLIGHT_ALLOWANCE_DIVISOR: u64 = 50;
+
 /// A new queue needs a directory for its topic, one for itself, and a file.
 const INODES_PER_QUEUE: u64 = 3;
 
@@ -57,7 +60,7 @@ pub enum Priority {
     Send,
     /// A write that finishes accepted work, such as a transaction commit or the delivery of a delayed message.
     PendingWork,
-    /// A write that lets retention delete a file, or lets consumers make progress.
+    /// One of the broker's own records, or a write that lets retention delete a file.
     Essential,
 }
 
@@ -79,6 +82,9 @@ pub(crate) struct ByteLimits {
     /// Pending work may be written up to this position, even if sends are rejected. On a follower, the limit applies to
     /// replicated data.
     pub(crate) pending_work_limit_offset: PhysicalOffset,
+    /// The bytes of messages that a follower accepts beyond that position, in total. Its leader may have reached the same
+    /// limit with messages in flight, which would otherwise hold up all later elections and consumer offsets.
+    pub(crate) in_flight_allowance: u64,
     /// The next disk usage check is due when the log reaches this position, if not earlier.
     pub(crate) disk_check_offset: PhysicalOffset,
 }
@@ -91,6 +97,7 @@ impl Default for ByteLimits {
             send_limit_offset: unlimited,
             send_limit: SendLimit::Disk(Standing::Unshared),
             pending_work_limit_offset: PhysicalOffset(0),
+            in_flight_allowance: 0,
             disk_check_offset: unlimited,
         }
     }
@@ -213,6 +220,8 @@ impl LogDisk {
             send_limit_offset: position_leaving_free(self.free_after_sends().saturating_sub(1)),
             send_limit: SendLimit::Disk(self.standing),
             pending_work_limit_offset,
+            // The free space is capped, because the full disk may be that of the consume queues.
+            in_flight_allowance: self.space.available.min(self.free_above_warning(0)) / IN_FLIGHT_ALLOWANCE_DIVISOR,
             disk_check_offset: if pending_work_limit_offset > self.log_end {
                 disk_check_offset.min(pending_work_limit_offset)
             } else {

@@ -67,15 +67,7 @@ impl Store {
             Role::Following { promotion: Promotion::NotRequested, .. } if self.is_truncating() => {
                 Some(AppendError::Busy)
             }
-            Role::Following { promotion: Promotion::NotRequested, .. } => self.write_rejection().or_else(|| {
-                // Accept the master's data even above `diskSpaceWarningLevelRatio`, because the replica may need that
-                // data to free space. Retention keeps a file while it holds pending messages, such as timers. They stay
-                // pending until the master delivers them or copies them to the end of its log, and the replica receives
-                // the resulting records. The limit here is therefore `pending_work_limit_offset`, the higher one for
-                // finishing accepted work.
-                let is_admitted = self.written() < self.admission.byte_limits.pending_work_limit_offset;
-                self.admission.disk_full_reason.clone().filter(|_| !is_admitted).map(AppendError::DiskFull)
-            }),
+            Role::Following { promotion: Promotion::NotRequested, .. } => self.write_rejection(),
             Role::Following { .. } | Role::Leading { .. } => Some(AppendError::NotFollowing),
         }
     }
@@ -124,6 +116,7 @@ impl Store {
     }
 
     fn write_chunk(&mut self, chunk: ReplicatedChunk, now: Millis) -> Result<(), AppendError> {
+        self.admission.admit_replicated(chunk.start, &chunk.bytes)?;
         if let Err(error) = self.writer.append_replicated(&self.shared.log, &chunk) {
             return Err(self.on_write_failed(&error));
         }

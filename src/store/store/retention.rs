@@ -192,10 +192,11 @@ impl Store {
         // - `MustProceed`: a file is still pinned after all pending work was copied forward. Deliveries may then also
         //   use the space that is reserved for such copies.
         // - `Waits`: deliveries would free no space.
-        let can_reclaim_old_records = disk.is_leader && retention.clean_forcibly && !decision.is_queue_disk_full();
+        // A follower proceeds in any case, because its leader may need it to confirm the records that follow.
+        let may_proceed = (retention.clean_forcibly || !disk.is_leader) && !decision.is_queue_disk_full();
         let mut limits = disk.limits(match first_pinned_file_end {
             Some(_) if disk.is_leader && !is_copying => PendingWorkPolicy::MustProceed,
-            None if !can_reclaim_old_records => PendingWorkPolicy::Waits,
+            None if !may_proceed => PendingWorkPolicy::Waits,
             _ => PendingWorkPolicy::Proceeds,
         });
         let is_far_above_size =
