@@ -32,6 +32,7 @@ const STORE: &str = "changes a setting on which the existing store depends";
 const RISKS: &[(&str, When, &str)] = &[
     ("fileReservedTime", When::Lowered, DELETES),
     ("limits.max_store_size", When::LimitLowered, DELETES_OR_REFUSES),
+    ("limits.disk_pool", When::Changed, DELETES_OR_REFUSES),
     ("replicasPerDiskPartition", When::Raised, DELETES),
     ("diskMaxUsedSpaceRatio", When::Lowered, DELETES),
     ("diskSpaceCleanForciblyRatio", When::Lowered, DELETES),

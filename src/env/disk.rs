@@ -70,6 +70,43 @@ pub fn is_disk_full(error: &io::Error) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeviceId(pub u64);
 
+/// Identifies a pool of space: a file system with all its subvolumes, or a directory tree with a quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PoolId {
+    /// The device of the file system.
+    pub device: DeviceId,
+    /// Distinguishes the pools of one file system.
+    pub part: u64,
+}
+
+impl PoolId {
+    /// Returns the id of a device's only pool.
+    #[must_use]
+    pub fn whole(device: DeviceId) -> PoolId {
+        PoolId { device, part: 0 }
+    }
+}
+
+/// When [`Disk::space`] reports the space of a deleted file as free.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Freeing {
+    /// As soon as the file is deleted.
+    AtOnce,
+    /// After the file system's next commit, which [`Volume::sync`] forces.
+    AfterSync,
+    /// Within about this time, which no call shortens.
+    Within(std::time::Duration),
+}
+
+/// The space on which a directory draws.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SpacePool {
+    /// Equal for two directories if a deletion in one makes room in the other.
+    pub id: PoolId,
+    /// When a deletion shows.
+    pub freeing: Freeing,
+}
+
 /// Keeps a lock file locked until dropped.
 pub trait LockGuard: Send + Sync {}
 
@@ -167,6 +204,11 @@ pub trait Disk: Send + Sync {
 
     /// The device that holds the path.
     fn device(&self, path: &Path) -> io::Result<DeviceId>;
+
+    /// The pool of space that holds the path. The default is the whole device.
+    fn pool(&self, path: &Path) -> io::Result<SpacePool> {
+        Ok(SpacePool { id: PoolId::whole(self.device(path)?), freeing: Freeing::AtOnce })
+    }
 
     /// Returns the inode number of a file or directory. It is the same through any link or mount, and differs for a
     /// copy. An in-memory disk has neither links nor copies, so the default is 0.

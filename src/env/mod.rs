@@ -34,6 +34,7 @@ mod private_files;
 mod rotated_file;
 mod server_status;
 mod signals;
+mod space_pool;
 mod stream;
 mod system_disk;
 mod systemd;
@@ -52,7 +53,10 @@ pub use calendar::{local_day, local_hour, local_timestamp};
 pub use child_process::{ChildPriority, ChildProcess, TemporaryDir, claim_port, raise_file_limit};
 pub(crate) use clock::sleep_or_pending;
 pub use clock::{Clock, SystemClock};
-pub use disk::{DeviceId, DirEntry, Disk, DiskSpace, File, Inodes, LockGuard, OpenMode, Volume, is_disk_full};
+pub use disk::{
+    DeviceId, DirEntry, Disk, DiskSpace, File, Freeing, Inodes, LockGuard, OpenMode, PoolId, SpacePool, Volume,
+    is_disk_full,
+};
 pub use entropy::{Entropy, SystemEntropy};
 pub use fd_usage::FdUsage;
 pub use home_dir::{is_same_file, passwd_home};

@@ -12,7 +12,7 @@ use std::time::UNIX_EPOCH;
 
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, SeekFrom};
 
-use super::disk::{DeviceId, DirEntry, Disk, DiskSpace, File, Inodes, LockGuard, OpenMode, Volume};
+use super::disk::{DeviceId, DirEntry, Disk, DiskSpace, File, Inodes, LockGuard, OpenMode, SpacePool, Volume};
 use super::unit_sandbox::explain_read_error;
 
 /// A directory that listings omit. Every ext file system has one at its mount point, which may be any directory of a
@@ -250,6 +250,10 @@ impl Disk for SystemDisk {
 
     fn device(&self, path: &Path) -> io::Result<DeviceId> {
         Ok(DeviceId(fs::metadata(path)?.dev()))
+    }
+
+    fn pool(&self, path: &Path) -> io::Result<SpacePool> {
+        super::space_pool::detect(path)
     }
 
     fn inode(&self, path: &Path) -> io::Result<u64> {

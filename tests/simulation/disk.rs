@@ -19,7 +19,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use crate::support::rng::SeededRng;
-use mqcontainer::env::{DeviceId, DirEntry, Disk, DiskSpace, File, Inodes, LockGuard, OpenMode, Volume};
+use mqcontainer::env::{
+    DeviceId, DirEntry, Disk, DiskSpace, File, Freeing, Inodes, LockGuard, OpenMode, PoolId, SpacePool, Volume,
+};
 use mqcontainer::protocol::record::RecordHeader;
 
 const SECTOR_BYTES: usize = 512;
@@ -76,6 +78,11 @@ struct State {
     used_ratio: Option<f64>,
     /// A directory that is mounted from a separate disk, and the used fraction of that disk.
     separate_mount: Option<(PathBuf, f64)>,
+    freeing: Freeing,
+    /// The sectors of deleted files that a disk of a fixed size still reports as used.
+    sectors_being_freed: usize,
+    /// The directories whose pool is not their whole device.
+    pools: BTreeMap<PathBuf, PoolId>,
     syncs_to_fail: usize,
     writes_to_fail: usize,
     syncs: u64,
@@ -129,6 +136,9 @@ impl SimDisk {
             inodes_max: None,
             used_ratio: None,
             separate_mount: None,
+            freeing: Freeing::AtOnce,
+            sectors_being_freed: 0,
+            pools: BTreeMap::new(),
             syncs_to_fail: 0,
             writes_to_fail: 0,
             syncs: 0,
@@ -234,6 +244,20 @@ impl SimDisk {
     /// Mounts `dir` from a separate disk, of which the fraction `used` is in use.
     pub fn mount_separately(&self, dir: &Path, used: f64) {
         self.lock_state().separate_mount = Some((dir.to_owned(), used));
+    }
+
+    /// Makes the disk report that `dir` is in this pool.
+    pub fn set_pool(&self, dir: &Path, pool: PoolId) {
+        self.lock_state().pools.insert(dir.to_owned(), pool);
+    }
+
+    /// Sets when the space of deleted files shows. With `Freeing::Within`, that is at `finish_freeing`.
+    pub fn set_freeing(&self, freeing: Freeing) {
+        self.lock_state().freeing = freeing;
+    }
+
+    pub fn finish_freeing(&self) {
+        self.lock_state().sectors_being_freed = 0;
     }
 
     /// Sets the modification time of a file.
@@ -543,6 +567,9 @@ impl Disk for SimDisk {
         // The file's space is freed. The inode is kept, because a power loss may restore its name.
         let freed = state.inodes.get(&inode).map_or(0, |inode| inode.used.len());
         state.capacity_sectors = state.capacity_sectors.saturating_add(freed);
+        if state.freeing != Freeing::AtOnce {
+            state.sectors_being_freed += freed;
+        }
         Ok(())
     }
 
@@ -643,7 +670,7 @@ impl Disk for SimDisk {
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         let state = self.lock_state();
         if let Some(size) = state.size_sectors {
-            let available = size.saturating_sub(state.sectors_in_named_files());
+            let available = size.saturating_sub(state.sectors_in_named_files() + state.sectors_being_freed);
             return Ok(DiskSpace { total: (size * SECTOR_BYTES) as u64, available: (available * SECTOR_BYTES) as u64 });
         }
         let total = 1 << 40;
@@ -661,6 +688,13 @@ impl Disk for SimDisk {
     fn device(&self, path: &Path) -> io::Result<DeviceId> {
         let is_separate_mount = self.lock_state().separate_mount.as_ref().is_some_and(|(dir, _)| path.starts_with(dir));
         Ok(DeviceId(if is_separate_mount { 2 } else { 1 }))
+    }
+
+    fn pool(&self, path: &Path) -> io::Result<SpacePool> {
+        let whole = PoolId::whole(self.device(path)?);
+        let state = self.lock_state();
+        let id = state.pools.iter().find(|(dir, _)| path.starts_with(dir)).map_or(whole, |(_, id)| *id);
+        Ok(SpacePool { id, freeing: state.freeing })
     }
 
     fn boot_id(&self) -> Option<String> {
@@ -716,6 +750,9 @@ impl Volume for SimVolume {
         if state.volume_syncs_to_fail > 0 {
             state.volume_syncs_to_fail -= 1;
             return Err(io::Error::from_raw_os_error(EIO));
+        }
+        if state.freeing == Freeing::AfterSync {
+            state.sectors_being_freed = 0;
         }
         // An injected fsync failure may also hit a file that has no pending changes.
         let inodes: Vec<u64> = match state.syncs_to_fail {

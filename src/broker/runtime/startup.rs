@@ -356,6 +356,7 @@ pub fn open_with_archive(
     };
     let mut store = Store::open(options, Arc::clone(disk), now, progress)?;
     store.set_space_limits(SpaceLimits::of(config));
+    store.name_disk_pool(config.disk_pool());
     let starts_as_master = !is_slave && !always_starts_pre_online(config) && awaited_slaves.is_none();
     if !starts_as_master {
         store.follow_master();

@@ -121,6 +121,11 @@ impl Broker {
         Some(self.values.number("limits.max_store_size")).filter(|bytes| *bytes > 0)
     }
 
+    /// Returns `limits.disk_pool`, if it is set.
+    pub(crate) fn disk_pool(&self) -> Option<&str> {
+        Some(self.values.text("limits.disk_pool")).filter(|name| !name.is_empty())
+    }
+
     /// Returns `replicasPerDiskPartition`.
     pub(crate) fn brokers_per_disk(&self) -> u64 {
         self.values.number("replicasPerDiskPartition")

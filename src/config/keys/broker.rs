@@ -217,4 +217,11 @@ pub(super) const KEYS: &[Key] = &[
          broker deletes its oldest files, or refuses sends if cleanFileForciblyEnable is false.",
     )
     .reloadable(),
+    Key::new(
+        "limits.disk_pool",
+        Kind::Text,
+        "",
+        "A name for the space that holds the commit log, where it cannot be detected. Brokers with the same name divide \
+         that space, and brokers with different names do not.",
+    ),
 ];

@@ -60,7 +60,7 @@ pub use status::{ArchiveRequests, ArchiveStatus};
 
 use super::archive_cache::ArchiveCache;
 use super::floors::Floors;
-use crate::env::{DeviceId, Disk, DiskSpace};
+use crate::env::{Disk, DiskSpace, PoolId};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::retention::TopicRetention;
 use crate::store::files::file_names;
@@ -163,7 +163,7 @@ struct Knowledge {
     status: ArchiveStatus,
     room: ArchiveRoom,
     /// The file system of the directory, as the last step has found it.
-    directory_disk: Option<(DeviceId, DiskSpace)>,
+    directory_disk: Option<(PoolId, DiskSpace)>,
 }
 
 impl Knowledge {
@@ -232,7 +232,7 @@ impl Archive {
     }
 
     /// Returns the file system of the directory, once a step has measured it.
-    pub(super) fn directory_disk(&self) -> Option<(DeviceId, DiskSpace)> {
+    pub(super) fn directory_disk(&self) -> Option<(PoolId, DiskSpace)> {
         self.knowledge().directory_disk
     }
 
@@ -240,9 +240,9 @@ impl Archive {
     fn measure_directory_disk(&self, disk: &dyn Disk, dir: &Path) {
         if self.is_used()
             && !self.backend.has_bucket()
-            && let (Ok(device), Ok(space)) = (disk.device(dir), disk.space(dir))
+            && let (Ok(pool), Ok(space)) = (disk.pool(dir), disk.space(dir))
         {
-            self.knowledge().directory_disk = Some((device, space));
+            self.knowledge().directory_disk = Some((pool.id, space));
         }
     }
 

@@ -2,8 +2,9 @@
 //!
 //! `shares` divides a disk among the stores on it, which know each other through `neighbors`. `max_size` limits one store.
 //! `limits` converts the result into limits for appends. `reserve` holds back enough space for a broker to start on a full
-//! disk.
+//! disk. `late_freeing` corrects the measurements of file systems that report a deletion late.
 
+pub(super) mod late_freeing;
 pub(super) mod limits;
 pub(super) mod max_size;
 pub(super) mod neighbors;

@@ -1,4 +1,5 @@
-//! The table in which the stores of one container tell each other what they use of each file system.
+//! The table in which the stores of one container tell each other what they use of each pool of space, which
+//! usually is a file system (`env/space_pool.rs`).
 //!
 //! A store stays in the table when it is closed, because its files stay on the disk. Otherwise each restart of a large
 //! broker would make its neighbors delete their messages. A store never inspects another file system than its own, which
@@ -9,16 +10,32 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::shares::Occupant;
-use crate::env::{DeviceId, Disk};
+use crate::env::{Disk, PoolId};
 
 /// The number of closed stores that the table keeps. The files of further ones count as those of another program.
 const CLOSED_STORES_MAX: usize = 256;
 
-/// What one store has on each of its file systems.
+/// What one store has on each of its pools.
 #[derive(Clone, Debug)]
 pub(crate) struct Footprint {
-    pub(crate) log_device: DeviceId,
-    pub(crate) by_device: BTreeMap<DeviceId, Occupant>,
+    pub(crate) log_pool: PoolId,
+    /// `limits.disk_pool`, the operator's name for `log_pool`.
+    pub(crate) log_pool_name: Option<Arc<str>>,
+    pub(crate) by_pool: BTreeMap<PoolId, Occupant>,
+}
+
+impl Footprint {
+    fn name_of(&self, pool: PoolId) -> Option<&str> {
+        self.log_pool_name.as_deref().filter(|_| pool == self.log_pool)
+    }
+
+    /// Returns whether this store's `pool` is the `other` store's `other_pool`. The names decide if both have one.
+    fn is_same_pool(&self, pool: PoolId, other: &Footprint, other_pool: PoolId) -> bool {
+        match (self.name_of(pool), other.name_of(other_pool)) {
+            (Some(name), Some(other_name)) => name == other_name,
+            _ => pool == other_pool,
+        }
+    }
 }
 
 #[derive(Clone, Default)]
@@ -40,12 +57,15 @@ impl DiskShares {
     }
 
     /// Returns all stores but the one in `own_log_dir`, after forgetting the closed ones whose commit log has been
-    /// removed from `log_device`. Blocks on disk I/O.
-    pub(crate) fn neighbors(&self, disk: &dyn Disk, own_log_dir: &Path, log_device: DeviceId) -> Neighbors {
+    /// removed from `log_pool`. Blocks on disk I/O.
+    pub(crate) fn neighbors(&self, disk: &dyn Disk, own_log_dir: &Path, log_pool: PoolId) -> Neighbors {
         let mut entries = self.lock().clone();
-        entries.remove(own_log_dir);
+        let own = entries.remove(own_log_dir).and_then(|entry| entry.footprint);
         entries.retain(|dir, entry| {
-            let is_here = entry.footprint.as_ref().is_some_and(|footprint| footprint.log_device == log_device);
+            let is_here = entry.footprint.as_ref().is_some_and(|other| {
+                other.log_pool == log_pool
+                    || own.as_ref().is_some_and(|own| own.is_same_pool(log_pool, other, other.log_pool))
+            });
             let is_gone = entry.is_closed && is_here && !disk.exists(dir);
             if is_gone {
                 self.lock().retain(|other_dir, other| other_dir != dir || !other.is_closed);
@@ -64,8 +84,12 @@ impl DiskShares {
 pub(crate) struct Neighbors(Vec<Option<Footprint>>);
 
 impl Neighbors {
-    pub(crate) fn on(&self, device: DeviceId) -> Vec<Occupant> {
-        self.0.iter().flatten().filter_map(|footprint| footprint.by_device.get(&device).copied()).collect()
+    /// Returns what the other stores have in one `pool` of the store `own`.
+    pub(crate) fn on(&self, own: &Footprint, pool: PoolId) -> Vec<Occupant> {
+        let occupant = |other: &Footprint| {
+            other.by_pool.iter().find_map(|(id, occupant)| own.is_same_pool(pool, other, *id).then_some(*occupant))
+        };
+        self.0.iter().flatten().filter_map(occupant).collect()
     }
 
     pub(crate) fn unmeasured_count(&self) -> u64 {
@@ -97,8 +121,10 @@ impl Drop for Membership {
             entries.remove(&self.log_dir);
         } else if let Some(entry) = entries.get_mut(&self.log_dir) {
             entry.is_closed = true;
-            for occupant in entry.footprint.iter_mut().flat_map(|footprint| footprint.by_device.values_mut()) {
+            for occupant in entry.footprint.iter_mut().flat_map(|footprint| footprint.by_pool.values_mut()) {
                 occupant.reclaimable = 0;
+                // No further check would end the wait for this space.
+                occupant.used += std::mem::take(&mut occupant.being_freed);
             }
         }
     }

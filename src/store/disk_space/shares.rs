@@ -34,6 +34,8 @@ pub(crate) struct Occupant {
     pub(crate) used: u64,
     /// The part of `used` that forced cleaning may delete.
     pub(crate) reclaimable: u64,
+    /// What the store has deleted, but the file system still reports as used (`late_freeing.rs`).
+    pub(crate) being_freed: u64,
     pub(crate) limits: SpaceLimits,
     /// The store's `diskSpaceWarningLevelRatio`.
     pub(crate) warning_percent: u8,
@@ -92,7 +94,8 @@ pub(crate) struct Verdict {
 pub(crate) fn judge(disk: &SharedDisk, thresholds: Thresholds) -> Verdict {
     let Thresholds { forced_percent, warning_percent } = thresholds;
     let total = disk.space.total;
-    let used = total.saturating_sub(disk.space.available);
+    let being_freed: u64 = disk.neighbors.iter().chain([&disk.own]).map(|store| store.being_freed).sum();
+    let used = total.saturating_sub(disk.space.available).saturating_sub(being_freed);
     let excess = used.saturating_sub(level(total, forced_percent, 0));
     let division = Division::new(disk, used, level(total, forced_percent.min(warning_percent), 0));
     let standing = division.standing_of(&disk.own);
@@ -240,7 +243,7 @@ mod tests {
 
     /// A store that can delete all its files.
     fn store(used: u64) -> Occupant {
-        Occupant { used, reclaimable: used, limits: SpaceLimits::default(), warning_percent: 90 }
+        Occupant { used, reclaimable: used, being_freed: 0, limits: SpaceLimits::default(), warning_percent: 90 }
     }
 
     /// A store that is stopped, or has disabled forced cleaning.

@@ -41,7 +41,7 @@ pub(in crate::store) fn delete_segments(
     let dir = &store.commit_log;
     // The reserve file holds back disk space for emergencies. Saving the max offsets may use that space only if the log
     // files are on the same disk as the reserve. Deleting the log files then frees the space to recreate the reserve.
-    let is_log_on_reserve_disk = disk.device(dir).ok() == disk.device(&store.root).ok();
+    let is_log_on_reserve_disk = disk.pool(dir).ok() == disk.pool(&store.root).ok();
     match queues.ends_file.save_expired(disk, queues, is_log_on_reserve_disk.then(|| store.reserve()).as_deref()) {
         // Only the deletion can free the space for a second attempt.
         Err(error) if error.is_disk_full() => {}

@@ -8,13 +8,14 @@ use std::path::{Path, PathBuf};
 use super::policy::{self, SegmentInfo};
 use super::store_files::{self, DirSize, FileKind};
 use crate::config::StoreOptions;
-use crate::env::{DeviceId, Disk, DiskSpace, Inodes, OpenMode};
+use crate::env::{Disk, DiskSpace, Freeing, Inodes, OpenMode, PoolId, SpacePool};
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::topic_name::{SCHEDULE, TRANSACTION_HALF};
 use crate::store::archive::Archive;
 use crate::store::commit_log::segments::CommitLog;
 use crate::store::consume_queue::search::{EntryReader, Search};
 use crate::store::consume_queue::table::QueueTable;
+use crate::store::disk_space::late_freeing::commit_deletions;
 use crate::store::disk_space::neighbors::{DiskShares, Neighbors};
 use crate::store::disk_space::{Disks, reserve};
 use crate::store::error::Error;
@@ -46,6 +47,8 @@ pub(crate) struct DiskCheckInput {
     pub(crate) shares: DiskShares,
     /// Whether the sizes of the directories are due to be measured again.
     pub(crate) measures_dirs: bool,
+    /// Whether to sync a file system that otherwise reports deleted files as used.
+    pub(crate) commits_deletions: bool,
 }
 
 /// The result of a disk usage check.
@@ -55,10 +58,10 @@ pub(crate) struct DiskReport {
     pub(crate) segments: Vec<SegmentInfo>,
     /// The total and available space of the disks that hold the commit log and the consume queues.
     pub(crate) disks: Disks,
-    pub(crate) log_device: DeviceId,
-    pub(crate) queues_device: DeviceId,
+    pub(crate) log_pool: SpacePool,
+    pub(crate) queues_pool: SpacePool,
     /// The space of those two disks and of the archive directory's disk.
-    pub(crate) space_by_device: BTreeMap<DeviceId, DiskSpace>,
+    pub(crate) space_by_pool: BTreeMap<PoolId, DiskSpace>,
     pub(crate) neighbors: Neighbors,
     /// The directories other than the commit log and the archive, if this check has measured them.
     pub(crate) dir_sizes: Option<Vec<DirSize>>,
@@ -74,6 +77,13 @@ pub(crate) struct DiskReport {
     pub(crate) searched_pin: Option<PhysicalOffset>,
 }
 
+impl DiskReport {
+    /// Returns whether a sync could reveal more free space than this check has found.
+    pub(crate) fn may_count_deleted_files(&self) -> bool {
+        !self.input.commits_deletions && [self.log_pool.freeing, self.queues_pool.freeing].contains(&Freeing::AfterSync)
+    }
+}
+
 /// Measures disk and inode usage, and finds the oldest log positions that pending messages still need. Also creates the
 /// reserve file if it is missing. That file holds back a little space, so that the broker can start on a full disk.
 pub(crate) fn check_disk(
@@ -86,23 +96,29 @@ pub(crate) fn check_disk(
 ) -> Result<DiskReport, Error> {
     let (log_dir, queues_dir) = (&store.commit_log, &store.consume_queue());
     let space = |dir: &PathBuf| disk.space(dir).map_err(Error::io("measure", dir));
-    let device = |dir: &PathBuf| disk.device(dir).map_err(Error::io("inspect", dir));
+    let pool = |dir: &PathBuf| disk.pool(dir).map_err(Error::io("inspect", dir));
     let entries = disk.list(log_dir).map_err(Error::io("list", log_dir))?;
-    let log_device = device(log_dir)?;
-    let queues_device = device(queues_dir)?;
+    let log_pool = pool(log_dir)?;
+    let queues_pool = pool(queues_dir)?;
     // Read the neighbors' sizes before the disk's. A file that one of them deletes in between then does not look like
     // another program's, which would reduce this store's share.
-    let neighbors = input.shares.neighbors(disk, log_dir, log_device);
+    let neighbors = input.shares.neighbors(disk, log_dir, log_pool.id);
     let dir_sizes = input.measures_dirs.then(|| store_files::measure(store, queues, disk));
-    let is_separate_disk = log_device != queues_device;
+    let is_separate_disk = log_pool.id != queues_pool.id;
+    if input.commits_deletions {
+        commit_deletions(disk, log_dir);
+        if is_separate_disk {
+            commit_deletions(disk, queues_dir);
+        }
+    }
     let disks = Disks { log: space(log_dir)?, queues: is_separate_disk.then(|| space(queues_dir)).transpose()? };
-    let mut space_by_device =
-        BTreeMap::from([(log_device, disks.log), (queues_device, disks.queues.unwrap_or(disks.log))]);
+    let mut space_by_pool =
+        BTreeMap::from([(log_pool.id, disks.log), (queues_pool.id, disks.queues.unwrap_or(disks.log))]);
     // Until a step has measured the archive's directory, it counts as part of the store's root.
     let archive = archive.directory_bytes().map(|bytes| {
-        let (device, space) = archive.directory_disk().unwrap_or((queues_device, disks.log));
-        space_by_device.entry(device).or_insert(space);
-        DirSize { device, kind: FileKind::Fixed, bytes }
+        let (pool, space) = archive.directory_disk().unwrap_or((queues_pool.id, disks.log));
+        space_by_pool.entry(pool).or_insert(space);
+        DirSize { pool, kind: FileKind::Fixed, bytes }
     });
     if let Err(error) = reserve::ensure(disk, &store.reserve(), disks.queues.unwrap_or(disks.log)) {
         tracing::warn!(%error, "cannot create the reserve file; the broker may be unable to start on a full disk");
@@ -112,9 +128,9 @@ pub(crate) fn check_disk(
     Ok(DiskReport {
         segments: policy::list_segments(&entries),
         disks,
-        log_device,
-        queues_device,
-        space_by_device,
+        log_pool,
+        queues_pool,
+        space_by_pool,
         neighbors,
         dir_sizes,
         archive,

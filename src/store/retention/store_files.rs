@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use crate::config::StoreOptions;
-use crate::env::{DeviceId, Disk};
+use crate::env::{Disk, PoolId};
 use crate::store::consume_queue::table::QueueTable;
 use crate::store::files::file_names;
 
@@ -28,7 +28,7 @@ pub(crate) enum FileKind {
 /// The size of one directory.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DirSize {
-    pub(crate) device: DeviceId,
+    pub(crate) pool: PoolId,
     pub(crate) kind: FileKind,
     pub(crate) bytes: u64,
 }
@@ -36,7 +36,7 @@ pub(crate) struct DirSize {
 /// Measures everything but the commit log and the archive. A directory that is missing or cannot be read is left out,
 /// because too low a size deletes nothing of this store.
 pub(super) fn measure(store: &StoreOptions, queues: &QueueTable, disk: &dyn Disk) -> Vec<DirSize> {
-    let size = |dir: &Path, kind, bytes| Some(DirSize { device: disk.device(dir).ok()?, kind, bytes });
+    let size = |dir: &Path, kind, bytes| Some(DirSize { pool: disk.pool(dir).ok()?.id, kind, bytes });
     let listed = |dir: &Path, kind, depth| size(dir, kind, tree_bytes(disk, dir, depth));
     let sizes = [
         size(&store.consume_queue(), FileKind::Derived, queues.file_bytes_in_use()),

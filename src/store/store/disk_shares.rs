@@ -3,13 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 
 use super::Store;
 use crate::config::Retention;
-use crate::env::DeviceId;
+use crate::env::PoolId;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::store::archive::ArchiveRoom;
 use crate::store::disk_space::DiskShare;
+use crate::store::disk_space::late_freeing::{Observation, RecentDeletions};
 use crate::store::disk_space::max_size::StoreSize;
 use crate::store::disk_space::neighbors::{DiskShares, Footprint, Membership};
 use crate::store::disk_space::shares::{
@@ -27,11 +29,14 @@ const MEASURE_INTERVAL_MILLIS: i64 = 60_000;
 pub(super) struct ShareState {
     limits: SpaceLimits,
     membership: Membership,
+    /// `limits.disk_pool`.
+    log_pool_name: Option<Arc<str>>,
+    recent_deletions: RecentDeletions,
     /// The sizes of the directories other than the commit log and the archive.
     dir_sizes: Vec<DirSize>,
     measurement: Option<Measurement>,
     /// When each file system passed the level of last resort, unless it has fallen below the warning level since.
-    above_last_resort_since: BTreeMap<DeviceId, Moment>,
+    above_last_resort_since: BTreeMap<PoolId, Moment>,
     /// Whether the last check has told the store to delete files although it is within its share.
     is_last_resort: bool,
     /// Whether the store may soon have to delete files although it writes nothing.
@@ -50,6 +55,8 @@ pub(super) struct Assessment {
     pub(super) needs: SpaceNeeds,
     /// What the disk of the commit log demands.
     pub(super) verdict: Verdict,
+    /// Whether a disk, as opposed to the maximum size, demands forced cleaning.
+    pub(super) is_disk_low: bool,
     /// `None` if the store has no maximum size.
     pub(super) size: Option<StoreSize>,
 }
@@ -60,6 +67,8 @@ impl ShareState {
         ShareState {
             limits: SpaceLimits::default(),
             membership: Membership::new(DiskShares::default(), log_dir.to_owned()),
+            log_pool_name: None,
+            recent_deletions: RecentDeletions::default(),
             dir_sizes: Vec::new(),
             measurement: None,
             above_last_resort_since: BTreeMap::new(),
@@ -78,28 +87,28 @@ impl ShareState {
         report: &DiskReport,
         footprint: &Footprint,
         retention: &Retention,
-    ) -> BTreeMap<DeviceId, Verdict> {
+    ) -> BTreeMap<PoolId, Verdict> {
         let now = report.input.started_at;
         let thresholds = Thresholds {
             forced_percent: retention.disk_clean_forcibly_percent,
             warning_percent: retention.disk_warning_percent,
         };
         let mut verdicts = BTreeMap::new();
-        for (&device, &space) in &report.space_by_device {
-            let since = self.above_last_resort_since.remove(&device);
+        for (&pool, &space) in &report.space_by_pool {
+            let since = self.above_last_resort_since.remove(&pool);
             let disk = SharedDisk {
                 space,
-                own: footprint.by_device.get(&device).copied().unwrap_or_default(),
-                neighbors: report.neighbors.on(device),
+                own: footprint.by_pool.get(&pool).copied().unwrap_or_default(),
+                neighbors: report.neighbors.on(footprint, pool),
                 unmeasured_count: report.neighbors.unmeasured_count(),
                 has_waited: since.is_some_and(|since| now.since(since) >= LAST_RESORT_DELAY_MILLIS),
             };
             let verdict = judge(&disk, thresholds);
             // If each deletion restarted the wait, a store could fill the disk and refuse sends in the meantime.
             if verdict.is_above_last_resort || (since.is_some() && verdict.is_above_warning) {
-                self.above_last_resort_since.insert(device, since.unwrap_or(now));
+                self.above_last_resort_since.insert(pool, since.unwrap_or(now));
             }
-            verdicts.insert(device, verdict);
+            verdicts.insert(pool, verdict);
         }
         verdicts
     }
@@ -109,6 +118,11 @@ impl Store {
     /// Makes this store share its disks with the other stores in `table`.
     pub fn share_disks(&mut self, table: DiskShares) {
         self.shares.membership = Membership::new(table, self.shared.options.store.commit_log.clone());
+    }
+
+    /// Names the pool of space that holds the commit log (`limits.disk_pool`). `None` leaves it to detection.
+    pub fn name_disk_pool(&mut self, name: Option<&str>) {
+        self.shares.log_pool_name = name.map(Arc::from);
     }
 
     /// Sets the limits of the store's use of the disk. They apply from the next disk usage check, which starts at once.
@@ -143,25 +157,40 @@ impl Store {
             self.shares.dir_sizes.clone_from(dir_sizes);
             self.shares.measurement = Some(Measurement { at: report.input.started_at, log_files });
         }
+        let at = report.input.started_at;
+        let observation = Observation {
+            at,
+            log_start: self.shared.log.start(),
+            log_end: report.input.written,
+            available: report.disks.log.available,
+        };
+        self.shares.recent_deletions.observe(observation, report.log_pool.freeing);
         let footprint = self.footprint(report, retention);
         let verdicts = self.shares.judge_disks(report, &footprint, retention);
-        let log = verdicts[&report.log_device];
-        let queues = report.disks.queues.map(|_| verdicts[&report.queues_device]);
+        let log = verdicts[&report.log_pool.id];
+        let mut queues = report.disks.queues.map(|_| verdicts[&report.queues_pool.id]);
+        if let Some(queues) = &mut queues
+            && self.shares.recent_deletions.may_lag(at, report.queues_pool.freeing)
+        {
+            queues.bytes_to_free = 0;
+        }
+        let is_disk_low = log.bytes_to_free > 0 || queues.is_some_and(|queues| queues.bytes_to_free > 0);
         let size = self.size(report);
 
         let mut needs = SpaceNeeds::new(retention, report.disks, log, queues);
         let is_next_to_pay = log.standing == Standing::AboveShare && needs.is_above_max_usage;
         let size_excess = size.map_or(0, |size| size.log_bytes_to_free());
-        self.shares.needs_frequent_checks = is_next_to_pay || size_excess > 0;
+        self.shares.needs_frequent_checks =
+            is_next_to_pay || size_excess > 0 || self.shares.recent_deletions.unreported_bytes() > 0;
         needs.log_bytes_to_free = needs.log_bytes_to_free.max(size_excess);
         needs.is_above_max_usage |=
             size.is_some_and(|size| size.used() > level(size.max_bytes, retention.disk_max_used_percent, 0));
 
         if let Some(archive) = report.archive {
-            let is_on_log_disk = archive.device == report.log_device;
-            self.shared.archive.set_room(archive_room(verdicts[&archive.device], is_on_log_disk, size));
+            let is_on_log_disk = archive.pool == report.log_pool.id;
+            self.shared.archive.set_room(archive_room(verdicts[&archive.pool], is_on_log_disk, size));
         }
-        let used_bytes = footprint.by_device[&report.log_device].used;
+        let used_bytes = footprint.by_pool[&report.log_pool.id].used;
         let max_bytes = self.shares.limits.max_bytes;
         let is_last_resort = retention.clean_forcibly && log.standing == Standing::WithinShare && log.bytes_to_free > 0;
         if !std::mem::replace(&mut self.shares.is_last_resort, is_last_resort) && is_last_resort {
@@ -176,30 +205,31 @@ impl Store {
         let share = DiskShare { used_bytes, share_bytes: log.share, max_bytes, standing: log.standing };
         self.shared.disk_status.set_share(share);
         self.shares.membership.publish(footprint);
-        Assessment { needs, verdict: log, size }
+        Assessment { needs, verdict: log, is_disk_low, size }
     }
 
     fn log_bytes(&self, report: &DiskReport) -> u64 {
         u64::try_from(report.input.written - self.shared.log.start()).unwrap_or(0)
     }
 
-    /// Returns the size of the directories of one `kind` on `device`, not counting the commit log.
-    fn dir_bytes(&self, report: &DiskReport, device: DeviceId, kind: FileKind) -> u64 {
+    /// Returns the size of the directories of one `kind` on `pool`, not counting the commit log.
+    fn dir_bytes(&self, report: &DiskReport, pool: PoolId, kind: FileKind) -> u64 {
         let dirs = self.shares.dir_sizes.iter().chain(&report.archive);
-        dirs.filter(|dir| dir.device == device && dir.kind == kind).map(|dir| dir.bytes).sum()
+        dirs.filter(|dir| dir.pool == pool && dir.kind == kind).map(|dir| dir.bytes).sum()
     }
 
     fn footprint(&self, report: &DiskReport, retention: &Retention) -> Footprint {
         let active_file_bytes = report.input.written.0.rem_euclid(self.shared.log.segment_bytes()).unsigned_abs();
-        let occupant = |device| {
-            let bytes = |kind| self.dir_bytes(report, device, kind);
-            let is_log_disk = device == report.log_device;
+        let occupant = |pool| {
+            let bytes = |kind| self.dir_bytes(report, pool, kind);
+            let is_log_disk = pool == report.log_pool.id;
             let log_bytes = if is_log_disk { self.log_bytes(report) } else { 0 };
             let deletable =
                 if is_log_disk { log_bytes.saturating_sub(active_file_bytes) } else { bytes(FileKind::Derived) };
             Occupant {
                 used: log_bytes + bytes(FileKind::Derived) + bytes(FileKind::Fixed) + bytes(FileKind::Quarantined),
                 reclaimable: if retention.clean_forcibly { deletable } else { 0 },
+                being_freed: if is_log_disk { self.shares.recent_deletions.unreported_bytes() } else { 0 },
                 limits: SpaceLimits {
                     max_bytes: self.shares.limits.max_bytes.filter(|_| is_log_disk),
                     ..self.shares.limits
@@ -207,10 +237,10 @@ impl Store {
                 warning_percent: retention.disk_warning_percent,
             }
         };
-        let measured = self.shares.dir_sizes.iter().map(|dir| dir.device);
-        let devices: BTreeSet<DeviceId> = report.space_by_device.keys().copied().chain(measured).collect();
-        let by_device = devices.into_iter().map(|device| (device, occupant(device))).collect();
-        Footprint { log_device: report.log_device, by_device }
+        let measured = self.shares.dir_sizes.iter().map(|dir| dir.pool);
+        let pools: BTreeSet<PoolId> = report.space_by_pool.keys().copied().chain(measured).collect();
+        let by_pool = pools.into_iter().map(|pool| (pool, occupant(pool))).collect();
+        Footprint { log_pool: report.log_pool.id, log_pool_name: self.shares.log_pool_name.clone(), by_pool }
     }
 
     fn size(&self, report: &DiskReport) -> Option<StoreSize> {
@@ -218,8 +248,8 @@ impl Store {
             max_bytes: self.shares.limits.max_bytes?,
             file_bytes: self.shared.log.segment_bytes().unsigned_abs(),
             log_bytes: self.log_bytes(report),
-            derived_bytes: self.dir_bytes(report, report.log_device, FileKind::Derived),
-            fixed_bytes: self.dir_bytes(report, report.log_device, FileKind::Fixed),
+            derived_bytes: self.dir_bytes(report, report.log_pool.id, FileKind::Derived),
+            fixed_bytes: self.dir_bytes(report, report.log_pool.id, FileKind::Fixed),
         })
     }
 }

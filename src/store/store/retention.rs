@@ -55,6 +55,8 @@ pub(super) struct RetentionState {
     pin_search: Option<PinSearch>,
     /// Whether the next disk usage check runs `pin_search`.
     is_pin_search_due: bool,
+    /// Whether the next disk usage check syncs the file system first (`disk_space/late_freeing.rs`).
+    is_commit_due: bool,
     /// Whether the warning that the disk is too small for the log file size has been logged.
     has_warned_disk_too_small: bool,
     /// Number of remaining disk usage checks that delete expired files regardless of the hour.
@@ -150,6 +152,7 @@ impl Store {
             pin_search,
             shares: self.shares.table(),
             measures_dirs: self.is_measurement_due(now),
+            commits_deletions: std::mem::take(&mut self.retention.is_commit_due),
         }
     }
 
@@ -169,12 +172,10 @@ impl Store {
         let log_start = self.shared.log.start();
         let segments: Vec<_> = report.segments.iter().copied().filter(|segment| segment.base >= log_start.0).collect();
         let cutoff = self.shared.clock.get().cutoff(Expiring::Files, millis(retention.file_reserved));
-        let Assessment { needs, verdict, size } = self.assess_space(report, retention);
+        let Assessment { needs, verdict, is_disk_low, size } = self.assess_space(report, retention);
         let mut decision = policy::decide(retention, &segments, first_retained_base, needs, (now, &cutoff), is_manual);
         self.shared.clock.set_holds_back_files(decision.is_expiry_held_back);
-        if !decision.to_delete.is_empty() && self.retention.pin_search.is_some() && report.searched_pin.is_none() {
-            // The files may hold pending work, so repeat the check with the search.
-            self.retention.is_pin_search_due = true;
+        if !decision.to_delete.is_empty() && self.prepare_thorough_check(report, is_disk_low) {
             return self.request_disk_check();
         }
         let disk = self.commit_log_disk(report.disks.log, report.input.written, verdict);
@@ -225,6 +226,16 @@ impl Store {
             self.retention.manual_checks_left = self.retention.manual_checks_left.saturating_sub(1);
         }
         self.schedule_segment_deletion(decision.to_delete);
+    }
+
+    /// Returns whether files may be deleted only after a more thorough check, and prepares that check. The files may hold
+    /// pending work, or the disk may seem low only because it still counts deleted files.
+    fn prepare_thorough_check(&mut self, report: &DiskReport, is_forced_by_disk: bool) -> bool {
+        let lacks_search = self.retention.pin_search.is_some() && report.searched_pin.is_none();
+        let is_needed = lacks_search || is_forced_by_disk && report.may_count_deleted_files();
+        self.retention.is_pin_search_due = is_needed;
+        self.retention.is_commit_due = is_needed && is_forced_by_disk;
+        is_needed
     }
 
     /// Removes the first file with pending work, and all later files, from `decision.to_delete`. Returns the end of

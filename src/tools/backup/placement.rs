@@ -7,7 +7,7 @@ use indicatif::HumanBytes;
 use super::arguments::label;
 use super::error::Error;
 use crate::config::{Broker, StoreOptions};
-use crate::env::{DeviceId, Disk, DiskSpace, is_same_file};
+use crate::env::{Disk, DiskSpace, PoolId, is_same_file};
 use crate::store::ARCHIVE_DIR;
 
 /// Returns the nearest ancestor of `path` that exists, which may be `path` itself, without symbolic links.
@@ -16,9 +16,9 @@ fn existing_ancestor(path: &Path) -> Result<PathBuf, Error> {
     Ok(absolute.ancestors().find_map(|ancestor| ancestor.canonicalize().ok()).unwrap_or_default())
 }
 
-/// Returns the device on which `path` is, or would be created.
-pub(super) fn device(disk: &dyn Disk, path: &Path) -> Result<DeviceId, Error> {
-    disk.device(&existing_ancestor(path)?).map_err(Error::io("inspect", path))
+/// Returns the pool of space in which `path` is, or would be created.
+pub(super) fn pool(disk: &dyn Disk, path: &Path) -> Result<PoolId, Error> {
+    disk.pool(&existing_ancestor(path)?).map(|pool| pool.id).map_err(Error::io("inspect", path))
 }
 
 /// Fails if `backup` lies inside the store, where a resync or a restore would move it.
@@ -47,7 +47,7 @@ pub(super) fn check_space(disk: &dyn Disk, dir: &Path, bytes: u64, brokers: &[Br
         let retention = &broker.store.retention;
         if retention.clean_forcibly
             && used_percent > f64::from(retention.disk_clean_forcibly_percent)
-            && device(disk, &broker.store.commit_log)? == device(disk, dir)?
+            && pool(disk, &broker.store.commit_log)? == pool(disk, dir)?
         {
             return Err(Error::Refused(format!(
                 "{need}. Its disk would then be {used_percent:.0}% full, so {} would delete messages that have not \

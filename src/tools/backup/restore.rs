@@ -12,7 +12,7 @@ use super::error::Error;
 use super::identity::MEMBERSHIP_FILES;
 use super::install::Target;
 use super::manifest::{Manifest, SavedStore, StoreSummary};
-use super::placement::{check_outside, check_space, device};
+use super::placement::{check_outside, check_space, pool};
 use crate::broker::store_owner;
 use crate::config::Broker;
 use crate::env::{Disk, other_owner_if_root, raise_file_limit};
@@ -218,7 +218,7 @@ fn check_targets_have_space(
     context: &Context<'_>,
 ) -> Result<(), Error> {
     let disk = context.disk.as_ref();
-    let mut bytes_by_device = BTreeMap::new();
+    let mut bytes_by_pool = BTreeMap::new();
     for (target, saved) in targets.iter().zip(sources) {
         // The files of an interrupted restore occupy the space that the first attempt has found sufficient.
         if target.has_partial_restore()? {
@@ -228,7 +228,7 @@ fn check_targets_have_space(
         let log_bytes = saved.summary.bytes.saturating_sub(archive_bytes);
         let needs = [(&target.broker.store.commit_log, log_bytes), (&target.paths.archive, archive_bytes)];
         for (dir, needed) in needs.into_iter().filter(|(_, needed)| *needed > 0) {
-            let bytes: &mut u64 = bytes_by_device.entry(device(disk, dir)?).or_default();
+            let bytes: &mut u64 = bytes_by_pool.entry(pool(disk, dir)?).or_default();
             *bytes = bytes.saturating_add(needed);
             check_space(disk, dir, *bytes, context.brokers)?;
         }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mqcontainer::config::FlushDiskType;
-use mqcontainer::env::Disk;
+use mqcontainer::env::{DeviceId, Disk, Freeing, PoolId};
 use mqcontainer::protocol::ids::PhysicalOffset;
 use mqcontainer::store::{AppendError, DiskShare, DiskShares, SpaceLimits, Standing};
 
@@ -254,6 +254,83 @@ fn a_replica_above_its_share_gives_up_pinned_files_before_its_neighbor_pays() {
         replica.run_until_idle();
     }
     assert!((91..=92).contains(&peak_percent), "{peak_percent}");
+}
+
+#[test]
+fn space_that_shows_late_is_freed_only_once() {
+    for freeing in [Freeing::AfterSync, Freeing::Within(Duration::from_secs(30))] {
+        let host = Host::new();
+        let mut stores = ["small", "large"].map(|name| host.open(name));
+        send_all(&mut stores[0], 200);
+        send_all(&mut stores[1], 500);
+        host.disk.set_freeing(freeing);
+        for percent in [88, 89] {
+            host.fill_to(percent);
+            for second in 0..60 {
+                if second == 30 {
+                    host.disk.finish_freeing();
+                }
+                for world in &mut stores {
+                    world.now += 1_000;
+                    world.run_until_idle();
+                }
+            }
+            assert!(host.is_just_below(85), "{freeing:?}: {}", host.used_percent());
+        }
+        assert!(!has_deleted(&stores[0]), "{freeing:?}");
+    }
+}
+
+#[test]
+fn a_separate_queue_disk_gets_time_to_show_each_deletion() {
+    let mut world = new_world();
+    send_all(&mut world, 80);
+    world.disk.set_freeing(Freeing::Within(Duration::from_secs(30)));
+    world.disk.mount_separately(&world.options.store.consume_queue(), 0.87);
+    for deleted_files in [1, 2] {
+        wait(&mut world, 30);
+        assert_eq!(world.view().usage().log_start.0.unsigned_abs(), deleted_files * LOG_FILE_BYTES);
+    }
+}
+
+#[test]
+fn stores_on_different_devices_divide_a_pool_that_is_detected_or_named() {
+    for name in [None, Some("tank")] {
+        let host = Host::new();
+        host.disk.mount_separately(Path::new("/quiet"), 0.0);
+        if name.is_none() {
+            host.disk.set_pool(Path::new("/quiet"), PoolId::whole(DeviceId(1)));
+        }
+        let [mut quiet, mut busy] = ["quiet", "busy"].map(|name| host.open(name));
+        quiet.store().name_disk_pool(name);
+        busy.store().name_disk_pool(name);
+        send_all(&mut quiet, 100);
+        send_all(&mut busy, 600);
+        host.fill_to(88);
+        wait(&mut quiet, 20);
+        wait(&mut busy, 20);
+        assert!(!has_deleted(&quiet) && host.is_just_below(85), "{name:?}");
+    }
+}
+
+#[test]
+fn a_store_with_a_quota_does_not_wait_for_a_larger_one_on_the_same_device() {
+    for is_named in [false, true] {
+        let host = Host::new();
+        let quota = Host { shares: host.shares.clone(), ..Host::new() };
+        quota.disk.set_size(DISK_BYTES / 2);
+        if !is_named {
+            quota.disk.set_pool(Path::new("/"), PoolId { device: DeviceId(1), part: 7 });
+        }
+        let mut large = host.open("large");
+        let mut small = quota.open("small");
+        large.store().name_disk_pool(is_named.then_some("large"));
+        small.store().name_disk_pool(is_named.then_some("small"));
+        send_all(&mut large, 600);
+        send_all(&mut small, 600);
+        assert_eq!(share(&small).standing, Standing::Unshared);
+        assert!(has_deleted(&small) && !has_deleted(&large));
+    }
 }
 
 /// Returns a store with a maximum size, on a large and empty disk.

@@ -10,6 +10,7 @@ use crate::protocol::ids::millis;
 use crate::store::archive::ARCHIVE_DIR;
 use crate::store::archive::catalog::Catalog;
 use crate::store::archive::format::state::SavedFloors;
+use crate::store::disk_space::late_freeing::commit_deletions;
 
 impl Work<'_> {
     /// Lets the waits advance. That needs no backend, so a grace period also runs during an outage.
@@ -50,6 +51,10 @@ impl Work<'_> {
             }
         }
         self.change_catalog(Vec::new(), &removed);
+        if !self.archive.backend.has_bucket() {
+            // The next step would otherwise find the same excess, and delete more of what can still be recovered.
+            commit_deletions(self.disk, &self.settings.get().root.join(ARCHIVE_DIR));
+        }
         result
     }
 

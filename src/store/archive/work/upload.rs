@@ -163,7 +163,7 @@ impl Work<'_> {
         let settings = self.settings.get();
         let dir = settings.root.join(crate::store::archive::ARCHIVE_DIR);
         let space = self.disk.space(&dir)?;
-        let shares_disk = self.disk.device(&dir)? == self.disk.device(&settings.commit_log)?;
+        let shares_disk = self.disk.pool(&dir)? == self.disk.pool(&settings.commit_log)?;
         let closed_bytes = (self.step.closed_end - self.log_start - self.log.segment_bytes()).max(0);
         let forced_percent = settings.retention.disk_clean_forcibly_percent;
         if shares_disk && is_disk_beyond_cleaning(space, closed_bytes.unsigned_abs(), forced_percent) {
