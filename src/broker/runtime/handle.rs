@@ -57,6 +57,8 @@ pub struct Handle {
     users: Arc<UserService>,
     /// Collects the broker's metrics for a scrape.
     pub(crate) collector: Arc<MetricsCollector>,
+    /// The disk usage when the broker started, if it was above `diskSpaceWarningLevelRatio`.
+    pub(crate) full_disk_percent_at_start: Option<f64>,
 }
 
 /// The sending sides of the actor's input queues.
@@ -134,6 +136,7 @@ impl Handle {
         mailbox_limit: usize,
         resources: &ActorResources,
         users: Arc<UserService>,
+        full_disk_percent_at_start: Option<f64>,
     ) -> Handle {
         Handle {
             identity: Arc::new(identity),
@@ -148,6 +151,7 @@ impl Handle {
             controller_mode_status: resources.status.controller_mode.subscribe(),
             users,
             collector: Arc::default(),
+            full_disk_percent_at_start,
         }
     }
 

@@ -223,8 +223,9 @@ pub async fn start(
     };
     let local_link = replication.spawn_all(store.view(), &users, peers.listener);
     let senders = ActorSenders { mailbox: requests, control, raft_events };
+    let disk_percent = store.view().full_disk_percent();
     Ok(StartedBroker {
-        handle: Handle::new(config.identity.clone(), senders, mailbox_limit(&config), &resources, users),
+        handle: Handle::new(config.identity.clone(), senders, mailbox_limit(&config), &resources, users, disk_percent),
         retained_messages: store.view().retained_messages(is_user_topic),
         registrations: resources.status.registration.subscribe(),
         must_check_for_replicas: core.ha.awaits_replicas_after_empty_start(),

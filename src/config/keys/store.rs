@@ -136,7 +136,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .clamped()
     .reloadable(),
-    Key::new("diskSpaceWarningLevelRatio", int(35, 90), "90", "Disk usage in percent above which writes are rejected.")
+    Key::new("diskSpaceWarningLevelRatio", int(35, 99), "90", "Disk usage in percent above which sends are rejected.")
         .clamped()
         .reloadable(),
     Key::new(

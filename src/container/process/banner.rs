@@ -65,9 +65,23 @@ pub(crate) fn format_banner(
             push_line(format!("Proxy       {} (remoting)", SocketAddr::new(proxy.bind, proxy.remoting_port)));
         }
     }
+    full_disk_warning(brokers).into_iter().for_each(&mut push_line);
     let serving = brokers.iter().filter(|broker| broker.state.is_ready()).count();
     push_line(format!("{serving} of {} brokers serve after {} ms", brokers.len(), startup_duration.as_millis()));
     out
+}
+
+/// Returns one line about the first disk that is too full for sends. Brokers usually share it, and each logs its own state.
+fn full_disk_warning(brokers: &[BrokerStatus]) -> Option<String> {
+    brokers.iter().find_map(|broker| {
+        let State::Serving(serving) = &broker.state else { return None };
+        let percent = serving.handle.full_disk_percent_at_start?.ceil();
+        Some(format!(
+            "warning: sends are refused because the disk of {} is {percent}% full; free some space, or raise \
+             diskSpaceWarningLevelRatio (up to 99)",
+            broker.store.display()
+        ))
+    })
 }
 
 /// Replaces a wildcard address, which browsers refuse to open, with the loopback address.

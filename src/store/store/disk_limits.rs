@@ -85,7 +85,9 @@ impl Store {
             events.push(Event::DiskFull(reason.is_some()));
             let root = self.shared.options.store.root.display();
             match &reason {
-                Some(reason) => tracing::warn!(%root, reason, "disk full: writes are rejected until space is freed"),
+                Some(reason) => {
+                    tracing::warn!(%root, reason, "disk full: writes are rejected until space is freed or the limit is raised; consumers are still served")
+                }
                 None => tracing::info!(%root, "disk has space again: writes are accepted"),
             }
         }

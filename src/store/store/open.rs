@@ -18,8 +18,8 @@ use crate::store::archive::schedule::ArchiveSchedule;
 use crate::store::archive::work::Worker;
 use crate::store::commit_log::flush::FlushState;
 use crate::store::disk_space::limits::PendingWorkPolicy;
-use crate::store::disk_space::reserve;
 use crate::store::disk_space::shares::Verdict;
+use crate::store::disk_space::{Disks, reserve};
 use crate::store::dispatch::reput::Reput;
 use crate::store::error::Error;
 use crate::store::files::owner::check_and_record_owner;
@@ -108,6 +108,9 @@ impl Store {
         // scheduled messages that came due during the downtime would be written before the first disk usage check
         // finishes.
         if let Ok(space) = disk.space(&store_options.commit_log) {
+            // The first check replaces this, but the startup banner does not wait for it.
+            let queues = disk.space(&store_options.consume_queue()).ok();
+            store.shared.disk_status.set_disks(Disks { log: space, queues });
             let unshared =
                 Verdict { warning_percent: store_options.retention.disk_warning_percent, ..Verdict::default() };
             let log_disk = store.commit_log_disk(space, store.written(), unshared);

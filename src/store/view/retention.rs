@@ -15,6 +15,13 @@ impl View {
         !self.shared.disk_status.is_full() || self.is_at_max_size()
     }
 
+    /// Returns the usage of the store's fullest disk in percent, if that is above `diskSpaceWarningLevelRatio`.
+    pub(crate) fn full_disk_percent(&self) -> Option<f64> {
+        let disks = self.shared.disk_status.disks();
+        let percent = 100.0 * disks.log.used_ratio().max(disks.queues.unwrap_or(disks.log).used_ratio());
+        (percent > self.shared.settings.get().retention.disk_warning_percent.into()).then_some(percent)
+    }
+
     /// Returns whether sends are refused because of `limits.max_store_size`. That is no reason to prefer another replica
     /// as master, because all replicas hold the same messages.
     #[must_use]
