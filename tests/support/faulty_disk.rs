@@ -8,6 +8,7 @@ use std::sync::{Arc, Condvar, Mutex, OnceLock};
 use mqcontainer::env::{DeviceId, DirEntry, Disk, DiskSpace, File, LockGuard, OpenMode, SystemDisk, Volume};
 
 use super::DEADLINE;
+use super::host_disk::HostDisk;
 
 /// Switches for the faults that `FaultyDisk` injects.
 #[derive(Default)]
@@ -163,7 +164,7 @@ impl Disk for FaultyDisk {
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         let full = path.starts_with(&self.dir) && self.faults.is_full.load(Ordering::SeqCst);
-        if full { Ok(DiskSpace { total: 100, available: 1 }) } else { SystemDisk.space(path) }
+        if full { Ok(DiskSpace { total: 100, available: 1 }) } else { HostDisk.space(path) }
     }
 
     /// Reports the faulty directory as a separate device.

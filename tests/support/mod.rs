@@ -9,6 +9,7 @@ pub mod child;
 pub mod consumer;
 pub mod faulty_disk;
 pub mod grpc;
+pub mod host_disk;
 pub mod last_release;
 pub mod light_queues;
 pub mod load;
@@ -148,7 +149,7 @@ impl TestContainer {
         let file = dir.path().join("container.toml");
         let host_env = container::host_env();
         let (config, _warnings) = Config::load(&file, text.as_bytes(), &host_env)?;
-        let env = customize_env(container::environment(&config.container)?);
+        let env = customize_env(environment(&config)?);
         let container = Container::start(config, host_env, &env).await?;
         let (admin, namesrv) = (format!("127.0.0.1:{admin}"), format!("127.0.0.1:{namesrv}"));
         Ok(TestContainer { container, dir, admin, namesrv, env })
@@ -182,18 +183,24 @@ impl TestContainer {
     }
 }
 
+/// Returns the environment for a container or broker that runs inside the test process.
+pub fn environment(config: &Config) -> TestResult<Env> {
+    Ok(Env { disk: Arc::new(host_disk::HostDisk), ..container::environment(&config.container)? })
+}
+
 /// Returns the configuration of a container that keeps all its data in the given directory. `admin` and `namesrv` are
 /// the ports of the container and its NameServer, and `brokers` holds `[[broker]]` tables.
 ///
 /// Forced cleanup is off, because it would delete a test's messages on a machine whose disk is 85% full.
 pub fn configuration(dir: &Path, admin: u16, namesrv: u16, brokers: &str) -> String {
+    let warning_level = host_disk::warning_level_setting(dir);
     let dir = dir.display();
     format!(
         "[container]\nlistenPort = {admin}\nbindAddress = \"127.0.0.1\"\n\
          [http]\nlisten = \"127.0.0.1:0\"\n\
          [namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{dir}/kvConfig.json\"\n\
          [defaults]\nbrokerIP1 = \"127.0.0.1\"\nmappedFileSizeCommitLog = \"16MiB\"\ncleanFileForciblyEnable = false\n\
-         storePathRootDir = \"{dir}/${{brokerName}}\"\n{brokers}"
+         {warning_level}storePathRootDir = \"{dir}/${{brokerName}}\"\n{brokers}"
     )
 }
 

@@ -187,7 +187,7 @@ async fn a_broker_with_use_tls_registers_with_a_name_server_that_requires_certif
     );
     let host = mqcontainer::container::host_env();
     let (config, _) = mqcontainer::config::Config::load(&files.path("broker.conf"), conf.as_bytes(), &host)?;
-    let env = mqcontainer::container::environment(&config.container)?;
+    let env = crate::support::environment(&config)?;
     let broker = mqcontainer::container::Container::start(config, host, &env).await?;
     let client = test_client(Some(&files.client("ca", Some("node"))));
     until("the broker has registered", || async { client.route(&name_server.namesrv, "secure").await.is_ok() }).await;

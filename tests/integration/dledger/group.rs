@@ -98,7 +98,7 @@ impl Group {
     pub fn new(count: u32, settings: &str) -> TestResult<Group> {
         let dir = tempfile::tempdir()?;
         let config = group_config(dir.path(), count, settings);
-        let env = container::environment(&config.container)?;
+        let env = crate::support::environment(&config)?;
         let (envelopes, outgoing) = mailbox::bounded(1_024);
         let (handles, isolated) = (Handles::default(), Arc::<Mutex<BTreeSet<MemberId>>>::default());
         tokio::spawn(deliver_envelopes(outgoing, Arc::clone(&handles), Arc::clone(&isolated)));
