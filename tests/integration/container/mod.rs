@@ -19,6 +19,7 @@ mod expired_queues;
 mod fault_isolation;
 pub mod fleet;
 mod forwarded_creation;
+mod full_disk;
 mod http_endpoints;
 mod java_settings;
 mod large_tables;

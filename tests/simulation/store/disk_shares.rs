@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::{DeviceId, Disk, Freeing, PoolId};
-use mqcontainer::protocol::ids::PhysicalOffset;
+use mqcontainer::protocol::ids::{Millis, PhysicalOffset};
+use mqcontainer::protocol::topic_name::DLEDGER_EPOCH;
 use mqcontainer::store::{AppendError, DiskShare, DiskShares, SpaceLimits, Standing};
 
 use crate::disk::SimDisk;
-use crate::store::replication::{catch_up, follower};
+use crate::store::replication::{bytes_at, catch_up, follower};
 use crate::store::retention::expire_all;
 use crate::store::world::{LOG_FILE_BYTES, World, options};
 
@@ -254,6 +255,35 @@ fn a_replica_above_its_share_gives_up_pinned_files_before_its_neighbor_pays() {
         replica.run_until_idle();
     }
     assert!((91..=92).contains(&peak_percent), "{peak_percent}");
+}
+
+#[test]
+fn a_replica_at_its_limit_accepts_the_messages_in_flight_and_then_only_the_brokers_own_records() {
+    let host = Host::new();
+    let [_quiet, mut replica] = ["quiet", "replica"].map(|name| host.open(name));
+    let mut master = World::new(2, FlushDiskType::Sync);
+    replica.store().follow_master();
+    disable_forced_cleaning(&mut replica);
+    let mut replicate = |replica: &mut World, topic| {
+        master.append_one(topic, 0, 850).unwrap();
+        master.run_until_idle();
+        wait(replica, 10);
+        let now = Millis(replica.now);
+        let mut at = replica.store().written();
+        while let Some(bytes) = bytes_at(&master, at, 4_096) {
+            at = replica.store().append_replicated(at, bytes, now)?;
+        }
+        Ok(())
+    };
+    (0..200).for_each(|_| replicate(&mut replica, "t").unwrap());
+    host.fill_to(91);
+    (0..6).for_each(|_| replicate(&mut replica, "t").unwrap());
+    assert_eq!(share(&replica).standing, Standing::AboveShare);
+
+    host.fill_to(96);
+    assert_eq!(replicate(&mut replica, "t"), Ok(()));
+    (0..10).for_each(|_| replicate(&mut replica, DLEDGER_EPOCH).unwrap());
+    assert!(matches!(replicate(&mut replica, "t"), Err(AppendError::DiskFull(_))));
 }
 
 #[test]
