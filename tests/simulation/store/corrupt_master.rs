@@ -12,7 +12,7 @@ use crate::store::replication::{bytes_at, check_replica, follower};
 use crate::store::world::World;
 
 /// Replicates from the end of the replica's log, as one connection does, until it has caught up or rejects a frame.
-fn connect(master: &World, replica: &mut World, frame_bytes: usize) -> Result<(), AppendError> {
+pub fn connect(master: &World, replica: &mut World, frame_bytes: usize) -> Result<(), AppendError> {
     let now = Millis(replica.now);
     let mut at = replica.store().written();
     while let Some(frame) = bytes_at(master, at, frame_bytes) {

@@ -16,7 +16,7 @@ use crate::store::world::{LOG_FILE_BYTES, World, options, path};
 pub const SIZE_AT: i64 = 0;
 pub const MAGIC_AT: i64 = 4;
 const CRC_AT: i64 = 8;
-const QUEUE_ID_AT: i64 = 12;
+pub const QUEUE_ID_AT: i64 = 12;
 pub const QUEUE_OFFSET_AT: i64 = 20;
 const POSITION_AT: i64 = 28;
 const BODY_LENGTH_AT: i64 = 84;

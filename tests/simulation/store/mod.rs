@@ -20,6 +20,7 @@ mod log_loss;
 mod log_repair;
 mod quarantine;
 mod reading;
+mod replica_repair;
 mod replication;
 mod retention;
 mod seeds;

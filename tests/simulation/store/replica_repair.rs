@@ -1,0 +1,257 @@
+//! Tests of a store that repairs its log from another replica's. The tests play the broker, which carries the bytes.
+
+use mqcontainer::config::FlushDiskType;
+use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer::store::{AppendError, DamageStatus, Event, ReadError, ReadMode, ReadRequest};
+
+use crate::disk::Crash;
+use crate::runner;
+use crate::store::corrupt_master::connect;
+use crate::store::corruption::{log_file, missing_messages};
+use crate::store::log_repair::{BODY_AT, QUEUE_ID_AT, QUEUE_OFFSET_AT, flip_bit, overwrite, rebuild};
+use crate::store::replication::check_replica;
+use crate::store::world::{World, options, path};
+use crate::support::rng::SeededRng;
+
+const BODY_BYTES: usize = 200;
+const FLAG_AT: i64 = 16;
+/// The last character of the topics "t0" and "t1".
+const TOPIC_END_AT: i64 = BODY_AT + BODY_BYTES as i64 + 2;
+
+#[derive(Clone, Copy)]
+struct Setup {
+    has_replicas: bool,
+    writes_checksums: bool,
+}
+
+const LONE: Setup = Setup { has_replicas: false, writes_checksums: false };
+const REPLICATED: Setup = Setup { has_replicas: true, ..LONE };
+const CHECKSUMMED: Setup = Setup { writes_checksums: true, ..REPLICATED };
+
+impl Setup {
+    fn open(self) -> World {
+        let mut options = options(FlushDiskType::Sync);
+        options.has_replicas = self.has_replicas;
+        options.writes_checksums = self.writes_checksums;
+        options.java_history_end = PhysicalOffset(0);
+        World::with_options(1, options)
+    }
+
+    /// Messages 0 to 9 are in queue 0 of "t0". Message 10 is the only one in its queue 1, and 11 the only one of "t1".
+    /// Those of "later" reach into the second file.
+    fn master(self) -> World {
+        let mut world = self.open();
+        let later = (0..20).map(|index| ("later", index % 2));
+        for (topic, queue) in [("t0", 0); 10].into_iter().chain([("t0", 1), ("t1", 0)]).chain(later) {
+            world.append_one(topic, queue, BODY_BYTES).unwrap();
+        }
+        world.run_until_idle();
+        world
+    }
+
+    fn slave_of(self, master: &World) -> World {
+        let mut slave = self.open();
+        slave.store().follow_master();
+        assert!((0..100).any(|_| connect(master, &mut slave, 1_000).is_ok()));
+        slave.model = master.model.clone();
+        slave.run_until_idle();
+        slave
+    }
+}
+
+/// Compares the log from `from` to its end.
+fn compare(world: &mut World, source: &World, mut from: PhysicalOffset) {
+    while let Some(mut copy) = source.view().inspect_log(from..PhysicalOffset(i64::MAX)).unwrap() {
+        copy.is_master = source.store.as_ref().unwrap().is_leading();
+        world.events.clear();
+        world.store().compare(copy, 0);
+        world.run_until_idle();
+        let next =
+            |event: &Event| if let Event::Compared(result) = event { Some(result.clone().unwrap().next) } else { None };
+        let next = world.events.iter().find_map(next).unwrap();
+        assert!(next > from);
+        from = next;
+    }
+}
+
+/// Repairs what the store has found by itself.
+fn repair(world: &mut World, source: &World) {
+    let first = world.view().findings().iter().map(|finding| finding.range.start).min();
+    compare(world, source, first.expect("the damage must have been found"));
+}
+
+fn assert_whole(world: &mut World, source: &World) {
+    assert_eq!(world.view().findings(), []);
+    assert_eq!(missing_messages(world, false), [0; 0]);
+    assert!(world.disk.content(&log_file(0)) == source.disk.content(&log_file(0)));
+}
+
+/// Returns the number of messages that one read of queue 0 gets.
+fn read(world: &World, topic: &str, from: i64) -> Result<usize, ReadError> {
+    let from = QueueOffset(from);
+    let request = ReadRequest { topic, queue: QueueId(0), from, max_messages: 32, max_bytes: 1 << 20, filter: None };
+    world.view().read(&request, ReadMode::Blocking).map(|read| read.messages.len())
+}
+
+/// The message, the byte and the bit of each flip that changes where a record belongs.
+fn header_flips() -> impl Iterator<Item = (usize, i64, u8)> {
+    let offset_bits = [(7, 0), (7, 3), (7, 6), (4, 6), (0, 7)];
+    let offsets = [0, 4, 8, 9]
+        .into_iter()
+        .flat_map(move |message| offset_bits.map(|(byte, bit)| (message, QUEUE_OFFSET_AT + byte, bit)));
+    offsets
+        .chain([4, 10].map(|message| (message, QUEUE_ID_AT + 3, 0)))
+        .chain([4, 11].map(|message| (message, TOPIC_END_AT, 0)))
+}
+
+#[test]
+fn a_damaged_header_costs_no_other_message_in_replication_or_in_a_rebuild() {
+    for (message, at, bit) in header_flips() {
+        let mut master = LONE.master();
+        flip_bit(&master, message, at, bit);
+        let slave = LONE.slave_of(&master);
+        rebuild(&mut master);
+        for (name, world) in [("slave", slave), ("master", master)] {
+            let missing = missing_messages(&world, true);
+            assert!(missing.iter().all(|index| *index == message), "{name}, {message}, {at}, {bit}: {missing:?}");
+        }
+    }
+}
+
+#[test]
+fn the_queues_show_which_copy_of_a_header_is_right() {
+    for (message, at, bit) in header_flips() {
+        println!("message {message}, byte {at}, bit {bit}");
+        let master = &mut REPLICATED.master();
+        let healthy = &mut REPLICATED.slave_of(master);
+        flip_bit(master, message, at, bit);
+        let late = &mut REPLICATED.slave_of(master);
+        // Two of three replicas have the damage, which must not outvote the third.
+        compare(healthy, late, PhysicalOffset(0));
+        compare(healthy, master, PhysicalOffset(0));
+        assert_eq!(healthy.view().damage_status().repaired, 0);
+        for damaged in [late, master] {
+            repair(damaged, healthy);
+            assert_whole(damaged, healthy);
+            assert_eq!(damaged.view().queue_range("t0", QueueId(0)).max.0, 10);
+        }
+    }
+}
+
+#[test]
+fn a_reader_waits_at_damage_while_other_queues_continue() {
+    let master = &mut REPLICATED.master();
+    let slave = &REPLICATED.slave_of(master);
+    flip_bit(master, 4, BODY_AT, 0);
+    assert_eq!(read(master, "t0", 0).unwrap(), 4);
+    assert!(read(master, "t0", 4).unwrap_err().is_awaiting_repair());
+    assert_eq!(read(master, "t1", 0).unwrap(), 1);
+    master.view().skip_finding(master.view().findings()[0].id);
+    assert_eq!(read(master, "t0", 4).unwrap(), 5);
+    master.stop();
+    master.open();
+    assert_eq!(master.view().damage_status().unrepaired, 1);
+    repair(master, slave);
+    assert_whole(master, slave);
+    assert_eq!(master.disk.paths().iter().filter(|file| file.starts_with(path("set-aside/damaged"))).count(), 1);
+}
+
+#[test]
+fn the_offsets_of_unidentified_records_are_not_assigned_again_before_the_repair() {
+    let master = &mut REPLICATED.master();
+    let healthy = &REPLICATED.slave_of(master);
+    let start = master.model[8].physical_offset;
+    overwrite(master, start, &vec![0; (master.model[12].end - start) as usize]);
+    rebuild(master);
+    assert_eq!(master.append_one("t0", 0, 1).unwrap_err(), AppendError::AwaitingRepair);
+    assert!(read(master, "later", 0).unwrap_err().is_awaiting_repair());
+    let late = &mut REPLICATED.slave_of(master);
+    late.store().try_promote();
+    late.run_until_idle();
+    assert!(late.store().is_following());
+    // A placeholder is never a source.
+    repair(late, master);
+    assert_eq!(late.view().damage_status().repaired, 0);
+    for damaged in [master, late] {
+        repair(damaged, healthy);
+        assert_whole(damaged, healthy);
+        assert_eq!(damaged.append_one("t0", 0, 1).unwrap().queue_offset.0, 10);
+    }
+}
+
+#[test]
+fn copies_that_nothing_tells_apart_are_both_kept_and_reported() {
+    let master = &mut REPLICATED.master();
+    let slave = &mut REPLICATED.slave_of(master);
+    flip_bit(master, 4, FLAG_AT, 0);
+    let before = slave.disk.content(&log_file(0));
+    compare(slave, master, PhysicalOffset(0));
+    let first_position = Some(PhysicalOffset(master.model[4].physical_offset));
+    assert_eq!(slave.view().damage_status(), DamageStatus { conflicts: 1, first_position, ..DamageStatus::default() });
+    assert!(slave.disk.content(&log_file(0)) == before);
+    assert_eq!(missing_messages(slave, false), [0; 0]);
+}
+
+#[test]
+fn a_slave_restarts_a_queue_without_a_tombstone_only_if_its_master_has() {
+    let master = &mut REPLICATED.master();
+    master.store().delete_topic("t0");
+    master.model.retain(|message| message.topic != "t0");
+    master.append_one("t0", 0, 1).unwrap();
+    master.run_until_idle();
+    let slave = &mut REPLICATED.slave_of(master);
+    slave.stop();
+    slave.open();
+    slave.store().follow_master();
+    assert_eq!(slave.view().queue_range("t0", QueueId(0)).max.0, 10);
+    repair(slave, master);
+    assert_eq!(slave.view().queue_range("t0", QueueId(0)).max.0, 1);
+    assert_whole(slave, master);
+}
+
+#[test]
+fn with_the_record_checksum_no_flipped_byte_is_delivered() {
+    let master = &mut CHECKSUMMED.master();
+    let slave = &mut CHECKSUMMED.slave_of(master);
+    for at in 0..master.model[4].end - master.model[4].physical_offset {
+        flip_bit(master, 4, at, (at % 8) as u8);
+        assert!(read(master, "t0", 4).is_err_and(|error| error.is_awaiting_repair()), "byte {at}");
+        repair(master, slave);
+    }
+    check_replica(master, slave);
+}
+
+#[test]
+fn a_repair_can_be_repeated_after_a_crash() {
+    runner::run_panicking_seeds(300, |seed| {
+        let rng = &mut SeededRng::new(seed);
+        let master = &mut CHECKSUMMED.master();
+        let healthy = &CHECKSUMMED.slave_of(master);
+        master.stop();
+        let start = rng.below(16) * 512;
+        overwrite(master, start as i64, &vec![0; (512 * (1 + rng.below(4))).min(8_192 - start) as usize]);
+        if rng.percent(70) {
+            master
+                .disk
+                .paths()
+                .iter()
+                .filter(|file| file.starts_with(path("consumequeue")))
+                .for_each(|file| master.disk.delete_durably(file));
+        }
+        master.open();
+        for _ in 0..3 {
+            master.run_until_idle();
+            let copy = healthy.view().inspect_log(PhysicalOffset(0)..PhysicalOffset(i64::MAX)).unwrap().unwrap();
+            master.store().compare(copy, 0);
+            master.collect_jobs();
+            master.crash_during_jobs(if rng.percent(50) { Crash::Power } else { Crash::Process }, rng);
+            master.open();
+        }
+        compare(master, healthy, PhysicalOffset(0));
+        assert_whole(master, healthy);
+        master.crash(Crash::Power);
+        master.open();
+        master.run_until_idle();
+        assert_whole(master, healthy);
+    });
+}
