@@ -55,6 +55,8 @@ pub struct TurnEffects {
     pub jobs: Vec<Job>,
     pub files: Vec<FileWrite>,
     pub calls: Vec<Call>,
+    /// Whether the broker has asked for the addresses of the other replicas.
+    pub finds_replicas: bool,
     /// Store reads that the broker's internal tasks have requested.
     pub scans: Vec<Arc<dyn Scan>>,
     /// Bodies of messages that an acting master forwards (escapes) to another master, each with its follow-up action.
@@ -75,6 +77,7 @@ impl TurnEffects {
             jobs: Vec::new(),
             files: Vec::new(),
             calls: Vec::new(),
+            finds_replicas: false,
             scans: Vec::new(),
             escapes: Vec::new(),
             new_upstream: None,
@@ -120,6 +123,7 @@ impl Host for TurnEffects {
             Action::CallUpstream { command, then } => {
                 self.calls.push(Call { to: None, command, timeout_millis: 10_000, then });
             }
+            Action::FindReplicas => self.finds_replicas = true,
             Action::Scan(scan) => self.scans.push(scan),
             Action::Escape { message, then, .. } => self.escapes.push((message.body.to_vec(), then)),
             Action::SetUpstream(upstream) => self.new_upstream = Some(upstream),

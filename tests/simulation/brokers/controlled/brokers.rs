@@ -239,6 +239,13 @@ impl World {
                 self.call_peer(broker, (&address, command, timeout_millis.cast_signed()), then);
             }
             Action::CallUpstream { command, .. } if self.copies_tables => self.call_master(broker, command),
+            Action::FindReplicas => {
+                let addresses = (0..self.brokers.len())
+                    .filter(|other| *other != broker && self.brokers[*other].group == self.brokers[broker].group)
+                    .map(|other| self.processes[other].address.clone())
+                    .filter(|address| !address.is_empty());
+                self.push_broker_input(broker, Input::Event(Event::ReplicasFound(addresses.collect())));
+            }
             Action::FollowMaster { term, master } => self.follow(broker, master.address.map(|address| (term, address))),
             Action::SaveEpochs { content } => {
                 self.write_file(broker, config.epoch_file(), Some(content.into()), |result| Event::EpochsSaved {

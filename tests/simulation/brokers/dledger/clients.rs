@@ -422,7 +422,9 @@ impl World {
         };
         let view = running.machine.store.view().with_archive_reads();
         let batch = match view.read_batch(&request, ReadMode::Blocking) {
-            Err(_) if view.archive_status().is_some_and(|status| status.is_impaired()) => {
+            Err(error)
+                if error.is_awaiting_repair() || view.archive_status().is_some_and(|status| status.is_impaired()) =>
+            {
                 let response = Command { code: response::SYSTEM_ERROR, ..Command::default() };
                 return self.reply(member, running.incarnation, pull.request_id, &response);
             }

@@ -10,6 +10,7 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::raft::SuspectedLogLoss;
 
 use super::clients::RequestKind;
+use super::member::address;
 use super::turn::{Call, FileWrite, TurnEffects};
 use super::{SimEvent, World};
 use crate::brokers::invariants::{durable_hard_state, lease};
@@ -106,6 +107,11 @@ impl World {
             self.schedule(latency, SimEvent::Scan { member, incarnation, scan });
         }
         effects.calls.into_iter().for_each(|call| self.call(member, incarnation, call));
+        if effects.finds_replicas {
+            let others = (0..self.nodes.len()).filter(|other| *other != member);
+            let event = Event::ReplicasFound(others.map(|other| address(other).to_string()).collect());
+            self.schedule(1, SimEvent::Input { member, incarnation, input: Input::Event(event) });
+        }
         // The source is the leader from which the member fetches its metadata tables.
         if effects.has_new_source {
             let source = self.nodes[member].running.as_ref().and_then(|running| running.source);
@@ -122,7 +128,7 @@ impl World {
         }
     }
 
-    /// Sends a member's request to the leader that it follows. Every call completes, with a response or an error.
+    /// Sends a member's request to another member. Every call completes, with a response or an error.
     fn call(&mut self, member: usize, incarnation: u64, call: Call) {
         let Call { to, command, then } = call;
         let is_reachable =

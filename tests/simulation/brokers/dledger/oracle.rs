@@ -158,6 +158,7 @@ impl World {
             }
             let last = view.queue_entry(TOPIC, QueueId(queue), QueueOffset(range.max.0 - 1), ReadMode::Blocking);
             let last = match last {
+                Err(error) if error.is_awaiting_repair() => continue,
                 Err(_) if view.archive_status().is_some_and(|status| status.is_impaired()) => continue,
                 result => result.map_err(|error| format!("{error:?}"))?,
             };

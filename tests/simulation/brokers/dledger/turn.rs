@@ -50,7 +50,7 @@ pub struct FileWrite {
     pub then: Box<dyn FnOnce(Result<(), String>) -> Event>,
 }
 
-/// A follower's request to the member that it replicates from.
+/// A request to another member.
 pub struct Call {
     pub to: Option<usize>,
     pub command: Command,
@@ -94,9 +94,11 @@ pub struct TurnEffects {
     /// Store reads that the broker's internal tasks have requested.
     pub scans: Vec<Arc<dyn Scan>>,
     pub calls: Vec<Call>,
+    /// Whether the broker has asked for the addresses of the other replicas.
+    pub finds_replicas: bool,
     /// The current term, and the index of the leader whose log this member replicates.
     target: FollowTarget,
-    /// Index of the leader to which `calls` go and from which metadata tables are fetched.
+    /// Index of the leader to which upstream calls go and from which metadata tables are fetched.
     source: Option<usize>,
     /// Whether the member learned of a new leader to fetch metadata tables from.
     pub has_new_source: bool,
@@ -148,6 +150,10 @@ impl Host for TurnEffects {
             Action::Pull { pull } => self.pulls.push(*pull),
             Action::Scan(scan) => self.scans.push(scan),
             Action::CallUpstream { command, then } => self.calls.push(Call { to: self.source, command, then }),
+            Action::CallPeer { address, command, then, .. } => {
+                self.calls.push(Call { to: address.parse().ok().map(member_at), command, then });
+            }
+            Action::FindReplicas => self.finds_replicas = true,
             _ => {}
         }
     }
@@ -184,6 +190,7 @@ impl TurnEffects {
             pulls: Vec::new(),
             scans: Vec::new(),
             calls: Vec::new(),
+            finds_replicas: false,
             target: running.target,
             source: running.source,
             has_new_source: false,

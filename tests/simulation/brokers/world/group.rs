@@ -83,7 +83,6 @@ impl World {
                 *until = self.now + self.group.expiry_millis;
             }
         }
-        let address = |member: &Member| format!("127.0.0.1:{}", member.config.ports.main);
         let listed = self.members.iter().zip(&self.group.listed_until).filter(|(_, until)| **until > self.now);
         let members = Members(listed.map(|(member, _)| (member.config.identity.id, address(member))).collect());
         for member in 0..self.members.len() {
@@ -95,6 +94,12 @@ impl World {
             self.turn_unless_busy(member)?;
         }
         Ok(())
+    }
+
+    pub(super) fn on_replicas_found(&mut self, member: usize, incarnation: u64) -> Result<(), String> {
+        let others = (0..self.members.len()).filter(|other| *other != member);
+        let addresses = others.map(|other| address(&self.members[other])).collect();
+        self.deliver_input(member, incarnation, Input::Event(Event::ReplicasFound(addresses)))
     }
 
     /// Sends a request to another member. The request times out if the network is partitioned. If the target is down,
@@ -249,6 +254,10 @@ impl World {
         };
         self.load.acknowledged_from(from).filter(holds).map(|message| message.physical_offset).collect()
     }
+}
+
+fn address(member: &Member) -> String {
+    format!("127.0.0.1:{}", member.config.ports.main)
 }
 
 /// Extracts the end of the log from a master's HA status response. Any other response counts as an unreachable master.

@@ -121,6 +121,11 @@ enum SimEvent {
         then: AfterEscape,
         result: Result<(), String>,
     },
+    /// A member learns the addresses of the other replicas.
+    ReplicasFound {
+        member: usize,
+        incarnation: u64,
+    },
     /// The followers query their leader's progress.
     PollLeader,
     /// The NameServer sends the group's member list to the brokers.
@@ -448,6 +453,7 @@ impl World {
             SimEvent::Escaped { member, incarnation, then, result } => {
                 self.deliver_input(member, incarnation, Input::Event(Event::Escaped { then, result }))
             }
+            SimEvent::ReplicasFound { member, incarnation } => self.on_replicas_found(member, incarnation),
             SimEvent::PollLeader => {
                 self.poll_leader();
                 Ok(())
@@ -594,6 +600,9 @@ impl World {
         for write in effects.files {
             let delay = i64::try_from(self.io_rng.below(20)).unwrap();
             self.schedule(delay, SimEvent::WriteFile { member, incarnation, write });
+        }
+        if effects.finds_replicas {
+            self.schedule(1, SimEvent::ReplicasFound { member, incarnation });
         }
         for call in effects.calls {
             self.call(member, incarnation, call);
