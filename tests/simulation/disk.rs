@@ -312,6 +312,17 @@ impl SimDisk {
         }
     }
 
+    /// Zeroes a range in both the current and the durable content of a file.
+    pub fn zero_block(&self, path: &Path, range: Range<usize>) {
+        let mut state = self.lock_state();
+        let inode = state.names[path];
+        let inode = state.inodes.get_mut(&inode).unwrap();
+        Arc::make_mut(&mut inode.current)[range.clone()].fill(0);
+        if let Some(block) = Arc::make_mut(&mut inode.durable).get_mut(range) {
+            block.fill(0);
+        }
+    }
+
     /// Deletes a file so that a power loss cannot bring it back.
     pub fn delete_durably(&self, path: &Path) {
         let mut state = self.lock_state();

@@ -52,6 +52,10 @@ pub fn catch_panic<T>(simulation: impl FnOnce() -> Result<T, String>) -> Result<
 /// Runs the selected seeds of a test whose full set is `0..full_count`, and fails if any of them does. Returns the
 /// number of seeds. A test asserts that its seeds covered every situation only if that is at least `full_count`.
 pub fn run_seeds(full_count: u64, mut run: impl FnMut(u64) -> Result<(), String>) -> u64 {
+    if is_replay() {
+        // The trace includes the product's log. Another test may have installed the subscriber already.
+        let _installed = tracing_subscriber::fmt().without_time().with_ansi(false).with_test_writer().try_init();
+    }
     let first = env_number("SIM_SEED").or(env_number("SIM_FROM")).unwrap_or(0);
     let count = if is_replay() { 1 } else { env_number("SIM_SEEDS").unwrap_or(default_count(full_count)) };
     let failure = |seed| catch_panic(|| run(seed)).err().map(|violation| format!("SIM_SEED={seed}: {violation}"));

@@ -30,6 +30,7 @@
 mod archive;
 mod bugs;
 mod controlled;
+mod damage;
 mod dledger;
 mod full_disk;
 mod invariants;

@@ -77,7 +77,8 @@ impl Broker {
              enableControllerMode = true\ncontrollerAddr = {addresses:?}\ncontrollerHeartBeatTimeoutMills = {timeout}\n\
              allAckInSyncStateSet = {all_ack}\nminInSyncReplicas = {min_in_sync}\nflushDiskType = \"{flush}\"\n\
              haMaxTimeSlaveNotCatchup = 1500\nhaSendHeartbeatInterval = 1000\nhaHousekeepingInterval = 3000\n\
-             transactionTimeOut = 500\ntransactionCheckInterval = 1000\ntransactionCheckMax = 1000\n{}\n{}\n",
+             transactionTimeOut = 500\ntransactionCheckInterval = 1000\ntransactionCheckMax = 1000\n{}\n{}\n{}\n",
+            if scenario.has_record_checksums { crate::brokers::damage::CONFIG_LINE } else { "" },
             crate::brokers::lite::CONFIG_LINES,
             crate::light_queues::CONFIG_LINES
         );
@@ -210,7 +211,8 @@ impl World {
         }
         if let Some(reason) = failure {
             assert!(
-                self.brokers[broker].disk.error_count() > 0,
+                self.brokers[broker].disk.error_count() > 0
+                    || self.reference.as_ref().is_some_and(|reference| reference.explains_exit(&reason)),
                 "broker {broker} failed although its disk had no error: {reason}"
             );
             self.record_coverage("exits caused by disk errors");

@@ -80,6 +80,8 @@ pub struct Scenario {
     /// Whether the master role moves to the first broker of each group (`election.rebalance_delay`).
     pub rebalances: bool,
     pub is_sync_flush: bool,
+    /// `enabledAppendPropCRC`.
+    pub has_record_checksums: bool,
     /// `allAckInSyncStateSet`.
     pub all_ack: bool,
     /// `minInSyncReplicas`.
@@ -146,6 +148,7 @@ impl Scenario {
             has_spare_broker: true,
             rebalances: false,
             is_sync_flush: true,
+            has_record_checksums: false,
             all_ack: true,
             min_in_sync: 1,
             heartbeat_timeout: 2_000,
@@ -171,6 +174,7 @@ impl Scenario {
             shares_hosts: rng.percent(50),
             changes_address: rng.percent(30),
             is_sync_flush: rng.percent(40),
+            has_record_checksums: false,
             all_ack: rng.percent(90),
             min_in_sync: pick(rng, &[1, 1, 2]),
             heartbeat_timeout: pick(rng, &[1_000, 2_000]),

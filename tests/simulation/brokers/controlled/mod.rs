@@ -18,6 +18,7 @@ mod backups;
 mod brokers;
 mod bugs;
 mod controllers;
+mod damage;
 mod faults;
 mod kinds;
 mod links;
@@ -38,6 +39,7 @@ use mqcontainer::config::{Config, HostEnv};
 use mqcontainer::protocol::ids::{Millis, Moment, Now};
 
 use crate::brokers::archive::GroupArchive;
+use crate::brokers::damage::Reference;
 use crate::support::rng::SeededRng;
 use brokers::Broker;
 use bugs::Bug;
@@ -92,6 +94,8 @@ struct World {
     copies_tables: bool,
     /// The archive of group 0, if it has one.
     archive: Option<GroupArchive>,
+    /// The original log, in the runs of `damage.rs`.
+    reference: Option<Reference>,
     rng: SeededRng,
     scenario: Scenario,
     bug: Option<Bug>,
@@ -169,6 +173,7 @@ impl World {
             uses_light_queues: false,
             copies_tables: false,
             archive: None,
+            reference: None,
             now: 0,
             wall_clock_offset: 0,
             last_id: 0,

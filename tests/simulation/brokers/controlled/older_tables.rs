@@ -88,7 +88,7 @@ impl ReplicaGroup for World {
     }
 
     fn kill(&mut self, member: usize) {
-        self.trace(|| format!("broker {member} returns with older tables"));
+        self.trace(|| format!("broker {member} is killed"));
         self.crash_process(member, Crash::Process);
     }
 }

@@ -27,6 +27,7 @@ use mqcontainer::store::{ReadMode, View};
 
 use super::brokers::{Broker, RunningBroker};
 use super::{ProcessRef, World};
+use crate::brokers::damage::Reference;
 use crate::brokers::load::TOPIC;
 use crate::light_queues;
 
@@ -89,17 +90,19 @@ impl AcknowledgedMessage {
     }
 
     /// Returns whether a running broker has this message in its log or, if it is displaced, in quarantine.
-    fn is_kept_by(&self, broker: &Broker) -> bool {
-        self.is_stored_in(&broker.running.as_ref().unwrap().machine.store.view())
+    fn is_kept_by(&self, broker: &Broker, reference: Option<&Reference>) -> bool {
+        self.is_stored_in(&broker.running.as_ref().unwrap().machine.store.view(), reference)
             || self.is_displaced && self.quarantine_dir_on(broker).is_some()
     }
 
-    fn is_stored_in(&self, view: &View) -> bool {
+    /// With a `reference`, a damaged record counts as stored.
+    fn is_stored_in(&self, view: &View, reference: Option<&Reference>) -> bool {
         // 400 bytes are enough for the parts of the record other than its body.
         let bytes = view
             .read_log_bytes(self.physical_offset, self.body.len() + 400, ReadMode::Blocking)
             .unwrap()
             .unwrap_or_default();
+        let bytes = Reference::undo_damage(reference, self.physical_offset, bytes);
         RecordView::parse(&bytes, BodyCrc::Trust).is_ok_and(|record| record.body == self.body)
     }
 }
@@ -179,7 +182,7 @@ impl World {
             // turn reports the latest set that it received, not the set whose acknowledgements it waited for.
             let is_reported_set_exact = self.running_broker(master).replica().is_leading();
             let may_hold_message = |broker: &usize| match &self.brokers[*broker].running {
-                Some(running) => message.is_stored_in(&running.machine.store.view()),
+                Some(running) => message.is_stored_in(&running.machine.store.view(), self.reference.as_ref()),
                 // A delayed acknowledgement can be from an earlier run, whose unflushed data a power failure has taken.
                 None => {
                     is_reported_set_exact && (self.scenario.is_sync_flush || at < self.brokers[*broker].log_end_at_stop)
@@ -201,9 +204,13 @@ impl World {
     /// loss.
     pub fn check_losses_after_restart(&mut self, broker: usize) {
         let may_have_lost = std::mem::take(&mut self.brokers[broker].may_have_lost_data);
+        // Damage may cost the victim the end of its log. It stays a holder, so every master must have its messages.
+        if self.reference.as_ref().is_some_and(|reference| reference.roles.victim == broker && reference.has_damage()) {
+            return;
+        }
         let mut has_lost = false;
         for message in self.oracle.acknowledged.iter_mut().filter(|message| message.holders.contains(&broker)) {
-            if !message.is_kept_by(&self.brokers[broker]) {
+            if !message.is_kept_by(&self.brokers[broker], self.reference.as_ref()) {
                 assert!(
                     may_have_lost,
                     "broker {broker} has lost the message at {}, which it has acknowledged",
@@ -269,7 +276,7 @@ impl World {
                     // The archive's test compares the messages of expired files itself.
                     let has_expired = self.archive.is_some() && message.physical_offset < view.log_range().0;
                     assert!(
-                        has_expired || message.is_stored_in(&view),
+                        has_expired || message.is_stored_in(&view, self.reference.as_ref()),
                         "master {broker} lacks the message at {}, kept by {:?}",
                         message.physical_offset,
                         message.holders
@@ -284,7 +291,7 @@ impl World {
     pub fn note_displaced_messages(&mut self, group: usize, epoch: Term, master_log: &View) {
         let Oracle { acknowledged, allows_displacement: true, .. } = &mut self.oracle else { return };
         for message in acknowledged.iter_mut().filter(|message| message.group == group && message.epoch <= epoch.0) {
-            message.is_displaced |= !message.is_stored_in(master_log);
+            message.is_displaced |= !message.is_stored_in(master_log, None);
         }
     }
 
@@ -345,7 +352,7 @@ impl World {
         for message in self.oracle.acknowledged.iter().filter(|message| message.is_displaced) {
             let holders = message.holders.iter().map(|holder| &self.brokers[*holder]);
             assert!(
-                holders.filter(|holder| holder.running.is_some()).all(|holder| message.is_kept_by(holder)),
+                holders.filter(|holder| holder.running.is_some()).all(|holder| message.is_kept_by(holder, None)),
                 "the displaced message at {} is not quarantined",
                 message.physical_offset
             );
@@ -362,7 +369,7 @@ impl World {
                 for message in self.surviving_messages(group) {
                     let entry = view.queue_entry(TOPIC, QueueId(0), message.queue_offset, ReadMode::Blocking).unwrap();
                     assert!(
-                        message.is_stored_in(view)
+                        message.is_stored_in(view, None)
                             && entry.is_some_and(|entry| entry.physical_offset == message.physical_offset),
                         "the message at {} is lost",
                         message.physical_offset

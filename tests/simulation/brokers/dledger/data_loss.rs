@@ -55,9 +55,14 @@ impl World {
         if self.corruption.has_occurred() || self.scenario.replaces_disks {
             return false;
         }
+        let roles = self.reference.as_ref().map(|reference| reference.roles);
+        if roles.is_some_and(|roles| roles.keeper == candidate) {
+            return false;
+        }
         let lacks_data = |member: usize| {
             let node = &self.nodes[member];
             member == candidate
+                || roles.is_some_and(|roles| roles.victim == member)
                 || node.saved_state.suspected_log_loss.is_some()
                 || node.running.is_none()
                 || node.lacks_data_after_restore(member)

@@ -157,7 +157,8 @@ impl World {
             self.crash(member, Crash::Process);
             return Ok(());
         }
-        if node.disk.error_count() == node.errors_before {
+        let is_damaged = self.reference.as_ref().is_some_and(|reference| reference.explains_exit(reason));
+        if node.disk.error_count() == node.errors_before && !is_damaged {
             return Err(format!("n{member} failed, and its disk had no error: {reason}"));
         }
         self.trace(|| format!("n{member} exits: {reason}"));

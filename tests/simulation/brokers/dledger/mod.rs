@@ -10,6 +10,7 @@
 //!   faults.rs                           crashes with or without page cache loss, suspensions, partitions,
 //!                                       failing and full disks, wrong clocks
 //!   data_loss.rs, corruption.rs         power failures, flipped bits, deleted files
+//!   damage.rs                           damage that the members must repair
 //!   copies.rs                           a member is restored from a copy, or started twice
 //!   reachability.rs                     a member's address accepts no connections
 //!   retention.rs, archive.rs            commit log files expire, with or without an archive
@@ -39,6 +40,7 @@ mod clients;
 mod copies;
 mod corruption;
 mod coverage;
+mod damage;
 mod data_loss;
 mod delayed;
 mod disk_replacement;
@@ -79,6 +81,7 @@ use mqcontainer::raft::HardState;
 use mqcontainer::store::{Job, QueueRange};
 
 use crate::brokers::archive::GroupArchive;
+use crate::brokers::damage::{CONFIG_LINE, Reference};
 use crate::brokers::invariants::durable_hard_state;
 use crate::brokers::invariants::log_agreement::CommittedLog;
 use crate::brokers::invariants::single_leader::LeadersByTerm;
@@ -285,6 +288,8 @@ struct World {
     archive: Option<GroupArchive>,
     metadata: MetadataState,
     corruption: Corruption,
+    /// The original log, in the runs of `damage.rs`.
+    reference: Option<Reference>,
     disk_replacement: DiskReplacement,
     leaders: LeadersByTerm,
     transactions: transactions::Transactions,
@@ -301,8 +306,7 @@ struct World {
 fn new_world(seed: u64, bug: Option<Bug>) -> World {
     let mut rng = SeededRng::new(seed);
     let scenario = Scenario::new(&mut rng);
-    let flush = if scenario.is_sync_flush { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
-    let nodes = (0..scenario.machines).map(|member| Node::new(member, &scenario, flush, &mut rng)).collect();
+    let nodes = (0..scenario.machines).map(|member| Node::new(member, &scenario, &mut rng)).collect();
     World {
         now: 0,
         event_queue: BTreeMap::new(),
@@ -325,6 +329,7 @@ fn new_world(seed: u64, bug: Option<Bug>) -> World {
         pops: None,
         pop_admin: None,
         archive: None,
+        reference: None,
         corruption: Corruption::default(),
         disk_replacement: DiskReplacement::default(),
         metadata: MetadataState::default(),
@@ -371,12 +376,16 @@ fn run_world(world: &mut World) -> Result<Coverage, String> {
 impl Node {
     /// Creates an initial voter, or a spare that is configured as a learner and receives the membership when it is
     /// added.
-    fn new(member: usize, scenario: &Scenario, flush: &str, rng: &mut SeededRng) -> Node {
+    fn new(member: usize, scenario: &Scenario, rng: &mut SeededRng) -> Node {
         let is_spare = member >= scenario.voters;
         let count = if is_spare { scenario.machines } else { scenario.voters };
         let learner_line = if is_spare { format!("raft.learners = [\"n{member}\"]") } else { String::new() };
-        let config_lines =
-            format!("flushDiskType = \"{flush}\"\nslaveReadEnable = {}\n{learner_line}", scenario.slave_read);
+        let flush = if scenario.is_sync_flush { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
+        let checksum_line = if scenario.has_record_checksums { CONFIG_LINE } else { "" };
+        let config_lines = format!(
+            "flushDiskType = \"{flush}\"\nslaveReadEnable = {}\n{learner_line}\n{checksum_line}",
+            scenario.slave_read
+        );
         Node {
             config: member::config(member, &member::peers(0..count), &config_lines),
             disk: SimDisk::new(rng.next()),

@@ -63,7 +63,7 @@ impl ReplicaGroup for World {
     }
 
     fn kill(&mut self, member: usize) {
-        self.trace(|| format!("n{member} returns with older tables"));
+        self.trace(|| format!("n{member} is killed"));
         self.crash(member, Crash::Process);
     }
 }

@@ -8,6 +8,7 @@ use mqcontainer::store::ReadMode;
 use super::World;
 use super::clients::TOPIC;
 use super::member::RunningBroker;
+use crate::brokers::damage::Reference;
 use crate::brokers::invariants::quorum;
 
 impl World {
@@ -86,6 +87,7 @@ impl World {
             let bytes = view.read_log_bytes(at, length, ReadMode::Blocking).map_err(|error| format!("{error:?}"))?;
             let bytes = bytes.ok_or(format!("n{member} cannot read {at} below {committed}"))?;
             let from = usize::try_from(at.0).unwrap();
+            let bytes = Reference::undo_damage(self.reference.as_ref(), at, bytes);
             let bytes = self.corruption.mask_corruption(&mut self.committed_log, from, bytes);
             self.committed_log.commit(member, from, &bytes)?;
             at = at + i64::try_from(bytes.len()).unwrap();
@@ -139,6 +141,7 @@ impl World {
         if self.corruption.overlaps(&(at..at + length)) {
             return node.durable_end.0;
         }
+        let bytes = Reference::undo_damage(self.reference.as_ref(), from, bytes);
         let committed_bytes = &self.committed_log.bytes[at..];
         if committed_bytes[..bytes.len().min(committed_bytes.len())] == bytes[..] { node.durable_end.0 } else { 0 }
     }

@@ -18,7 +18,13 @@ impl World {
         let unexpired_files = usize::try_from(self.rng.below(UNEXPIRED_FILES_MAX)).unwrap();
         // Keep the files from the oldest undelivered delayed message onwards.
         let oldest_pending = self.delayed_messages.oldest_pending_offset(self.now).unwrap_or(PhysicalOffset(i64::MAX));
-        for member in (0..self.nodes.len()).filter(|other| on_all_members || *other == member) {
+        // The keeper of `damage.rs` must neither delete its files nor fall so far behind that it discards them.
+        let keeper = self.reference.as_ref().map(|reference| reference.roles.keeper);
+        let oldest_pending =
+            self.reference.as_ref().map_or(oldest_pending, |reference| reference.end().min(oldest_pending));
+        for member in
+            (0..self.nodes.len()).filter(|other| (on_all_members || *other == member) && Some(*other) != keeper)
+        {
             let node = &mut self.nodes[member];
             let Some(running) = &mut node.running else { continue };
             let log_dir = &node.config.store.commit_log;

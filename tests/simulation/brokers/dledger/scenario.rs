@@ -86,6 +86,8 @@ pub struct Scenario {
     /// Whether SYNC_FLUSH is used. With ASYNC_FLUSH, a member can lose acknowledged data in a power failure, so the
     /// simulation lets that happen to only a minority of the voters at a time.
     pub is_sync_flush: bool,
+    /// `enabledAppendPropCRC`.
+    pub has_record_checksums: bool,
     /// Whether followers serve pulls (`slaveReadEnable`).
     pub slave_read: bool,
     /// Percentage of Raft messages that are lost during the fault phase. The next two fields give the percentages that
@@ -136,6 +138,7 @@ impl Scenario {
             voters,
             machines,
             is_sync_flush,
+            has_record_checksums: false,
             slave_read: rng.percent(50),
             lost_percent: [0, 3, 8, 20][usize::try_from(rng.below(4)).unwrap()],
             duplicated_percent: rng.below(8),

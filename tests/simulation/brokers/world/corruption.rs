@@ -14,7 +14,7 @@ const BIT_FLIP_PERCENT: u64 = 30;
 pub struct Corruption {
     rng: SeededRng,
     /// Whether this run flips bits.
-    is_enabled: bool,
+    pub(super) is_enabled: bool,
     /// The physical offset ranges of records that are corrupt in some member's log.
     corrupt_ranges: Vec<Range<i64>>,
     /// The bytes of those records after the bit flip.

@@ -219,7 +219,9 @@ impl World {
                 format!("{member} starts: {} {:?}", running.machine.store.written(), running.log.epochs.list())
             });
         }
+        // A master that damage has cost the end of its log has to get it back before it leads (`check_new_leader`).
         if member == LEADER
+            && self.reference.is_none()
             && let Some(running) = &self.members[member].running
         {
             acknowledged::check(running.machine.store.written().0, self.required_end)?;

@@ -232,6 +232,9 @@ impl World {
             let held: Vec<_> = others.map(|other| (other, self.acknowledged_held_by(other, end.0))).collect();
             master_completeness::check(end.0, &held)?;
         }
+        if let Some(reference) = &self.reference {
+            acknowledged::check(end.0, self.required_end.max(reference.end().0))?;
+        }
         self.load.truncate(end.0);
         self.rebase_acknowledged()?;
         if self.uses_pre_online {

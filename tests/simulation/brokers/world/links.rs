@@ -395,9 +395,7 @@ impl World {
             return Ok(());
         };
         let len = usize::try_from(end - at).unwrap();
-        let read =
-            |store: &mqcontainer::store::Store| store.view().read_log_bytes(at, len, ReadMode::Blocking).ok().flatten();
-        match (read(&leader.machine.store), read(&follower.machine.store)) {
+        match (self.read_log(leader, at, len), self.read_log(follower, at, len)) {
             (Some(leader_bytes), Some(follower_bytes)) => prefix::check(
                 at.0,
                 &self.corruption.mask_corruption(at, leader_bytes),

@@ -11,6 +11,7 @@
 //! divergence.rs        data that followers discard, and the simulated operator
 //! retention.rs         deletion of expired commit log files
 //! corruption.rs        flipped bits and deleted files
+//! damage.rs            damage that the replicas must repair
 //! delays.rs            delayed messages
 //! foreign_store.rs     starts on another broker's store
 //! disk_replacement.rs  rolling disk replacement
@@ -18,6 +19,7 @@
 //! ```
 
 mod corruption;
+mod damage;
 mod delays;
 mod disk_replacement;
 mod divergence;
@@ -51,6 +53,7 @@ use mqcontainer::replication::sender::{self, Sender};
 use mqcontainer::store::{Job, ReadMode};
 
 use crate::brokers::bugs::Bug;
+use crate::brokers::damage::Reference;
 use crate::brokers::invariants::{
     acknowledged, converged, epochs, follower_admission, master_completeness, offset_continuity, prefix, replicated,
     safe_truncation,
@@ -278,6 +281,8 @@ pub struct World {
     is_healing: bool,
     bug: Option<Bug>,
     corruption: corruption::Corruption,
+    /// The original log, in the runs of `damage.rs`.
+    reference: Option<Reference>,
     delayed_messages: delays::DelayedMessages,
     foreign_store: foreign_store::ForeignStore,
     disk_replacement: disk_replacement::DiskReplacement,
@@ -305,6 +310,10 @@ pub fn run(seed: u64, startup_mode: StartupMode, bug: Option<Bug>) -> Result<Cov
 
 impl World {
     fn new(seed: u64, startup_mode: StartupMode, bug: Option<Bug>) -> World {
+        World::with_config_line(seed, startup_mode, bug, "")
+    }
+
+    fn with_config_line(seed: u64, startup_mode: StartupMode, bug: Option<Bug>, config_line: &str) -> World {
         let mut rng = SeededRng::new(seed);
         let followers = 1 + rng.below(2);
         let in_sync_replicas = 1 + rng.below(followers + 1).max(u64::from(rng.percent(80)));
@@ -321,7 +330,7 @@ impl World {
             StartupMode::FromSeed => pre_online_by_seed && bug.is_none_or(Bug::needs_pre_online),
             startup_mode => startup_mode == StartupMode::PreOnline,
         };
-        let group = format!("totalReplicas = {}\ninSyncReplicas = {in_sync_replicas}", followers + 1);
+        let group = format!("{config_line}\ntotalReplicas = {}\ninSyncReplicas = {in_sync_replicas}", followers + 1);
         let acting_master_lines =
             if uses_pre_online { "\nenableSlaveActingMaster = true\nslaveReadEnable = true" } else { "" };
         let member = |(id, flush): (u64, &&str)| {
@@ -369,6 +378,7 @@ impl World {
             changes_disks: bug.is_none_or(|bug| bug == Bug::SkipQuarantine) && rng.percent(50),
             interruption_rng: SeededRng::new(rng.next()),
             is_healing: false,
+            reference: None,
             bug,
             coverage: Coverage::default(),
         }
@@ -622,16 +632,18 @@ impl World {
         Ok(())
     }
 
+    /// Reads a member's log as it will be once the damage of `damage.rs` is repaired.
+    fn read_log(&self, running: &RunningBroker, at: PhysicalOffset, len: usize) -> Option<Bytes> {
+        let bytes = running.machine.store.view().read_log_bytes(at, len, ReadMode::Blocking).ok().flatten()?;
+        Some(Reference::undo_damage(self.reference.as_ref(), at, bytes))
+    }
+
     fn on_send_response(&mut self, request: u64, response: &Command) -> Result<(), String> {
         let Some(message) = self.load.on_response(self.now, request, response)? else { return Ok(()) };
         let Some(running) = &self.members[LEADER].running else { return Ok(()) };
         // Read the commit log directly, because the message may not be dispatched to its consume queue yet.
-        let record = running.machine.store.view().read_log_bytes(
-            PhysicalOffset(message.physical_offset),
-            HEADER_BYTES,
-            ReadMode::Blocking,
-        );
-        let header = record.ok().flatten().and_then(|record| RecordHeader::parse(&record).ok());
+        let record = self.read_log(running, PhysicalOffset(message.physical_offset), HEADER_BYTES);
+        let header = record.and_then(|record| RecordHeader::parse(&record).ok());
         let header = header.ok_or(format!("no record at {}", message.physical_offset))?;
         let end = message.physical_offset + i64::try_from(header.total_size).unwrap();
         if self.members[LEADER].config.store.flush.disk == FlushDiskType::Sync {

@@ -51,7 +51,7 @@ impl ReplicaGroup for World {
     }
 
     fn kill(&mut self, member: usize) {
-        self.trace(|| format!("{member} returns with older tables"));
+        self.trace(|| format!("{member} is killed"));
         self.kill_broker(member);
         self.schedule(100, SimEvent::Start { member });
     }

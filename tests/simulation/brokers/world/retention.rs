@@ -14,6 +14,9 @@ impl World {
         if self.divergence.has_unverified_discards() {
             return Ok(());
         }
+        if self.reference.as_ref().is_some_and(|reference| reference.roles.keeper == member) {
+            return Ok(());
+        }
         let flushed = |member: &Member| member.running.as_ref().map(|running| running.machine.store.flushed().0);
         let Some(min_flushed) = self.members.iter().map(flushed).min().flatten() else { return Ok(()) };
         // Keep the newest acknowledged message and all later ones, because `on_send_response` reads the record of each

@@ -1,0 +1,71 @@
+//! Runs the first group with damage to one replica's log (`brokers/damage/`).
+
+use super::{FAULTS_FROM, FAULTS_UNTIL, Scenario, World};
+use crate::brokers::damage::{DamagedGroup, Reference, Roles, StoreDir, run_seeds};
+use crate::disk::Crash;
+use crate::support::rng::SeededRng;
+
+impl DamagedGroup for World {
+    const FAULTS_MILLIS: i64 = FAULTS_UNTIL;
+
+    fn reference(&mut self) -> &mut Reference {
+        self.reference.as_mut().unwrap()
+    }
+
+    fn store_dir(&self, member: usize) -> StoreDir {
+        StoreDir { disk: self.brokers[member].disk.clone(), options: self.brokers[member].config.store.clone() }
+    }
+
+    fn is_stopped(&self, member: usize) -> bool {
+        self.brokers[member].running.is_none()
+    }
+
+    fn crash_host(&mut self, member: usize) {
+        self.crash_process(member, Crash::Power);
+    }
+
+    fn advance(&mut self, millis: i64) -> Result<(), String> {
+        self.run_until(self.now + millis);
+        Ok(())
+    }
+
+    fn end_faults(&mut self) {
+        self.heal();
+    }
+
+    fn check_recovered(&self) -> Result<(), String> {
+        self.recovery_problem().map_or(Ok(()), Err)
+    }
+
+    fn check_end(&mut self) -> Result<(), String> {
+        self.compare_logs();
+        Ok(())
+    }
+
+    fn note(&self, line: String) {
+        self.trace(|| line);
+    }
+}
+
+#[test]
+fn damage_seeds_under_controllers() {
+    run_seeds(|seed, damage_rng| {
+        let mut rng = SeededRng::new(seed);
+        let drawn = Scenario::new(&mut rng);
+        let scenario = Scenario {
+            has_record_checksums: true,
+            groups: &drawn.groups[..1],
+            // With other settings, a failover may discard confirmed records.
+            is_sync_flush: true,
+            all_ack: true,
+            max_send_interval_millis: 100,
+            ..drawn
+        };
+        let mut world = World::with_scenario(rng, scenario, None, crate::runner::is_replay());
+        world.reference = Some(Reference::new(Roles::choose(world.brokers.len(), damage_rng)));
+        world.uses_light_queues = crate::light_queues::are_used(seed);
+        world.schedule(FAULTS_FROM, World::inject_faults);
+        world.schedule(FAULTS_FROM, World::produce);
+        world
+    });
+}
