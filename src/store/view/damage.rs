@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::View;
 use crate::protocol::body::log_copy::LogCopy;
-use crate::protocol::ids::PhysicalOffset;
+use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::store::commit_log::damage::{DamageStatus, Finding};
 use crate::store::error::Error;
 
@@ -38,6 +38,13 @@ impl View {
     /// The error of a failed read.
     pub fn inspect_log(&self, range: Range<PhysicalOffset>) -> Result<Option<LogCopy>, Error> {
         self.shared.repair_target().inspect(range)
+    }
+
+    /// Returns whether the newest records of a queue may lie in a range that awaits repair.
+    pub(crate) fn may_repair_extend(&self, topic: &str, queue: QueueId) -> bool {
+        self.shared.log.damage.unknown_queue_ends_before().is_some_and(|damage_end| {
+            self.shared.queues.get(topic, queue).and_then(|queue| queue.sequence().last_position) < Some(damage_end)
+        })
     }
 
     /// Removes a conflict that no replica has any more.

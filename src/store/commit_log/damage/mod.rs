@@ -159,6 +159,7 @@ struct State {
     resolved: Vec<Finding>,
     false_alarms: BTreeMap<PhysicalOffset, u8>,
     last_id: u64,
+    resolved_total: u64,
     repaired: u64,
     repaired_total: u64,
     is_dirty: bool,
@@ -229,6 +230,16 @@ impl DamageList {
         self.query(|findings| awaiting(findings).filter(|it| it.missing_entries_max() > 0).map(|it| it.range.end).max())
     }
 
+    /// Returns the start of the first range at which readers wait.
+    pub(crate) fn first_awaiting_repair(&self) -> Option<PhysicalOffset> {
+        self.query(|findings| awaiting(findings).map(|finding| finding.range.start).min())
+    }
+
+    /// Returns how many findings have been resolved in this run. Their records are readable through their queues.
+    pub(crate) fn repair_count(&self) -> u64 {
+        self.lock().resolved_total
+    }
+
     /// Returns the position of damage that awaits a repair which may fill blank queue entries.
     pub(crate) fn awaited_by_blanks(&self) -> Option<PhysicalOffset> {
         let may_fill = |finding: &&Finding| finding.missing_entries_max() > 0 || finding.kind == FindingKind::Gap;
@@ -291,6 +302,7 @@ impl DamageList {
             if is_resolved {
                 let finding = state.findings.remove(index);
                 state.resolved.push(finding);
+                state.resolved_total += 1;
             }
             is_resolved
         })
