@@ -268,7 +268,7 @@ impl Readers {
         };
         match result {
             Err(ReadError::WouldBlock) => self.read_cold(move |view| read(view, ReadMode::Blocking)).await,
-            result => result.map_err(to_broker_error),
+            result => self.finish_read(result).await,
         }
     }
 
@@ -406,7 +406,7 @@ impl Readers {
                 let (pull, recipient) = (pull.clone(), recipient.cloned());
                 self.read_cold(move |view| read(view, &pull, recipient.as_ref(), ReadMode::Blocking)).await
             }
-            result => result.map_err(to_broker_error),
+            result => self.finish_read(result).await,
         }
     }
 
@@ -418,7 +418,7 @@ impl Readers {
     {
         match read(&self.view, ReadMode::CacheOnly) {
             Err(ReadError::WouldBlock) => self.read_cold(move |view| read(view, ReadMode::Blocking)).await,
-            result => result.map_err(to_broker_error),
+            result => self.finish_read(result).await,
         }
     }
 
@@ -439,7 +439,7 @@ impl Readers {
         drop(permit);
         match result.map_err(|pool_full| Error::Busy { reason: pool_full.to_string() })? {
             (Err(ReadError::WouldBlock), read) if self.view.uses_archive() => self.read_archive(read).await,
-            (result, _) => result.map_err(to_broker_error),
+            (result, _) => self.finish_read(result).await,
         }
     }
 
@@ -459,7 +459,15 @@ impl Readers {
             Ok(Ok(result)) => result,
             _ => Err(std::io::Error::other("the read has panicked, or the process is stopping")),
         };
-        result.map_err(|error| Error::Read { reason: error.to_string() })?.map_err(to_broker_error)
+        self.finish_read(result.map_err(|error| Error::Read { reason: error.to_string() })?).await
+    }
+
+    /// Converts the error of a read. If the read has met damage, it wakes the actor, whose turn starts the repair.
+    async fn finish_read<T>(&self, result: Result<T, ReadError>) -> Result<T, Error> {
+        if result.as_ref().is_err_and(ReadError::is_awaiting_repair) {
+            self.report(TaskResult::DamageFound).await;
+        }
+        result.map_err(to_broker_error)
     }
 
     /// Sends a result to the actor, or drops it if the actor has ended.
@@ -490,7 +498,9 @@ fn has_memory_for(view: &View, pull: &Pull, recipient: &Connection) -> bool {
 
 fn to_broker_error(error: ReadError) -> Error {
     match error {
-        ReadError::Failed(store::Error::Archive { .. }) => Error::Busy { reason: error.to_string() },
+        ReadError::Failed(store::Error::Archive { .. } | store::Error::AwaitingRepair { .. }) => {
+            Error::Busy { reason: error.to_string() }
+        }
         _ => Error::Read { reason: error.to_string() },
     }
 }

@@ -122,7 +122,8 @@ impl View {
     }
 
     /// Like [`View::store_time`], but never waits for the archive. Between the first and the last message of an
-    /// archived run, the time is interpolated.
+    /// archived run, the time is interpolated. A message whose entry awaits repair has no time, so that a report on many
+    /// queues does not fail.
     ///
     /// # Errors
     /// As [`View::record_at`].
@@ -135,7 +136,10 @@ impl View {
     ) -> Result<Option<Millis>, ReadError> {
         match self.archive_reader().queue(topic, queue).filter(|archived| archived.serves(offset)) {
             Some(archived) => Ok(archived.approximate_store_time(offset)),
-            None => self.shared.log_reader().store_time(topic, queue, offset, read_mode),
+            None => match self.shared.log_reader().store_time(topic, queue, offset, read_mode) {
+                Err(error) if error.is_awaiting_repair() => Ok(None),
+                time => time,
+            },
         }
     }
 

@@ -92,6 +92,8 @@ pub(crate) enum TaskResult {
     CongestionCleared { connection: ConnectionId, permit: Option<ReadPermit> },
     /// A pull found no messages. The reader task hands back `slot`, through which the response will be sent.
     PullEmpty { pull: Box<Pull>, read: ReadResult, slot: ReplySlot },
+    /// A read has met a record that awaits repair.
+    DamageFound,
     /// A store job on the I/O pool has ended.
     Job(JobDone),
     /// The content of a large metadata file is ready to be written. `pre_persist` is a disk write that must precede it.
@@ -472,6 +474,8 @@ impl ActorHost {
                 self.snapshot_waiter = Some(response);
                 None
             }
+            // Every turn looks at the store's list of damage.
+            TaskResult::DamageFound => None,
             TaskResult::JobPanicked => {
                 self.jobs_in_flight -= 1;
                 Some(Input::JobPanicked)
