@@ -174,7 +174,9 @@ impl Writer {
         outcome.failure = self.erase_failed_write(log).err();
         let mut pending = self.begin_batch(log, (0..count).map(entry), writes_checksums);
         let body_max = settings.max_message_bytes;
+        let mut has_waiting_copy = false;
         for (index, entry) in (0..count).map(entry).enumerate() {
+            let is_copy = matches!(entry, AppendItem::Copies(_));
             // A message of a light message queue or lite topic also gets a property with its offset in that queue.
             // `AppendItem::Copies` holds copies of messages that the log has already accepted, so `maxMessageSize` does
             // not apply to them.
@@ -184,7 +186,12 @@ impl Writer {
                 AppendItem::Prehashed { .. } => (None, body_max),
             };
             let entry = with_lmq_offsets.as_ref().map_or(entry, AppendItem::Messages);
-            let admitted = admission.check(target, &entry, self.position(), || priority(index));
+            // A later record may depend on the refused copy, such as the one that marks its timer as delivered.
+            let admitted = match is_copy && has_waiting_copy {
+                true => Err(AppendError::AwaitingRepair),
+                false => admission.check(target, &entry, self.position(), || priority(index)),
+            };
+            has_waiting_copy |= is_copy && admitted == Err(AppendError::AwaitingRepair);
             let size = match admitted.and_then(|()| self.validated_size(log, &entry, body_max)) {
                 Ok(size) => size,
                 Err(error) => {

@@ -29,6 +29,9 @@ const INDEXING_DELAY_MILLIS: i64 = 50;
 /// The pause after a step that found the disk full.
 const DISK_FULL_RETRY_MILLIS: i64 = 1_000;
 
+/// The pause after a step that stopped at a record that awaits repair.
+const REPAIR_RETRY_MILLIS: i64 = 200;
+
 /// The store's view of the timer wheel between steps.
 #[derive(Default)]
 pub(in crate::store) struct TimerScheduler {
@@ -52,7 +55,7 @@ pub(in crate::store) struct TimerScheduler {
     /// The wall and monotonic time of the last `start_step_if_due` call.
     now: Now,
     step_started_at: Moment,
-    /// No step starts before this time, which is set after a step found the disk full.
+    /// No step starts before this time, which is set after a step found the disk full or a record that awaits repair.
     retry_at: Moment,
 }
 
@@ -176,6 +179,10 @@ impl TimerScheduler {
         match result {
             Ok((status, due_batch)) => {
                 self.status = status;
+                if self.wheel.as_ref().is_some_and(|wheel| wheel.awaits_repair) {
+                    self.has_new_records = true;
+                    self.retry_at = self.now.steady.plus(REPAIR_RETRY_MILLIS);
+                }
                 // Discard a stale batch: another broker may have delivered its timers while the job ran.
                 let progress_topic_end = reader.queue_range(TIMER_PROGRESS, QueueId(0)).max;
                 let is_current = |due: &DueBatch| {
@@ -232,7 +239,14 @@ impl TimerStep {
     }
 
     fn try_run(&mut self, parts: WheelParts<'_>, disk: &dyn Disk) -> Result<(WheelStatus, Option<DueBatch>), Error> {
-        let WheelParts { store, files, reader, disk_status, published } = parts;
+        let WheelParts { store, files, reader, published, .. } = parts;
+        if let Some(wheel) = self.wheel.take_if(|wheel| wheel.lacks_repaired_timer(reader)) {
+            tracing::info!("rebuilding the timer wheel from the commit log, because a skipped timer has been repaired");
+            self.is_corrupt = true;
+            self.external_progress
+                .get_or_insert_default()
+                .merge(&ExternalProgress { escaped: wheel.escaped, ..ExternalProgress::default() });
+        }
         let wheel = match &mut self.wheel {
             Some(wheel) => wheel,
             empty_slot => empty_slot.insert(Box::new(Wheel::open(
@@ -259,13 +273,13 @@ impl TimerStep {
             return self.try_run(parts, disk);
         }
         published.set_delivered_until(wheel.delivered_until());
-        if self.delivery.is_some() {
-            wheel.recover_partial_batch(reader)?;
-        }
-        wheel.drop_finished_scans();
-        let due_batch = match self.delivery {
-            Some(delivery) => wheel.next_due_batch(reader, disk_status, self.now.wall, delivery)?,
-            None => None,
+        let due_batch = match select_due_timers(wheel, parts, self.now.wall, self.delivery) {
+            // Timers are delivered in order, so the later ones wait too. The wheel is still saved.
+            Err(error) if error.is_awaiting_repair() => {
+                wheel.awaits_repair = true;
+                None
+            }
+            due_batch => due_batch?,
         };
         wheel.save_and_publish_if_due(reader, published, disk, self.now)?;
         // Newly due timers cannot be delivered while timer records wait to be flushed or committed. In that case,
@@ -294,4 +308,17 @@ impl TimerStep {
             tracing::warn!(%error, "cannot save the timer wheel; the next start restores it from the commit log");
         }
     }
+}
+
+fn select_due_timers(
+    wheel: &mut Wheel,
+    parts: WheelParts<'_>,
+    now: Millis,
+    delivery: Option<DeliveryMode>,
+) -> Result<Option<DueBatch>, Error> {
+    if delivery.is_some() {
+        wheel.recover_partial_batch(parts.reader)?;
+    }
+    wheel.drop_finished_scans();
+    delivery.map_or(Ok(None), |delivery| wheel.next_due_batch(parts.reader, parts.disk_status, now, delivery))
 }

@@ -478,14 +478,12 @@ impl Wheel {
     }
 
     /// Reads a unit's record from the commit log. Returns `None` if the record is corrupt or deleted, and then sets
-    /// `has_lost_timers` unless the timer is already done.
+    /// `has_lost_timers` unless the timer is already done. Fails while the record awaits repair.
     fn read_record(&mut self, reader: LogReader<'_>, unit: &TimerUnit) -> Result<Option<Bytes>, Error> {
         let record = match reader.log.read(unit.physical_offset, unit.size as usize, ReadMode::Blocking) {
             Err(ReadError::Failed(error)) => return Err(error),
-            read => read
-                .ok()
-                .flatten()
-                .filter(|record| reader.log.check_record(record, unit.physical_offset).unwrap_or(false)),
+            Ok(Some(record)) => reader.log.check_record(&record, unit.physical_offset)?.then_some(record),
+            Ok(None) | Err(ReadError::WouldBlock) => None,
         };
         if record.is_none() && !self.done.is_done(unit.tick, unit.queue_offset) {
             tracing::error!(position = %unit.physical_offset, "the record of a timer message is corrupt or deleted; skipping it");

@@ -19,6 +19,7 @@
 
 pub(super) mod dequeue;
 pub(super) mod partial_batch;
+mod skipped;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -70,6 +71,8 @@ const SNAPSHOT_CHANGES_PER_SLOT: usize = 2;
 const SNAPSHOTS_PER_FILE_MAX: usize = 64;
 /// Maximum number of units that a shutdown searches for timers rolled by Java. Each may need a disk read.
 const ROLLED_SEARCH_UNITS_MAX: i64 = 20_000;
+/// Maximum number of skipped timers whose repair the wheel watches for.
+const SKIPPED_TIMERS_MAX: usize = 1_024;
 
 pub(super) struct Wheel {
     /// Says where the files of the wheel are.
@@ -102,6 +105,12 @@ pub(super) struct Wheel {
     pub(super) escaped: EscapedProgress,
     /// Whether the wheel has encountered a corrupt timer.
     pub(super) has_lost_timers: bool,
+    /// Whether the current step has stopped at a record that awaits repair.
+    pub(super) awaits_repair: bool,
+    /// The queue offsets of the first `SKIPPED_TIMERS_MAX` damaged timers that indexing has skipped.
+    skipped_timers: Vec<QueueOffset>,
+    /// The log's count of repairs when those timers were last read.
+    repairs: u64,
     /// Position of the oldest unit that may still be pending.
     pub(super) oldest_pending: TimerLogOffset,
     /// The unit at `oldest_pending`.
@@ -170,6 +179,9 @@ impl Wheel {
             done: checkpoint.external_progress.clone(),
             escaped: EscapedProgress::local(checkpoint.inexact_ranges.processed_as_acting_master.clone()),
             has_lost_timers: false,
+            awaits_repair: false,
+            skipped_timers: Vec::new(),
+            repairs: 0,
             oldest_pending: checkpoint.oldest_pending,
             oldest_pending_unit: None,
             finished_chains: Vec::new(),
@@ -200,6 +212,7 @@ impl Wheel {
 
     /// Processes a bounded number of new commit log records. Returns whether more work is ready immediately.
     pub(super) fn advance(&mut self, reader: LogReader<'_>, now: Millis) -> Result<bool, Error> {
+        self.awaits_repair = false;
         self.read_progress(reader)?;
         self.load_units()?;
         if !self.is_loaded() {
@@ -256,8 +269,11 @@ impl Wheel {
                 );
                 Ok(scan)
             }
-            Err(ReadError::Failed(error)) => Err(error),
-            Err(ReadError::WouldBlock) => Ok(QueueScan { entries: Vec::new(), next: from }),
+            Err(ReadError::Failed(error)) if !error.is_awaiting_repair() => Err(error),
+            Err(error) => {
+                self.awaits_repair |= error.is_awaiting_repair();
+                Ok(QueueScan { entries: Vec::new(), next: from })
+            }
         }
     }
 
@@ -373,6 +389,11 @@ impl Wheel {
                 break;
             }
             let scan = self.scan_topic(reader, WHEEL_TIMER, self.first_unindexed_offset)?;
+            if scan.next == self.first_unindexed_offset {
+                break;
+            }
+            let skipped = scan.entries.iter().filter(|entry| entry.record.is_none()).map(|entry| entry.offset);
+            self.skipped_timers.extend(skipped.take(SKIPPED_TIMERS_MAX - self.skipped_timers.len()));
             for entry in &scan.entries {
                 match parse_record(entry)
                     .and_then(|record| TimerUnit::from_record(&record, self.options.precision_millis))
