@@ -226,6 +226,11 @@ impl Lite {
         let from = journal.next_deletion_offset.unwrap_or_else(|| context.offsets.applied_lite_deletion_count());
         let with_evictions =
             journal.next_deletion_offset.is_none() && view.queue_range(LITE_JOURNAL, LITE_EVICTIONS_QUEUE).max.0 > 0;
+        if from > end && view.may_repair_extend(LITE_JOURNAL, LITE_DELETIONS_QUEUE) {
+            // Moving back would apply the repaired deletions a second time, to the offsets of recreated lite topics.
+            journal.replay = ReplayState::Due(context.broker.time.steady.plus(RETRY_MILLIS));
+            return;
+        }
         if from > end {
             // The saved offset is beyond the end of the journal, whose tail was lost. Move it back, because new records
             // will reuse those queue offsets.

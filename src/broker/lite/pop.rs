@@ -44,6 +44,9 @@ pub(super) const QUEUES_EXAMINED_PER_TURN_MAX: usize = 2_000;
 /// replaying the journal, listing the queues of a wildcard subscription, or serving woken consumers.
 const POLL_GRACE_MILLIS: i64 = 1_000;
 
+/// The pause before a queue is read again whose next message awaits repair.
+const REPAIR_RETRY_MILLIS: i64 = 500;
+
 /// A validated long poll. `topic` is the parent topic.
 #[derive(Clone, Debug)]
 pub(super) struct LitePoll {
@@ -175,14 +178,15 @@ struct LeasedRead {
     credit: usize,
 }
 
-/// A finished read, with the messages of each of its queues or the reason why it failed.
+/// A finished read, with the messages of each of its queues or the reason why it failed. A queue has `None` if its
+/// next message awaits repair.
 #[derive(Debug)]
-pub(super) struct PopResult(Box<LeasedRead>, Result<Vec<QueueScan>, String>);
+pub(super) struct PopResult(Box<LeasedRead>, Result<Vec<Option<QueueScan>>, String>);
 
 impl PopResult {
     /// Returns the total size of the records that were read.
     pub(super) fn bytes(&self) -> usize {
-        let entries = self.1.iter().flatten().flat_map(|queue_scan| &queue_scan.entries);
+        let entries = self.1.iter().flatten().flatten().flat_map(|queue_scan| &queue_scan.entries);
         entries.flat_map(|entry| &entry.record).map(bytes::Bytes::len).sum()
     }
 }
@@ -196,10 +200,16 @@ impl Scan for LeasedRead {
         let (mut queue_scans, mut bytes_left) = (Vec::new(), RESPONSE_BYTES_MAX);
         for (pair, from, count) in &self.queues {
             let limit = ScanLimit { messages: if bytes_left == 0 { 0 } else { *count }, bytes: bytes_left };
-            let queue_scan = view.scan_queue(&pair.topic, LMQ_QUEUE_ID, *from, limit, read_mode)?;
+            let queue_scan = match view.scan_queue(&pair.topic, LMQ_QUEUE_ID, *from, limit, read_mode) {
+                Err(error) if error.is_awaiting_repair() => {
+                    queue_scans.push(None);
+                    continue;
+                }
+                scan => scan?,
+            };
             bytes_left = bytes_left
                 .saturating_sub(queue_scan.entries.iter().flat_map(|entry| &entry.record).map(bytes::Bytes::len).sum());
-            queue_scans.push(queue_scan);
+            queue_scans.push(Some(queue_scan));
         }
         Ok(ReadOutcome::Popped(PopResult(Box::new(self.clone()), Ok(queue_scans))).into())
     }
@@ -456,6 +466,10 @@ impl Lite {
         let (mut body, mut reconsume_counts) = (Vec::new(), Vec::new());
         for ((pair, ..), queue_scan) in queues.iter().zip(queue_scans) {
             self.change_lease(context, pair, Some(poll.request_id), |lease| {
+                let Some(queue_scan) = queue_scan else {
+                    // The lease blocks this queue, so that the next polls read the others.
+                    return lease.redeliver_without_counting(now.steady.plus(REPAIR_RETRY_MILLIS));
+                };
                 lease.end = lease.end.min(queue_scan.next);
                 lease.unacked.retain_mut(|in_flight| {
                     // Restart the invisible time, because backpressure on the connection may have delayed the read.

@@ -211,7 +211,13 @@ impl PopService {
     /// Starts reading the next revive records. The first time that none are left, the initial replay is complete and
     /// `is_replay_complete` is set.
     pub fn read_revive_log(&mut self, cx: &mut Context<'_>) {
-        if self.revive_log.awaited_dispatch_offset.take_if(|end| cx.broker.view.dispatched() >= *end).is_some() {
+        let ReviveLogReader { awaited_dispatch_offset, topic_group, .. } = &mut self.revive_log;
+        let view = &cx.broker.view;
+        // A checkpoint that a repair adds after the initial replay would be ignored.
+        let has_all_records = |end: &mut PhysicalOffset| {
+            view.dispatched() >= *end && !view.may_repair_extend(&topic_group.topic, DEFAULT_REVIVE_QUEUE)
+        };
+        if awaited_dispatch_offset.take_if(has_all_records).is_some() {
             self.revive_log.init_read_progress(cx);
         }
         if self.revive_log.awaited_dispatch_offset.is_some()

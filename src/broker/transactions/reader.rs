@@ -129,21 +129,33 @@ impl Scan for TransactionScan {
     }
 }
 
+/// Leaves the half messages that await repair to the next round, and fails if there are no others.
 fn read_due_halves(
     view: &View,
     lookups: &[(QueueOffset, HalfLookup)],
     read_mode: ReadMode,
 ) -> Result<DueHalves, ReadError> {
     let (mut halves, mut bytes) = (Vec::new(), 0);
+    let mut awaited_repair = None;
     for (offset, lookup) in lookups {
-        let half = load_half(view, view.record_at(lookup.physical_offset, read_mode)?, *lookup, read_mode)?;
+        let record = view.record_at(lookup.physical_offset, read_mode);
+        let half = match record.and_then(|record| load_half(view, record, *lookup, read_mode)) {
+            Err(error) if error.is_awaiting_repair() => {
+                awaited_repair = Some(error);
+                continue;
+            }
+            half => half?,
+        };
         bytes += half.as_ref().map_or(0, |half| half.message.body.len());
         halves.push((*offset, half));
         if bytes >= DUE_BYTES_MAX {
             break;
         }
     }
-    Ok(halves)
+    match awaited_repair {
+        Some(error) if halves.is_empty() => Err(error),
+        _ => Ok(halves),
+    }
 }
 
 /// Returns the half message in `record`, if it is one, with its outcome if `lookup` needs that.

@@ -93,9 +93,14 @@ impl Replay {
         Replay { end, ..Replay::default() }
     }
 
+    /// Returns whether the half message queue shows where the replay must start.
+    fn can_read(&self, view: &View) -> bool {
+        self.end <= view.dispatched()
+            && (self.next.is_some() || !view.may_repair_extend(TRANSACTION_HALF, TRANSACTION_QUEUE_ID))
+    }
+
     pub(super) fn next_deadline(&self, context: &BrokerContext) -> Option<Moment> {
-        self.due
-            .or_else(|| (self.next.is_none() && self.end <= context.view.dispatched()).then_some(context.time.steady))
+        self.due.or_else(|| (self.next.is_none() && self.can_read(&context.view)).then_some(context.time.steady))
     }
 }
 
@@ -108,7 +113,7 @@ impl Transactions {
         load_checkpoint: impl FnOnce() -> CheckpointOffsets,
         effects: &mut dyn Effects<TransactionEffect>,
     ) {
-        let Some(replay) = self.replay.as_mut().filter(|replay| replay.end <= context.view.dispatched()) else {
+        let Some(replay) = self.replay.as_mut().filter(|replay| replay.can_read(&context.view)) else {
             return;
         };
         if replay.next.is_none() {

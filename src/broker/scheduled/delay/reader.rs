@@ -52,7 +52,7 @@ impl Scan for DelayLevelScan {
 }
 
 /// Reads the next entries of a delay level, including those whose record is missing, so that a corrupt record cannot
-/// block the level.
+/// block the level. The entries end before a record that awaits repair, and the read fails if that is the first.
 ///
 /// Before retention deletes a commit log file, its undelivered messages are *copied forward*, that is, appended to the
 /// log again. For a message in such a file, the entry says whether that copy exists.
@@ -73,8 +73,14 @@ pub fn read_delayed_entries(
     let (mut entries, mut copied_originals, expiring_before) = (Vec::new(), None, view.pending_deletion_end());
     for index in 0..DELAYED_ENTRIES_MAX.min(range.max - first) {
         let offset = first + index;
-        let entry = view.queue_entry(topic_name::SCHEDULE, queue, offset, read_mode)?;
-        let record = entry.map(|entry| view.record_at(entry.physical_offset, read_mode)).transpose()?.flatten();
+        let entry = match view.queue_entry(topic_name::SCHEDULE, queue, offset, read_mode) {
+            Err(error) if error.is_awaiting_repair() && index > 0 => break,
+            entry => entry?,
+        };
+        let record = match entry.map_or(Ok(None), |entry| view.record_at(entry.physical_offset, read_mode)) {
+            Err(error) if error.is_awaiting_repair() && index > 0 => break,
+            record => record?,
+        };
         let has_expired = || match entry {
             Some(entry) => entry.physical_offset < view.log_range().0,
             None => offset < view.queue_range(topic_name::SCHEDULE, queue).min,
