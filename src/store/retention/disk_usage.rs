@@ -165,7 +165,8 @@ fn oldest_pending_position(
 ) -> Option<PhysicalOffset> {
     // If the queue has no pending message, the bound is the dispatched offset. Read it before the queue's range, so
     // that it is also a lower bound for a message that is dispatched between the two reads.
-    let dispatched = log.dispatched();
+    // A range that awaits repair may hold pending messages that have no queue entry.
+    let dispatched = log.damage.first_awaiting_repair().into_iter().fold(log.dispatched(), Ord::min);
     let queue = queues.get(topic, queue)?;
     let range = queue.range();
     let oldest = offset.max(range.min);
@@ -175,7 +176,7 @@ fn oldest_pending_position(
     let mut reader = EntryReader::new(queues, &queue);
     // The closure skips no message, so this finds the first message in the range.
     match reader.first_message(Search::Exponential, oldest.0..range.max.0, |_| false) {
-        Ok((_, entry)) => Some(entry.map_or(dispatched, |entry| entry.physical_offset)),
+        Ok((_, entry)) => Some(entry.map_or(dispatched, |entry| entry.physical_offset.min(dispatched))),
         Err(error) => {
             tracing::warn!(topic, %error, "cannot find the oldest pending message; retention keeps all files for now");
             Some(PhysicalOffset(0))

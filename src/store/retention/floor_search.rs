@@ -92,7 +92,10 @@ impl FloorSearch<'_> {
             };
         }
         if let Some(cutoff) = cutoff {
-            position = self.floor_by_age(&archived, &all, cutoff, position)?.unwrap_or(log_end).max(position);
+            // The messages in a damaged range may have no queue entries, so the search cannot see their dates.
+            let known_end = self.reader.log.damage.first_awaiting_repair().unwrap_or(log_end);
+            position =
+                self.floor_by_age(&archived, &all, cutoff, position)?.unwrap_or(log_end).min(known_end).max(position);
         }
         let mut messages = archived.count_before(position)?;
         for candidates in &all {
@@ -155,6 +158,10 @@ impl FloorSearch<'_> {
             let position = entry.physical_offset;
             let dated = self.reader.entry_store_time(&entry, ReadMode::Blocking)?.unwrap_or_default();
             let mut message = AgedMessage::new(position, dated, cutoff);
+            // A damaged date must not hide a message on the replicas that have it intact.
+            if message.age == Age::Expired && is_awaiting_repair(self.reader, position)? {
+                message.age = Age::Current;
+            }
             if skipped == Age::Expired && message.age == Age::Expired {
                 let time = cutoff.latest_time(position..=position, dated);
                 newest_expired = newest_expired.max(time);
@@ -213,7 +220,15 @@ impl FloorSearch<'_> {
     }
 }
 
-/// Returns whether a message of the log has expired by its own date, or no longer exists. Blocks on I/O.
+fn is_awaiting_repair(reader: LogReader<'_>, position: PhysicalOffset) -> Result<bool, ReadError> {
+    match reader.log.record_at(position, ReadMode::Blocking) {
+        Err(error) if error.is_awaiting_repair() => Ok(true),
+        record => record.map(|_| false),
+    }
+}
+
+/// Returns whether a message of the log has expired by its own date, or no longer exists. The date of a damaged record
+/// proves nothing. Blocks on I/O.
 pub(in crate::store) fn has_expired(
     reader: LogReader<'_>,
     topic: &str,
@@ -221,7 +236,17 @@ pub(in crate::store) fn has_expired(
     offset: QueueOffset,
     cutoff: &Cutoff,
 ) -> Result<bool, ReadError> {
-    let Some(entry) = reader.queue_entry(topic, queue, offset, ReadMode::Blocking)? else { return Ok(true) };
-    let dated = reader.entry_store_time(&entry, ReadMode::Blocking)?;
-    Ok(dated.is_none_or(|dated| AgedMessage::new(entry.physical_offset, dated, cutoff).age == Age::Expired))
+    let entry = match reader.queue_entry(topic, queue, offset, ReadMode::Blocking) {
+        Err(error) if error.is_awaiting_repair() => return Ok(false),
+        entry => entry?,
+    };
+    let Some(entry) = entry else { return Ok(true) };
+    let Some(dated) = reader.entry_store_time(&entry, ReadMode::Blocking)? else { return Ok(true) };
+    if AgedMessage::new(entry.physical_offset, dated, cutoff).age != Age::Expired {
+        return Ok(false);
+    }
+    match reader.log.record_at(entry.physical_offset, ReadMode::Blocking) {
+        Err(error) if error.is_awaiting_repair() => Ok(false),
+        record => Ok(record?.is_some()),
+    }
 }

@@ -142,6 +142,8 @@ pub(in crate::store) struct Worker {
     deleted: BTreeSet<(UploadName, Part)>,
     /// The part of the log that needs no further upload.
     covered: Release,
+    /// The log's count of repairs at the last step.
+    repairs: u64,
     last_release: Release,
     dropped_end: PhysicalOffset,
 }
@@ -173,6 +175,9 @@ struct Work<'a> {
     worker: &'a mut Worker,
     /// The start of the log when the step began.
     log_start: PhysicalOffset,
+    /// The first file that had a record awaiting repair when the step began. Its queue entries may be incomplete, so it
+    /// is neither uploaded nor released.
+    first_damaged_file: Option<PhysicalOffset>,
     /// The master uploads no file before this offset any more. It is 0 unless this step has asked the master.
     master_log_start: PhysicalOffset,
     /// Whether the step has moved an upload from the directory to the bucket. It moves only one.
@@ -206,6 +211,11 @@ impl Step {
             disk,
             worker: &mut worker.lock().unwrap_or_else(PoisonError::into_inner),
             log_start: log_reader.log.start(),
+            first_damaged_file: log_reader
+                .log
+                .damage
+                .first_awaiting_repair()
+                .map(|position| PhysicalOffset(log_reader.log.file_start(position))),
             master_log_start: PhysicalOffset(0),
             has_moved_upload: false,
             result: StepResult::default(),
@@ -241,6 +251,7 @@ impl Work<'_> {
 
     fn maintain(&mut self) -> io::Result<()> {
         self.revalidate_after_truncation()?;
+        self.revalidate_after_repair();
         self.advance_waits();
         self.save_state()?;
         self.result.checked_truncations = Some(self.step.truncations);
@@ -336,6 +347,15 @@ impl Work<'_> {
         Ok(())
     }
 
+    /// A repair may have added queue entries to the part of the log that was covered, or restored an upload's anchor.
+    fn revalidate_after_repair(&mut self) {
+        let repairs = self.log.damage.repair_count();
+        if std::mem::replace(&mut self.worker.repairs, repairs) != repairs {
+            self.worker.covered.end = PhysicalOffset(0);
+            self.worker.mismatched.clear();
+        }
+    }
+
     fn reconcile_if_needed(&mut self, has_backlog: bool) -> io::Result<()> {
         let is_writer = self.is_writer();
         if std::mem::replace(&mut self.worker.was_writer, is_writer) != is_writer {
@@ -374,7 +394,7 @@ impl Work<'_> {
         let facts = release::Facts {
             log_start: self.log_start,
             wanted_end: self.step.wanted_end,
-            first_unarchived_file: backlog.map(Backlog::file),
+            first_unarchived_file: backlog.map(Backlog::file).into_iter().chain(self.first_damaged_file).min(),
             first_unverified_file: self.first_unverified_file(),
             pressure: self.step.pressure,
             is_archive_failing,

@@ -12,6 +12,7 @@ use super::Work;
 use super::audit::Audit;
 use super::objects::Objects;
 use crate::env::{ObjectEntry, ObjectStore};
+use crate::protocol::ids::QueueOffset;
 use crate::store::archive::ARCHIVE_DIR;
 use crate::store::archive::backend::{read_manifest, read_state};
 use crate::store::archive::format::is_damage;
@@ -20,6 +21,7 @@ use crate::store::archive::format::names::{ArchiveId, MANIFESTS_DIR, STATE_DIR, 
 use crate::store::archive::format::state::PublishedState;
 use crate::store::archive::marker::Marker;
 use crate::store::archive::open::{anchor_end, has_anchor, read_manifests};
+use crate::store::{ReadMode, ScanLimit};
 
 /// The number of older manifests that one step adopts.
 const ADOPTIONS_PER_STEP: usize = 1_024;
@@ -201,6 +203,7 @@ impl Work<'_> {
                     // The log of a new replica can start during this step, and then has no anchor before its start.
                     Ok(_) if name.base < self.log.start().0 => continue,
                     Ok(manifest) if anchor_end(&manifest) > written && !self.is_writer() => continue,
+                    Ok(manifest) if self.anchor_awaits_repair(&manifest) => continue,
                     Err(error) if !is_damage(&error) => return Err(error),
                     // Only the writer can archive the file again. A follower waits for that or for a repair.
                     Err(_) if !self.is_writer() => continue,
@@ -214,6 +217,17 @@ impl Work<'_> {
         }
         self.archive.knowledge().state.excluded.extend(refused);
         Ok(matching)
+    }
+
+    /// Reads the message that is an upload's anchor through its queue, which starts its repair if it is damaged. The
+    /// upload's other messages must not be refused for that.
+    fn anchor_awaits_repair(&self, manifest: &Manifest) -> bool {
+        manifest.runs.iter().filter(|run| run.last_position == manifest.anchor.position).any(|run| {
+            let offset = QueueOffset(run.offsets().end - 1);
+            let limit = ScanLimit { messages: 1, bytes: 1 };
+            let scan = self.log_reader.scan_queue(manifest.topic_of(run), run.queue, offset, limit, ReadMode::Blocking);
+            scan.is_err_and(|error| error.is_awaiting_repair())
+        })
     }
 
     /// Returns the id whose uploads this replica may adopt, if it is certain of one.

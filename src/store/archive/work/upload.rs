@@ -19,7 +19,7 @@ use crate::store::archive::format::locator::{self, LocatorBuilder};
 use crate::store::archive::format::manifest::{Anchor, ArchivedTopic, Manifest, ObjectSummary, RUNS_MAX, Run};
 use crate::store::archive::format::names::{Part, UploadName};
 use crate::store::archive::{ArchiveRoom, Pressure};
-use crate::store::{ReadMode, ScanEntry, ScanLimit};
+use crate::store::{ReadError, ReadMode, ScanEntry, ScanLimit};
 
 /// The size of a data object, unless one message is larger. It needs no multipart upload, whose parts a crash would
 /// leave in the bucket.
@@ -76,6 +76,9 @@ impl Work<'_> {
 
     /// Returns whether the next step should follow at once. A floor or a deletion may have hidden all messages meanwhile.
     pub(super) fn upload(&mut self, backlog: &Backlog) -> io::Result<bool> {
+        if self.first_damaged_file.is_some_and(|file| file <= backlog.file()) {
+            return Ok(false);
+        }
         self.check_space()?;
         self.give_up_interrupted_upload_unless_for(Some(backlog));
         let mut attempt = match self.worker.interrupted.take() {
@@ -89,7 +92,9 @@ impl Work<'_> {
             Err(error) => {
                 // A directory fails when its disk is full, which the objects must not keep so.
                 self.worker.interrupted = self.archive.backend.has_bucket().then_some(attempt);
-                return Err(error);
+                // Waiting for a repair is no failure of the archive, which would permit dropping the file.
+                let read_error = error.get_ref().and_then(|source| source.downcast_ref::<ReadError>());
+                return if read_error.is_some_and(ReadError::is_awaiting_repair) { Ok(false) } else { Err(error) };
             }
         };
         let has_uploaded = manifest.is_some();
