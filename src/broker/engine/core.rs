@@ -193,6 +193,7 @@ impl Core {
             queue_ends_fetcher: QueueEndsFetcher::default(),
             repair: Repair::default(),
             next_offsets_record_at: time.steady,
+            metadata_replay: None,
             pending_shutdown: None,
             log_end_at_startup,
         };
@@ -278,6 +279,7 @@ impl Core {
             Event::ConsumersFound(found) => added_queues::on_consumers_found(metadata, consumer_state, context, &found),
             Event::Flushed(flushed) => self.on_flushed(flushed, actions),
             Event::MessagesArrived(arrivals) => self.on_messages_arrived(now, arrivals, actions),
+            Event::MetadataReplayRead(chunk) => self.on_metadata_replay_read(*chunk),
             Event::MetadataRecordsDispatched(records) => self.on_metadata_records_dispatched(&records, actions),
             Event::MetadataFileSaved { file, result } => self.metadata_files().on_persisted(file, result, actions),
             Event::ConfigWritten { result } => responses.config_file.on_written(result, actions),
@@ -323,6 +325,7 @@ impl Core {
         read_again(&mut self.consumer_state, &self.context, due_pulls, actions);
         advance_pre_online(&mut self.schedule, &mut self.ha, &self.context, actions);
         self.acting_master_step_down().pause_while_stepped_down(actions);
+        self.continue_metadata_replay(actions);
         self.tick_dledger_member(now, actions);
         self.tick_controller_replica(actions);
         self.process_deferred_queries(now, actions);
@@ -393,6 +396,7 @@ impl Core {
             self.schedule.delays.next_deadline().filter(|_| self.ha.may_start_deliveries(&self.context)),
             self.schedule.timers.next_deadline(),
             self.ha.pre_online_deadline(),
+            self.ha.metadata_replay.as_ref().and_then(|replay| replay.next_deadline()),
             self.transactions.next_deadline(&self.context),
             self.lite.next_deadline(),
             self.retention_sweeps.next_deadline(&self.metadata, &self.context),

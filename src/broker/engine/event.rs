@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::broker::admin::handler::trace::TraceScanResult;
+use crate::broker::ha::dledger::replay::ReplayChunk;
 use crate::broker::ha::repair::scans::RepairEvent;
 use crate::broker::metadata::snapshot::Differences;
 use crate::protocol::command::Command;
@@ -130,6 +131,8 @@ pub enum Event {
     /// In DLedger mode, the store has dispatched commit log records that change topics or consumer groups. Each record
     /// comes with its commit log offset.
     MetadataRecordsDispatched(Vec<(PhysicalOffset, Bytes)>),
+    /// A DLedger member has read more of the records that it could not replay at its start.
+    MetadataReplayRead(Box<ReplayChunk>),
     /// The write of a metadata file finished.
     MetadataFileSaved {
         /// The file.

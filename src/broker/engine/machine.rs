@@ -471,6 +471,10 @@ impl Machine {
 
     /// Dispatches new commit log records to the consume queues, the index and the metadata tables.
     fn reput(&mut self, now: Now, actions: &mut Vec<Action>) {
+        if self.core.ha.metadata_replay.is_some() {
+            // No change may overtake those that are still to be replayed, and retention must keep their records.
+            return self.store.retain_from(Some(self.core.context.view.log_range().0));
+        }
         let mut arrivals = Vec::new();
         self.store.reput(&mut arrivals);
         if !arrivals.is_empty() {
@@ -496,6 +500,7 @@ impl Machine {
     /// reused.
     fn try_become_leader(&mut self, now: Now) -> bool {
         let became_leader = self.core.ha.is_awaiting_promotion()
+            && self.core.ha.metadata_replay.is_none()
             && self.store.try_promote()
             // DLedger need not wait for the flush, because a Raft term is never reused.
             && (self.core.ha.dledger_member().is_some() || self.store.flushed() == self.store.written());

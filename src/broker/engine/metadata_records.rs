@@ -6,6 +6,7 @@ use bytes::Bytes;
 use super::action::Action;
 use super::core::Core;
 use crate::broker::ha::dledger::handler::{metadata, offsets};
+use crate::broker::ha::dledger::replay::ReplayChunk;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
 impl Core {
@@ -24,6 +25,17 @@ impl Core {
         }
         offsets::advance_offsets_position(&mut self.consumer_state, &self.context);
         metadata::finish_dispatched_deletions(&mut self.metadata, &self.context);
+    }
+
+    pub(super) fn on_metadata_replay_read(&mut self, chunk: ReplayChunk) {
+        let Core { metadata, consumer_state, ha, context, .. } = self;
+        metadata::apply_replay_chunk(metadata, consumer_state, ha, context, context.time.wall, chunk);
+    }
+
+    pub(super) fn continue_metadata_replay(&mut self, actions: &mut Vec<Action>) {
+        if let Some(replay) = &mut self.ha.metadata_replay {
+            actions.extend(replay.start_read_if_due(self.context.time.steady).map(Action::Scan));
+        }
     }
 
     /// Turns the undispatched changes of a new leader into pending changes. `end` is the end of its log.

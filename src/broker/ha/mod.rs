@@ -64,6 +64,8 @@ pub struct HaState {
     pub(super) repair: Repair,
     /// When the leader of a DLedger group may append the next consumer offset record.
     pub(super) next_offsets_record_at: Moment,
+    /// Set while a DLedger member's tables lack records that were dispatched before its start.
+    pub(super) metadata_replay: Option<dledger::replay::UnfinishedReplay>,
     /// Set while a DLedger member is shutting down.
     pub(super) pending_shutdown: Option<PendingShutdown>,
     /// The end of the commit log at startup.

@@ -395,7 +395,7 @@ pub fn open_with_archive(
         boot_marker.save(&**disk)?;
         let member = new_dledger_member(dledger, hard_state, store.committed(), now.steady, seed);
         core.ha.set_raft_member(member.with_missing_messages(store.has_lost_messages()));
-        replay_metadata(&mut core.metadata, &mut core.consumer_state, &core.ha, &core.context, now.wall)
+        replay_metadata(&mut core.metadata, &mut core.consumer_state, &mut core.ha, &core.context, now.wall)
             .map_err(StartError::MetadataChanges)?;
     } else if let Some(mode) = &config.controller_mode {
         let may_have_lost_log = boot_marker.may_have_lost_power || store.has_lost_committed_data();

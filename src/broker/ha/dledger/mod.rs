@@ -33,6 +33,7 @@
 pub(crate) mod deferred_queries;
 pub(crate) mod handler;
 pub(crate) mod metadata_record;
+pub(crate) mod replay;
 mod state_file;
 #[cfg(test)]
 mod tests;

@@ -50,6 +50,7 @@ use crate::broker::error::Error;
 use crate::broker::ha::HaState;
 use crate::broker::ha::dledger::handler::offsets::{apply_if_offsets_record, init_offsets_position};
 use crate::broker::ha::dledger::metadata_record::{MetadataChange, RECORD_BYTES_MAX};
+use crate::broker::ha::dledger::replay::{ReplayChunk, ReplayCursor, ReplayedRecord};
 use crate::broker::metadata::Metadata;
 use crate::broker::metadata::handler::tombstone;
 use crate::broker::metadata::persistence::{MetadataFile, MetadataWrites};
@@ -58,10 +59,10 @@ use crate::broker::metadata::uncommitted::PendingChange;
 use crate::broker::responses::waiters::Durability;
 use crate::broker::responses::{GatedBatch, ResponseGate};
 use crate::protocol::command::Command;
-use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
-use crate::store::{Append, Appended, ReadError, ReadMode};
+use crate::store::{Append, Appended, ReadError};
 
 /// Returns the offset of the oldest change that has not been saved to a metadata file. Retention must keep the log
 /// from there on.
@@ -421,14 +422,14 @@ pub(in crate::broker) fn is_recreating_topics(metadata: &Metadata) -> bool {
 }
 
 /// Restores the tables and consumer offsets at startup, by applying the log records that are newer than their files.
-/// Blocks on disk I/O.
+/// Stops at a record that awaits repair, and leaves the rest to `HaState::metadata_replay`. Blocks on disk I/O.
 ///
 /// # Errors
 /// Fails if the log cannot be read.
 pub(in crate::broker) fn replay_metadata(
     metadata: &mut Metadata,
     consumer_state: &mut ConsumerState,
-    ha: &HaState,
+    ha: &mut HaState,
     context: &BrokerContext,
     now: Millis,
 ) -> Result<(), ReadError> {
@@ -437,41 +438,38 @@ pub(in crate::broker) fn replay_metadata(
     metadata.groups.enable_undo_log(end);
     let consumer_offsets_position = init_offsets_position(consumer_state, end);
     let tables_position = metadata.topics.committed_position().min(metadata.groups.committed_position());
-    let mut records = record_offsets_from(context, topic_name::DLEDGER_TABLES, tables_position)?;
-    records.extend(record_offsets_from(context, topic_name::DLEDGER_OFFSETS, consumer_offsets_position)?);
-    records.sort();
-    for start in records {
-        let Some(record) = context.view.record_at(start, ReadMode::Blocking)? else { continue };
-        if apply_if_offsets_record(consumer_state, ha, context, start, &record) {
+    let start = ReplayCursor::at(&context.view, tables_position, consumer_offsets_position)?;
+    let mut next = Some(start);
+    while let Some(cursor) = next {
+        let chunk = cursor.read_chunk(&context.view)?;
+        next = chunk.next.filter(|_| !chunk.must_wait);
+        apply_replay_chunk(metadata, consumer_state, ha, context, now, chunk);
+    }
+    if ha.metadata_replay.is_some() {
+        tracing::warn!(broker = %context.label, "a record of topics, groups or consumer offsets awaits repair; until then, this member neither leads nor serves newer messages");
+    }
+    Ok(())
+}
+
+/// Applies a part of the startup replay, and schedules the rest.
+pub(in crate::broker) fn apply_replay_chunk(
+    metadata: &mut Metadata,
+    consumer_state: &mut ConsumerState,
+    ha: &mut HaState,
+    context: &BrokerContext,
+    now: Millis,
+    chunk: ReplayChunk,
+) {
+    ha.metadata_replay = chunk.remainder(context.time.steady);
+    for ReplayedRecord { start, bytes } in chunk.records {
+        if apply_if_offsets_record(consumer_state, ha, context, start, &bytes) {
             continue;
         }
-        let Some((end, change)) = parse_change(context, start, &record) else { continue };
+        let Some((end, change)) = parse_change(context, start, &bytes) else { continue };
         if let Some(topic) = change.deleted_topic() {
             consumer_state.offsets.on_topic_deleted(now, start, topic);
         }
         let is_pending = false;
         commit_change(metadata, now, (start, end), change, is_pending);
     }
-    Ok(())
-}
-
-/// Returns the commit log offsets of the records of an internal topic that start at or after `position`.
-fn record_offsets_from(
-    context: &BrokerContext,
-    topic: &str,
-    position: PhysicalOffset,
-) -> Result<Vec<PhysicalOffset>, ReadError> {
-    let entry_at =
-        |queue_offset| context.view.queue_entry(topic, QueueId(0), QueueOffset(queue_offset), ReadMode::Blocking);
-    let range = context.view.queue_range(topic, QueueId(0));
-    let (mut low, mut high) = (range.min.0, range.max.0);
-    while low < high {
-        let middle = low + (high - low) / 2;
-        match entry_at(middle)?.is_none_or(|entry| entry.physical_offset < position) {
-            true => low = middle + 1,
-            false => high = middle,
-        }
-    }
-    let entries = (low..range.max.0).filter_map(|queue_offset| entry_at(queue_offset).transpose());
-    entries.map(|entry| Ok(entry?.physical_offset)).collect()
 }

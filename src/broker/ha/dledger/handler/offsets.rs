@@ -49,7 +49,7 @@ pub(super) fn append_changed_offsets(
     now: Millis,
     actions: &mut Vec<Action>,
 ) {
-    if ha.log.raft_member.is_none() {
+    if ha.log.raft_member.is_none() || ha.metadata_replay.is_some() {
         return;
     }
     advance_offsets_position(consumer_state, context);
