@@ -15,6 +15,7 @@ mod integration {
     pub mod log_names;
     pub mod namesrv;
     pub mod remoting;
+    pub mod repair;
     pub mod store_compatibility;
     pub mod wire_format;
 

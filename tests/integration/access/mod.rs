@@ -15,6 +15,7 @@ mod forwarded_creation;
 mod http;
 mod known_vulnerabilities;
 mod links;
+mod log_repair;
 mod old_passwords;
 mod own_credentials;
 mod own_group;

@@ -6,10 +6,10 @@ use super::group::Group;
 use super::{ALL_MEMBERS, LONG_ELECTION_TIMEOUT, Producer, TOPIC, all_except};
 use crate::support::{TestClient, TestResult, until};
 
-/// Of the two members that restart, the corrupt one has the longer log and therefore wins the election. It transfers
-/// leadership as soon as another member can lead, and consumers receive every message.
+/// Of the two members that restart, the corrupt one has the longer log and therefore wins the election. It gets the
+/// message from the other member, and consumers receive every message whichever of them leads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn member_with_corrupt_message_leads_only_while_no_other_can() -> TestResult<()> {
+async fn member_with_corrupt_message_is_repaired_by_a_member_with_a_shorter_log() -> TestResult<()> {
     const BODY: &str = "a message that one disk will lose";
     let mut group = Group::new(3, LONG_ELECTION_TIMEOUT)?;
     group.start_all().await?;
@@ -36,12 +36,15 @@ async fn member_with_corrupt_message_leads_only_while_no_other_can() -> TestResu
 
     group.start(corrupt).await?;
     group.start(lagging).await?;
-    until("the intact member becomes leader", async || group.leader(&[corrupt, lagging]).await == lagging).await;
-    let expected_count = producer.acknowledged.len();
-    let found = peer.pull_all(&group.address(lagging), TOPIC, expected_count).await?;
-    assert_eq!(found, producer.acknowledged);
-    // Recovery has listed the corrupt message in this file.
-    assert!(root.join("lostMessages").exists());
+    until("the leader serves every message", async || {
+        let leader = group.address(group.leader(&[corrupt, lagging]).await);
+        let found = peer.pull(&leader, TOPIC, Default::default()).await.unwrap_or_default();
+        assert!(producer.acknowledged.starts_with(&found), "a message was skipped: {found:?}");
+        found == producer.acknowledged
+    })
+    .await;
+    until("the record is repaired", async || fs::read(&log).unwrap()[body_position..].starts_with(BODY.as_bytes()))
+        .await;
     group.stop_all().await;
     Ok(())
 }

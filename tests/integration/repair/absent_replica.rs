@@ -1,0 +1,64 @@
+//! Damage on a master whose only slave is stopped.
+
+use super::group::{Group, Mode};
+use super::{BODY_AT, bodies, numbered};
+use crate::support::archive::{EXPIRING_LOG, fill_file, until_log_starts_at};
+use crate::support::shell::Shell;
+use crate::support::{TestResult, until};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_queue_waits_for_an_absent_replica_then_skips_and_is_repaired_later() -> TestResult<()> {
+    let mut group = Group::start(Mode::MasterSlave, 2, "").await?;
+    let positions = group.replicas[0].send_numbered("damaged", None, 3).await?;
+    group.replicas[0].send_numbered("other", None, 3).await?;
+    group.until_replicated(0).await?;
+    group.stop_all().await;
+    group.replicas[0].flip(positions[1] + BODY_AT, 1)?;
+
+    group.start_replica(0).await?;
+    let master = &group.replicas[0];
+    assert_eq!(master.consume("damaged", 1).await, ["000"]);
+    master.assert_pull_waits("damaged", 1).await;
+    master.client.send(&master.address, "other", "003").await?;
+    assert_eq!(master.consume("other", 4).await, numbered(4));
+    master.assert_pull_waits("damaged", 1).await;
+
+    group.stop_replica(0).await;
+    group.repair_wait = "1s";
+    group.start_replica(0).await?;
+    assert_eq!(group.replicas[0].consume("damaged", 3).await, ["000", "002"]);
+
+    group.start_replica(1).await?;
+    let master = &group.replicas[0];
+    until("the skipped message is back", async || bodies(&master.pull("damaged", 0).await) == numbered(3)).await;
+    group.stop().await
+}
+
+/// The erased message has no queue entry, so only the list of damage shows that the file is still needed.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_archive_gets_a_message_that_awaited_repair_when_its_file_expired() -> TestResult<()> {
+    let mut group = Group::start(Mode::MasterSlave, 2, EXPIRING_LOG).await?;
+    let shell = Shell::new(group.namesrv());
+    until("the topic is created", async || shell.run("topic create kept --queues 1 --retention 30d").code == 0).await;
+    let positions = group.replicas[0].send_numbered("kept", None, 3).await?;
+    group.replicas[0].evict_log_tail().await?;
+    group.until_replicated(0).await?;
+    group.stop_all().await;
+    group.replicas[0].erase(positions[1], positions[2])?;
+    group.replicas[0].remove_consume_queues()?;
+
+    group.start_replica(0).await?;
+    group.elect(0).await?;
+    let master = &group.replicas[0];
+    fill_file(&master.client, &master.address).await;
+    master.until_archive_has_backlog().await;
+    master.assert_pull_waits("kept", 1).await;
+    assert!(master.first_log_file().exists());
+
+    // The slave must keep its copy until the master has fetched it.
+    group.settings = group.settings.replace("\"0h\"", "\"1h\"");
+    group.start_replica(1).await?;
+    until_log_starts_at(&group.replicas[0].store, 1).await;
+    assert_eq!(group.replicas[0].consume("kept", 3).await, numbered(3));
+    group.stop().await
+}
