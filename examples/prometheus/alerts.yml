@@ -38,6 +38,28 @@ groups:
         annotations:
           summary: "{{ $labels.node_id }} {{ $labels.broker_id }} stays at limits.max_store_size, so it rejects messages or cannot delete its oldest files"
 
+      # The causes of the next four alerts outlast a restart. "mqcontainer broker clear-findings" ends them.
+      - alert: RecordsDamaged
+        expr: max by (cluster, node_id, broker_id) (mqcontainer_store_damaged_ranges) > 0
+        for: 1m
+        annotations:
+          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} has damaged records that no replica has repaired; start any absent replica and run mqcontainer broker verify {{ $labels.node_id }}, or accept the loss with mqcontainer broker clear-findings {{ $labels.node_id }}"
+
+      - alert: RecordsRepaired
+        expr: mqcontainer_store_repaired_records > 0
+        annotations:
+          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} has repaired damaged records; check its disk, run mqcontainer broker verify {{ $labels.node_id }}, then mqcontainer broker clear-findings {{ $labels.node_id }}"
+
+      - alert: MessagesQuarantined
+        expr: mqcontainer_store_quarantined_messages > 0
+        annotations:
+          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} has quarantined messages that may have been acknowledged; send them again from the directory that mqcontainer status names, then run mqcontainer broker clear-findings {{ $labels.node_id }}"
+
+      - alert: UnexpiredFilesDeleted
+        expr: mqcontainer_store_unexpired_files_deleted > 0
+        annotations:
+          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} has deleted unexpired messages because its disk was nearly full; add space or shorten the retention, then run mqcontainer broker clear-findings {{ $labels.node_id }}"
+
       - alert: LagGrowing
         expr: max by (cluster, node_id, consumer_group, topic) (delta(rocketmq_consumer_lag_messages[10m])) >= 0 and max by (cluster, node_id, consumer_group, topic) (rocketmq_consumer_lag_messages) > 1000
         for: 10m

@@ -51,6 +51,7 @@ mod resend_record;
 mod reset;
 mod retention;
 mod retention_change;
+mod stores;
 mod topic_kind;
 mod topics;
 pub(crate) mod trace;
@@ -68,7 +69,9 @@ pub use error::{Error, Partial};
 pub use group_limits::LimitChange;
 pub use groups::GroupSettings;
 pub(crate) use groups::is_system as is_system_group;
-pub(crate) use health::{ArchiveCondition, ArchiveFault, Finding, FindingKind, Subject, describe_drift};
+pub(crate) use health::{
+    ArchiveCondition, ArchiveFault, Finding, FindingKind, Subject, describe_drift, describe_store_findings,
+};
 pub use health::{BrokerHealth, Health, NameServerHealth};
 pub(crate) use inventory::Inventory;
 pub use lag::{Group, QueueLag};

@@ -276,6 +276,19 @@ families! {
          refuse sends first.";
     STORE_MAX = "mqcontainer_store_max_bytes" Gauge Broker []
         "The broker's limits.max_store_size, if it is set.";
+    STORE_DAMAGED_RANGES = "mqcontainer_store_damaged_ranges" Gauge Broker ["state"]
+        "Damaged ranges of the commit log that are neither repaired nor cleared; state is awaiting_repair, unrepaired \
+         or conflict.";
+    STORE_CLEARED_RANGES = "mqcontainer_store_cleared_damaged_ranges" Gauge Broker []
+        "Ranges of the commit log that are still damaged, but were cleared or were found by an older release.";
+    STORE_REPAIRED_RECORDS = "mqcontainer_store_repaired_records" Gauge Broker []
+        "Damaged records that were repaired since the findings were last cleared.";
+    STORE_REPAIRS = "mqcontainer_store_repairs_total" Counter Broker []
+        "Damaged records that were repaired since the broker started.";
+    STORE_QUARANTINED_MESSAGES = "mqcontainer_store_quarantined_messages" Gauge Broker []
+        "Messages that may have been acknowledged and were quarantined since the findings were last cleared.";
+    STORE_UNEXPIRED_FILES_DELETED = "mqcontainer_store_unexpired_files_deleted" Gauge Broker []
+        "Unexpired commit log files that were deleted on a nearly full disk since the findings were last cleared.";
 
     ARCHIVE_SIZE = "mqcontainer_archive_size_bytes" Gauge Broker []
         "Size of the archive's objects that hold messages or their indexes. A broker exports archive metrics only if \

@@ -62,6 +62,8 @@ pub mod own {
     pub const FORGET_BROKER: i32 = 990_440;
     /// Makes a master stop expecting a slave that was removed (headers/broker_admin.rs).
     pub const FORGET_SLAVE: i32 = 990_441;
+    /// Makes a replica stop reporting its current damage and losses (body/findings.rs).
+    pub const CLEAR_FINDINGS: i32 = 990_461;
 
     /// Asks a container what a reload of its file would do (body/reload.rs).
     pub const PLAN_RELOAD: i32 = 990_450;

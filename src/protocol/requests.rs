@@ -296,6 +296,7 @@ table! {
         own::EXPLAIN_ACCESS                      | Any           | Control | Nothing;
         CLEAN_EXPIRED_CONSUMEQUEUE               | ClusterUpdate | Control | Nothing;
         DELETE_EXPIRED_COMMITLOG                 | ClusterUpdate | Control | Nothing;
+        own::CLEAR_FINDINGS                      | ClusterUpdate | Control | Nothing;
 
         // Users and policies. The handler of SYNC_USERS also requires a super user.
         AUTH_CREATE_USER                         | ClusterUpdate | Control | Nothing;

@@ -6,7 +6,6 @@
 //! index.
 
 use std::collections::HashMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::archive::read::ArchiveReader;
@@ -22,7 +21,7 @@ use super::floors::load::save_snapshot_if_due;
 use super::recovery::tables::load_floors;
 use super::repair::RepairEffects;
 use super::repair::compare::{Compared, Comparison};
-use super::replica::quarantine;
+use super::replica::quarantine::{self, Quarantine};
 use super::replica::truncate::{self, TruncationResult};
 use super::retention::delete::{DeletionTarget, clean_queues, delete_segments};
 use super::retention::disk_usage::{DiskCheckInput, DiskReport, check_disk};
@@ -95,7 +94,7 @@ pub(super) enum Work {
     ScanNextOffsets { from: PhysicalOffset, to: PhysicalOffset, deleted: HashMap<String, PhysicalOffset> },
     /// Copy the end of the log to the quarantine directory before a truncation, so that an operator can still recover
     /// the discarded messages.
-    Quarantine { from: PhysicalOffset, dir: PathBuf },
+    Quarantine { from: PhysicalOffset, quarantine: Quarantine },
     /// Truncate the log.
     Truncate { to: PhysicalOffset, checkpoint: Checkpoint },
     /// Repair the log from another replica's copy, unless the log's truncation count has changed.
@@ -234,7 +233,7 @@ impl Job {
     /// Runs the job. May block for a long time.
     pub fn run(self, disk: &dyn Disk) -> JobDone {
         let shared = self.shared.as_ref();
-        let Shared { options, log, queues, index, deleted_topics, floors, archive, .. } = shared;
+        let Shared { options, log, queues, index, deleted_topics, floors, archive, losses, .. } = shared;
         let store = &options.store;
         let result = match self.work {
             Work::SyncLog { from, to, saves_durable_offset } => {
@@ -253,12 +252,16 @@ impl Job {
                 // Retry any failed save of the max offsets of queues whose messages have all expired.
                 queues.ends_file.retry_saving_expired(disk, queues);
                 shared.clock.save_if_due(disk, &store.root);
+                losses.save_if_changed(disk);
                 WorkResult::CheckDisk(check_disk(store, log, queues, archive, disk, input))
             }
             Work::DeleteSegments { segments, log_start } => {
                 let target = DeletionTarget { store, log, queues, index, floors, archive };
                 let mut deleted = 0;
+                losses.save_if_changed(disk);
                 let result = delete_segments(target, disk, &segments, log_start, &mut deleted);
+                // On a full disk, only the deletion makes room for the file.
+                losses.save_if_changed(disk);
                 WorkResult::DeleteSegments { deleted, result }
             }
             Work::CleanQueues { log_start } => WorkResult::CleanQueues(clean_queues(queues, index, disk, log_start)),
@@ -277,8 +280,8 @@ impl Job {
             Work::ScanNextOffsets { from, to, deleted } => {
                 WorkResult::ScanNextOffsets(scan_next_offsets(options, log, queues, floors, from, to, &deleted))
             }
-            Work::Quarantine { from, dir } => {
-                WorkResult::Quarantine(quarantine::quarantine_tail(log, &store.root, disk, from, &dir))
+            Work::Quarantine { from, quarantine } => {
+                WorkResult::Quarantine(quarantine::quarantine_tail(log, losses, &store.root, disk, from, &quarantine))
             }
             Work::Truncate { to, checkpoint } => WorkResult::Truncate(truncate_store(shared, disk, to, checkpoint)),
             Work::Compare { copy, truncations, is_following } => {
@@ -347,6 +350,7 @@ impl WriteTails {
 impl StopWork {
     fn run(self, shared: &Shared, disk: &dyn Disk) -> Result<(), Error> {
         shared.log.sync(self.sync_range.0, self.sync_range.1)?;
+        shared.losses.save_if_changed(disk);
         if let Some(final_timer_step) = self.final_timer_step {
             final_timer_step.close(shared.wheel_parts(), disk);
         }

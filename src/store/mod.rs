@@ -29,6 +29,7 @@
 //! - `timers/`: the timer wheel, which indexes the timer topic by time and is maintained by its own job.
 //! - `archive/`: keeps the messages of topics with a long retention after their commit log files are deleted.
 //! - `disk_space/` and `clock/`: how much may still be written, and how far the wall clock can be believed.
+//! - `losses.rs`: counts what quarantine and forced cleaning have removed, until an operator clears it.
 //!
 //! The *operations* work on the parts that they receive as arguments:
 //!
@@ -90,6 +91,7 @@ mod floors;
 mod identity;
 mod index;
 mod job;
+mod losses;
 mod options;
 mod read;
 mod read_mode;

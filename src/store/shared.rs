@@ -20,6 +20,7 @@ use super::error::Error;
 use super::files::open_files::OpenFiles;
 use super::floors::Floors;
 use super::index::Index;
+use super::losses::Losses;
 use super::options::{LiveSettings, Options};
 use super::read::LogReader;
 use super::read::block_cache::BlockCache;
@@ -52,6 +53,7 @@ pub(super) struct Shared {
     pub(super) archive_worker: Mutex<Worker>,
     pub(super) clock: SavedClock,
     pub(super) disk_status: DiskStatus,
+    pub(super) losses: Losses,
     /// Store time of the newest appended record.
     pub(super) newest_time: AtomicI64,
 }
@@ -63,6 +65,7 @@ impl Shared {
         let volume = disk.volume(root).map_err(Error::io("open", root))?;
         let store = &options.store;
         let deleted_topics = DeletedTopics::load(&*disk, store.deleted_topics())?;
+        let losses = Losses::load(&*disk, root);
         let archive = Archive::new(&options, &disk);
         let files = Arc::new(OpenFiles::new(disk, options.open_files_max));
         let log = CommitLog::new(Arc::clone(&files), store.commit_log.clone(), options.segment_bytes(), log_start, end);
@@ -91,6 +94,7 @@ impl Shared {
             archive_worker: Mutex::default(),
             clock: SavedClock::default(),
             disk_status: DiskStatus::default(),
+            losses,
             newest_time: AtomicI64::new(0),
             options,
         })

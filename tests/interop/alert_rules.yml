@@ -131,3 +131,33 @@ tests:
       - expr: ALERTS
         eval_time: 85m
         exp_samples: []
+
+  - name: the alerts of damage and losses fire until the findings are cleared
+    interval: 1m
+    input_series:
+      # The damage changes its state before the alert's minute has passed.
+      - { series: 'mqcontainer_store_damaged_ranges{node_id="lost",state="awaiting_repair"}', values: 1 0x90 }
+      - { series: 'mqcontainer_store_damaged_ranges{node_id="lost",state="unrepaired"}', values: 0 1x70 0x20 }
+      - { series: 'mqcontainer_store_cleared_damaged_ranges{node_id="lost"}', values: 0x71 1x20 }
+      - { series: 'mqcontainer_store_damaged_ranges{node_id="repaired",state="awaiting_repair"}', values: 1 0x90 }
+      - { series: 'mqcontainer_store_repaired_records{node_id="repaired"}', values: 0 1x70 0x20 }
+      - { series: 'mqcontainer_store_repairs_total{node_id="repaired"}', values: 0 1x90 }
+      - { series: 'mqcontainer_store_quarantined_messages{node_id="deposed"}', values: 0 20x70 0x20 }
+      - { series: 'mqcontainer_store_unexpired_files_deleted{node_id="full"}', values: 0 3x70 0x20 }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 0m
+        exp_samples: []
+      - expr: count by (alertname, node_id) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples: &findings
+          - { labels: '{alertname="RecordsDamaged", node_id="lost"}', value: 1 }
+          - { labels: '{alertname="RecordsRepaired", node_id="repaired"}', value: 1 }
+          - { labels: '{alertname="MessagesQuarantined", node_id="deposed"}', value: 1 }
+          - { labels: '{alertname="UnexpiredFilesDeleted", node_id="full"}', value: 1 }
+      - expr: count by (alertname, node_id) (ALERTS{alertstate="firing"})
+        eval_time: 70m
+        exp_samples: *findings
+      - expr: ALERTS
+        eval_time: 85m
+        exp_samples: []

@@ -23,9 +23,19 @@ impl Child {
 
     /// Starts `mqcontainer` with these TOML tables added to its configuration.
     pub fn start_with(tables: &str) -> TestResult<Child> {
+        Child::spawn("", tables)
+    }
+
+    /// Like `start_with`, but the brokers register with another container's NameServer.
+    pub fn start_peer(namesrv: &str, tables: &str) -> TestResult<Child> {
+        Child::spawn(&format!("namesrvAddr = \"{namesrv}\"\n"), tables)
+    }
+
+    fn spawn(container_keys: &str, tables: &str) -> TestResult<Child> {
         let dir = tempfile::tempdir()?;
         let file = dir.path().join("container.toml");
-        std::fs::write(&file, configuration(dir.path(), free_port(), free_port(), tables))?;
+        let text = configuration(dir.path(), free_port(), free_port(), tables);
+        std::fs::write(&file, text.replace("[container]\n", &format!("[container]\n{container_keys}")))?;
         let mut process = Command::new(env!("CARGO_BIN_EXE_mqcontainer"))
             .args(["--log", "warn", "-c"])
             .arg(&file)

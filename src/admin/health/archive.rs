@@ -1,5 +1,7 @@
 //! The rules for a broker's archive.
 
+use std::fmt::Display;
+
 use super::Finding;
 use crate::admin::{Broker, RuntimeInfo};
 use crate::protocol::headers::operations::{ArchiveFields, ArchiveSafetyFields};
@@ -119,8 +121,8 @@ fn backend(archive: &ArchiveFields<'_>) -> &'static str {
     if archive.uses_bucket { "bucket" } else { "directory" }
 }
 
-fn count(number: i64, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+pub(super) fn count<N: Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == N::from(1) { "" } else { "s" })
 }
 
 #[cfg(test)]

@@ -11,6 +11,8 @@ pub(crate) struct Finding {
     pub(crate) subject: Subject,
     /// A sentence for people. No code may interpret it.
     pub(crate) description: String,
+    /// What the operator should do, in whole sentences, unless the description says it. `Display` appends it.
+    pub(crate) next_step: Option<String>,
     /// The host of the failed servers that explain the finding, if they are all on one.
     pub(crate) failed_host: Option<String>,
 }
@@ -53,7 +55,7 @@ impl From<&Broker> for Subject {
 
 impl Finding {
     pub(crate) fn new(kind: FindingKind, subject: impl Into<Subject>, description: impl Into<String>) -> Finding {
-        Finding { kind, subject: subject.into(), description: description.into(), failed_host: None }
+        Finding { kind, subject: subject.into(), description: description.into(), next_step: None, failed_host: None }
     }
 
     pub(crate) fn problem(subject: impl Into<Subject>, description: impl Into<String>) -> Finding {
@@ -71,6 +73,7 @@ impl Finding {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.description)
+        f.write_str(&self.description)?;
+        self.next_step.iter().try_for_each(|next_step| write!(f, ". {next_step}"))
     }
 }

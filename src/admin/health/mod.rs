@@ -1,5 +1,5 @@
-//! The health of a cluster. This file asks the servers. The pure functions in `rules`, `archive` and `clock` compare
-//! their reports with what should exist, and return a `Finding` for each difference.
+//! The health of a cluster. This file asks the servers. The pure functions in `rules`, `archive`, `clock` and `store`
+//! compare their reports with what should exist, and return a `Finding` for each difference.
 
 mod archive;
 mod clock;
@@ -7,6 +7,7 @@ mod drift;
 mod finding;
 mod missing;
 mod rules;
+mod store;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ use crate::protocol::headers::operations::{ContainerFields, ProcessStatus, runti
 pub(crate) use archive::{ArchiveCondition, ArchiveFault};
 pub(crate) use drift::describe_drift;
 pub(crate) use finding::{Finding, FindingKind, Subject};
+pub(crate) use store::describe_store_findings;
 
 /// The state of a cluster.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -67,7 +69,7 @@ impl Health {
                 FindingKind::Warning => &mut self.warnings,
                 FindingKind::NotChecked => &mut self.not_checked,
             };
-            sentences.push(finding.description.clone());
+            sentences.push(finding.to_string());
             self.findings.push(finding);
         }
     }
@@ -227,6 +229,7 @@ impl AdminClient {
         }
         health.missing_brokers.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
         replicas.iter().for_each(|(name, controlled)| health.add_unregistered_name(name, controlled));
+        health.add_findings(reports.iter().flat_map(store::check_store));
         health.add_findings(rules::check_processes(&reports, self.now()));
         Ok(health)
     }
@@ -248,8 +251,24 @@ impl AdminClient {
             health.add_brokers(reports, None);
             health.add_findings_of_name(&reports[0].broker.name, rules::check_brokers(reports));
         }
+        health.add_findings(reports.iter().flat_map(store::check_store));
         health.add_findings(rules::check_processes(&reports, self.now()));
         health
+    }
+
+    /// Returns the registered replicas of a broker name, with an error if it is known to have more.
+    pub(crate) async fn replicas_of(&self, name: &str) -> Result<Partial<Vec<Broker>>, Error> {
+        let group = self.replica_group(name).await?;
+        let replicas: Vec<Broker> = group.members().cloned().collect();
+        let registered = replicas.len();
+        let primary = self.fetch_report(&group.primary).await;
+        let expected = primary.required_replicas().max(primary.known_replicas()).unwrap_or(0);
+        let error = if expected > registered {
+            Some(Error::Invalid(format!("only {registered} of the {expected} replicas of {name} are registered")))
+        } else {
+            group.master().err().or(primary.runtime.err())
+        };
+        Ok(Partial { value: replicas, errors: Vec::from_iter(error) })
     }
 
     /// Returns the brokers that one NameServer knows.

@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::config::{self, Role};
+use crate::protocol::body::findings::StoreFindings;
 use crate::protocol::body::heartbeat::{ConsumeType, MessageModel};
 use crate::protocol::delivery_limit::DeliveryLimit;
 use crate::protocol::ids::{BrokerIdentity, Millis};
@@ -77,6 +78,8 @@ pub struct Snapshot {
     pub(crate) group_limits: Vec<(Arc<str>, DeliveryLimit)>,
     /// Positions and sizes of the store.
     pub store: Usage,
+    /// The damage and losses of the store.
+    pub findings: StoreFindings,
     /// The state of the archive, if the store has one.
     pub archive: Option<ArchiveStatus>,
     /// Metrics of the timer wheel, if the store has one.

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use crate::broker::admin::handler::cleanup::{clean_unused_topics, schedule_cleanup};
+use crate::broker::admin::handler::cleanup::{clean_unused_topics, clear_findings, schedule_cleanup};
 use crate::broker::admin::handler::query_message::Query;
 use crate::broker::clients::handler::broker_to_client::{
     consume_directly, forward_consumer_status, forward_running_info,
@@ -114,6 +114,7 @@ impl Core {
             }
             request::CLEAN_EXPIRED_CONSUMEQUEUE => Ok(schedule_cleanup(&self.context, CleanupTarget::Queues, actions)),
             request::DELETE_EXPIRED_COMMITLOG => Ok(schedule_cleanup(&self.context, CleanupTarget::Log, actions)),
+            own::CLEAR_FINDINGS => Ok(clear_findings(&self.context)),
             request::CLEAN_UNUSED_TOPIC => {
                 Ok(clean_unused_topics(&self.metadata, &mut self.stats, &self.context, actions))
             }

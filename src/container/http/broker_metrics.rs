@@ -58,6 +58,7 @@ pub(super) fn sources(owner: &OwnerLabels, snapshot: &Arc<Snapshot>) -> Vec<Metr
         add_broker_totals,
         add_replication,
         add_store,
+        add_findings,
         add_archive,
         add_pop_gauges,
         add_timers,
@@ -123,6 +124,28 @@ fn add_store(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
     out.add(&series::STORE_SHARE, Some(owner), &[], to_sample(store.share.share_bytes));
     if let Some(max_bytes) = store.share.max_bytes {
         out.add(&series::STORE_MAX, Some(owner), &[], to_sample(max_bytes));
+    }
+}
+
+fn add_findings(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
+    let findings = &snapshot.findings;
+    let damage = [
+        ("awaiting_repair", findings.ranges_awaiting_repair),
+        ("unrepaired", findings.unrepaired_ranges),
+        ("conflict", findings.conflicting_ranges),
+    ];
+    for (state, ranges) in damage {
+        out.add(&series::STORE_DAMAGED_RANGES, Some(owner), &[state], to_sample(ranges));
+    }
+    let values = [
+        (&series::STORE_CLEARED_RANGES, findings.cleared_ranges),
+        (&series::STORE_REPAIRED_RECORDS, findings.repaired_records),
+        (&series::STORE_REPAIRS, findings.repaired_since_start),
+        (&series::STORE_QUARANTINED_MESSAGES, findings.quarantined_messages),
+        (&series::STORE_UNEXPIRED_FILES_DELETED, findings.unexpired_files_deleted),
+    ];
+    for (family, value) in values {
+        out.add(family, Some(owner), &[], to_sample(value));
     }
 }
 

@@ -12,6 +12,7 @@ pub mod consume_queue;
 pub mod controller;
 pub mod data_version;
 pub mod epochs;
+pub(crate) mod findings;
 pub mod group;
 pub mod heartbeat;
 pub mod lite;

@@ -152,6 +152,8 @@ header! {
 
 /// Keys that are added to the table of 28 GET_BROKER_RUNTIME_INFO.
 pub mod runtime_key {
+    /// The damage and losses of the store, as JSON (body/findings.rs). It is absent if there are none.
+    pub(crate) const STORE_FINDINGS: &str = "storeFindings";
     /// Why a master rejects sends. It is empty if the master accepts them.
     pub const SEND_REFUSAL: &str = "sendRefusal";
     /// Present if the broker applies its address rules to the caller of a request that a slave has forwarded.

@@ -89,6 +89,7 @@ table! {
     LOCK               = "lock",                    Backup::Omitted, Restore::Kept;
     RESERVE            = "reserve",                 Backup::Omitted, Restore::Kept;
     QUARANTINE         = "set-aside",               Backup::Omitted, Restore::Kept;
+    LOSSES             = "losses",                  Backup::Omitted, Restore::Kept;
     OWNER              = "owner",                   Backup::Omitted, Restore::OwnStep;
     RESTORE_MARKER     = "restoring",               Backup::Omitted, Restore::OwnStep;
     RESYNC_MARKER      = "give-way",                Backup::Omitted, Restore::OwnStep;

@@ -8,7 +8,7 @@
 //! <storePathRootDir>/set-aside/20261221041815123-from-1234/commitlog/00000000000000000000
 //! ```
 //!
-//! Each subdirectory of `set-aside`, except `unfinished`, is a valid store: a broker with it as `storePathRootDir`
+//! Each subdirectory of `set-aside`, except `unfinished` and `damaged`, is a valid store: a broker with it as `storePathRootDir`
 //! rebuilds the queues and serves the messages. Its log starts with the file that held the first discarded byte. Sparse
 //! filler records take the place of that file's earlier messages, so a copy needs no more space than the discarded data.
 //!
@@ -17,17 +17,21 @@
 
 use std::ffi::OsStr;
 use std::io;
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use super::truncate::record_boundary;
 use crate::config::StoreOptions;
 use crate::env::{DirEntry, Disk, OpenMode, local_timestamp};
 use crate::protocol::ids::{Millis, PhysicalOffset};
-use crate::protocol::record::RECORD_SIZE_MIN;
+use crate::protocol::record::{RECORD_SIZE_MIN, RecordView};
+use crate::protocol::{properties, topic_name};
 use crate::store::archive::ARCHIVE_DIR;
+use crate::store::commit_log::iter::walk;
 use crate::store::commit_log::segments::CommitLog;
 use crate::store::error::{Error, ReadError};
 use crate::store::files::{file_names, layout, owner};
+use crate::store::losses::Losses;
 use crate::store::read_mode::ReadMode;
 use crate::store::record::corruption;
 
@@ -35,16 +39,17 @@ use crate::store::record::corruption;
 const DIR_NAME: &str = file_names::QUARANTINE;
 /// Name of the subdirectory for a copy in progress. It is renamed when the copy is complete.
 const UNFINISHED_DIR_NAME: &str = "unfinished";
-/// Maximum number of quarantined logs of each `QuarantineKind`.
+/// Maximum number of quarantined tails, and of other quarantined logs.
 const QUARANTINED_LOGS_MAX: usize = 16;
-/// Ends the name of a directory of `QuarantineKind::Tail`.
+/// Ends the name of a directory that holds a tail of either kind.
 const TAIL_SUFFIX: &str = "-tail";
 /// Ends the name of a directory that holds a whole store.
 const WHOLE_SUFFIX: &str = "-whole";
 /// The log is copied in pieces of this many bytes.
 const COPY_CHUNK_BYTES: usize = 1 << 20;
 
-/// What a replica knows about the data that it quarantines, which decides how long the copy is kept.
+/// What a replica knows about the data that it quarantines, which decides how long the copy is kept and whether it is
+/// reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QuarantineKind {
     /// The data was confirmed. Only an operator deletes the copy. At `QUARANTINED_LOGS_MAX` copies, the replica cannot
@@ -53,11 +58,21 @@ pub enum QuarantineKind {
     /// The data lies above the confirmed offset that this replica knows. Ordinary failovers leave such data, so its
     /// copies must never stop replication: at `QUARANTINED_LOGS_MAX` copies, the oldest one is deleted.
     Tail,
+    /// Like `Tail`, in a group whose master acknowledges messages before they are confirmed. Its messages are reported
+    /// like confirmed ones, and until an operator clears that finding, the other tails are deleted first.
+    AcknowledgedTail,
+}
+
+/// A requested copy of the end of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::store) struct Quarantine {
+    pub(in crate::store) dir: PathBuf,
+    pub(in crate::store) kind: QuarantineKind,
 }
 
 /// Returns the quarantine directory for the part of the log that begins at position `from`.
 pub(crate) fn quarantine_dir(root: &Path, from: PhysicalOffset, kind: QuarantineKind, now: Millis) -> PathBuf {
-    let suffix = if kind == QuarantineKind::Tail { TAIL_SUFFIX } else { "" };
+    let suffix = if kind == QuarantineKind::Confirmed { "" } else { TAIL_SUFFIX };
     root.join(DIR_NAME).join(format!("{}-from-{from}{suffix}", local_timestamp(now.0)))
 }
 
@@ -68,19 +83,21 @@ pub(crate) fn remove_incomplete_quarantine(disk: &dyn Disk, root: &Path) {
 
 /// Durably copies the log from position `from` to its end. The log must not be written meanwhile. A
 /// failed copy is removed to free its space for the next attempt, which follows a second later.
-pub(crate) fn quarantine_tail(
+pub(in crate::store) fn quarantine_tail(
     log: &CommitLog,
+    losses: &Losses,
     root: &Path,
     disk: &dyn Disk,
     from: PhysicalOffset,
-    quarantine_dir: &Path,
+    quarantine: &Quarantine,
 ) -> Result<(), Error> {
+    let quarantine_dir = quarantine.dir.as_path();
     // The truncation also removes a record that `from` lies within.
     let from = record_boundary(log, from)?;
     let parent = quarantine_dir.parent().unwrap_or(quarantine_dir);
     let unfinished = parent.join(UNFINISHED_DIR_NAME);
     disk.remove_dir(&unfinished).map_err(Error::io("delete", &unfinished))?;
-    enforce_limit(disk, parent, quarantine_dir)?;
+    enforce_limit(disk, losses, parent, quarantine_dir)?;
     check_free_space(log, root, disk, from, parent)?;
     let copied = copy_log_files(log, disk, from, &unfinished).and_then(|()| {
         disk.rename(&unfinished, quarantine_dir).map_err(Error::io("rename", &unfinished))?;
@@ -89,24 +106,62 @@ pub(crate) fn quarantine_tail(
     });
     if copied.is_err() {
         let _ignored_result = disk.remove_dir(&unfinished);
+    } else if quarantine.kind != QuarantineKind::Tail {
+        let messages = count_client_messages(log, from);
+        if messages > 0 {
+            losses.add_quarantined(quarantine_dir.file_name().unwrap_or_default().to_string_lossy().into(), messages);
+            losses.save_if_changed(disk);
+        }
     }
     copied
 }
 
+/// Counts the clients' messages from `from` to the end of the log. An unreadable rest counts as one.
+fn count_client_messages(log: &CommitLog, from: PhysicalOffset) -> u64 {
+    let mut messages = 0;
+    let walked = walk(log, from, log.written(), |record| {
+        messages += u64::from(is_client_message(record));
+        ControlFlow::Continue(())
+    });
+    messages + u64::from(walked.is_err())
+}
+
+/// Returns whether `record` holds a client's message, as opposed to a broker's own state.
+fn is_client_message(record: &RecordView<'_>) -> bool {
+    let topic = match record.topic {
+        // Java brokers also schedule their POP checkpoints as timers.
+        topic_name::WHEEL_TIMER => record.property(properties::key::REAL_TOPIC).unwrap_or_default(),
+        topic => topic,
+    };
+    !topic.starts_with(topic_name::SYSTEM_PREFIX)
+        && ![topic_name::TRANSACTION_OP_HALF, topic_name::ROCKSDB_TRANSACTION_OP_HALF].contains(&topic)
+}
+
 /// Makes sure that `parent` may take `new_dir`, by the rule for its [`QuarantineKind`].
-fn enforce_limit(disk: &dyn Disk, parent: &Path, new_dir: &Path) -> Result<(), Error> {
+fn enforce_limit(disk: &dyn Disk, losses: &Losses, parent: &Path, new_dir: &Path) -> Result<(), Error> {
     let is_tail = new_dir.to_string_lossy().ends_with(TAIL_SUFFIX);
     let names = disk.list(parent).map_err(Error::io("list", parent))?.into_iter().map(|entry| entry.name);
-    let mut same_kind: Vec<String> = names.filter(|name| name.ends_with(TAIL_SUFFIX) == is_tail).collect();
+    let mut same_kind: Vec<String> =
+        names.filter(|name| name != file_names::DAMAGED_RECORDS && name.ends_with(TAIL_SUFFIX) == is_tail).collect();
     if !is_tail && same_kind.len() >= QUARANTINED_LOGS_MAX {
         return Err(Error::QuarantineFull { path: parent.to_owned(), kept: same_kind.len() });
     }
     // A name starts with the time of the copy.
     same_kind.sort();
+    let reported = losses.counts().quarantine_dirs;
+    same_kind.sort_by_key(|name| reported.contains(name));
     same_kind.truncate((same_kind.len() + 1).saturating_sub(QUARANTINED_LOGS_MAX));
-    for oldest in same_kind.iter().map(|name| parent.join(name)) {
-        tracing::info!(dir = %oldest.display(), "deleting the oldest quarantined log tail to make room for a new one");
+    for name in &same_kind {
+        let oldest = parent.join(name);
+        if reported.contains(name) {
+            tracing::error!(dir = %oldest.display(),
+                "deleting quarantined messages that may have been acknowledged, so that replication can continue; \
+                 move the other tails out of set-aside to keep them");
+        } else {
+            tracing::info!(dir = %oldest.display(), "deleting the oldest quarantined log tail to make room for a new one");
+        }
         disk.remove_dir(&oldest).map_err(Error::io("delete", &oldest))?;
+        losses.forget_quarantine_dir(name);
     }
     Ok(())
 }
@@ -183,9 +238,16 @@ pub(crate) fn quarantine_store_if_requested(
     // Lock the log too, because another store root may share it.
     let _log_lock = disk.lock_dir(log_dir).map_err(Error::lock(log_dir, "storePathCommitLog"))?;
     let name = whole_store_dir_name(disk, &marker, now)?;
-    // These paths stay in the root: the lock, the resync marker, earlier quarantines, the list of known slaves and the
-    // marker that records which broker the store belongs to.
-    let kept_paths = [lock, marker.clone(), root.join(DIR_NAME), options.slaves_file(), owner::marker_dir(root)];
+    // These paths stay in the root: the lock, the resync marker, earlier quarantines and losses, the list of known
+    // slaves and the marker that records which broker the store belongs to.
+    let kept_paths = [
+        lock,
+        marker.clone(),
+        root.join(DIR_NAME),
+        root.join(file_names::LOSSES),
+        options.slaves_file(),
+        owner::marker_dir(root),
+    ];
     let quarantine_dir = quarantine_entries(options, disk, &name, |path| !kept_paths.iter().any(|kept| kept == path))?;
     disk.remove(&marker).map_err(Error::io("remove", &marker))?;
     disk.sync_dir(root).map_err(Error::io("sync", root))?;

@@ -52,6 +52,12 @@ fn find_expired(segments: &[SegmentInfo], cutoff: &Cutoff) -> Vec<bool> {
     expired
 }
 
+/// Counts the files before `log_start` that have not expired.
+pub(crate) fn count_unexpired(segments: &[SegmentInfo], cutoff: &Cutoff, log_start: PhysicalOffset) -> usize {
+    let files = segments.iter().zip(find_expired(segments, cutoff));
+    files.filter(|(segment, is_expired)| segment.base < log_start.0 && !is_expired).count()
+}
+
 /// What the disks and the store's maximum size demand of retention.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SpaceNeeds {

@@ -226,6 +226,13 @@ impl Store {
             self.retention.manual_checks_left = self.retention.manual_checks_left.saturating_sub(1);
         }
         self.schedule_segment_deletion(decision.to_delete);
+        if is_disk_low {
+            self.shared.losses.add_unexpired_files(policy::count_unexpired(
+                &segments,
+                &cutoff,
+                self.shared.log.start(),
+            ));
+        }
     }
 
     /// Returns whether files may be deleted only after a more thorough check, and prepares that check. The files may hold

@@ -7,15 +7,15 @@ use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::store::append::writer::Writer;
 use crate::store::error::{AppendError, Error};
 use crate::store::job::Work;
-use crate::store::replica::quarantine::{self, QuarantineKind};
+use crate::store::replica::quarantine::{self, Quarantine, QuarantineKind};
 use crate::store::replica::truncate::TruncationResult;
 use crate::store::timers::TimerScheduler;
 
 /// The state of an unfinished truncation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Truncation {
-    /// Waiting for running jobs to finish. If `quarantine_dir` is set, the discarded records are first copied there.
-    Requested { to: PhysicalOffset, quarantine_dir: Option<PathBuf> },
+    /// Waiting for running jobs to finish. If `quarantine` is set, the discarded records are copied first.
+    Requested { to: PhysicalOffset, quarantine: Option<Quarantine> },
     /// The records to discard are being copied.
     Quarantining { to: PhysicalOffset },
     /// The job that truncates the files is running.
@@ -47,11 +47,11 @@ impl Store {
         now: Millis,
     ) -> Result<PathBuf, AppendError> {
         let dir = quarantine::quarantine_dir(&self.shared.options.store.root, to, kind, now);
-        self.request_truncation(to, Some(dir.clone()))?;
+        self.request_truncation(to, Some(Quarantine { dir: dir.clone(), kind }))?;
         Ok(dir)
     }
 
-    fn request_truncation(&mut self, to: PhysicalOffset, quarantine_dir: Option<PathBuf>) -> Result<(), AppendError> {
+    fn request_truncation(&mut self, to: PhysicalOffset, quarantine: Option<Quarantine>) -> Result<(), AppendError> {
         if let Some(reason) = self.write_failure() {
             return Err(AppendError::StoreFailed(reason.to_owned()));
         }
@@ -70,7 +70,7 @@ impl Store {
             return Err(AppendError::TruncateBelowCommitted { to, committed });
         }
         self.reset_replication_stream();
-        self.truncation = Some(Truncation::Requested { to, quarantine_dir });
+        self.truncation = Some(Truncation::Requested { to, quarantine });
         Ok(())
     }
 
@@ -84,11 +84,11 @@ impl Store {
         if !self.is_idle() {
             return None;
         }
-        let Some(Truncation::Requested { to, quarantine_dir }) = &mut self.truncation else { return None };
+        let Some(Truncation::Requested { to, quarantine }) = &mut self.truncation else { return None };
         let to = *to;
-        if let Some(dir) = quarantine_dir.take() {
+        if let Some(quarantine) = quarantine.take() {
             self.truncation = Some(Truncation::Quarantining { to });
-            return Some(Work::Quarantine { from: to, dir });
+            return Some(Work::Quarantine { from: to, quarantine });
         }
         self.truncation = Some(Truncation::Running);
         Some(Work::Truncate { to, checkpoint: self.maintenance.checkpoint() })
@@ -97,7 +97,7 @@ impl Store {
     /// Handles the result of the quarantine copy. If it failed, the truncation is cancelled.
     pub(super) fn on_quarantined(&mut self, result: Result<(), Error>, events: &mut Vec<Event>) {
         let Some(Truncation::Quarantining { to }) = self.truncation else { return };
-        self.truncation = result.is_ok().then_some(Truncation::Requested { to, quarantine_dir: None });
+        self.truncation = result.is_ok().then_some(Truncation::Requested { to, quarantine: None });
         events.extend(result.err().map(Event::QuarantineFailed));
     }
 

@@ -5,6 +5,7 @@
 
 mod archive;
 mod damage;
+mod findings;
 mod messages;
 mod queues;
 mod retention;

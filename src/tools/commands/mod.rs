@@ -64,7 +64,7 @@ pub enum Command {
     Group(ClusterCommand<group::Arguments>),
     /// List, show and resend dead letters
     Dlq(ClusterCommand<dlq::Arguments>),
-    /// List, show, add, remove and drain brokers, and manage their replicas
+    /// List, show, add, remove, drain and verify brokers, and manage their replicas
     Broker(ClusterCommand<broker::Arguments>),
     /// List, show, create, update and delete users
     User(ClusterCommand<user::Arguments>),

@@ -30,7 +30,7 @@ pub const LONG_HEARTBEAT_TIMEOUT: &str = "controllerHeartBeatTimeoutMills = 6000
 /// Raises `slaveTimeout`, because a send waits until the slaves have replicated its topic, which may take seconds.
 const SLOW_SLAVES: &str = "slaveTimeout = 20000\n";
 
-fn controller_table(dir: &Path, port: u16) -> String {
+pub fn controller_table(dir: &Path, port: u16) -> String {
     format!(
         "[controller]\ncontrollerDLegerPeers = \"n0-127.0.0.1:{port}\"\ncontrollerStorePath = \"{}\"\n",
         dir.display()
@@ -38,7 +38,7 @@ fn controller_table(dir: &Path, port: u16) -> String {
 }
 
 /// Returns the `[[broker]]` table of a replica of group `g`, with a free port and the store directory `g-<number>`.
-fn replica_table(dir: &Path, number: usize, extra_config: &str) -> String {
+pub fn replica_table(dir: &Path, number: usize, extra_config: &str) -> String {
     let store = format!("storePathRootDir = \"{}/g-{number}\"", dir.display());
     format!("{}brokerId = {number}\n{store}\nslaveReadEnable = true\n{extra_config}", broker_table("g", free_port()))
 }

@@ -17,6 +17,7 @@ mod dledger_copies;
 mod duplicate_master;
 mod expired_queues;
 mod fault_isolation;
+mod findings;
 pub mod fleet;
 mod forwarded_creation;
 mod full_disk;

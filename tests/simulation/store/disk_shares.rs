@@ -11,7 +11,7 @@ use mqcontainer::protocol::ids::{Millis, PhysicalOffset};
 use mqcontainer::protocol::topic_name::DLEDGER_EPOCH;
 use mqcontainer::store::{AppendError, DiskShare, DiskShares, SpaceLimits, Standing};
 
-use crate::disk::SimDisk;
+use crate::disk::{Crash, SimDisk};
 use crate::store::replication::{bytes_at, catch_up, follower};
 use crate::store::retention::expire_all;
 use crate::store::world::{LOG_FILE_BYTES, World, options};
@@ -446,6 +446,35 @@ fn a_replica_never_refuses_its_masters_data_for_its_maximum_size() {
     expire_all(&mut keeping);
     wait(&mut keeping, 60);
     assert!(!keeping.view().is_at_max_size());
+}
+
+#[test]
+fn files_deleted_for_a_full_disk_are_findings_unless_they_have_expired() {
+    for has_expired in [false, true] {
+        let host = Host::new();
+        let mut world = host.open("a");
+        host.disk.set_now(world.now);
+        send_all(&mut world, 100);
+        host.fill_to(88);
+        if has_expired {
+            expire_all(&mut world);
+        }
+        wait(&mut world, 10);
+        assert!(has_deleted(&world));
+        let deleted = world.view().usage().log_start.0.unsigned_abs() / LOG_FILE_BYTES;
+        world.crash(Crash::Power);
+        world.open();
+        assert_eq!(world.view().reported_findings().unexpired_files_deleted, if has_expired { 0 } else { deleted });
+    }
+}
+
+#[test]
+fn files_deleted_for_the_maximum_size_are_no_findings() {
+    let mut world = sized_master();
+    world.disk.set_now(world.now);
+    send_all(&mut world, 200);
+    assert!(has_deleted(&world));
+    assert_eq!(world.view().reported_findings(), Default::default());
 }
 
 #[test]

@@ -13,6 +13,7 @@ use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::{Disk, SystemDisk};
 use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer::protocol::record::{BodyCrc, RecordView};
+use mqcontainer::protocol::topic_name;
 use mqcontainer::store::{Event, Options, Progress, QuarantineKind, ReadMode, Store};
 
 use crate::disk::{Crash, SimDisk};
@@ -141,6 +142,81 @@ fn only_copies_of_tails_are_deleted_to_make_room() {
     let (is_truncated, after) = discard_last(QuarantineKind::Tail);
     assert!(is_truncated);
     assert_eq!((&after[..16], &after[16..31], after.len()), (&confirmed[..], &before[17..], 32));
+}
+
+/// Quarantines and truncates the last message, which must succeed.
+fn discard_last(world: &mut World, kind: QuarantineKind) {
+    let to = PhysicalOffset(world.model.pop().unwrap().physical_offset);
+    assert!(quarantine_as(world, to, kind));
+}
+
+#[test]
+fn the_bytes_that_repairs_keep_do_not_count_as_a_quarantined_log() {
+    let mut world = former_master();
+    world.disk.create_dir(&path("set-aside/damaged")).unwrap();
+    (0..16).for_each(|_| discard_last(&mut world, QuarantineKind::Confirmed));
+    assert_eq!(quarantine_names(&world).len(), 17);
+}
+
+#[test]
+fn findings_of_quarantine_survive_a_crash_and_a_resync_until_they_are_cleared() {
+    let mut world = former_master();
+    for kind in [QuarantineKind::Tail, QuarantineKind::AcknowledgedTail, QuarantineKind::Confirmed] {
+        discard_last(&mut world, kind);
+    }
+    let findings = world.view().reported_findings();
+    assert_eq!(findings.quarantined_messages, 2);
+    assert_eq!(findings.quarantine_dirs, quarantine_names(&world)[1..]);
+    world.disk.replace(&path("give-way"), b"", None).unwrap();
+    world.crash(Crash::Power);
+    world.open();
+    let files = files_in(&world, "set-aside");
+    assert_eq!(world.view().clear_findings(), findings);
+    world.stop();
+    world.open();
+    assert_eq!(world.view().reported_findings(), Default::default());
+    assert_eq!(files_in(&world, "set-aside"), files);
+}
+
+#[test]
+fn only_the_messages_of_clients_are_findings() {
+    let own = [topic_name::DLEDGER_EPOCH, topic_name::TRANSACTION_OP_HALF, "rmq_sys_REVIVE_LOG_c"];
+    let pending = [topic_name::SCHEDULE, topic_name::TRANSACTION_HALF, topic_name::WHEEL_TIMER];
+    for (topics, expected) in [(own, 0), (pending, 3)] {
+        let mut world = World::new(53, FlushDiskType::Async);
+        world.append_one("t", 0, 100).unwrap();
+        let to = world.store().written();
+        for topic in topics {
+            world.append_one(topic, 0, 100).unwrap();
+        }
+        world.store().follow_master();
+        assert!(quarantine_as(&mut world, to, QuarantineKind::AcknowledgedTail));
+        let findings = world.view().reported_findings();
+        assert_eq!(findings.quarantined_messages, expected);
+        assert_eq!(findings.quarantine_dirs.is_empty(), expected == 0);
+    }
+}
+
+#[test]
+fn tails_with_findings_are_deleted_last_but_never_stop_replication() {
+    let mut world = former_master();
+    discard_last(&mut world, QuarantineKind::AcknowledgedTail);
+    let reported = quarantine_names(&world);
+    (0..17).for_each(|_| discard_last(&mut world, QuarantineKind::Tail));
+    assert_eq!(quarantine_names(&world)[..1], reported);
+    (0..17).for_each(|_| discard_last(&mut world, QuarantineKind::AcknowledgedTail));
+    let findings = world.view().reported_findings();
+    assert_eq!((findings.quarantined_messages, findings.quarantine_dirs.len()), (18, 16));
+    assert_eq!(findings.quarantine_dirs, quarantine_names(&world));
+}
+
+#[test]
+fn a_store_with_unreadable_findings_opens() {
+    let mut world = former_master();
+    world.stop();
+    world.disk.replace(&path("losses"), b"{", None).unwrap();
+    world.open();
+    world.check();
 }
 
 #[test]

@@ -9,7 +9,8 @@ use crate::broker::engine::action::{Action, CleanupTarget};
 use crate::broker::engine::context::BrokerContext;
 use crate::broker::metadata::Metadata;
 use crate::broker::metrics::stats::Stats;
-use crate::protocol::topic_name;
+use crate::protocol::command::Command;
+use crate::protocol::{json, topic_name};
 
 use crate::broker::engine::request::ok;
 use crate::broker::requests::Outcome;
@@ -19,6 +20,13 @@ pub(crate) fn schedule_cleanup(context: &BrokerContext, cleanup: CleanupTarget, 
     tracing::info!(broker = %context.label, ?cleanup, "manual cleanup requested");
     actions.push(Action::DeleteExpiredFiles(cleanup));
     ok().into()
+}
+
+/// Handles CLEAR_FINDINGS. The response has the findings that were cleared.
+pub(crate) fn clear_findings(context: &BrokerContext) -> Outcome {
+    let findings = context.view.clear_findings();
+    tracing::info!(broker = %context.label, ?findings, "an operator has cleared the store's findings");
+    Command { body: json::to_java(&findings).into(), ..ok() }.into()
 }
 
 /// Handles CLEAN_UNUSED_TOPIC: deletes the queues of topics that are not in the topic table, such as those left by a

@@ -16,6 +16,7 @@ use crate::broker::metrics::stats::Stats;
 use crate::broker::metrics::stats::{PUT_MILLIS_BOUNDS, PutLatency, Totals};
 use crate::broker::scheduled::ScheduledMessages;
 use crate::broker::scheduled::delay::levels::queue_of;
+use crate::protocol::body::findings::StoreFindings;
 use crate::protocol::body::stats::KvTable;
 use crate::protocol::command::ExtFields;
 use crate::protocol::headers::operations::{HeldExpiryFields, PendingWorkFields, runtime_key};
@@ -80,6 +81,10 @@ fn add_own_keys(ha: &HaState, context: &BrokerContext, status: &OwnStatus<'_>, t
         held_expiry.encode(&mut fields);
     }
     fields.iter().for_each(|(key, value)| table.insert(key, value));
+    let findings = context.view.reported_findings();
+    if findings != StoreFindings::default() {
+        table.insert(runtime_key::STORE_FINDINGS, serde_json::json!(findings));
+    }
     table.insert(runtime_key::SEND_REFUSAL, status.send_refusal.unwrap_or_default());
     table.insert(runtime_key::CHECKS_FORWARDED_CALLER, true);
     table.insert(runtime_key::LIMITS_GROUPS, true);

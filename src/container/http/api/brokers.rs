@@ -4,6 +4,7 @@
 //! `MetricsSample` holds the cached snapshots of all brokers. A replica's "upstream" is its master or leader. In the
 //! JSON, "in" means stored messages and "out" means delivered ones.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -12,7 +13,9 @@ use super::list::{Row, SortOrder};
 use super::problems::Health;
 use super::round_rate;
 use super::sample::MetricsSample;
-use crate::admin::{ArchiveCondition, ArchiveFault, Finding, FindingKind, PendingWork, Subject};
+use crate::admin::{
+    ArchiveCondition, ArchiveFault, Finding, FindingKind, PendingWork, Subject, describe_store_findings,
+};
 use crate::broker::{Snapshot, UpstreamStatus};
 use crate::container::supervisor::status::{BrokerStatus, State};
 use crate::store::{ArchiveStatus, Standing};
@@ -74,7 +77,7 @@ pub(super) fn rows(brokers: &[BrokerStatus], sample: &MetricsSample, now: Durati
 
 fn row(broker: &BrokerStatus, sample: &MetricsSample, now: Duration) -> BrokerRow {
     let snapshot = sample.snapshot_of(broker, now);
-    let problem = find_problem(broker, snapshot, now);
+    let problem = all_problems(broker, snapshot, now).min_by_key(|problem| Reverse(problem.kind));
     let replication_lag_bytes = match broker.replication_progress() {
         Some(progress) => progress.lag_bytes(),
         None => snapshot.and_then(|snapshot| snapshot.replica_lags.values().copied().max()),
@@ -89,7 +92,7 @@ fn row(broker: &BrokerStatus, sample: &MetricsSample, now: Duration) -> BrokerRo
         role: if snapshot.is_some_and(|snapshot| snapshot.is_acting_master) { "acting" } else { broker.role_now() },
         state: broker.state.name(),
         health: Health::of(&problem),
-        problem: problem.map(|problem| problem.description),
+        problem: problem.map(|problem| problem.to_string()),
         restarts: broker.restarts,
         replication_lag_bytes,
         pending: snapshot.and(sample.pending.get(&broker.identity)).copied(),
@@ -129,6 +132,19 @@ pub(super) fn disk_health(snapshot: &Snapshot) -> Health {
         percent if percent > retention.disk_clean_forcibly_percent.into() => Health::Warning,
         _ => Health::Ok,
     }
+}
+
+/// Returns the result of [`find_problem`], followed by the damage and losses of the broker's store. The cluster's views
+/// get the latter from the checks of `mqcontainer status` instead.
+pub(super) fn all_problems(
+    broker: &BrokerStatus,
+    snapshot: Option<&Snapshot>,
+    now: Duration,
+) -> impl Iterator<Item = Finding> {
+    let describe =
+        |snapshot: &Snapshot| describe_store_findings(&snapshot.findings, &"the broker", &broker.identity.name);
+    let as_local = |finding| Finding { subject: Subject::LocalBroker(broker.display_name()), ..finding };
+    find_problem(broker, snapshot, now).into_iter().chain(snapshot.into_iter().flat_map(describe).map(as_local))
 }
 
 /// Returns the most severe problem of a broker. Of equally severe ones, that of its state wins.

@@ -61,7 +61,7 @@ pub(super) fn build(components: &Components, collected: &Collected<MetricsSample
     let (mut totals, mut problems) = (Totals::default(), Vec::new());
     for broker in components.supervisor.brokers() {
         let snapshot = sample.snapshot_of(&broker, now);
-        problems.extend(brokers::find_problem(&broker, snapshot, now));
+        problems.extend(brokers::all_problems(&broker, snapshot, now));
         totals.brokers += 1;
         totals.brokers_serving += usize::from(brokers::is_serving(&broker, now));
         let Some(snapshot) = snapshot else { continue };

@@ -58,6 +58,7 @@ struct ProblemRow {
 
 fn row(finding: Finding) -> ProblemRow {
     let health = Health::of([&finding]);
+    let description = finding.to_string();
     let (kind, subject) = match finding.subject {
         Subject::Cluster => ("cluster", "Cluster".to_owned()),
         Subject::BrokerName(name) => ("broker_name", name),
@@ -67,7 +68,7 @@ fn row(finding: Finding) -> ProblemRow {
         Subject::Group(name) => ("group", name),
         Subject::Machine(host) => ("machine", host),
     };
-    ProblemRow { health, kind, subject, description: finding.description }
+    ProblemRow { health, kind, subject, description }
 }
 
 #[cfg(test)]

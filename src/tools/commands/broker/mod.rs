@@ -1,8 +1,10 @@
-//! `mqcontainer broker`: shows brokers, and changes which of them run, lead and accept sends.
+//! `mqcontainer broker`: shows and verifies brokers, and changes which of them run, lead and accept sends.
 
 mod container;
 mod drain;
+mod findings;
 mod replicas;
+mod verify;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -41,6 +43,13 @@ enum Action {
     Drain(drain::Drain),
     /// Let producers send to a drained broker name again
     Resume {
+        /// The broker name
+        name: String,
+    },
+    /// Check the commit logs of all replicas of a running broker, and repair them from each other
+    Verify(verify::Verify),
+    /// Stop reporting the damage and losses that the replicas of a broker name have found so far; deletes no data
+    ClearFindings {
         /// The broker name
         name: String,
     },
@@ -91,6 +100,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         Action::Forget(arguments) => replicas::forget(arguments, admin, out).await,
         Action::Drain(arguments) => drain::drain(arguments, admin, out).await,
         Action::Resume { name } => drain::resume(&name, admin, out).await,
+        Action::Verify(arguments) => verify::verify(arguments, admin, out).await,
+        Action::ClearFindings { name } => findings::clear(&name, admin, out).await,
     }
 }
 

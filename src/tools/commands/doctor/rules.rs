@@ -28,7 +28,7 @@ const DEFAULT_DISK_USED_PERCENT_MAX: f64 = 75.0;
 pub(in crate::tools::commands) fn diagnose(facts: &Facts) -> Report {
     let mut report = Report::default();
     for finding in facts.health.findings() {
-        let (check, next_step) = match finding.kind {
+        let (check, general_step) = match finding.kind {
             FindingKind::Problem => {
                 (Check::Health, "Read the log of that server. Start it if it is down, or give it space if it is full.")
             }
@@ -37,7 +37,8 @@ pub(in crate::tools::commands) fn diagnose(facts: &Facts) -> Report {
                 (Check::Health, "Run doctor where the servers are reachable, as a user with Get on the cluster.")
             }
         };
-        report.add(check, finding.clone(), next_step);
+        let next_step = finding.next_step.as_deref().unwrap_or(general_step);
+        report.add(check, Finding { next_step: None, ..finding.clone() }, next_step);
     }
     let is_local_cluster = facts.health.namesrvs.iter().all(|namesrv| is_local_only(&namesrv.address));
     for broker in &facts.brokers {

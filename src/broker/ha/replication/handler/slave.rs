@@ -158,6 +158,9 @@ impl Core {
                     replica.replication_state().master_is_java
                         || replica.has_unverified_election_after(self.ha.newest_epoch())
                 });
+                // Without `allAckInSyncStateSet`, the elected replica need not be one that acknowledged a message.
+                let acknowledges_unconfirmed =
+                    self.context.config.controller_mode.as_ref().is_some_and(|mode| !mode.all_ack);
                 match local.truncated_time_range {
                     // The truncation would remove the whole log, which spans more time than a power failure can lose.
                     // This happens if an empty replica was elected while this one, which has the group's history, was
@@ -168,6 +171,9 @@ impl Core {
                         ReplicationDecision::Diverge
                     }
                     _ if may_be_acknowledged => ReplicationDecision::Quarantine(QuarantineKind::Confirmed),
+                    _ if acknowledges_unconfirmed && to >= local.confirmed => {
+                        ReplicationDecision::Quarantine(QuarantineKind::AcknowledgedTail)
+                    }
                     _ => ReplicationDecision::Quarantine(local.kind_of_data_at(to)),
                 }
             }
@@ -381,6 +387,10 @@ fn truncate(core: &mut Core, store: &mut Store, now: Now, to: PhysicalOffset) ->
                 QuarantineKind::Tail => tracing::warn!(broker = %core.context.label, %to, %end, %dir,
                     "the master has different data at the end of the commit log; quarantined the part that only this \
                      replica has, and replication continues"),
+                QuarantineKind::AcknowledgedTail => tracing::warn!(broker = %core.context.label, %to, %end, %dir,
+                    "the master has different data at the end of the commit log; quarantined the part that only this \
+                     replica has, and replication continues. allAckInSyncStateSet is off, so any messages in it may \
+                     have been acknowledged; \"mqcontainer status\" shows their number"),
                 QuarantineKind::Confirmed => tracing::error!(broker = %core.context.label, %to, %end, %dir,
                     "the master lacks messages that may have been acknowledged; quarantined the part that only this \
                      replica has, and replication continues. Consumers do not receive those messages unless you read \

@@ -1,0 +1,28 @@
+//! Requests about the store of one replica: verifying it, and clearing its findings.
+
+use super::client::command;
+use super::error::none_if_rejected_with;
+use super::{AdminClient, Broker, Error};
+use crate::protocol::body::findings::StoreFindings;
+use crate::protocol::body::verify::{VerifyProgress, VerifyRequest};
+use crate::protocol::codes::{own, response};
+
+impl AdminClient {
+    /// Starts, queries or stops the verification of a replica's commit log.
+    pub(crate) async fn verify_store(
+        &self,
+        replica: &Broker,
+        request: &VerifyRequest,
+    ) -> Result<VerifyProgress, Error> {
+        let mut verify = command(own::VERIFY_STORE, |_| ());
+        verify.body = serde_json::to_vec(request).map_err(Error::invalid)?.into();
+        none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, self.call_json(replica, verify).await)?
+            .ok_or_else(|| Error::invalid("it is a Java broker or older than mqcontainer 0.1.3"))
+    }
+
+    /// Clears a replica's findings, and returns them. Java brokers and older releases have none.
+    pub(crate) async fn clear_findings(&self, replica: &Broker) -> Result<StoreFindings, Error> {
+        let cleared = self.call_json(replica, command(own::CLEAR_FINDINGS, |_| ())).await;
+        Ok(none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, cleared)?.unwrap_or_default())
+    }
+}
