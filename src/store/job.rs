@@ -293,7 +293,8 @@ impl Job {
             }
             Work::Recheck => {
                 let mut effects = RepairEffects::default();
-                let result = shared.repair_target().recheck(disk, &mut effects);
+                let saved = shared.checksummed_file.save_ranges(log, disk);
+                let result = saved.and_then(|()| shared.repair_target().recheck(disk, &mut effects));
                 WorkResult::Recheck { effects, result }
             }
             Work::TimerStep(step) => WorkResult::TimerStep(Box::new(step.run(shared.wheel_parts(), disk))),
@@ -338,8 +339,8 @@ impl WriteTails {
         {
             // The checkpoint must not pass a topic deletion or a finding of damage that is not yet durable.
             let saved = persist_deletions(log, queues, deleted_topics, disk)
-                .and_then(|()| log.damage.save(disk, &options.store.lost_messages()))
                 .and_then(|()| shared.checksummed_file.save(log, disk, &checkpoint_work.checkpoint))
+                .and_then(|()| log.damage.save(disk, &options.store.lost_messages()))
                 .and_then(|()| checkpoint_work.run(&options.store, volume.as_ref(), queues, index, disk, &mut written));
             written.failure = saved.err();
         }

@@ -109,7 +109,9 @@ impl CommitLog {
             _ if replaces_messages(record) => Finding::new(FindingKind::Unidentified, range).acknowledged(),
             Checksum::Valid => return self.checksummed.add(range),
             Checksum::Mismatch if self.checksummed.covers(position) => Finding::new(FindingKind::Unidentified, range),
-            Checksum::Mismatch if position == self.start() => Finding::new(FindingKind::Suspect, range),
+            Checksum::Mismatch if position == self.start() || self.damage.at(position + -1).is_some() => {
+                Finding::new(FindingKind::Suspect, range)
+            }
             // Either the record is damaged, or its master was the first not to write checksums.
             _ if self.checksummed.covers(position + -1) => Finding::new(FindingKind::Suspect, range),
             _ if record.topic.is_empty() || layout::check_topic(record.topic).is_ok() => return,

@@ -20,7 +20,7 @@ use super::checksummed_tail::Note;
 use super::segments::CommitLog;
 use crate::config::StoreOptions;
 use crate::env::Disk;
-use crate::protocol::ids::PhysicalOffset;
+use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::store::checkpoint::Checkpoint;
 use crate::store::error::Error;
 use crate::store::files::file_names;
@@ -136,6 +136,18 @@ impl ChecksummedFile {
     ) -> Result<(), Error> {
         log.checksummed.retain(log.start()..end);
         self.save(log, disk, checkpoint)
+    }
+
+    /// Like `save`, between two checkpoints. Call this before findings are saved: after a power failure, a record that is
+    /// no longer known to have a checksum would pass its recheck.
+    pub(in crate::store) fn save_ranges(&self, log: &CommitLog, disk: &dyn Disk) -> Result<(), Error> {
+        let saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let checkpoint = Checkpoint {
+            queues_flushed_up_to: saved.checkpoint_position,
+            log_time: Millis(saved.checkpoint_time),
+            ..Checkpoint::default()
+        };
+        self.save(log, disk, &checkpoint)
     }
 
     /// Saves the ranges of the durable part of the log, if anything has changed. A full disk is not an error.
