@@ -252,7 +252,7 @@ mod tests {
             for position in positions() {
                 let expected = first_message_from(position);
                 assert_eq!(queues.first_offset_at_or_after(&queue, PhysicalOffset(position)).unwrap(), expected);
-                queues.advance_min(&queue, PhysicalOffset(position)).unwrap();
+                queues.advance_min(&queue, PhysicalOffset(position), &Default::default()).unwrap();
                 assert_eq!(queue.range().min.0, expected.unwrap_or(MAX_OFFSET));
             }
         }

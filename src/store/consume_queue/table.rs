@@ -24,6 +24,7 @@ use super::tail::Slabs;
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::{lite, topic_name};
+use crate::store::commit_log::damage::DamageList;
 use crate::store::error::{Error, ReadError};
 use crate::store::files::layout;
 use crate::store::files::open_files::{FileId, OpenFiles};
@@ -508,15 +509,55 @@ impl QueueTable {
         Ok(newest)
     }
 
-    /// Advances a queue's min offset to its first entry that points at or after `log_start`.
-    pub(crate) fn advance_min(&self, queue: &Queue, log_start: PhysicalOffset) -> Result<(), Error> {
+    /// Advances a queue's min offset to its first entry that points at or after `log_start`, or that a repair may fill.
+    pub(crate) fn advance_min(
+        &self,
+        queue: &Queue,
+        log_start: PhysicalOffset,
+        damage: &DamageList,
+    ) -> Result<(), Error> {
         let truncations = queue.truncations();
         let range = queue.range();
         let is_expired = |entry: ConsumeQueueEntry| entry.physical_offset < log_start;
         let (new_min, min_entry) =
             EntryReader::new(self, queue).first_message(Search::Binary, range.min.0..range.max.0, is_expired)?;
-        queue.set_min(new_min, min_entry.map_or(i64::MAX, |entry| entry.physical_offset.0), truncations);
+        match self.first_awaited_blank(queue, new_min, damage)? {
+            Some(blank) => queue.set_min(blank, 0, truncations),
+            None => queue.set_min(new_min, min_entry.map_or(i64::MAX, |entry| entry.physical_offset.0), truncations),
+        }
         Ok(())
+    }
+
+    /// Makes the loaded queues start at the blanks that a repair may fill, so that no consumer is moved past them.
+    pub(crate) fn include_awaited_blanks(&self, damage: &DamageList) -> Result<(), Error> {
+        for queue in self.all() {
+            if let Some(blank) = self.first_awaited_blank(&queue, queue.range().min.0, damage)? {
+                queue.lower_min_to_blank(blank);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the first of the blanks before `first_message` that may stand for records that await repair.
+    fn first_awaited_blank(
+        &self,
+        queue: &Queue,
+        first_message: i64,
+        damage: &DamageList,
+    ) -> Result<Option<i64>, Error> {
+        if damage.awaited_by_blanks().is_none() {
+            return Ok(None);
+        }
+        let mut reader = EntryReader::new(self, queue);
+        let Some(entry) = reader.read_blocking(first_message)? else { return Ok(None) };
+        let oldest = queue.first_file_start().unwrap_or_else(|| queue.written_end());
+        let lowest =
+            oldest.max(first_message - damage.missing_entries_max(&(PhysicalOffset(0)..entry.physical_offset)));
+        let mut first = first_message;
+        while first > lowest && reader.read_blocking(first - 1)?.is_some_and(|entry| entry.is_blank()) {
+            first -= 1;
+        }
+        Ok((first < first_message).then_some(first))
     }
 
     /// Returns the physical offset of a queue's newest message.

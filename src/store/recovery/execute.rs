@@ -259,6 +259,7 @@ impl Recovery<'_> {
         self.stale_entries = self.queues.load(self.disk, &(log_start..plan.start), search)?;
         self.queues_to_trim.clear();
         self.queues.ends_file.load(self.disk, self.queues, log_start)?;
+        self.queues.include_awaited_blanks(&self.log.damage)?;
         self.restore_held_records(plan.start)?;
         self.unsynced_files.clear();
         self.tail_units = 0;

@@ -36,7 +36,7 @@ pub(in crate::store) fn delete_segments(
     // An error in advancing the min offsets is returned only after the log files are deleted, because an unreadable
     // queue must not keep the disk full.
     let advance_result =
-        affected_queues.iter().map(|queue| queues.advance_min(queue, log_start)).fold(Ok(()), Result::and);
+        affected_queues.iter().map(|queue| queues.advance_min(queue, log_start, &log.damage)).fold(Ok(()), Result::and);
     queues.ends_file.mark_expired_for_save(&all_queues);
     let dir = &store.commit_log;
     // The reserve file holds back disk space for emergencies. Saving the max offsets may use that space only if the log
@@ -64,6 +64,7 @@ pub(in crate::store) fn delete_segments(
 
 /// Deletes the queue and index files that point only before `log_start`.
 pub(in crate::store) fn clean_queues(
+    log: &CommitLog,
     queues: &QueueTable,
     index: &Index,
     disk: &dyn Disk,
@@ -71,7 +72,7 @@ pub(in crate::store) fn clean_queues(
 ) -> Result<(), Error> {
     for queue in queues.all() {
         // Visit every queue: one whose min offset was already correct at startup may still have older files.
-        queues.advance_min(&queue, log_start)?;
+        queues.advance_min(&queue, log_start, &log.damage)?;
         queues.delete_expired(disk, &queue)?;
     }
     index.delete_before(disk, log_start)

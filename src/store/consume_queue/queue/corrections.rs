@@ -75,6 +75,16 @@ impl Queue {
         Replacement::InMemory { write_lists: state.mark_for_write_lists(), tail_growth }
     }
 
+    /// Lowers the min offset to a blank that a repair may fill. The next retention run looks it up again.
+    pub(crate) fn lower_min_to_blank(&self, offset: i64) {
+        let mut state = self.lock();
+        state.min = state.min.min(offset);
+        state.min_physical = 0;
+        if offset < state.floor.offset {
+            state.floor = QueueFloor { offset, ..QueueFloor::default() };
+        }
+    }
+
     /// Records that `write` has put `entry` into the file that starts at queue offset `file_start`.
     pub(crate) fn complete_replacement(&self, write: &QueueWrite, entry: ConsumeQueueEntry, file_start: i64) {
         let mut state = self.lock();
