@@ -389,7 +389,7 @@ pub fn open_with_archive(
     if let Some(dledger) = &config.dledger {
         let suspected_loss = match store.has_lost_committed_data() {
             true => Some(SuspectedLogLoss::AnyData),
-            false => boot_marker.may_have_lost_power.then_some(SuspectedLogLoss::Tail),
+            false => boot_marker.may_have_lost_tail(&**disk).then_some(SuspectedLogLoss::Tail),
         };
         let hard_state = open_raft_state(&**disk, &raft_state_file(config), dledger, &loaded.epochs, suspected_loss)?;
         boot_marker.save(&**disk)?;
@@ -398,7 +398,7 @@ pub fn open_with_archive(
         replay_metadata(&mut core.metadata, &mut core.consumer_state, &mut core.ha, &core.context, now.wall)
             .map_err(StartError::MetadataChanges)?;
     } else if let Some(mode) = &config.controller_mode {
-        let may_have_lost_log = boot_marker.may_have_lost_power || store.has_lost_committed_data();
+        let may_have_lost_log = boot_marker.may_have_lost_tail(&**disk) || store.has_lost_committed_data();
         let saved = controller_mode::load_state(&**disk, (config, mode), may_have_lost_log, store.written(), seed)?;
         boot_marker.save(&**disk)?;
         core.ha.controller_replica = Some(Box::new(Replica::new((config, mode), saved, now.steady)));

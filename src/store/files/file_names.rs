@@ -106,6 +106,9 @@ pub fn select(predicate: impl Fn(&Entry) -> bool) -> impl Iterator<Item = &'stat
     ENTRIES.iter().filter(move |entry| predicate(entry)).map(|entry| entry.name)
 }
 
+/// The content of `BOOT_MARKER` after recovery has erased data that may have been acknowledged.
+pub(crate) const BOOT_MARKER_TRUNCATED: &[u8] = b"truncated";
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

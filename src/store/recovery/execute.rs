@@ -467,6 +467,7 @@ impl Recovery<'_> {
     /// crash, also makes the scanned records durable.
     fn finish(&mut self, start: PhysicalOffset, end: PhysicalOffset) -> Result<(), Error> {
         self.progress.enter(Phase::Finishing);
+        self.note_doubtful_truncation(end)?;
         self.erase_after(end)?;
         if self.disk_state.crashed {
             // A process crash leaves unsynced bytes in the page cache, so rewrite and fsync them. If mqcontainer wrote

@@ -33,13 +33,16 @@ use crate::store::consume_queue::queue::{GAP_UNITS_MAX, is_valid_offset};
 use crate::store::dispatch::dispatcher::{self, QueueGap};
 use crate::store::dispatch::jumps;
 use crate::store::error::Error;
-use crate::store::files::layout;
+use crate::store::files::{file_names, layout};
 use crate::store::record::checksum::{self, Checksum};
 use crate::store::record::corruption::{self, Replacement};
 use crate::store::record::{self, RecordParseResult, range_of};
 
 /// The unit that a disk writes atomically.
 const SECTOR_BYTES: i64 = 512;
+
+/// Number of bytes after the end of the log that are searched for remains of records.
+const ERASED_BYTES_CHECKED: usize = 1 << 20;
 
 /// Maximum number of out-of-sequence queue offsets to check, since each check may read much of the log. Further ones
 /// are left to their queues.
@@ -239,6 +242,31 @@ impl Recovery<'_> {
         };
         self.repair(position, next)?;
         Ok(true)
+    }
+
+    /// Records that a member of an elected group is about to erase more than the beginning of one record. A block that
+    /// was lost after its fsync looks like a torn write, so the member may have acknowledged that data.
+    pub(super) fn note_doubtful_truncation(&self, end: PhysicalOffset) -> Result<(), Error> {
+        let files_end = PhysicalOffset(self.disk_state.files_end);
+        if self.committed.is_none() || !self.disk_state.crashed || end >= files_end {
+            return Ok(());
+        }
+        let bytes = scanner::read(self.log, end, files_end, ERASED_BYTES_CHECKED)?;
+        let len = RecordHeader::parse(&bytes).map_or(BLANK_SIZE, |header| header.total_size);
+        let from_last_byte = bytes.get(len.saturating_sub(1)..).unwrap_or_default();
+        if *from_last_byte == *vec![0; from_last_byte.len()]
+            && scanner::find_next_valid(self.log, end, files_end)?.is_none()
+            && scanner::end_if_one_bit_is_flipped(self.log, end, files_end)?.is_none()
+        {
+            return Ok(());
+        }
+        tracing::warn!(position = %end, "the end of the commit log is torn or damaged; this replica may lack acknowledged messages until it has caught up");
+        let path = self.options.store.root.join(file_names::BOOT_MARKER);
+        match self.disk.replace(&path, file_names::BOOT_MARKER_TRUNCATED, None).map_err(Error::io("write", &path)) {
+            // The store must open on a full disk.
+            Err(error) if error.is_disk_full() => Ok(()),
+            result => result,
+        }
     }
 
     /// Returns whether a power loss may have left the data at `position` partly written.

@@ -58,7 +58,13 @@ impl BootMarker {
         BootMarker { path, content, may_have_lost_power: !stopped_cleanly && !kept_acknowledged_data }
     }
 
-    /// Writes the marker for the new incarnation. If `may_have_lost_power` is set, the caller must have recorded that
+    /// Returns whether acknowledged data may be missing from the end of the log. Must be called after the store is opened.
+    pub(crate) fn may_have_lost_tail(&self, disk: &dyn Disk) -> bool {
+        self.may_have_lost_power
+            || disk.read(&self.path).is_ok_and(|content| content == file_names::BOOT_MARKER_TRUNCATED)
+    }
+
+    /// Writes the marker for the new incarnation. If `may_have_lost_tail` is true, the caller must have recorded that
     /// on disk first, because the new marker erases the evidence.
     ///
     /// # Errors
