@@ -286,9 +286,10 @@ impl World {
     }
 
     /// Simulates `mqadmin electMaster`. The designated broker is elected even if it may have lost part of its log, so
-    /// this runs only with SYNC_FLUSH, where a power failure loses no acknowledged data, and without restores.
+    /// this runs only with SYNC_FLUSH, where a power failure loses no acknowledged data, and without restores or
+    /// damage.
     fn elect_master_manually(&mut self, broker: usize) {
-        if self.scenario.is_sync_flush && !self.scenario.has_spare_broker {
+        if self.scenario.is_sync_flush && !self.scenario.has_spare_broker && self.reference.is_none() {
             let id = BrokerId(1 + self.random_below(3));
             self.designate_master(broker, id, |world, response| {
                 if response.is_some_and(|response| response.code == 0) {

@@ -50,8 +50,10 @@ impl DamagedGroup for World {
     }
 
     fn check_end(&mut self) -> Result<(), String> {
-        // Delayed messages may still be pending.
-        self.advance(HEAL_MILLIS)?;
+        let deadline = self.now + HEAL_MILLIS;
+        while self.now < deadline && self.check_delayed().and_then(|()| self.check_recovered()).is_err() {
+            self.advance(5_000)?;
+        }
         self.check_final_state()
     }
 
