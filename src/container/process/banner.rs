@@ -75,7 +75,7 @@ pub(crate) fn format_banner(
 fn full_disk_warning(brokers: &[BrokerStatus]) -> Option<String> {
     brokers.iter().find_map(|broker| {
         let State::Serving(serving) = &broker.state else { return None };
-        let percent = serving.handle.full_disk_percent_at_start?.ceil();
+        let percent = serving.handle.full_disk_percent_at_start?.round();
         Some(format!(
             "warning: sends are refused because the disk of {} is {percent}% full; free some space, or raise \
              diskSpaceWarningLevelRatio (up to 99)",

@@ -178,7 +178,9 @@ impl Store {
         let size = self.size(report);
 
         let mut needs = SpaceNeeds::new(retention, report.disks, log, queues);
-        let is_next_to_pay = log.standing == Standing::AboveShare && needs.is_above_max_usage;
+        // A share can vanish when a starting neighbor turns out not to own the used space.
+        let is_share_in_doubt = log.is_above_warning && report.neighbors.unmeasured_count() > 0;
+        let is_next_to_pay = is_share_in_doubt || log.standing == Standing::AboveShare && needs.is_above_max_usage;
         let size_excess = size.map_or(0, |size| size.log_bytes_to_free());
         self.shares.needs_frequent_checks =
             is_next_to_pay || size_excess > 0 || self.shares.recent_deletions.unreported_bytes() > 0;

@@ -287,6 +287,17 @@ fn a_replica_at_its_limit_accepts_the_messages_in_flight_and_then_only_the_broke
 }
 
 #[test]
+fn sends_stop_soon_after_a_start_on_a_disk_that_another_program_has_filled() {
+    let log_dirs = ["/first/commitlog", "/second/commitlog"].map(PathBuf::from);
+    let host = Host { shares: DiskShares::expecting(log_dirs), ..Host::new() };
+    host.fill_to(91);
+    let [mut first, _second] = ["first", "second"].map(|name| host.open(name));
+    first.now += 1_000;
+    first.run_until_idle();
+    assert!(matches!(send(&mut first), Err(AppendError::DiskFull(_))));
+}
+
+#[test]
 fn space_that_shows_late_is_freed_only_once() {
     for freeing in [Freeing::AfterSync, Freeing::Within(Duration::from_secs(30))] {
         let host = Host::new();
