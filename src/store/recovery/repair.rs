@@ -326,7 +326,7 @@ impl Recovery<'_> {
             // If only the body of a message is damaged, its placeholder takes the right place in its queue.
             let corrupt = scanner::read(log, position, file_end, repaired.bytes.len())?;
             let kind = match record::parse_at(&corrupt, position, BodyCrc::Trust) {
-                RecordParseResult::Record(record) if !topic_name::is_system(record.topic) => FindingKind::Corrupt,
+                RecordParseResult::Record(record) if !takes_effect_at_dispatch(record.topic) => FindingKind::Corrupt,
                 _ => FindingKind::Unidentified,
             };
             self.record_loss(kind, position..position + repaired.bytes.len() as i64)?;
@@ -398,4 +398,10 @@ impl Recovery<'_> {
             }
         }
     }
+}
+
+/// Returns whether the body of a topic's records changes other queues or tables, so that dispatch must not pass them.
+fn takes_effect_at_dispatch(topic: &str) -> bool {
+    use topic_name::{DLEDGER_OFFSETS, DLEDGER_TABLES, LITE_JOURNAL, TOPIC_FLOORS, TOPIC_TOMBSTONES};
+    matches!(topic, TOPIC_TOMBSTONES | TOPIC_FLOORS | LITE_JOURNAL | DLEDGER_TABLES | DLEDGER_OFFSETS)
 }
