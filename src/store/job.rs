@@ -264,7 +264,9 @@ impl Job {
                 losses.save_if_changed(disk);
                 WorkResult::DeleteSegments { deleted, result }
             }
-            Work::CleanQueues { log_start } => WorkResult::CleanQueues(clean_queues(log, queues, index, disk, log_start)),
+            Work::CleanQueues { log_start } => {
+                WorkResult::CleanQueues(clean_queues(log, queues, index, disk, log_start))
+            }
             Work::ApplyFloors => {
                 floors.apply(queues);
                 save_snapshot_if_due(floors, disk, &store.root);

@@ -74,7 +74,11 @@ impl RepairTarget<'_> {
         if !self.missing_places(local)?.is_empty() {
             return Ok(Choice::Replace);
         }
-        // Each copy is in a queue on its own replica. The right one fills a hole here, or continues a queue.
+        if !copy.vouches_for(position) {
+            return Ok(Choice::Keep);
+        }
+        // Each copy is in a queue on its own replica. The other one is right if it fills a hole here, or if it
+        // continues a queue while the local one has broken a sequence.
         let Some(&place) = other_places.iter().find(|place| !local_places.contains(place)) else {
             return Ok(Choice::Undecided);
         };
@@ -84,8 +88,7 @@ impl RepairTarget<'_> {
         let max = self.queue_of(place).map_or(0, |queue| queue.range().max.0);
         let fits = match self.entry_at(place)? {
             Some(entry) => entry.is_blank(),
-            None if is_disputed => place.offset.0 == max || is_alone,
-            None => is_alone && max > 0 && place.offset.0 == max,
+            None => is_disputed && (place.offset.0 == max || is_alone),
         };
         Ok(if fits { Choice::Replace } else { Choice::Undecided })
     }

@@ -20,8 +20,13 @@ const WINDOW_BYTES: i64 = 1 << 20;
 
 impl RepairTarget<'_> {
     /// Returns the records of one file that start within `range`, up to `WINDOW_BYTES`, and lists the damage among them.
-    /// The range must start at a record. Returns `None` if the log does not have it.
-    pub(in crate::store) fn inspect(&self, range: Range<PhysicalOffset>) -> Result<Option<LogCopy>, Error> {
+    /// Returns `None` if the log does not have the range. Unless `starts_at_record` is set, unframed bytes at its start
+    /// are only a suspicion.
+    pub(in crate::store) fn inspect(
+        &self,
+        range: Range<PhysicalOffset>,
+        starts_at_record: bool,
+    ) -> Result<Option<LogCopy>, Error> {
         let log = self.reader.log;
         let start = range.start;
         let truncations = log.truncations();
@@ -37,6 +42,9 @@ impl RepairTarget<'_> {
         walk_pieces(log, start, log.written().min(log.file_end(start)), |piece| {
             let range = piece.range();
             let level = self.doubt_about(&piece, dispatched, &mut findings)?;
+            if !starts_at_record && range.start == start && matches!(piece, Piece::Unframed(_)) {
+                findings = vec![Finding::new(FindingKind::Suspect, range.clone())];
+            }
             match piece {
                 Piece::Blank(_) => data_end = range.start + BLANK_SIZE as i64,
                 _ if level == Some(DoubtLevel::Damaged) => {}

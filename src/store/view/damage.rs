@@ -37,7 +37,12 @@ impl View {
     /// # Errors
     /// The error of a failed read.
     pub fn inspect_log(&self, range: Range<PhysicalOffset>) -> Result<Option<LogCopy>, Error> {
-        self.shared.repair_target().inspect(range)
+        self.shared.repair_target().inspect(range, true)
+    }
+
+    /// Like [`View::inspect_log`], for a range from another replica, whose damage may have misled it about the start.
+    pub(crate) fn inspect_log_for_replica(&self, range: Range<PhysicalOffset>) -> Result<Option<LogCopy>, Error> {
+        self.shared.repair_target().inspect(range, false)
     }
 
     /// Returns whether the newest records of a queue may lie in a range that awaits repair.

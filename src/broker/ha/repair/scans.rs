@@ -75,7 +75,7 @@ impl Scan for CopyScan {
         }
         let own_bytes = self.digest.map(|digest| view.read_log_bytes(self.range.start, digest.len, read_mode));
         let is_equal = own_bytes.transpose()?.flatten().is_some_and(|bytes| Some(Digest::of(&bytes)) == self.digest);
-        let copy = if is_equal { None } else { view.inspect_log(self.range.clone())? };
+        let copy = if is_equal { None } else { view.inspect_log_for_replica(self.range.clone())? };
         if view.truncations() != self.truncations {
             return Ok(self.failure_event("the commit log was truncated during the read".to_owned()));
         }
