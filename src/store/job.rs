@@ -290,7 +290,13 @@ impl Job {
                 let mut effects = RepairEffects::default();
                 let target = &shared.repair_target();
                 let mut comparison = Comparison { target, copy: &copy, is_following, disk, effects: &mut effects };
-                let result = if log.truncations() == truncations { comparison.run() } else { Ok(Compared::default()) };
+                let result = if log.truncations() == truncations {
+                    comparison.run()
+                } else {
+                    Err(Error::io("compare", &store.commit_log)(std::io::Error::other(
+                        "the log was truncated meanwhile",
+                    )))
+                };
                 WorkResult::Compare { effects, result }
             }
             Work::Recheck => {

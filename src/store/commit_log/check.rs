@@ -44,6 +44,12 @@ fn replaces_messages(record: &RecordView<'_>) -> bool {
     corruption::is_lost_message_placeholder(record) && record.bytes.len() > RECORD_SIZE_MIN
 }
 
+/// Returns whether a record's properties end like a checksum with a damaged name, or like no text at all.
+fn may_have_lost_checksum(record: &RecordView<'_>) -> bool {
+    let Some([digits @ .., last]) = record.properties.last_chunk::<11>() else { return false };
+    *last == 0 || !digits.is_ascii() || digits.iter().all(u8::is_ascii_digit)
+}
+
 impl CommitLog {
     /// Verifies the checksums of a record whose framing is valid.
     pub(crate) fn condition_of(&self, record: &RecordView<'_>) -> Condition {
@@ -113,7 +119,12 @@ impl CommitLog {
                 Finding::new(FindingKind::Suspect, range)
             }
             // Either the record is damaged, or its master was the first not to write checksums.
-            _ if self.checksummed.covers(position + -1) => Finding::new(FindingKind::Suspect, range),
+            found
+                if (found == Checksum::Mismatch || may_have_lost_checksum(record))
+                    && self.checksummed.covers(position + -1) =>
+            {
+                Finding::new(FindingKind::Suspect, range)
+            }
             _ if record.topic.is_empty() || layout::check_topic(record.topic).is_ok() => return,
             _ => Finding::new(FindingKind::Unidentified, range).acknowledged(),
         };

@@ -174,7 +174,9 @@ impl LogReader<'_> {
             }
             selection.next = selection.next + 1;
             selection.is_cold = !is_hot;
-            if entry.is_blank() || request.filter.is_some_and(|filter| !filter(entry.tags_code)) {
+            // The tags code of a record that awaits repair may come from damaged tags.
+            let awaits_repair = || self.log.damage.at(entry.physical_offset).is_some_and(|it| it.delays_readers());
+            if entry.is_blank() || request.filter.is_some_and(|filter| !filter(entry.tags_code) && !awaits_repair()) {
                 continue;
             }
             selection.bytes += size;

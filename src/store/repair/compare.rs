@@ -213,7 +213,7 @@ impl<'a> Comparison<'a> {
         let padding = padding.unwrap_or_default();
         log.damage.remove_within(padding.clone());
         log.damage.save(self.disk, &store.lost_messages())?;
-        let old_bytes = scanner::read(log, start, range.end, bytes.len())?;
+        let old_bytes = scanner::read(log, start, range.end, (bytes.len() - rest.len()).max(BLANK_SIZE))?;
         set_aside::keep(self.disk, &store.root, start, "replaced", &old_bytes)?;
         if let Piece::Record(damaged) = local
             && is_dispatched

@@ -16,7 +16,7 @@ use crate::store::error::Error;
 use crate::store::record::range_of;
 
 /// One inspection reads the records that start within this many bytes.
-const WINDOW_BYTES: i64 = 1 << 20;
+pub(super) const WINDOW_BYTES: i64 = 1 << 20;
 
 impl RepairTarget<'_> {
     /// Returns the records of one file that start within `range`, up to `WINDOW_BYTES`, and lists the damage among them.

@@ -1,8 +1,9 @@
 //! Reads the listed ranges again, dispatches the records that have been repaired, and resolves the findings that no
 //! longer hold.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
+use super::inspect::WINDOW_BYTES;
 use super::places::{Place, places_of};
 use super::{RepairEffects, RepairTarget};
 use crate::env::Disk;
@@ -15,23 +16,34 @@ use crate::store::error::Error;
 
 impl RepairTarget<'_> {
     pub(in crate::store) fn recheck(&self, disk: &dyn Disk, effects: &mut RepairEffects) -> Result<(), Error> {
+        let damage = &self.reader.log.damage;
+        // A finding that cannot be read must not hold up the others.
+        let results: Vec<_> =
+            damage.to_check().iter().map(|finding| self.recheck_finding(finding, disk, effects)).collect();
+        damage.save(disk, &self.options.store.lost_messages())?;
+        results.into_iter().collect()
+    }
+
+    fn recheck_finding(&self, finding: &Finding, disk: &dyn Disk, effects: &mut RepairEffects) -> Result<(), Error> {
         let log = self.reader.log;
-        for finding in log.damage.to_check() {
-            let range = match finding.kind {
-                FindingKind::Gap => finding.range.end..finding.range.end + 1,
-                _ => finding.range.clone(),
-            };
-            let mut is_intact = true;
-            walk_pieces(log, range.start, log.written(), |piece| {
-                is_intact &= self.recheck_piece(&finding, &piece, disk, effects)?;
-                Ok(if piece.range().end < range.end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
-            })?;
-            if is_intact {
-                log.discard_cached_reads();
-            }
-            effects.has_resolved_findings |= log.damage.complete_check(&finding, is_intact);
+        let range = match finding.kind {
+            FindingKind::Gap => finding.range.end..finding.range.end + 1,
+            _ => finding.range.clone(),
+        };
+        let mut first_fault = None;
+        walk_pieces(log, range.start, log.written(), |piece| {
+            let Range { start, end } = piece.range();
+            let is_intact = self.recheck_piece(finding, &piece, disk, effects)?;
+            first_fault = first_fault.or((!is_intact).then_some(start));
+            // Long damage is repaired from its start, and rechecked after each window.
+            let is_done = end >= range.end || !is_intact && end - start > WINDOW_BYTES;
+            Ok(if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
+        if first_fault.is_none() {
+            log.discard_cached_reads();
         }
-        log.damage.save(disk, &self.options.store.lost_messages())
+        effects.has_resolved_findings |= log.damage.complete_check(finding, first_fault);
+        Ok(())
     }
 
     /// Returns whether nothing is wrong with a piece of a finding any more.

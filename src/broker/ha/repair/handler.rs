@@ -107,7 +107,14 @@ impl HaState {
         match (&self.log.raft_member, self.controller_replica()) {
             (Some(member), _) => member.raft().membership().members().filter(|other| *other != member.me()).count(),
             (_, Some(replica)) => replica.replica_count().map_or(1, |count| count.saturating_sub(1)),
-            _ if context.is_slave() => 1,
+            // A configured slave knows only its master, for which no number of other slaves can answer.
+            _ if context.is_slave() => {
+                if self.is_following() {
+                    1
+                } else {
+                    usize::MAX
+                }
+            }
             _ => self.group.slaves.ids().count(),
         }
     }

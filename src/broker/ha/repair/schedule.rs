@@ -16,6 +16,8 @@ const RETRY_MILLIS: i64 = 500;
 const SLOW_RETRY_MILLIS: i64 = 4_000;
 /// Replicas that had no copy are asked again, because they may have been repaired. The interval doubles up to this.
 const ASK_AGAIN_MILLIS_MAX: i64 = 300_000;
+/// Readers stop waiting for a finding that the store has failed to check for this long.
+const CHECK_MILLIS_MAX: i64 = 60_000;
 /// The bytes after a finding that are compared with it, because damage often spans several records.
 const READ_AHEAD_BYTES: i64 = 64 << 10;
 /// Maximum number of replicas that are asked.
@@ -81,6 +83,7 @@ struct Search {
     compared: BTreeMap<String, PhysicalOffset>,
     has_conflict: bool,
     ask_again_at: Option<Moment>,
+    unchecked_since: Option<Moment>,
 }
 
 #[derive(Debug)]
@@ -100,7 +103,7 @@ impl Running {
 impl Search {
     /// Returns the part of a finding that is still to be compared with `replica`.
     fn remaining(&self, finding: &Finding, replica: &str, log_start: PhysicalOffset) -> Option<Range<PhysicalOffset>> {
-        let from = self.compared.get(replica).copied().unwrap_or(finding.range.start).max(log_start);
+        let from = self.compared.get(replica).copied().unwrap_or_default().max(finding.range.start).max(log_start);
         // The record after a gap may be the damaged one.
         let end = finding.range.end + i64::from(finding.kind == FindingKind::Gap);
         (from < end).then(|| from..end + if finding.is_skipped { 0 } else { READ_AHEAD_BYTES })
@@ -158,9 +161,16 @@ impl Schedule {
     fn end_searches(&mut self, situation: &Situation<'_>) -> Vec<Step> {
         let now = situation.now;
         let mut steps = Vec::new();
-        // The store may yet resolve a finding that it is about to check.
-        for finding in situation.findings.iter().filter(|finding| !finding.needs_check()) {
+        for finding in situation.findings {
             let Some(search) = self.searches.get_mut(&finding.id) else { continue };
+            // The store may yet resolve a finding that it is about to check.
+            search.unchecked_since = finding.needs_check().then(|| search.unchecked_since.unwrap_or(now));
+            if let Some(since) = search.unchecked_since {
+                if !finding.is_skipped && now.since(since) >= CHECK_MILLIS_MAX.max(situation.wait_millis) {
+                    steps.push(Step::Skip(finding.clone()));
+                }
+                continue;
+            }
             let is_unasked = |replica: &str| search.remaining(finding, replica, situation.log_start).is_some();
             let unasked: Vec<Moment> =
                 self.replicas.iter().filter(|(it, _)| is_unasked(it)).map(|(_, at)| *at).collect();
@@ -213,7 +223,11 @@ impl Schedule {
             return Some(Step::Fetch { replica, range, digest: Some(digest) });
         }
         if !verification.has_windows_left() {
-            verification.is_finished = !situation.findings.iter().any(Finding::needs_check);
+            verification.is_finished = self
+                .searches
+                .values()
+                .filter_map(|search| search.unchecked_since)
+                .all(|since| situation.now.since(since) >= CHECK_MILLIS_MAX);
             return None;
         }
         if verification.next_at > situation.now {

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::RECORD_SIZE_MIN;
+use crate::store::record::corruption::REPLACEMENT_BYTES_MAX;
 
 /// Maximum number of findings. Further damage widens the nearest finding, and further doubts are not listed.
 const FINDINGS_MAX: usize = 1_024;
@@ -290,21 +291,26 @@ impl DamageList {
         findings
     }
 
-    /// Records the result of checking a finding, and removes it if its range is intact. Returns whether it did.
-    pub(crate) fn complete_check(&self, checked: &Finding, is_intact: bool) -> bool {
+    /// Records the result of checking a finding, and resolves the part before `first_fault`. Returns whether it has
+    /// resolved anything.
+    pub(crate) fn complete_check(&self, checked: &Finding, first_fault: Option<PhysicalOffset>) -> bool {
         self.update(|state| {
-            // A finding that has grown meanwhile is checked again.
-            let is_unchanged = |finding: &Finding| finding.id == checked.id && finding.range == checked.range;
-            let Some(index) = state.findings.iter().position(is_unchanged) else { return false };
+            // A finding that has changed meanwhile is checked again.
+            let Some(index) = state.findings.iter().position(|finding| finding == checked) else { return false };
             state.findings[index].needs_check = false;
-            let is_resolved =
-                is_intact && (checked.is_rewritten || state.count_alarm(checked.range.start) <= FALSE_ALARMS_MAX);
-            if is_resolved {
-                let finding = state.findings.remove(index);
-                state.resolved.push(finding);
-                state.resolved_total += 1;
-            }
-            is_resolved
+            let start = checked.range.start;
+            let resolved = match first_fault {
+                None if checked.is_rewritten || state.count_alarm(start) <= FALSE_ALARMS_MAX => {
+                    state.findings.remove(index)
+                }
+                Some(fault) if checked.is_confirmed && fault > start => {
+                    state.findings[index].range.start = fault;
+                    Finding { range: start..fault, ..checked.clone() }
+                }
+                _ => return false,
+            };
+            state.resolved.push(resolved);
+            true
         })
     }
 
@@ -398,7 +404,13 @@ impl State {
         }
         let is_same = |old: &&mut Finding| match new.kind {
             FindingKind::Gap => old.kind == FindingKind::Gap && old.range.end == new.range.end,
-            _ => old.concerns(start),
+            // The second filler for a long range does not start at a record boundary.
+            _ => {
+                old.concerns(start)
+                    || old.kind == new.kind
+                        && old.range.end == start
+                        && start - old.range.start >= REPLACEMENT_BYTES_MAX as i64
+            }
         };
         if let Some(old) = self.findings.iter_mut().find(is_same) {
             self.is_dirty |= new.range.end > old.range.end;

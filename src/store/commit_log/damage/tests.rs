@@ -44,7 +44,7 @@ fn a_repeated_false_alarm_stays_listed() {
     let list = list_with_replicas();
     for alarm in 0..=FALSE_ALARMS_MAX {
         list.add(finding(FindingKind::Corrupt, 0));
-        assert_eq!(list.complete_check(&list.to_check()[0], true), alarm < FALSE_ALARMS_MAX);
+        assert_eq!(list.complete_check(&list.to_check()[0], None), alarm < FALSE_ALARMS_MAX);
     }
 }
 
