@@ -314,9 +314,7 @@ fn enqueue(
     if offset_source == OffsetSource::Local || offset.0 == sequence.expected {
         return push().map(Dispatched::Readable);
     }
-    let has_explanation = offset.0 == 0 && log.may_be_from_java(record.physical_offset)
-        || sequence.is_empty && offset.0 > sequence.expected
-        || sequence.jump.is_some();
+    let has_explanation = sequence.is_empty && offset.0 > sequence.expected || sequence.jump.is_some();
     if offset_source == OffsetSource::Recovered && !(has_explanation && is_valid_offset(offset)) {
         return Err(QueueGap {
             topic: queue.topic.to_string(),

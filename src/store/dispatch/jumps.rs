@@ -13,6 +13,7 @@ use crate::store::consume_queue::queue::{ConsumeQueueEntry, OffsetSource, PushOu
 use crate::store::consume_queue::sequence::{Evidence, Jump, Sequence, Step};
 use crate::store::consume_queue::table::QueueTable;
 use crate::store::record::checksum::{self, Checksum};
+use crate::store::record::corruption::is_lost_message_placeholder;
 use crate::store::record::range_of;
 
 /// What the store's owner must know about a change of a queue.
@@ -37,7 +38,8 @@ pub(super) fn decide(log: &CommitLog, sequence: &Sequence, record: &RecordView<'
     }
     let position = record.physical_offset;
     let evidence = Evidence {
-        is_trusted: found.0 == 0 && log.may_be_from_java(position) || checksum::verify(record.bytes) == Checksum::Valid,
+        is_trusted: found.0 == 0 && log.may_be_from_java(position) && !is_lost_message_placeholder(record)
+            || checksum::verify(record.bytes) == Checksum::Valid,
         missing_entries_max: log.damage.missing_entries_max(&since_last_entry(log, sequence, position)),
     };
     let step = if is_valid_offset(found) { sequence.step(found.0, evidence) } else { Step::Hold };
@@ -47,8 +49,9 @@ pub(super) fn decide(log: &CommitLog, sequence: &Sequence, record: &RecordView<'
         Step::Follow | Step::FollowForNow | Step::Confirm(_) => return step,
     };
     log.damage.add(Finding::new(FindingKind::OutOfSequence, refused));
-    // If two records claim one offset, the earlier one may be the damaged one.
-    if let Some(last) = sequence.last_position.filter(|_| found.0 == sequence.expected - 1) {
+    // The previous record may be the damaged one, if it has the same offset or its own jump was never confirmed.
+    let is_disputed = found.0 == sequence.expected - 1 || sequence.jump.is_some_and(|jump| jump.is_enqueued);
+    if let Some(last) = sequence.last_position.filter(|_| is_disputed) {
         log.damage.add(Finding::new(FindingKind::Suspect, last..last + 1));
     }
     step
@@ -67,8 +70,9 @@ pub(super) fn prepare(
     match step {
         Step::Confirm(held) => {
             list_gap(log, queue, held);
+            let change = accept(queues, queue, held, source);
             log.damage.confirm(&(held.position..held.position + 1));
-            return accept(queues, queue, held, source);
+            return change;
         }
         Step::Undo(jump) => {
             change = QueueChange { tail_growth: -queue.drop_entries_from(jump.expected), has_dropped_entries: true };
