@@ -26,6 +26,8 @@ pub(super) fn check_store(Report { broker, runtime, .. }: &Report) -> Vec<Findin
 pub(crate) fn describe_store_findings(store: &StoreFindings, replica: &dyn Display, name: &str) -> Vec<Finding> {
     let verify = format!("\"mqcontainer broker verify {name}\"");
     let clear = format!("\"mqcontainer broker clear-findings {name}\"");
+    let repair_or_accept =
+        format!("Check its disk, start any absent replica and run {verify}. To accept the loss, run {clear}.");
     let place = store.first_damaged_offset.map(|offset| format!(" (the first damage is at offset {offset})"));
     let damaged = |ranges| {
         format!("has {} in its commit log{}", count(ranges, "damaged range"), place.as_deref().unwrap_or_default())
@@ -42,7 +44,7 @@ pub(crate) fn describe_store_findings(store: &StoreFindings, replica: &dyn Displ
                 "{}, which consumers skip because no replica has supplied a copy",
                 damaged(store.unrepaired_ranges)
             ),
-            format!("Check its disk, start any absent replica and run {verify}. To accept the loss, run {clear}."),
+            repair_or_accept.clone(),
         );
     }
     if store.ranges_awaiting_repair > 0 {
@@ -61,6 +63,11 @@ pub(crate) fn describe_store_findings(store: &StoreFindings, replica: &dyn Displ
             ),
             format!("Check the disks, compare its records with the copies in set-aside/damaged, and run {clear}."),
         );
+    }
+    if store.inherited_ranges > 0 {
+        let predicate =
+            format!("{}, which an earlier release or another replica has given up", damaged(store.inherited_ranges));
+        add(FindingKind::Warning, predicate, repair_or_accept);
     }
     if store.quarantined_messages > 0 {
         add(
@@ -114,6 +121,7 @@ mod tests {
             (StoreFindings { ranges_awaiting_repair: 1, ..none() }, vec![Problem]),
             (StoreFindings { conflicting_ranges: 1, ..none() }, vec![Problem]),
             (StoreFindings { unrepaired_ranges: 1, repaired_records: 1, ..none() }, vec![Problem, Warning]),
+            (StoreFindings { cleared_ranges: 1, inherited_ranges: 1, ..none() }, vec![Warning]),
             (StoreFindings { quarantined_messages: 1, ..none() }, vec![Warning]),
             (StoreFindings { unexpired_files_deleted: 1, ..none() }, vec![Warning]),
         ] {

@@ -16,6 +16,8 @@ pub struct StoreFindings {
     pub conflicting_ranges: u64,
     /// Ranges that are still damaged, but were cleared or were found by an older release.
     pub cleared_ranges: u64,
+    /// Those of `cleared_ranges` that no operator has cleared: an earlier release or another replica has given them up.
+    pub inherited_ranges: u64,
     /// The commit log offset of the first damaged range.
     pub first_damaged_offset: Option<i64>,
     /// Records that were repaired.

@@ -27,6 +27,7 @@ impl View {
             unrepaired_ranges: damage.unrepaired,
             conflicting_ranges: damage.conflicts,
             cleared_ranges: damage.acknowledged,
+            inherited_ranges: damage.inherited,
             first_damaged_offset: damage.first_position.map(|position| position.0),
             repaired_records: damage.repaired,
             repaired_since_start: damage.repaired_total,

@@ -69,6 +69,8 @@ pub struct Finding {
     pub is_skipped: bool,
     /// Whether the damage is not new: an operator has cleared it, or an earlier run or another replica has met it.
     pub(crate) is_acknowledged: bool,
+    /// Whether an operator has cleared it.
+    is_cleared: bool,
     /// Whether this store's recovery has replaced the records with a placeholder.
     #[serde(skip)]
     pub(crate) is_lost_in_recovery: bool,
@@ -90,6 +92,7 @@ impl Finding {
             kind,
             is_skipped: false,
             is_acknowledged: false,
+            is_cleared: false,
             is_lost_in_recovery: false,
             is_confirmed: false,
             is_rewritten: false,
@@ -133,6 +136,8 @@ pub struct DamageStatus {
     pub unrepaired: u64,
     /// The number of damaged ranges that are not new, or that an operator has cleared.
     pub acknowledged: u64,
+    /// The number of those that no operator has cleared.
+    pub inherited: u64,
     /// The number of records that differ from another replica's, unless an operator has cleared them.
     pub conflicts: u64,
     /// The number of records repaired since an operator last cleared the findings.
@@ -351,7 +356,10 @@ impl DamageList {
     pub(crate) fn acknowledge(&self) {
         self.update(|state| {
             state.is_dirty |= state.repaired > 0 || !state.findings.is_empty();
-            state.findings.iter_mut().for_each(|finding| finding.is_acknowledged = true);
+            for finding in &mut state.findings {
+                finding.is_acknowledged = true;
+                finding.is_cleared = true;
+            }
             state.repaired = 0;
         });
     }
@@ -363,6 +371,7 @@ impl DamageList {
         let is_reported = |it: &&Finding| it.kind.is_loss() || it.kind == FindingKind::Conflict && !it.is_acknowledged;
         let reported = || state.findings.iter().filter(is_reported);
         for finding in reported() {
+            status.inherited += u64::from(finding.is_acknowledged && !finding.is_cleared);
             match finding {
                 Finding { kind: FindingKind::Conflict, .. } => status.conflicts += 1,
                 Finding { is_acknowledged: true, .. } => status.acknowledged += 1,
