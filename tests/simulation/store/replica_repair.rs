@@ -193,6 +193,43 @@ fn copies_that_nothing_tells_apart_are_both_kept_and_reported() {
 }
 
 #[test]
+fn a_tag_filter_does_not_pass_a_record_that_awaits_repair() {
+    let master = &mut CHECKSUMMED.master();
+    master.crash(Crash::Process);
+    flip_bit(master, 4, FLAG_AT, 0);
+    master.open();
+    let filter = Some(&(|_: i64| false) as _);
+    let request = ReadRequest {
+        topic: "t0",
+        queue: QueueId(0),
+        from: QueueOffset(0),
+        max_messages: 32,
+        max_bytes: 1 << 20,
+        filter,
+    };
+    assert!(master.view().read(&request, ReadMode::Blocking).unwrap_err().is_awaiting_repair());
+}
+
+#[test]
+fn damage_longer_than_one_filler_is_repaired() {
+    let open = || {
+        let mut options = REPLICATED.open().options;
+        options.store.commit_log_file_bytes = 20 << 20;
+        options.store.max_message_bytes = 4 << 20;
+        let mut world = World::with_options(1, options);
+        (0..7).for_each(|_| drop(world.append_one("t0", 0, 3 << 20).unwrap()));
+        world.run_until_idle();
+        world
+    };
+    let damaged = &mut open();
+    let healthy = &open();
+    overwrite(damaged, 0, &vec![0; 20 << 20]);
+    rebuild(damaged);
+    repair(damaged, healthy);
+    assert_whole(damaged, healthy);
+}
+
+#[test]
 fn a_slave_restarts_a_queue_without_a_tombstone_only_if_its_master_has() {
     let master = &mut REPLICATED.master();
     master.store().delete_topic("t0");
