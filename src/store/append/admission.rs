@@ -13,7 +13,7 @@ use super::AppendTarget;
 use super::message::AppendItem;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::properties::{self, key};
-use crate::protocol::record::{BodyCrc, NewRecord, records};
+use crate::protocol::record::{BodyCrc, NewRecord, RecordView, records};
 use crate::protocol::topic_name;
 use crate::store::consume_queue::lmq;
 use crate::store::disk_space::limits::{ByteLimits, Priority, QueueLimits};
@@ -85,7 +85,7 @@ impl AppendLimits {
         };
         let message_bytes: u64 = records(chunk, BodyCrc::Trust)
             .flatten()
-            .filter(|record| !topic_name::holds_control_records(record.topic))
+            .filter(|record| !is_control_record(record))
             .map(|record| record.bytes.len() as u64)
             .sum();
         if message_bytes > 0 && self.replicated_beyond_limit >= self.byte_limits.in_flight_allowance {
@@ -103,6 +103,15 @@ fn has_known_ends(target: AppendTarget<'_>, record: &NewRecord<'_>, damage_end: 
     };
     let lmqs = lmq::names_and_offsets(record.topic, record.properties);
     is_known(record.topic, record.queue_id) && lmqs.iter().all(|(name, _)| is_known(name, lmq::LMQ_QUEUE_ID))
+}
+
+/// Returns whether a record is one of the broker's own. POP also stores its checkpoints and acks as timers.
+fn is_control_record(record: &RecordView<'_>) -> bool {
+    let topic = match record.topic {
+        topic_name::WHEEL_TIMER => properties::get_stored(record.properties, key::REAL_TOPIC),
+        topic => Some(topic),
+    };
+    topic.is_some_and(topic_name::holds_control_records)
 }
 
 /// Returns whether a producer's message would create a queue or a light message queue. For a delayed or half message,
