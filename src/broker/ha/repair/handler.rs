@@ -249,7 +249,9 @@ impl HaState {
             return Err(Error::InvalidParameter { reason: "bytesPerSecond must be greater than 0".to_owned() });
         }
         let (start, end) = context.view.log_range();
-        let damage = context.view.damage_status();
+        let mut damage = context.view.damage_status();
+        // The logs still differ after an operator has cleared a conflict.
+        damage.conflicts = context.view.findings().iter().filter(|it| it.kind == FindingKind::Conflict).count() as u64;
         Ok(ok_json(&self.repair.schedule.verify(context.time.steady, request, start..end, &damage)))
     }
 }
