@@ -19,6 +19,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::truncate::record_boundary;
 use crate::config::StoreOptions;
@@ -30,6 +31,7 @@ use crate::store::archive::ARCHIVE_DIR;
 use crate::store::commit_log::iter::walk;
 use crate::store::commit_log::segments::CommitLog;
 use crate::store::error::{Error, ReadError};
+use crate::store::files::open_files::OpenFiles;
 use crate::store::files::{file_names, layout, owner};
 use crate::store::losses::Losses;
 use crate::store::read_mode::ReadMode;
@@ -116,6 +118,33 @@ pub(in crate::store) fn quarantine_tail(
     copied
 }
 
+/// Reports the confirmed data that a release without the file `losses` has quarantined.
+pub(in crate::store) fn report_earlier_quarantines(disk: &Arc<dyn Disk>, root: &Path, losses: &Losses) {
+    if disk.exists(&root.join(file_names::LOSSES)) {
+        return;
+    }
+    let parent = root.join(DIR_NAME);
+    for name in disk.list_dirs(&parent).unwrap_or_default() {
+        // Only the name of confirmed data ends with its position.
+        let Some(from) = name.rsplit_once("-from-").and_then(|(_, from)| from.parse().ok()).map(PhysicalOffset) else {
+            continue;
+        };
+        let dir = parent.join(&name).join(file_names::COMMIT_LOG);
+        let files = disk.list(&dir).unwrap_or_default();
+        let Some(file_bytes) = files.first().map(|file| file.len.cast_signed()).filter(|len| *len > 0) else {
+            continue;
+        };
+        let start = from.0 - from.0 % file_bytes;
+        let end = start.saturating_add(file_bytes.saturating_mul(files.len() as i64));
+        let log = CommitLog::new(Arc::new(OpenFiles::new(Arc::clone(disk), 1)), dir, file_bytes, start, end);
+        let messages = count_client_messages(&log, from);
+        if messages > 0 {
+            losses.add_quarantined(name, messages);
+        }
+    }
+    losses.save_if_changed(disk.as_ref());
+}
+
 /// Counts the clients' messages from `from` to the end of the log. An unreadable rest counts as one.
 fn count_client_messages(log: &CommitLog, from: PhysicalOffset) -> u64 {
     let mut messages = 0;
@@ -133,7 +162,8 @@ fn is_client_message(record: &RecordView<'_>) -> bool {
         topic_name::WHEEL_TIMER => record.property(properties::key::REAL_TOPIC).unwrap_or_default(),
         topic => topic,
     };
-    !topic.starts_with(topic_name::SYSTEM_PREFIX)
+    !record.topic.is_empty()
+        && !topic.starts_with(topic_name::SYSTEM_PREFIX)
         && ![topic_name::TRANSACTION_OP_HALF, topic_name::ROCKSDB_TRANSACTION_OP_HALF].contains(&topic)
 }
 

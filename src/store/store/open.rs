@@ -28,7 +28,9 @@ use crate::store::recovery::execute::{RecoveredStore, RecoveryTarget, execute};
 use crate::store::recovery::scan::scan;
 use crate::store::recovery::tables::{load_floors, load_tombstones};
 use crate::store::recovery::{Phase, Progress, check_log_not_missing, lock_store, write_abort_file};
-use crate::store::replica::quarantine::{quarantine_store_if_requested, remove_incomplete_quarantine};
+use crate::store::replica::quarantine::{
+    quarantine_store_if_requested, remove_incomplete_quarantine, report_earlier_quarantines,
+};
 use crate::store::shared::Shared;
 use crate::store::timers::{TimerScheduler, invalidate_timer_log_if_stale};
 
@@ -101,6 +103,7 @@ impl Store {
             log.checksummed.tail.open(disk.as_ref(), store_options.abort())?;
         }
         invalidate_timer_log_if_stale(store_options, queues, disk.as_ref(), recovered.end)?;
+        report_earlier_quarantines(disk, &store_options.root, &shared.losses);
         let mut store = Store::new(shared, recovered, device, lock, now.steady);
         store.load_tables(disk.as_ref(), now)?;
         progress.enter(Phase::Done);

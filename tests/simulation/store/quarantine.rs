@@ -179,6 +179,18 @@ fn findings_of_quarantine_survive_a_crash_and_a_resync_until_they_are_cleared() 
 }
 
 #[test]
+fn confirmed_data_that_an_earlier_release_has_quarantined_is_reported() {
+    let mut world = former_master();
+    discard_last(&mut world, QuarantineKind::Tail);
+    discard_last(&mut world, QuarantineKind::Confirmed);
+    let findings = world.view().reported_findings();
+    world.stop();
+    world.disk.delete_durably(&path("losses"));
+    world.open();
+    assert_eq!(world.view().reported_findings(), findings);
+}
+
+#[test]
 fn only_the_messages_of_clients_are_findings() {
     let own = [topic_name::DLEDGER_EPOCH, topic_name::TRANSACTION_OP_HALF, "rmq_sys_REVIVE_LOG_c"];
     let pending = [topic_name::SCHEDULE, topic_name::TRANSACTION_HALF, topic_name::WHEEL_TIMER];
