@@ -39,6 +39,8 @@ impl RepairTarget<'_> {
             let is_done = end >= range.end || !is_intact && end - start > WINDOW_BYTES;
             Ok(if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
+        // The process may have crashed between a repair's write and its fsync.
+        log.sync(range.start.max(log.start()), first_fault.unwrap_or(range.end).min(log.written()))?;
         if first_fault.is_none() {
             log.discard_cached_reads();
         }
