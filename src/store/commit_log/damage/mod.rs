@@ -315,6 +315,7 @@ impl DamageList {
                 _ => return false,
             };
             state.resolved.push(resolved);
+            state.resolved_total += 1;
             true
         })
     }
