@@ -163,12 +163,20 @@ struct State {
     findings: Vec<Finding>,
     /// Resolved findings stay in the file until a checkpoint has made their queue entries durable.
     resolved: Vec<Finding>,
-    false_alarms: BTreeMap<PhysicalOffset, u8>,
+    false_alarms: BTreeMap<PhysicalOffset, FalseAlarms>,
     last_id: u64,
     resolved_total: u64,
     repaired: u64,
     repaired_total: u64,
     is_dirty: bool,
+}
+
+/// The findings at one position that have ended without a repair.
+#[derive(Default)]
+struct FalseAlarms {
+    count: u8,
+    /// Whether one was a suspicion. Only that has been put to the other replicas, so only that rules out another.
+    includes_suspect: bool,
 }
 
 impl DamageList {
@@ -305,7 +313,7 @@ impl DamageList {
             state.findings[index].needs_check = false;
             let start = checked.range.start;
             let resolved = match first_fault {
-                None if checked.is_rewritten || state.count_alarm(start) <= FALSE_ALARMS_MAX => {
+                None if checked.is_rewritten || state.count_alarm(checked) <= FALSE_ALARMS_MAX => {
                     state.findings.remove(index)
                 }
                 Some(fault) if checked.is_confirmed && fault > start => {
@@ -341,7 +349,7 @@ impl DamageList {
             state.is_dirty = true;
             if state.findings[index].kind == FindingKind::Suspect {
                 let suspect = state.findings.remove(index);
-                state.count_alarm(suspect.range.start);
+                state.count_alarm(&suspect);
             }
         });
     }
@@ -406,7 +414,9 @@ impl DamageList {
 impl State {
     fn add(&mut self, new: Finding) -> bool {
         let start = new.range.start;
-        if new.kind == FindingKind::Suspect && (new.is_skipped || self.false_alarms.contains_key(&start)) {
+        if new.kind == FindingKind::Suspect
+            && (new.is_skipped || self.false_alarms.get(&start).is_some_and(|alarms| alarms.includes_suspect))
+        {
             return false;
         }
         if new.kind.is_loss() && new.kind != FindingKind::Gap {
@@ -464,14 +474,16 @@ impl State {
         }
     }
 
-    /// Counts that a finding at `position` has ended without a repair, and returns how often that has happened.
-    fn count_alarm(&mut self, position: PhysicalOffset) -> u8 {
+    /// Counts that a finding has ended without a repair, and returns how often that has happened there.
+    fn count_alarm(&mut self, finding: &Finding) -> u8 {
+        let position = finding.range.start;
         if self.false_alarms.len() >= FINDINGS_MAX && !self.false_alarms.contains_key(&position) {
             self.false_alarms.pop_first();
         }
-        let count = self.false_alarms.entry(position).or_default();
-        *count = count.saturating_add(1);
-        *count
+        let alarms = self.false_alarms.entry(position).or_default();
+        alarms.includes_suspect |= finding.kind == FindingKind::Suspect;
+        alarms.count = alarms.count.saturating_add(1);
+        alarms.count
     }
 }
 
