@@ -28,7 +28,7 @@ pub struct Injector {
     damage_left: usize,
     crashes_left: usize,
     zeroed_percent: u64,
-    /// The share of steps with a read. Without reads, more damage is left for the verification.
+    /// The share of steps with a read. At 0, no verification starts either, which leaves damage for the final one.
     read_percent: u64,
     /// The flushed part of the victim's log when it last ran, and its count of repairs then.
     flushed: Range<usize>,
@@ -70,7 +70,7 @@ impl Injector {
             group.crash_host(if self.rng.percent(75) { victim } else { keeper });
         }
         let member = if self.rng.percent(60) { victim } else { self.rng.index(group.member_count()) };
-        if self.rng.permille(1) && group.running(member).is_some() {
+        if self.rng.permille(1) && self.read_percent > 0 && group.running(member).is_some() {
             group.note(format!("{member} starts a verification"));
             verification::send(group, member, "start");
         }

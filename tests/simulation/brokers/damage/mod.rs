@@ -137,15 +137,16 @@ fn run<G: DamagedGroup>(group: &mut G, mut injector: Injector, coverage: &mut Co
 
     let has_damage = group.reference().has_damage();
     coverage.add(Situation::RunWithoutDamage, !has_damage);
+    let repaired_before = repair_count(group);
     for member in 0..group.member_count() {
         let repaired = verification::run(group, member)?.repaired;
-        coverage.add(Situation::RepairByVerification, repaired);
         // The other members may have replicated the victim's damage.
         if repaired > 0 && (!has_damage || member == group.reference().roles.keeper) {
             return Err(format!("the verification repaired {repaired} records in the intact log of {member}"));
         }
     }
     wait_until(group, |group| check_no_findings(group).and_then(|()| group.check_recovered()))?;
+    coverage.add(Situation::RepairByVerification, repair_count(group).saturating_sub(repaired_before));
     check_replicas(group)?;
     for member in 0..group.member_count() {
         let report = verification::run(group, member)?;
@@ -155,6 +156,13 @@ fn run<G: DamagedGroup>(group: &mut G, mut injector: Injector, coverage: &mut Co
     }
     wait_until(group, G::check_recovered)?;
     group.check_end()
+}
+
+fn repair_count(group: &impl DamagedGroup) -> u64 {
+    (0..group.member_count())
+        .filter_map(|member| group.view(member))
+        .map(|view| view.damage_status().repaired_total)
+        .sum()
 }
 
 fn extend_reference(group: &mut impl DamagedGroup) {
