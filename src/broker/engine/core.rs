@@ -191,7 +191,7 @@ impl Core {
             links: ReplicationLinks::default(),
             catch_up: CatchUp::default(),
             queue_ends_fetcher: QueueEndsFetcher::default(),
-            repair: Repair::default(),
+            repair: Repair::new(loaded.slaves.ids.len()),
             next_offsets_record_at: time.steady,
             metadata_replay: None,
             pending_shutdown: None,

@@ -352,7 +352,7 @@ pub fn open_with_archive(
         commit_offset_source,
         owner: Some((store_owner, seed)),
         archive,
-        has_replicas: config.uses_elections() || is_slave || !slaves.ids.is_empty(),
+        has_replicas: config.uses_elections() || is_slave || !slaves.ids.is_empty() || config.replication.total > 1,
         ..store_options(config, &**disk, seed)
     };
     let mut store = Store::open(options, Arc::clone(disk), now, progress)?;

@@ -34,6 +34,23 @@ async fn a_queue_waits_for_an_absent_replica_then_skips_and_is_repaired_later() 
     group.stop().await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_crashed_master_waits_for_a_slave_that_has_missed_its_pre_online_phase() -> TestResult<()> {
+    let mut group = Group::start(Mode::MasterSlave, 2, "").await?;
+    let positions = group.replicas[0].send_numbered("damaged", None, 3).await?;
+    group.until_replicated(0).await?;
+    group.stop_all().await;
+    group.replicas[0].flip(positions[1] + BODY_AT, 1)?;
+    std::fs::write(group.replicas[0].store.join("abort"), "1")?;
+
+    group.start_replica(0).await?;
+    assert_eq!(group.replicas[0].consume("damaged", 1).await, ["000"]);
+    group.replicas[0].assert_pull_waits("damaged", 1).await;
+    group.start_replica(1).await?;
+    assert_eq!(group.replicas[0].consume("damaged", 3).await, numbered(3));
+    group.stop().await
+}
+
 /// The erased message has no queue entry, so only the list of damage shows that the file is still needed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_archive_gets_a_message_that_awaited_repair_when_its_file_expired() -> TestResult<()> {

@@ -33,6 +33,8 @@ pub(crate) struct Repair {
     pub(crate) has_java_leader: bool,
     /// The addresses from the slaves' handshakes, which are known even without a NameServer.
     slave_addresses: BTreeMap<BrokerId, String>,
+    /// The number of slaves that a configured master knew at its start. It forgets those that miss its pre-online phase.
+    slaves_at_start: usize,
     /// The revision of the findings that the schedule has last seen.
     damage_revision: u64,
     /// The log's truncation count when the running request was sent.
@@ -40,6 +42,10 @@ pub(crate) struct Repair {
 }
 
 impl Repair {
+    pub(crate) fn new(slaves_at_start: usize) -> Repair {
+        Repair { slaves_at_start, ..Repair::default() }
+    }
+
     pub(crate) fn on_slave_handshake(&mut self, slave: BrokerId, address: Option<&str>) {
         self.slave_addresses.extend(address.map(|address| (slave, address.to_owned())));
         if self.slave_addresses.len() > REPLICAS_MAX {
@@ -90,8 +96,7 @@ impl HaState {
     }
 
     fn describe_group_to_store(&self, context: &BrokerContext) {
-        let has_replicas =
-            context.config.uses_elections() || context.is_slave() || self.group.slaves.ids().next().is_some();
+        let has_replicas = context.config.uses_elections() || context.is_slave() || self.slave_count(context) > 0;
         let follows_java = context.is_slave()
             && self
                 .controller_replica()
@@ -115,8 +120,13 @@ impl HaState {
                     usize::MAX
                 }
             }
-            _ => self.group.slaves.ids().count(),
+            _ => self.slave_count(context),
         }
+    }
+
+    fn slave_count(&self, context: &BrokerContext) -> usize {
+        let configured = (context.config.replication.total as usize).saturating_sub(1);
+        self.group.slaves.ids().count().max(self.repair.slaves_at_start).max(configured)
     }
 
     /// Shortens a range to the epoch in which it starts.
