@@ -101,7 +101,7 @@ impl CommitLog {
         let must_wait = match condition.finding(range) {
             // Retention may have deleted the range during the read.
             Some(finding) => self.contains(position, 1) && self.damage.add(finding),
-            None => self.damage.at(position).is_some_and(|it| it.kind == FindingKind::Suspect),
+            None => self.damage.at(position).is_some_and(|it| it.kind == FindingKind::Suspect && !it.is_skipped),
         };
         if must_wait { Err(Error::AwaitingRepair { position }) } else { Ok(condition.is_readable()) }
     }

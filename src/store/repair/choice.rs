@@ -1,4 +1,4 @@
-//! Chooses between two different copies of a record. A checksum decides, or else the queues. The number of replicas
+//! Chooses between two different copies of a record. A checksum decides, a zeroed sector, or the queues. The number of replicas
 //! that have a copy does not, because damage is replicated too.
 
 use super::RepairTarget;
@@ -9,7 +9,7 @@ use crate::store::commit_log::check::Condition;
 use crate::store::commit_log::damage::FindingKind;
 use crate::store::error::Error;
 use crate::store::record::checksum::{self, Checksum};
-use crate::store::record::corruption;
+use crate::store::record::{corruption, has_zero_sector};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Choice {
@@ -45,6 +45,8 @@ impl RepairTarget<'_> {
             (true, true) => Choice::Undecided,
             (true, false) => Choice::Keep,
             (false, true) => Choice::Replace,
+            (false, false) if has_lost_sector(local, other) => Choice::Replace,
+            (false, false) if has_lost_sector(other, local) => Choice::Keep,
             (false, false) => self.choose_by_queues(local, other, copy)?,
         })
     }
@@ -87,9 +89,18 @@ impl RepairTarget<'_> {
         let is_alone = local_range.max - local_range.min == 1;
         let max = self.queue_of(place).map_or(0, |queue| queue.range().max.0);
         let fits = match self.entry_at(place)? {
-            Some(entry) => entry.is_blank(),
+            Some(entry) => entry.is_blank() || entry.physical_offset == position,
             None => is_disputed && (place.offset.0 == max || is_alone),
         };
         Ok(if fits { Choice::Replace } else { Choice::Undecided })
     }
+}
+
+/// Returns whether `record` is `other` with a zeroed sector. A single differing byte may be a flipped bit in either.
+fn has_lost_sector(record: &RecordView<'_>, other: &RecordView<'_>) -> bool {
+    let differences = || record.bytes.iter().zip(other.bytes).filter(|(own, other)| own != other);
+    has_zero_sector(record)
+        && !has_zero_sector(other)
+        && differences().all(|(own, _)| *own == 0)
+        && differences().count() > 1
 }

@@ -108,7 +108,7 @@ impl<'a> Comparison<'a> {
                 }
                 // A suspect gives way to the conflict, which is reported and does not delay readers.
                 if let Some(suspect) = log.damage.at(position).filter(|it| it.kind == FindingKind::Suspect) {
-                    log.damage.skip(suspect.id);
+                    log.damage.dismiss(suspect.id);
                 }
                 log.damage.add(Finding::new(FindingKind::Conflict, range));
                 conflicts.push(position);

@@ -80,7 +80,11 @@ impl RepairTarget<'_> {
     pub(super) fn missing_places<'r>(&self, record: &RecordView<'r>) -> Result<Vec<Place<'r>>, Error> {
         let mut missing = Vec::new();
         for place in places_of(record) {
-            if !self.is_in_place(record, place)? && !self.is_deleted(record, place.topic)? {
+            // Damage may have given the record the name of a deleted topic.
+            if !self.is_in_place(record, place)?
+                && (!self.is_deleted(record, place.topic)?
+                    || place.topic == record.topic && self.is_in_other_place(record)?)
+            {
                 missing.push(place);
             }
         }

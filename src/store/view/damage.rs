@@ -52,9 +52,9 @@ impl View {
         })
     }
 
-    /// Removes a conflict that no replica has any more.
+    /// Removes a suspicion or a conflict that no replica confirms.
     pub(crate) fn dismiss_finding(&self, id: u64) {
-        self.shared.log.damage.remove(id);
+        self.shared.log.damage.dismiss(id);
     }
 
     /// Returns a number that changes whenever the findings do.

@@ -193,6 +193,36 @@ fn copies_that_nothing_tells_apart_are_both_kept_and_reported() {
 }
 
 #[test]
+fn a_record_that_damage_has_moved_to_a_deleted_topic_is_repaired() {
+    let master = &mut REPLICATED.master();
+    let slave = &REPLICATED.slave_of(master);
+    master.store().delete_topic("t1");
+    master.model.remove(11);
+    flip_bit(master, 4, TOPIC_END_AT, 0);
+    assert!(read(master, "t0", 4).unwrap_err().is_awaiting_repair());
+    master.run_until_idle();
+    repair(master, slave);
+    assert_whole(master, slave);
+}
+
+#[test]
+fn zeroed_properties_are_repaired_even_after_the_wait_has_ended() {
+    for setup in [REPLICATED, CHECKSUMMED] {
+        let master = &mut setup.master();
+        let slave = &mut setup.slave_of(master);
+        let start = master.model[4].physical_offset + TOPIC_END_AT + 3;
+        overwrite(master, start, &vec![0; (master.model[4].end - start) as usize]);
+        compare(slave, master, PhysicalOffset(0));
+        assert_eq!(slave.view().damage_status(), DamageStatus::default());
+        master.view().findings().iter().for_each(|finding| master.view().skip_finding(finding.id));
+        assert_eq!(read(master, "t0", 0).unwrap(), 10, "a missing checksum hides nothing");
+        assert_eq!(master.view().findings().len(), usize::from(setup.writes_checksums));
+        compare(master, slave, PhysicalOffset(0));
+        assert_whole(master, slave);
+    }
+}
+
+#[test]
 fn a_tag_filter_does_not_pass_a_record_that_awaits_repair() {
     let master = &mut CHECKSUMMED.master();
     master.crash(Crash::Process);

@@ -36,7 +36,7 @@ pub(crate) enum Step {
     Inspect(Range<PhysicalOffset>),
     /// Let readers pass a finding.
     Skip(Finding),
-    /// Remove a conflict that no replica has any more.
+    /// Remove a suspicion or a conflict that no replica confirms.
     Dismiss(u64),
 }
 
@@ -178,7 +178,10 @@ impl Schedule {
             // Each of the others must have failed since the wait ended.
             let wait_end = search.started.plus(situation.wait_millis);
             let is_overdue = now >= wait_end && unasked.iter().all(|retry_at| *retry_at > wait_end);
-            if finding.kind == FindingKind::Conflict && have_all_answered && !search.has_conflict {
+            if matches!(finding.kind, FindingKind::Suspect | FindingKind::Conflict)
+                && have_all_answered
+                && !search.has_conflict
+            {
                 steps.push(Step::Dismiss(finding.id));
             } else if !finding.is_skipped && (have_all_answered || is_overdue) {
                 steps.push(Step::Skip(finding.clone()));

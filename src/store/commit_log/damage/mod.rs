@@ -341,22 +341,20 @@ impl DamageList {
         self.update(|state| state.is_dirty |= !std::mem::take(&mut state.resolved).is_empty());
     }
 
-    /// Lets readers pass a finding. A mere suspicion ends with that.
+    /// Lets readers pass a finding.
     pub(crate) fn skip(&self, id: u64) {
         self.update(|state| {
-            let Some(index) = state.findings.iter().position(|finding| finding.id == id) else { return };
-            state.findings[index].is_skipped = true;
+            state.findings.iter_mut().for_each(|finding| finding.is_skipped |= finding.id == id);
             state.is_dirty = true;
-            if state.findings[index].kind == FindingKind::Suspect {
-                let suspect = state.findings.remove(index);
-                state.count_alarm(&suspect);
-            }
         });
     }
 
-    pub(crate) fn remove(&self, id: u64) {
+    /// Removes a finding as a false alarm. Its record is not suspected again.
+    pub(crate) fn dismiss(&self, id: u64) {
         self.update(|state| {
-            state.findings.retain(|finding| finding.id != id);
+            let Some(index) = state.findings.iter().position(|finding| finding.id == id) else { return };
+            let dismissed = state.findings.remove(index);
+            state.count_alarm(&dismissed);
             state.is_dirty = true;
         });
     }
