@@ -59,9 +59,12 @@ pub(crate) fn describe_store_findings(store: &StoreFindings, replica: &dyn Displ
         add(
             FindingKind::Problem,
             format!(
-                "differs from another replica in {ranges} of its commit log, and cannot tell which copy is damaged"
+                "differs from another replica in {ranges} of its commit log{}, and cannot tell which copy is damaged",
+                place.as_deref().unwrap_or_default()
             ),
-            format!("Check the disks, compare its records with the copies in set-aside/damaged, and run {clear}."),
+            format!(
+                "Check the disks, and choose a copy (docs/operations/damaged-records.md). To keep both, run {clear}."
+            ),
         );
     }
     if store.inherited_ranges > 0 {

@@ -67,6 +67,7 @@ impl CommitLog {
         assert!(start <= written, "the log's start must not exceed its end");
         CommitLog {
             files,
+            damage: DamageList::new(dir.clone()),
             dir,
             segment_bytes,
             start: AtomicI64::new(start),
@@ -78,7 +79,6 @@ impl CommitLog {
             truncations: AtomicU64::new(0),
             rewrites: AtomicU64::new(0),
             java_history_end: AtomicI64::new(i64::MAX),
-            damage: DamageList::default(),
             newest_created_base: Mutex::default(),
             has_sync_failed: Mutex::new(false),
             tail_cache: TailCache::default(),

@@ -101,10 +101,15 @@ impl LogReader<'_> {
         entry: &ConsumeQueueEntry,
         bytes: &[u8],
     ) -> Result<bool, Error> {
-        self.log.check_expected_record(bytes, entry.physical_offset, |record| {
+        let was_listed = self.log.damage.at(entry.physical_offset).is_some();
+        let result = self.log.check_expected_record(bytes, entry.physical_offset, |record| {
             record.queue_offset == offset && record.queue_id == queue.id && *record.topic == *queue.topic
                 || topic_name::is_lmq(&queue.topic)
-        })
+        });
+        if !was_listed && !matches!(result, Ok(true)) {
+            tracing::warn!(topic = %queue.topic, queue = %queue.id, %offset, position = %entry.physical_offset, "cannot read a message because its commit log record is corrupt");
+        }
+        result
     }
 
     /// Reads queue entries, with blanks for those below the floor. The queue's min offset may not exclude them yet. The

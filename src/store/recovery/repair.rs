@@ -260,7 +260,7 @@ impl Recovery<'_> {
         {
             return Ok(());
         }
-        tracing::warn!(position = %end, "the end of the commit log is torn or damaged; this replica may lack acknowledged messages until it has caught up");
+        tracing::warn!(dir = %self.options.store.commit_log.display(), position = %end, "the end of the commit log is torn or damaged; this replica may lack acknowledged messages until it has caught up");
         let path = self.options.store.root.join(file_names::BOOT_MARKER);
         match self.disk.replace(&path, file_names::BOOT_MARKER_TRUNCATED, None).map_err(Error::io("write", &path)) {
             // The store must open on a full disk.

@@ -104,7 +104,8 @@ impl<'a> Comparison<'a> {
             Choice::Replace => self.replace(local, &[other], &[]).map(|()| Some(range.end)),
             Choice::Undecided => {
                 if log.damage.at(position).is_none() {
-                    tracing::warn!(%position, "a record differs from another replica's copy, and nothing shows which is right; keeping both");
+                    tracing::warn!(dir = %self.target.options.store.commit_log.display(), %position, topic = ?record.topic, queue = %record.queue_id, offset = %record.queue_offset,
+                        "a record differs from another replica's copy, and nothing shows which is right; keeping both");
                 }
                 // A suspect gives way to the conflict, which is reported and does not delay readers.
                 if let Some(suspect) = log.damage.at(position).filter(|it| it.kind == FindingKind::Suspect) {
@@ -229,7 +230,9 @@ impl<'a> Comparison<'a> {
         log.damage.confirm(&range);
         log.damage.count_repaired(records.len().max(1) as u64);
         let path = log.path_of(log.file_start(start));
-        tracing::warn!(path = %path.display(), position = %start, records = records.len(), "repaired commit log corruption from another replica");
+        let first = records.first().and_then(|record| places_of(record).into_iter().next());
+        tracing::warn!(path = %path.display(), position = %start, records = records.len(), topic = first.map(|it| it.topic),
+            queue = first.map(|it| it.queue.0), offset = first.map(|it| it.offset.0), "repaired commit log corruption from another replica");
         Ok(())
     }
 }

@@ -14,6 +14,7 @@ mod file;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -160,6 +161,8 @@ pub(crate) struct DamageList {
 
 #[derive(Default)]
 struct State {
+    /// The directory of the log, which identifies the broker in log lines.
+    dir: PathBuf,
     findings: Vec<Finding>,
     /// Resolved findings stay in the file until a checkpoint has made their queue entries durable.
     resolved: Vec<Finding>,
@@ -180,6 +183,10 @@ struct FalseAlarms {
 }
 
 impl DamageList {
+    pub(crate) fn new(dir: PathBuf) -> DamageList {
+        DamageList { state: Mutex::new(State { dir, ..State::default() }), ..DamageList::default() }
+    }
+
     /// Sets whether there are other replicas, and so whether new damage is worth waiting at.
     pub(crate) fn set_has_replicas(&self, has_replicas: bool) {
         self.has_replicas.store(has_replicas, Ordering::Relaxed);
@@ -444,7 +451,7 @@ impl State {
                 true => "there is no other replica, so consumers skip the affected messages",
                 false => "asking the other replicas for a copy",
             };
-            tracing::error!(position = %start, end = %new.range.end, kind = ?new.kind, "commit log corruption: {next_step}. Check the disk");
+            tracing::error!(dir = %self.dir.display(), position = %start, end = %new.range.end, kind = ?new.kind, "commit log corruption: {next_step}. Check the disk");
         }
         let new = if is_full { self.merge_with_nearest(new) } else { new };
         let awaits_repair = !new.is_skipped;
