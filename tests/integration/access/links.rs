@@ -179,6 +179,8 @@ async fn a_dledger_group_commits_at_every_step_of_closing_and_encrypting_it() ->
         let ports = [(); 3].map(|()| free_port());
         let mut members = Vec::new();
         for (table, keys) in member_tables("g", &ports, stores.path()).into_iter().zip(keys) {
+            // On a busy machine, the handshakes take longer than the default timeout.
+            let table = table + "raft.election_timeout_millis = \"3000;4000\"\n";
             members.push(start(tempfile::tempdir()?, &namesrv.namesrv, &(table + keys)).await?);
         }
         until("the group commits a message", || async {
