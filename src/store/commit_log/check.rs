@@ -41,7 +41,8 @@ impl Condition {
 
 /// Returns whether a record replaces messages. A restored archive starts its log with a filler too short to hold one.
 fn replaces_messages(record: &RecordView<'_>) -> bool {
-    corruption::is_lost_message_placeholder(record) && record.bytes.len() > RECORD_SIZE_MIN
+    // Only a filler has no topic, which identifies it even if its mark is damaged.
+    (corruption::is_lost_message_placeholder(record) || record.topic.is_empty()) && record.bytes.len() > RECORD_SIZE_MIN
 }
 
 /// Returns whether a record's properties end like a checksum with a damaged name, or like no text at all.
