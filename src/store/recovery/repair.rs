@@ -28,7 +28,7 @@ use crate::protocol::record::{BLANK_SIZE, BodyCrc, RECORD_SIZE_MIN, RecordHeader
 use crate::protocol::{sys_flag, topic_name};
 use crate::store::commit_log::damage::{Finding, FindingKind};
 use crate::store::commit_log::iter::walk;
-use crate::store::commit_log::scanner;
+use crate::store::commit_log::{durable_offset, scanner};
 use crate::store::consume_queue::queue::{GAP_UNITS_MAX, is_valid_offset};
 use crate::store::dispatch::dispatcher::{self, QueueGap};
 use crate::store::dispatch::jumps;
@@ -264,6 +264,17 @@ impl Recovery<'_> {
         let path = self.options.store.root.join(file_names::BOOT_MARKER);
         match self.disk.replace(&path, file_names::BOOT_MARKER_TRUNCATED, None).map_err(Error::io("write", &path)) {
             // The store must open on a full disk.
+            Err(error) if error.is_disk_full() => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Keeps the next power loss from truncating the log at the zeros of known damage. The log must be fsynced to `end`.
+    pub(super) fn save_durable_offset_if_damaged(&self, end: PhysicalOffset) -> Result<(), Error> {
+        if self.log.damage.all().is_empty() {
+            return Ok(());
+        }
+        match durable_offset::save(self.disk, &durable_offset::path(&self.options.store), end) {
             Err(error) if error.is_disk_full() => Ok(()),
             result => result,
         }
