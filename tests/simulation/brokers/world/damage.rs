@@ -41,6 +41,10 @@ impl DamagedGroup for World {
         let leader = self.members[LEADER].running.as_ref().filter(|running| running.has_led);
         let end = leader.ok_or("the master does not lead")?.machine.store.written();
         for member in 0..self.members.len() {
+            let status = self.members[member].running.as_ref().map(|running| running.machine.core.ha.online_status());
+            if matches!(status, Some(OnlineStatus::PreOnline { .. })) {
+                return Err(format!("{member} is still pre-online"));
+            }
             let dispatched = self.view(member).map(|view| view.dispatched());
             if dispatched != Some(end) || member != LEADER && !self.is_replicating(member) {
                 return Err(format!("{member} is not in sync: it has dispatched {dispatched:?} of {end}"));
