@@ -28,6 +28,7 @@ use crate::store::dispatch::dispatcher::{self, Dispatched, Enqueued, QueueGap};
 use crate::store::error::{Error, ReadError};
 use crate::store::index::load::load_index;
 use crate::store::index::{self, Index, index_file_name};
+use crate::store::losses::Losses;
 use crate::store::options::{CommitOffsetSource, Options};
 use crate::store::read_mode::ReadMode;
 use crate::store::record::{self, RecordParseResult};
@@ -44,6 +45,7 @@ pub(in crate::store) struct RecoveryTarget<'a> {
     pub(in crate::store) queues: &'a QueueTable,
     pub(in crate::store) index: &'a Index,
     pub(in crate::store) deleted_topics: &'a DeletedTopics,
+    pub(in crate::store) losses: &'a Losses,
 }
 
 /// The state in which recovery leaves a store.
@@ -77,7 +79,8 @@ pub(super) struct Recovery<'a> {
     pub(super) disk: &'a dyn Disk,
     pub(super) disk_state: &'a DiskState,
     progress: &'a Progress,
-    now: Millis,
+    pub(super) losses: &'a Losses,
+    pub(super) now: Millis,
     checkpoint: Checkpoint,
     /// The stale entries: those in the queue files that point into the part of the log that is replayed. Any that the
     /// replay does not replace must be erased (trimmed) afterwards.
@@ -119,7 +122,7 @@ pub(in crate::store) fn execute(
     progress: &Progress,
     now: Millis,
 ) -> Result<RecoveredStore, Error> {
-    let RecoveryTarget { options, log, queues, index, deleted_topics } = target;
+    let RecoveryTarget { options, log, queues, index, deleted_topics, losses } = target;
     let committed = options.commit_offset_source.map(|source| match source {
         CommitOffsetSource::Unknown => PhysicalOffset(0),
         CommitOffsetSource::InCheckpoint => PhysicalOffset(disk_state.checkpoint.confirm_offset.max(0)),
@@ -130,6 +133,7 @@ pub(in crate::store) fn execute(
         queues,
         index,
         deleted_topics,
+        losses,
         disk,
         disk_state,
         progress,
@@ -468,6 +472,7 @@ impl Recovery<'_> {
     fn finish(&mut self, start: PhysicalOffset, end: PhysicalOffset) -> Result<(), Error> {
         self.progress.enter(Phase::Finishing);
         self.note_doubtful_truncation(end)?;
+        self.quarantine_records_after(end)?;
         self.erase_after(end)?;
         if self.disk_state.crashed {
             // A process crash leaves unsynced bytes in the page cache, so rewrite and fsync them. If mqcontainer wrote

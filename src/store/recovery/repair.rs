@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
 use super::execute::Recovery;
+use crate::config::FlushDiskType;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::record::{BLANK_SIZE, BodyCrc, RECORD_SIZE_MIN, RecordHeader, RecordView};
 use crate::protocol::{sys_flag, topic_name};
@@ -37,6 +38,7 @@ use crate::store::files::{file_names, layout};
 use crate::store::record::checksum::{self, Checksum};
 use crate::store::record::corruption::{self, Replacement};
 use crate::store::record::{self, RecordParseResult, range_of};
+use crate::store::replica::quarantine::{Quarantine, QuarantineKind, quarantine_dir, quarantine_tail};
 
 /// The unit that a disk writes atomically.
 const SECTOR_BYTES: i64 = 512;
@@ -267,6 +269,39 @@ impl Recovery<'_> {
             Err(error) if error.is_disk_full() => Ok(()),
             result => result,
         }
+    }
+
+    /// Quarantines the valid records after the new end of the log. If the hole before them is a lost block rather than
+    /// a torn write, `SYNC_FLUSH` has promised to keep them.
+    pub(super) fn quarantine_records_after(&self, end: PhysicalOffset) -> Result<(), Error> {
+        let store = &self.options.store;
+        let files_end = PhysicalOffset(self.disk_state.files_end);
+        if store.flush.disk != FlushDiskType::Sync || !self.may_be_torn(end) || end >= files_end {
+            return Ok(());
+        }
+        let Some(from) = scanner::find_next_valid(self.log, end, files_end)? else { return Ok(()) };
+        let mut records_end = None;
+        walk(self.log, from, files_end, |record| {
+            records_end = Some(range_of(record).end);
+            ControlFlow::Continue(())
+        })?;
+        let Some(records_end) = records_end else { return Ok(()) };
+        let kind = QuarantineKind::AcknowledgedTail;
+        let quarantine = Quarantine { dir: quarantine_dir(&store.root, from, kind, self.now), kind };
+        // The copy stops at the end of the log, which during recovery is that of its files.
+        self.log.set_written(records_end);
+        let result = quarantine_tail(self.log, self.losses, &store.root, self.disk, from, &quarantine);
+        self.log.set_written(files_end);
+        match result {
+            Ok(()) => {
+                tracing::warn!(dir = %quarantine.dir.display(), "quarantined the records after a hole in the commit log; they were acknowledged only if the disk has lost a block")
+            }
+            // A torn write is far more likely, so this must not prevent the start.
+            Err(error) => {
+                tracing::error!(%error, "cannot quarantine the records after a hole in the commit log; they are erased")
+            }
+        }
+        Ok(())
     }
 
     /// Keeps the next power loss from truncating the log at the zeros of known damage. The log must be fsynced to `end`.

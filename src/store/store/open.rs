@@ -87,7 +87,7 @@ impl Store {
         if !disk_state.crashed {
             write_abort()?;
         }
-        let target = RecoveryTarget { options, log, queues, index, deleted_topics };
+        let target = RecoveryTarget { options, log, queues, index, deleted_topics, losses: &shared.losses };
         let recovered = execute(target, disk.as_ref(), &disk_state, progress, now.wall)?;
         shared.checksummed_file.truncate(log, disk.as_ref(), recovered.end, &recovered.checkpoint)?;
         // A power loss is detected by comparing the boot id in the old `abort` file with the current one. Replace the

@@ -116,6 +116,16 @@ fn recovery_keeps_every_message_around_the_damage() {
 }
 
 #[test]
+fn flushed_records_after_a_block_that_looks_torn_are_quarantined() {
+    let world = &mut two_files();
+    overwrite(world, world.model[3].physical_offset, &[0; 512]);
+    world.crash(Crash::Power);
+    world.open();
+    assert_eq!(world.store().written().0, world.model[2].end);
+    assert_eq!(world.view().reported_findings().quarantined_messages, 10);
+}
+
+#[test]
 fn a_walk_skips_only_the_damaged_records() {
     let cases: [(Apply, Range<usize>); 5] = [
         (|world| flip_bit(world, 3, MAGIC_AT, 0), 3..4),
