@@ -263,7 +263,10 @@ fn no_path_exceeds_its_budget() -> TestResult<()> {
 async fn paths_over_budget() -> TestResult<Vec<String>> {
     let mut over_budget = Vec::new();
     let port = free_port();
-    let running = TestContainer::start(&(broker_table("a", port) + NO_FAST_FAILURE)).await?;
+    // Periodic work would add more to each message the slower the machine is.
+    let intervals =
+        "flushIntervalCommitLog = 60000\nflushCommitLogThoroughInterval = 60000\ncleanResourceInterval = 600000\n";
+    let running = TestContainer::start(&(broker_table("a", port) + NO_FAST_FAILURE + intervals)).await?;
     // Start the spare runtime worker thread, as the mqcontainer binary does.
     running.env.tasks.start_spare_worker();
     TestClient::new().send(&format!("127.0.0.1:{port}"), TOPIC, "creates the topic").await?;
