@@ -11,7 +11,7 @@ use mqcontainer::protocol::ids::QueueOffset;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{FAILED, INCOMPLETE};
+use super::{FAILED, INCOMPLETE, UNHEALTHY};
 use crate::support::process::Process;
 use crate::support::shell::{Exited, Shell, run_with_config};
 use crate::support::{NO_FAST_FAILURE, TestClient, TestResult, broker_table, configuration, free_port, until};
@@ -298,8 +298,12 @@ fn a_corrupt_message_is_reported_and_the_later_ones_are_restored() -> TestResult
     (body..body + 3).for_each(|index| flip_a_bit(&log, index));
     host.run("backup damaged").expect(INCOMPLETE, "the commit log is corrupt");
     host.run("restore damaged --yes").expect(INCOMPLETE, "the commit log is corrupt");
-    assert_eq!(host.messages()?, "two\n");
-    Ok(())
+    let process = host.start_without_waiting()?;
+    host.shell.await_messages("t", 2);
+    assert_eq!(host.shell.ok("read t"), "two\n");
+    let status = host.shell.run("status").expect(UNHEALTHY, "");
+    assert!(status.contains("1 damaged range"), "{status}");
+    process.stop()
 }
 
 /// The broker deletes files as fast as they fill up, so a timer survives only by being copied forward.
