@@ -107,7 +107,7 @@ impl<'a> Comparison<'a> {
                     tracing::warn!(dir = %self.target.options.store.commit_log.display(), %position, topic = ?record.topic, queue = %record.queue_id, offset = %record.queue_offset,
                         "a record differs from another replica's copy, and nothing shows which is right; keeping both");
                 }
-                // A suspect gives way to the conflict, which is reported and does not delay readers.
+                // Replace a `Suspect` finding with a `Conflict`, so that readers stop waiting for a repair.
                 if let Some(suspect) = log.damage.at(position).filter(|it| it.kind == FindingKind::Suspect) {
                     log.damage.dismiss(suspect.id);
                 }
