@@ -18,21 +18,36 @@ mod cost {
     pub mod turn;
 }
 
+use std::alloc::System;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use bytes::BytesMut;
 use cost::stages;
-use dhat::{HeapStats, Profiler};
 use mqcontainer::protocol::batch::{self, BatchMessage};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::{Command, Serialization};
 use mqcontainer::protocol::frame;
 use mqcontainer::protocol::ids::QueueOffset;
+use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use support::{NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port};
 
 #[global_allocator]
-static ALLOCATOR: dhat::Alloc = dhat::Alloc;
+static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
+
+/// What the process has allocated so far. A reallocation counts as one block, with the bytes that it adds.
+struct HeapStats {
+    total_blocks: u64,
+    total_bytes: u64,
+}
+
+impl HeapStats {
+    fn get() -> HeapStats {
+        let stats = ALLOCATOR.stats();
+        let total_blocks = (stats.allocations + stats.reallocations) as u64;
+        HeapStats { total_blocks, total_bytes: stats.bytes_allocated as u64 }
+    }
+}
 
 const TOPIC: &str = "cost";
 /// A topic whose messages are interleaved with many messages of `TOPIC`, as with concurrent producers.
@@ -235,7 +250,6 @@ async fn measure_once(path: &RequestPath, running: &TestContainer, client: &mut 
 // This must be the only test in the binary, because the allocations of a concurrent test would be counted too.
 #[test]
 fn no_path_exceeds_its_budget() -> TestResult<()> {
-    let _profiler = Profiler::builder().testing().build();
     let mut over_budget = Vec::new();
     for stage in stages::measure() {
         let ((allocations, bytes), (max_allocations, max_bytes)) = (stage.measured, stage.budget);

@@ -1,9 +1,9 @@
 //! The cost of one message at a low rate through the Proxy: a push consumer's long poll waits, a producer sends, and the
 //! consumer acknowledges. No two messages share any work. The allocations include those of the client.
 
-use dhat::HeapStats;
 use mqcontainer::proxy::api::{Code, Message};
 
+use crate::HeapStats;
 use crate::support::grpc::{Client, TOPIC, message, push_poll};
 use crate::support::{
     NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, until,

@@ -5,13 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use dhat::HeapStats;
 use mqcontainer::env::{Disk, SystemDisk};
 use mqcontainer::protocol::command::{Command, ExtFields};
 use mqcontainer::protocol::frame;
 use mqcontainer::protocol::ids::{Millis, Now, QueueId, QueueOffset};
 use mqcontainer::store::{Append, NewMessage, Progress, ReadMode, ReadRequest, Store};
 
+use crate::HeapStats;
 use crate::support;
 use crate::{BODY_BYTES, PROPERTIES, ROUNDS, TOPIC, WARM_UP_ROUNDS};
 

@@ -17,7 +17,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio_tun::Tun;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tun_tap::{Iface, Mode};
 
 use crate::cluster::member::NetworkHost;
 use crate::support::TestResult;
@@ -66,7 +68,9 @@ impl Network {
         let mut interfaces = Vec::new();
         let mut namespace_holders = Vec::new();
         for host in hosts() {
-            interfaces.extend(Tun::builder().name(&host.interface()).build()?);
+            let interface = Iface::without_packet_info(&host.interface(), Mode::Tun)?;
+            interface.set_non_blocking()?;
+            interfaces.push(AsyncFd::new(interface)?);
             let namespace = if host == Host::TEST { None } else { Some(spawn_namespace_holder()?) };
             host.configure(namespace.as_ref().map(Child::id))?;
             namespace_holders.extend(namespace);
@@ -171,7 +175,7 @@ fn run(command: &[&str]) -> TestResult<()> {
 }
 
 struct PacketRelay {
-    interfaces: Vec<Tun>,
+    interfaces: Vec<AsyncFd<Iface>>,
     /// Link conditions, indexed by source host and then by destination host.
     conditions: Mutex<Vec<Vec<LinkCondition>>>,
     rng: Mutex<SeededRng>,
@@ -184,8 +188,9 @@ impl PacketRelay {
     async fn forward_from(self: Arc<Self>, from: Host) {
         let mut packet = vec![0; PACKET_BYTES];
         loop {
+            let received = self.interfaces[from.0].async_io(Interest::READABLE, |tun| tun.recv(&mut packet)).await;
             // Receiving fails at the end of the test, because the namespaces are destroyed before this task ends.
-            let Ok(length) = self.interfaces[from.0].recv(&mut packet).await else { return };
+            let Ok(length) = received else { return };
             let Some(to) = Host::from_destination(&packet[..length], self.interfaces.len()) else { continue };
             match self.pick_delay(from, to) {
                 None => {}
@@ -212,6 +217,6 @@ impl PacketRelay {
     }
 
     async fn deliver(&self, to: Host, packet: &[u8]) {
-        let _ignored = self.interfaces[to.0].send_all(packet).await;
+        let _ignored = self.interfaces[to.0].async_io(Interest::WRITABLE, |tun| tun.send(packet)).await;
     }
 }
