@@ -6,6 +6,8 @@
 //! A client can send the same bytes, and does so when it resends a consumed message. A mismatch therefore proves damage
 //! only where a broker is known to have written the trailer (`commit_log/checksummed.rs`).
 
+use crc32fast::Hasher;
+
 use crate::protocol::properties::{self, PAIR_SEPARATOR, key};
 use crate::protocol::record::RecordView;
 
@@ -30,7 +32,7 @@ pub enum Checksum {
 pub fn verify(record: &[u8]) -> Checksum {
     match record.split_last_chunk::<TRAILER_BYTES>() {
         Some((covered, trailer)) if trailer.starts_with(TRAILER_PREFIX) => {
-            if *trailer == trailer_for(covered) {
+            if *trailer == trailer_for(crc32fast::hash(covered)) {
                 Checksum::Valid
             } else {
                 Checksum::Mismatch
@@ -40,10 +42,30 @@ pub fn verify(record: &[u8]) -> Checksum {
     }
 }
 
+/// Returns whether a record has a trailer that would not match even if the body were intact. The body's stored CRC
+/// stands in for the body.
+pub(in crate::store) fn shows_damage_outside_body(record: &RecordView<'_>) -> bool {
+    if !ends_with_trailer(record.properties) {
+        return false;
+    }
+    let (covered, trailer) = record.bytes.split_at(record.bytes.len() - TRAILER_BYTES);
+    let Some(body_start) = record.body.first().and_then(|first| covered.element_offset(first)) else {
+        return verify(record.bytes) == Checksum::Mismatch;
+    };
+    // The stored CRC lacks its highest bit.
+    [record.body_crc, record.body_crc | 1 << 31].into_iter().all(|body_crc| {
+        let mut hasher = Hasher::new();
+        hasher.update(&covered[..body_start]);
+        hasher.combine(&Hasher::new_with_initial_len(body_crc, record.body.len() as u64));
+        hasher.update(&covered[body_start + record.body.len()..]);
+        trailer != trailer_for(hasher.finalize())
+    })
+}
+
 /// Overwrites the last `TRAILER_BYTES` of a record with the trailer that matches its other bytes.
 pub(crate) fn update(record: &mut [u8]) {
     if let Some((covered, trailer)) = record.split_last_chunk_mut::<TRAILER_BYTES>() {
-        *trailer = trailer_for(covered);
+        *trailer = trailer_for(crc32fast::hash(covered));
     }
 }
 
@@ -86,10 +108,10 @@ fn lacks_separator(properties: &[u8]) -> bool {
     properties.last().is_some_and(|last| *last != PAIR_SEPARATOR)
 }
 
-fn trailer_for(covered: &[u8]) -> [u8; TRAILER_BYTES] {
+fn trailer_for(crc: u32) -> [u8; TRAILER_BYTES] {
     let mut trailer = [PAIR_SEPARATOR; TRAILER_BYTES];
     trailer[..TRAILER_PREFIX.len()].copy_from_slice(TRAILER_PREFIX);
-    let mut crc = crc32fast::hash(covered) & 0x7FFF_FFFF;
+    let mut crc = crc & 0x7FFF_FFFF;
     for digit in &mut trailer[TRAILER_PREFIX.len()..TRAILER_BYTES - 1] {
         *digit = b'0' + u8::try_from(crc % 10).unwrap_or(0);
         crc /= 10;

@@ -369,10 +369,9 @@ impl Recovery<'_> {
         if repaired.is_lossless {
             log.damage.count_repaired(u64::from(!repaired.ends_file));
         } else {
-            // If only the body of a message is damaged, its placeholder takes the right place in its queue.
             let corrupt = scanner::read(log, position, file_end, repaired.bytes.len())?;
             let kind = match record::parse_at(&corrupt, position, BodyCrc::Trust) {
-                RecordParseResult::Record(record) if !takes_effect_at_dispatch(record.topic) => FindingKind::Corrupt,
+                RecordParseResult::Record(record) if has_known_place(&record) => FindingKind::Corrupt,
                 _ => FindingKind::Unidentified,
             };
             self.record_loss(kind, position..position + repaired.bytes.len() as i64)?;
@@ -444,6 +443,15 @@ impl Recovery<'_> {
             }
         }
     }
+}
+
+/// Returns whether the placeholder for a record with a damaged body takes the right place in its queue, so that
+/// dispatch may pass it. A rolled-back record may itself be a placeholder, for any number of unknown messages.
+fn has_known_place(record: &RecordView<'_>) -> bool {
+    !record.topic.is_empty()
+        && sys_flag::transaction(record.sys_flag) != sys_flag::TRANSACTION_ROLLBACK
+        && !checksum::shows_damage_outside_body(record)
+        && !takes_effect_at_dispatch(record.topic)
 }
 
 /// Returns whether the body of a topic's records changes other queues or tables, so that dispatch must not pass them.

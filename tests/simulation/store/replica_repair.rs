@@ -180,6 +180,49 @@ fn the_offsets_of_unidentified_records_are_not_assigned_again_before_the_repair(
 }
 
 #[test]
+fn readers_still_wait_if_a_filler_is_damaged_again() {
+    for at in (0..BODY_AT + 8).step_by(3) {
+        let master = &mut CHECKSUMMED.master();
+        let healthy = &CHECKSUMMED.slave_of(master);
+        overwrite(master, 0, &vec![0; master.model[3].end as usize]);
+        rebuild(master);
+        flip_bit(master, 0, at, 2);
+        rebuild(master);
+        assert!(read(master, "t0", 0).is_err_and(|error| error.is_awaiting_repair()), "byte {at}");
+        repair(master, healthy);
+        assert_whole(master, healthy);
+    }
+}
+
+#[test]
+fn readers_wait_for_a_record_whose_body_and_place_are_both_damaged() {
+    for (message, at, bit) in header_flips().filter(|flip| flip.0 < 10) {
+        println!("message {message}, byte {at}, bit {bit}");
+        let master = &mut CHECKSUMMED.master();
+        let healthy = &CHECKSUMMED.slave_of(master);
+        flip_bit(master, message, at, bit);
+        flip_bit(master, message, BODY_AT, 0);
+        rebuild(master);
+        match message {
+            9 => assert_eq!(master.append_one("t0", 0, 1).unwrap_err(), AppendError::AwaitingRepair),
+            _ => assert!(read(master, "t0", message as i64).unwrap_err().is_awaiting_repair()),
+        }
+        repair(master, healthy);
+        assert_whole(master, healthy);
+    }
+}
+
+#[test]
+fn a_damaged_body_alone_holds_up_no_send_after_a_recovery() {
+    for message in 0..10 {
+        let master = &mut CHECKSUMMED.master();
+        flip_bit(master, message, BODY_AT, 0);
+        rebuild(master);
+        assert_eq!(master.append_one("new", 0, 1).unwrap().queue_offset.0, 0);
+    }
+}
+
+#[test]
 fn copies_that_nothing_tells_apart_are_both_kept_and_reported() {
     let master = &mut REPLICATED.master();
     let slave = &mut REPLICATED.slave_of(master);
