@@ -494,7 +494,7 @@ impl Recovery<'_> {
             }
             self.log.sync(unsynced_from, end)?;
         }
-        self.save_durable_offset_if_damaged(end)?;
+        self.save_durable_offset(end)?;
         self.log.set_written(end);
         self.log.publish_recovered_offsets(end, self.dispatched);
         // After a process crash, the replay usually produces a replacement for every stale entry, so none needs to be

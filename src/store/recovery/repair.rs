@@ -304,9 +304,11 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Keeps the next power loss from truncating the log at the zeros of known damage. The log must be fsynced to `end`.
-    pub(super) fn save_durable_offset_if_damaged(&self, end: PhysicalOffset) -> Result<(), Error> {
-        if self.log.damage.all().is_empty() {
+    /// Keeps the next power loss from truncating the log at a lost block. The log must be fsynced to `end`.
+    pub(super) fn save_durable_offset(&self, end: PhysicalOffset) -> Result<(), Error> {
+        // The next checkpoint does not cover uncommitted records, or those after damage.
+        let has_synced_more = self.disk_state.crashed && end > self.disk_state.durable_end;
+        if !has_synced_more && self.log.damage.all().is_empty() {
             return Ok(());
         }
         match durable_offset::save(self.disk, &durable_offset::path(&self.options.store), end) {

@@ -126,6 +126,18 @@ fn flushed_records_after_a_block_that_looks_torn_are_quarantined() {
 }
 
 #[test]
+fn a_block_that_an_earlier_recovery_has_fsynced_is_no_torn_write() {
+    let world = &mut two_files();
+    world.crash(Crash::Process);
+    world.open();
+    overwrite(world, world.model[3].physical_offset, &[0; 512]);
+    world.crash(Crash::Power);
+    world.open();
+    assert_eq!(world.store().written().0, world.model[13].end);
+    assert_eq!(missing_messages(world, false), [3]);
+}
+
+#[test]
 fn a_walk_skips_only_the_damaged_records() {
     let cases: [(Apply, Range<usize>); 5] = [
         (|world| flip_bit(world, 3, MAGIC_AT, 0), 3..4),
