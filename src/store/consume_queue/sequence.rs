@@ -35,6 +35,8 @@ pub(crate) struct Sequence {
 pub(crate) struct Evidence {
     /// Whether the offset is right: the record checksum matches, or Java may have recreated the topic.
     pub(crate) is_trusted: bool,
+    /// Whether the record's own header is in doubt until it is repaired.
+    pub(crate) awaits_repair: bool,
     /// How many entries known damage can have removed since the queue's last record.
     pub(crate) missing_entries_max: i64,
 }
@@ -65,6 +67,8 @@ impl Sequence {
             _ if evidence.is_trusted => Step::Follow,
             Some(jump) if jump.is_enqueued && (0..=1).contains(&(found - jump.expected)) => Step::Undo(jump),
             _ if found < self.expected => Step::Hold,
+            // The queue would start at that offset, and consumers would be moved there.
+            _ if self.is_empty && evidence.awaits_repair => Step::Hold,
             // A record whose damage moved it to another queue may not have been noticed.
             _ if self.is_empty || found - self.expected <= evidence.missing_entries_max + 1 => Step::FollowForNow,
             _ => Step::Hold,

@@ -40,6 +40,7 @@ pub(super) fn decide(log: &CommitLog, sequence: &Sequence, record: &RecordView<'
     let evidence = Evidence {
         is_trusted: found.0 == 0 && log.may_be_from_java(position) && !is_lost_message_placeholder(record)
             || checksum::verify(record.bytes) == Checksum::Valid,
+        awaits_repair: log.damage.at(position).is_some_and(|it| it.kind == FindingKind::Unidentified && !it.is_skipped),
         missing_entries_max: log.damage.missing_entries_max(&since_last_entry(log, sequence, position)),
     };
     let step = if is_valid_offset(found) { sequence.step(found.0, evidence) } else { Step::Hold };
