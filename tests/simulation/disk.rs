@@ -855,3 +855,14 @@ impl File for SimFile {
         Ok(())
     }
 }
+
+#[test]
+fn a_replacement_whose_fsync_fails_does_not_get_the_name_of_the_file() {
+    let disk = SimDisk::new(0);
+    let path = Path::new("/file");
+    disk.replace(path, b"old", None).unwrap();
+    disk.fail_syncs(1);
+    disk.replace(path, b"new", None).unwrap_err();
+    disk.sync_dir(Path::new("/")).unwrap();
+    assert_eq!(disk.durable_content(path).unwrap(), b"old");
+}

@@ -12,9 +12,7 @@ pub const CONFIG_LINES: &str = "enableLmq = true\nenableMultiDispatch = true";
 
 const NAMES: [&str; 3] = ["%LMQ%a%", "%LMQ%a%+%", "%LMQ%rare"];
 
-/// Returns whether, in the broker simulation with this seed, messages list light queues. The seed ranges below avoid
-/// the regression seeds (`REGRESSION_SEEDS`), because the extra property makes records larger, and such a seed would
-/// then no longer replay the run that exposed its bug.
+/// Returns whether, in the broker simulation with this seed, messages list light queues.
 pub fn are_used(seed: u64) -> bool {
     matches!(seed % 100, 19..=27 | 39..=47)
 }

@@ -15,6 +15,9 @@ const QUICK_DIVISOR: u64 = 10;
 /// A run ends early after this many failed seeds.
 const FAILURES_MAX: usize = 20;
 
+/// The number of seeds within which a regression test must reach its situation.
+const SEARCHED_SEEDS: u64 = 100;
+
 pub fn env_number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
@@ -30,14 +33,11 @@ fn default_count(full_count: u64) -> u64 {
     if env_number("SIM_FULL").is_some() { full_count } else { full_count.div_ceil(QUICK_DIVISOR) }
 }
 
-/// Returns the regression seeds to run: the first tenth, or all with `SIM_FULL`.
-pub fn selected_seeds<T>(all: &[T]) -> &[T] {
-    &all[..default_count(all.len() as u64) as usize]
-}
-
 /// Returns the bugs to inject: the one that `SIM_BUG` names, or else the first tenth, or all with `SIM_FULL`.
 pub fn selected_bugs<T: Copy>(all: &[T], name: impl Fn(T) -> String) -> Vec<T> {
-    let Ok(selected) = std::env::var("SIM_BUG") else { return selected_seeds(all).to_vec() };
+    let Ok(selected) = std::env::var("SIM_BUG") else {
+        return all[..default_count(all.len() as u64) as usize].to_vec();
+    };
     all.iter().copied().filter(|bug| name(*bug) == selected).collect()
 }
 
@@ -71,4 +71,20 @@ pub fn run_panicking_seeds(full_count: u64, mut run: impl FnMut(u64)) -> u64 {
         run(seed);
         Ok(())
     })
+}
+
+/// Runs seeds from `first_seed` on until one reaches the situation of a fixed bug. `run` returns whether it has. Fails
+/// if a seed violates an invariant, or if none reaches the situation.
+pub fn run_until_reached(first_seed: u64, run: impl Fn(u64) -> Result<bool, String>) {
+    let first = env_number("SIM_SEED").or(env_number("SIM_FROM")).unwrap_or(first_seed);
+    let count = if is_replay() { 1 } else { env_number("SIM_SEEDS").unwrap_or(SEARCHED_SEEDS) };
+    for seed in first..first + count {
+        if catch_panic(|| run(seed)).unwrap_or_else(|violation| panic!("SIM_SEED={seed}: {violation}")) {
+            return println!("seed {seed} reaches the situation");
+        }
+    }
+    panic!(
+        "none of the {count} seeds from {first} on reaches this test's situation; run the test with SIM_SEEDS=10000 \
+         and --nocapture, and make the seed that it prints the first one"
+    );
 }

@@ -10,6 +10,7 @@ use std::path::Path;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{QueueId, QueueOffset};
+use mqcontainer::protocol::topic_name::WHEEL_TIMER;
 use mqcontainer::store::{ReadMode, ScanLimit};
 
 use crate::brokers::timers::broker::{Broker, START_MILLIS, TOPIC};
@@ -218,18 +219,32 @@ fn pending_work_survives_a_nearly_full_disk() {
 }
 
 /// Before retention deletes a commit log file, the broker copies the file's pending delayed messages to the end of the
-/// log and then saves the delay offsets. In these regression seeds, it crashes several times between those two steps.
+/// log and then saves the delay offsets. Here it crashes several times between those two steps.
 #[test]
 fn crashes_do_not_multiply_the_copies_of_delayed_messages() {
-    [100_053, 100_247].into_iter().for_each(run);
-}
-
-/// Regression seeds in which the consume queues and the timer log grow while retention works through all commit log
-/// files, until only the headroom is free. The headroom is the space, about two files' worth, that the broker reserves
-/// for copying pending messages out of a file before deleting it.
-#[test]
-fn a_disk_with_only_its_headroom_left_drains() {
-    [100_133, 100_328, 100_340, 100_341].into_iter().for_each(run);
+    let mut broker = Broker::new(0, SETTINGS);
+    let copy_count = |broker: &Broker| broker.view().queue_range(WHEEL_TIMER, QueueId(0)).max.0;
+    broker.send("delayed", &[("DELAY", "17")]);
+    (0..4).for_each(|_| broker.fill_commit_log_file());
+    broker.advance(70_000);
+    let config_dir = Path::new("/b/config");
+    let old_tables = broker.disk.snapshot(config_dir);
+    let delay_offsets = |broker: &Broker| broker.disk.content(&config_dir.join("delayOffset.json"));
+    let old_offsets = delay_offsets(&broker);
+    // Only forced cleaning copies delayed messages.
+    broker.disk.set_used_ratio(Some(0.88));
+    for _ in 0..3 {
+        let has_saved = (0..3_000).any(|_| {
+            broker.now = broker.now.plus(10);
+            broker.turn();
+            delay_offsets(&broker) != old_offsets
+        });
+        assert!(has_saved && broker.view().log_range().0.0 == 0);
+        assert_eq!(copy_count(&broker), 1);
+        // Undo the save, as if the crash had come just before it.
+        broker.disk.mount(config_dir, old_tables.clone());
+        broker.crash(Crash::Process, 0);
+    }
 }
 
 /// Returns the number of messages that can be read from queue 0 of `topic`.

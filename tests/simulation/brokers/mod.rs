@@ -25,7 +25,7 @@
 //!
 //! `SIM_SEED=n cargo test --test simulation brokers::seeds -- --nocapture` replays one seed and prints its trace.
 //! `SIM_SEEDS=n` runs n seeds, starting at `SIM_FROM`. With `SIM_JOINS=1` all runs use the pre-online phase, and with
-//! `SIM_JOINS=0` none do. Regression seeds are listed in `seeds.rs`.
+//! `SIM_JOINS=0` none do. Regression seeds are in `world/regressions.rs`.
 
 mod archive;
 mod bugs;

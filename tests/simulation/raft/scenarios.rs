@@ -272,3 +272,31 @@ fn ack_from_before_a_log_loss_is_discarded() {
     node.acknowledge(1, 3, 110);
     assert_eq!(node.committed, 110);
 }
+
+#[test]
+fn late_ack_does_not_lower_the_matched_offset() {
+    let mut node = TestNode::new(2, 100);
+    node.win_election();
+    node.acknowledge(1, 3, 110);
+    node.acknowledge(1, 3, 50);
+    node.acknowledge(2, 3, 110);
+    assert_eq!(node.committed, 110);
+}
+
+#[test]
+fn pre_vote_ends_when_the_candidate_learns_of_its_removal() {
+    let mut node = TestNode::new(2, 100);
+    node.now = node.raft.next_deadline();
+    node.event(None);
+    assert_eq!(node.raft.role(), Role::PreCandidate);
+    let term = node.raft.term();
+    let mut membership = Membership::initial((1..5).map(MemberId));
+    membership.id.version += 1;
+    for voter in 1..5 {
+        let membership = membership.clone();
+        node.receive(voter, Message::PreVoteAnswer { term, asked: term.next(), granted: true, membership });
+    }
+    assert_eq!(node.disk.membership, membership);
+    assert_ne!(node.raft.role(), Role::PreCandidate);
+    assert_eq!(node.raft.term(), term);
+}

@@ -1,5 +1,4 @@
-//! Tests that run the Raft simulation: ranges of seeds, seeds that once exposed a bug, and deliberately injected
-//! (planted) bugs.
+//! Tests that run the Raft simulation: ranges of seeds and injected bugs.
 
 use crate::raft::bugs::Bug;
 use crate::raft::coverage::Coverage;
@@ -11,13 +10,6 @@ const SEEDS: u64 = 400;
 
 /// The number of seeds searched for one that catches a planted bug.
 const BUG_SEEDS: u64 = 20_000;
-
-/// Seeds that exposed bugs that have since been fixed:
-///
-/// - 511: votes reached a candidate that had been paused.
-/// - 1,202: a late report lowered a follower's matched offset.
-/// - 96,350: a candidate won a pre-vote in a membership to which it no longer belonged.
-const REGRESSION_SEEDS: [u64; 3] = [511, 1_202, 96_350];
 
 /// Runs one seed. A panic also counts as a violation.
 fn run_seed(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
@@ -31,14 +23,6 @@ fn seeds() {
     println!("{}", total_coverage.report());
     if count >= SEEDS {
         total_coverage.assert_complete();
-    }
-}
-
-#[test]
-fn regression_seeds() {
-    for seed in REGRESSION_SEEDS {
-        let outcome = run_seed(seed, None);
-        assert!(outcome.is_ok(), "seed {seed}: {outcome:?}");
     }
 }
 

@@ -225,3 +225,22 @@ pub fn delete_all_derived_files(world: &World) {
     let derived = |file: &&PathBuf| !file.starts_with(path("commitlog"));
     world.disk.paths().iter().filter(derived).for_each(|file| world.disk.delete_durably(file));
 }
+
+/// No later record or checkpoint shows where the record ends, so it resembles a partly written one.
+#[test]
+fn flipped_bit_that_raises_the_size_of_the_last_record_is_repaired() {
+    const SIZE: i64 = 212;
+    for bit in (0..32u8).filter(|bit| SIZE >> bit & 1 == 0) {
+        let mut world = World::new(5, FlushDiskType::Sync);
+        world.append_one("t", 0, 100).unwrap();
+        let last = world.append_one("t", 0, 100).unwrap();
+        assert_eq!(last.end - last.physical_offsets[0], SIZE);
+        world.run_until_idle();
+        world.crash(Crash::Process);
+        world.disk.delete_durably(&path("checkpoint"));
+        world.disk.flip_bit(&log_file(0), last.physical_offsets[0].0 as usize + 3 - usize::from(bit / 8), bit % 8);
+        world.open();
+        assert_eq!(world.store().written(), last.end, "bit {bit}");
+        world.check();
+    }
+}

@@ -498,3 +498,25 @@ fn invalid_topics_and_oversized_messages_are_rejected() {
     assert_eq!(world.append(long_properties)[0], Err(AppendError::PropertiesTooLarge { size: 32_768 }));
     assert_eq!(world.view().queue_range("t", QueueId(0)).max.0, 0);
 }
+
+#[test]
+fn queue_file_whose_name_was_not_fsynced_before_a_crash_becomes_durable() {
+    let file = path("consumequeue/t/0/00000000000000000000");
+    let mut interrupted_count = 0;
+    for changes in 0..12 {
+        let mut world = World::new(14, FlushDiskType::Sync);
+        world.append_one("t", 0, 100).unwrap();
+        world.run_until_idle();
+        world.now += 60_000;
+        world.collect_jobs();
+        for job in std::mem::take(&mut world.pending_jobs) {
+            world.disk.crash_after_changes(changes, |disk| drop(job.run(disk)));
+        }
+        world.crash(Crash::Process);
+        interrupted_count += usize::from(world.disk.exists(&file) && world.disk.durable_content(&file).is_none());
+        world.open();
+        world.stop();
+        assert!(world.disk.durable_content(&file).is_some(), "after {changes} changes");
+    }
+    assert!(interrupted_count > 0);
+}

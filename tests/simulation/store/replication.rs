@@ -8,10 +8,11 @@ use bytes::Bytes;
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::{Disk, OpenMode};
 use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueId};
+use mqcontainer::protocol::topic_name::TOPIC_TOMBSTONES;
 use mqcontainer::store::{AppendError, Event, ReadMode};
 
 use crate::disk::Crash;
-use crate::store::world::{LOG_FILE_BYTES, World, path};
+use crate::store::world::{LOG_FILE_BYTES, World, message, path};
 
 const SEGMENT_BYTES: i64 = LOG_FILE_BYTES as i64;
 
@@ -255,6 +256,22 @@ fn promoted_replica_continues_offsets_of_undispatched_records() {
     for (topic, queue, max) in queues {
         assert_eq!(follower.view().queue_range(topic, QueueId(queue)).max.0, max, "{topic} {queue}");
     }
+}
+
+#[test]
+fn promoted_replica_restarts_offsets_at_an_undispatched_tombstone() {
+    let mut leader = World::new(43, FlushDiskType::Async);
+    leader.append_one("t", 0, 20).unwrap();
+    leader.append(vec![vec![message(TOPIC_TOMBSTONES, 0, b"t", "")]]).remove(0).unwrap();
+    let mut follower = follower(44, FlushDiskType::Sync);
+    catch_up(&leader, &mut follower, 1000);
+    assert!(!follower.store().try_promote());
+    follower.collect_jobs();
+    let count_job = follower.pending_jobs.iter().position(|job| job.name() == "count queues").unwrap();
+    follower.run_job(count_job);
+    assert!(follower.store().is_leading() && follower.view().dispatched().0 == 0);
+    follower.run_until_idle();
+    assert_eq!(follower.append_one("t", 0, 20).unwrap().queue_offset.0, 0);
 }
 
 #[test]

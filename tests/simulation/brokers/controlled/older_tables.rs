@@ -130,10 +130,3 @@ fn run(seed: u64) -> Result<u64, String> {
 fn older_tables_seeds_under_controllers() {
     run_seeds(SEEDS, run);
 }
-
-/// With this seed, the only member of the SyncStateSet loses power before it has recorded its admission, and then starts
-/// seven times without being admitted.
-#[test]
-fn a_replica_whose_admission_was_never_saved_recovers_after_several_restarts() {
-    run(800_406).unwrap();
-}

@@ -40,7 +40,7 @@ fn parse_table(code: i32, body: &[u8]) -> FetchedTable {
 impl World {
     /// Copies the master's topics, groups and consumer offsets to the running slaves of group 0, and advances the
     /// simulation until the master has handled the requests for them.
-    fn sync_metadata_to_slaves(&mut self, master: usize) {
+    pub(super) fn sync_metadata_to_slaves(&mut self, master: usize) {
         use request::{GET_ALL_CONSUMER_OFFSET, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, GET_ALL_TOPIC_CONFIG};
         for code in [GET_ALL_TOPIC_CONFIG, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, GET_ALL_CONSUMER_OFFSET] {
             let copy_to_slaves = move |world: &mut World, response: Command| {
@@ -116,27 +116,6 @@ fn run_with(number: u64, client_for_seed: fn(u64) -> AdminClient) -> Result<Admi
 #[test]
 fn pop_admin_seeds_under_controllers() {
     run_seeds(SEEDS, run);
-}
-
-/// In these seeds, a topic is deleted and created again, and one of its queues gets no new message before a slave
-/// becomes master.
-#[test]
-fn a_deleted_topics_messages_do_not_come_back_at_a_former_slave() {
-    assert_eq!([100_000, 100_005].map(|seed| run(seed).err()), [None, None]);
-}
-
-/// In these seeds, a slave copies the consumer offsets after a topic deletion or an offset reset that skips the
-/// backlog, becomes master, loses power and is elected again.
-#[test]
-fn old_offsets_do_not_come_back_from_a_former_slaves_file() {
-    assert_eq!([100_216, 100_061].map(|seed| run(seed).err()), [None, None]);
-}
-
-/// In these seeds, a slave becomes master before it has dispatched the last messages of a topic and the record that
-/// marks the topic's deletion.
-#[test]
-fn a_topic_created_again_after_a_failover_starts_at_offset_zero() {
-    assert_eq!([100_068, 100_078].map(|seed| run(seed).err()), [None, None]);
 }
 
 #[test]

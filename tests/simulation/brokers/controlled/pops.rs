@@ -57,17 +57,3 @@ fn is_short_of_replicas(world: &World, broker: usize) -> bool {
 fn pop_seeds_under_controllers() {
     run_seeds(SEEDS, run);
 }
-
-/// Regression seed in which the master times out waiting for a stopped slave and responds to an ack and to the next
-/// ordered pop. That slave then becomes master and delivers the acknowledged message again, which is allowed.
-#[test]
-fn an_ack_that_timed_out_waiting_for_a_slave_may_be_lost_in_a_failover() {
-    assert_eq!(run(100_559).err(), None);
-}
-
-/// Regression seed in which the master is below `minInSyncReplicas` and responds to an ack without a slave. The
-/// Controller has meanwhile added that slave to the SyncStateSet and elects it. The redelivery is allowed.
-#[test]
-fn an_ack_to_a_master_that_is_short_of_replicas_may_be_lost_in_a_failover() {
-    assert_eq!(run(764).err(), None);
-}

@@ -1,5 +1,4 @@
-//! Tests that run the simulation of Controllers and broker groups: ranges of seeds, seeds that once exposed a bug, and
-//! deliberately injected bugs.
+//! Tests that run the simulation of Controllers and broker groups: ranges of seeds and injected bugs.
 
 use super::{Bug, Coverage, run};
 use crate::runner::{catch_panic, is_replay, run_panicking_seeds, selected_bugs};
@@ -60,29 +59,6 @@ fn controlled_injected_bugs_are_caught() {
 #[test]
 fn brokers_that_report_no_history_keep_their_guarantees() {
     (0..3).for_each(|seed| drop(run_seed(seed, Some(Bug::HideHistory)).unwrap()));
-}
-
-/// With this seed, the master loses power before it has flushed data that its slave already has.
-#[test]
-fn a_slave_exposes_no_message_that_its_master_may_still_lose() {
-    run_seed(581, None).unwrap();
-}
-
-/// With this seed, the last master is restored while its predecessor, which reported no confirmed offset, is cut off.
-#[test]
-fn an_election_waits_for_a_former_master_whose_log_has_a_later_epoch() {
-    run_seed(272, None).unwrap();
-}
-
-#[test]
-fn slaves_find_a_master_whose_former_address_was_registered_last() {
-    run_seed(3171, None).unwrap();
-}
-
-/// With this seed, the first master is partitioned from the Controller for the whole time.
-#[test]
-fn a_restarted_replica_grants_no_lease_to_a_master_that_it_replaced() {
-    run_seed(2057, None).unwrap();
 }
 
 #[test]

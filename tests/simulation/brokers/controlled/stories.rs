@@ -1,8 +1,11 @@
-//! Scripted runs in which stores or Controllers are restored or copied, or a replica is unreachable. The invariants of
-//! `oracle.rs` are checked throughout. Brokers are numbered from 0, and the last one is a spare that starts on request.
+//! Scripted runs in which stores or Controllers are restored or copied, or a replica is unreachable, and for bugs that
+//! seeds have found. The invariants of `oracle.rs` are checked throughout. Brokers are numbered from 0, and the last
+//! one is a spare that starts on request.
 //!
 //! `SIM_SEED=1` prints the trace.
 
+use mqcontainer::broker::engine::action::MetadataFile;
+use mqcontainer::broker::offsets::ConsumerOffsets;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::controller::CleanBrokerDataRequest;
@@ -12,6 +15,8 @@ use mqcontainer::raft::HardState;
 
 use super::{Scenario, World, controllers};
 use crate::brokers::load::TOPIC;
+use crate::brokers::older_tables::ResponseSlot;
+use crate::brokers::pops::consumers::command;
 use crate::disk::Crash;
 use crate::support::rng::SeededRng;
 
@@ -137,6 +142,14 @@ impl World {
         let dirs = self.quarantine_dirs_of_displaced(newer);
         let is_kept = |dir: &Option<String>| dir.as_ref().is_some_and(|dir| !dir.ends_with("-tail"));
         assert!(!dirs.is_empty() && dirs.iter().all(is_kept), "{dirs:?}");
+    }
+
+    fn response_of(&mut self, broker: usize, command: Command) -> Command {
+        let slot = ResponseSlot::default();
+        let result = slot.clone();
+        self.request_broker(broker, command, Box::new(move |_, response| drop(result.replace(Some(response)))));
+        self.wait_until("the broker responds", |_| slot.borrow().is_some());
+        slot.take().unwrap()
     }
 
     /// Runs `mqadmin electMaster` and returns the response code.
@@ -588,4 +601,81 @@ fn a_deleted_topic_takes_no_messages_until_the_deletion_is_confirmed_and_then_st
     assert!(world.max_offsets().iter().all(|max| *max >= 3), "{:?}", world.max_offsets());
     world.advance(LONG_MILLIS);
     assert_eq!(world.max_offsets(), [0; 3]);
+}
+
+#[test]
+fn a_slave_exposes_no_message_that_its_master_may_still_lose() {
+    let mut world = World::calm(Scenario::calm(&[3]));
+    let [master, slaves @ ..] = world.roles();
+    world.advance(SAVE_MILLIS);
+    let visible = world.max_offsets();
+    world.brokers[master].hangs_until = world.now + LONG_MILLIS;
+    world.send_message(master);
+    // Long enough for a heartbeat, which carries the confirmed offset.
+    world.advance(1_200);
+    let flushed = [0, 1, 2].map(|broker| world.running_broker(broker).machine.store.flushed());
+    assert!(slaves.iter().all(|slave| flushed[*slave] > flushed[master]));
+    assert_eq!(world.max_offsets(), visible);
+}
+
+#[test]
+fn a_restarted_replica_grants_no_lease_to_a_master_that_it_replaced() {
+    for is_replaced in [false, true] {
+        let mut world = World::calm(Scenario::calm(&[2]));
+        let (master, other) = (world.master(), 1 - world.master());
+        let term = world.running_broker(master).replica().term();
+        // No notification tells the master of an election.
+        world.processes[master].unreachable_until = i64::MAX;
+        if is_replaced {
+            world.partition(master, 0..world.processes.len(), (true, false), 4 * LONG_MILLIS);
+            world.wait_until("the other replica is master", |world| world.masters(0).contains(&other));
+            world.send(1);
+        }
+        world.stop(world.controller_processes().chain([other]));
+        world.release(other);
+        world.heal_partitions();
+        world.advance(5_000);
+        let now = world.clock(master).steady;
+        let replica = world.running_broker(master).replica();
+        assert_eq!(replica.term(), term);
+        assert_eq!(replica.may_write(now), !is_replaced);
+    }
+}
+
+#[test]
+fn old_offsets_do_not_come_back_from_a_former_slaves_file() {
+    let skip = command(
+        request::INVOKE_BROKER_TO_RESET_OFFSET,
+        &[("topic", &TOPIC), ("group", &"g"), ("timestamp", &-1), ("isForce", &true)],
+    );
+    let saved_offset = |world: &World, broker: usize| {
+        let broker = &world.brokers[broker];
+        let name = MetadataFile::offsets(&broker.config.store).file_name();
+        let file = broker.disk.durable_content(&broker.config.store.config_dir().join(name));
+        ConsumerOffsets::from_json(&file?).unwrap().get(TOPIC, "g", QueueId(0))
+    };
+    for change in [skip, command(request::DELETE_TOPIC_IN_BROKER, &[("topic", &TOPIC)])] {
+        let mut world = World::calm(Scenario::calm(&[2]));
+        let (master, slave) = (world.master(), 1 - world.master());
+        let body = br#"{"groupName":"g"}"#.to_vec().into();
+        world.response_of(master, Command { body, ..command(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[]) });
+        let commit = command(
+            request::UPDATE_CONSUMER_OFFSET,
+            &[("consumerGroup", &"g"), ("topic", &TOPIC), ("queueId", &0), ("commitOffset", &1)],
+        );
+        assert_eq!(world.response_of(master, commit).code, response::SUCCESS);
+        world.sync_metadata_to_slaves(master);
+        world.wait_until("the slave has saved the offset", |world| saved_offset(world, slave).is_some());
+        let old_offset = saved_offset(&world, slave);
+        let interval = world.brokers[slave].config.consumer_offset_flush_interval;
+        let next_periodic_save = world.now + interval.as_millis() as i64;
+
+        assert_eq!(world.response_of(master, change).code, response::SUCCESS);
+        world.sync_metadata_to_slaves(master);
+        world.stop([master]);
+        world.wait_until("the slave is master", |world| world.masters(0) == [slave]);
+        world.advance(50);
+        assert!(world.now < next_periodic_save);
+        assert_ne!(saved_offset(&world, slave), old_offset);
+    }
 }

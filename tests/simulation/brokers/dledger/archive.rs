@@ -81,10 +81,3 @@ fn archive_seeds_of_a_group() {
     println!("{archived} messages were read from archives");
     assert!(archived > 0 || count < SEEDS);
 }
-
-/// In this seed, a member with an empty disk refuses the leader's first frames, and becomes ready for data while later
-/// frames of the same link are still queued.
-#[test]
-fn an_empty_member_copies_the_leaders_oldest_file() {
-    assert_eq!(run(1_922).err(), None);
-}

@@ -88,13 +88,6 @@ fn lite_seeds_of_a_group() {
     run_seeds(SEEDS, run);
 }
 
-/// The seed produces this sequence: a former leader has a consumer offset that never reached the log. The next leader
-/// expires the lite topic, a send creates it again, and the former leader is re-elected.
-#[test]
-fn an_unlogged_offset_does_not_outlive_its_lite_topic() {
-    assert_eq!(run(100_019, None).err(), None);
-}
-
 #[test]
 fn injected_lite_bugs_of_a_group_are_caught() {
     assert_bug_is_caught(LiteBug::ReplicaExpires, run);

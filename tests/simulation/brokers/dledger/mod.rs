@@ -61,6 +61,7 @@ mod reachability;
 mod retention;
 mod scenario;
 mod seeds;
+mod stories;
 mod timers;
 mod topic_changes;
 mod transactions;

@@ -51,47 +51,7 @@ fn pop_admin_seeds_of_a_group() {
     run_seeds(SEEDS, run);
 }
 
-/// The operator skips the backlog (resets the consumer offsets to the end of the queues) on a new leader that has not
-/// yet dispatched its predecessor's log.
-#[test]
-fn an_offset_skip_covers_messages_acknowledged_by_an_earlier_leader() {
-    assert_eq!(run(8).err(), None);
-}
-
-/// A member loses its store checkpoint file and is elected, so it dispatches the old deletion of a recreated topic as
-/// leader.
-#[test]
-fn an_old_topic_deletion_keeps_the_in_flight_messages_of_the_recreated_topic() {
-    assert_eq!(run(100_486).err(), None);
-}
-
-/// The operator skips the backlog right after a send that is committed and acknowledged, but not dispatched yet.
-#[test]
-fn an_offset_skip_covers_messages_that_are_not_dispatched_yet() {
-    assert_eq!(run(100_580).err(), None);
-}
-
-/// An offset reset to the start of the queues is slow to look up its offsets. The operator gives up on it and skips the
-/// backlog before it completes.
-#[test]
-fn a_slow_offset_reset_does_not_undo_a_later_one() {
-    assert_eq!(run(101_441).err(), None);
-}
-
-/// A member that has lost its store checkpoint file is elected. Its log holds a topic deletion, followed by consumer
-/// offsets of the recreated topic.
-#[test]
-fn an_old_topic_deletion_keeps_the_consumer_offsets_of_the_recreated_topic() {
-    assert_eq!(run(101_525).err(), None);
-}
-
 #[test]
 fn purge_seeds_of_a_group() {
     run_seeds(SEEDS, |seed| run_with(seed, AdminClient::that_purges(seed)));
-}
-
-/// The followers commit a purge before the leader can dispatch it, and a pop follows the response at once.
-#[test]
-fn a_purge_is_in_effect_when_it_is_acknowledged() {
-    assert_eq!(run_with(244, AdminClient::that_purges(244)).err(), None);
 }

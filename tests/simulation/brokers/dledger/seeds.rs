@@ -1,11 +1,10 @@
-//! Tests that run the DLedger simulation: ranges of seeds, seeds that once exposed a bug, and deliberately injected
-//! bugs.
+//! Tests that run the DLedger simulation: ranges of seeds and injected bugs.
 
 use super::bugs::Bug;
 use super::coverage::Coverage;
 use super::scenario::{COPY_AND_ADDRESS_FAULTS, Fault};
 use super::{SeededRng, World, new_world, run, run_world};
-use crate::runner::{catch_panic, env_number, run_seeds, selected_bugs, selected_seeds};
+use crate::runner::{catch_panic, env_number, run_seeds, selected_bugs};
 
 /// Number of seeds that run by default.
 const SEEDS: u64 = 40;
@@ -46,20 +45,6 @@ const RARE_BUGS: [RareBug; 8] = [
     RareBug { bug: Bug::AcceptSendBeforeTurn, scenario_seed: 104, first_schedule_seed: 15 },
 ];
 
-/// Seeds that exposed bugs that have since been fixed:
-///
-/// - 196 and 1231: deleted consume queues were rebuilt only in memory, but recovery treated them as complete after the
-///   next crash.
-/// - 648: only the leader lacked a delayed message.
-/// - 817: a corrupt topic change was applied.
-/// - 1628: a bit flipped in data that the member had written before a restart.
-/// - 1867 and 4950: the queue offset field was corrupted in a record that the member did not know to be committed.
-/// - 2915: a member lost its queues and restarted a fully expired queue at offset 0.
-/// - 3518: the directory of a consume queue file was never fsynced, neither before nor after a restart.
-/// - 100050: the committed log contained a corrupt topic change.
-/// - 700269: a bit flipped in the size of a member's last record, which recovery then truncated.
-const REGRESSION_SEEDS: [u64; 11] = [196, 648, 817, 1_231, 1_628, 1_867, 2_915, 3_518, 4_950, 100_050, 700_269];
-
 #[test]
 fn dledger_injected_bugs_are_caught() {
     let seeds = env_number("SIM_SEEDS").unwrap_or(BUG_SEEDS);
@@ -77,14 +62,6 @@ fn dledger_injected_bugs_are_caught() {
         if let Some(Err(violation)) = rare_bug.map(|rare_bug| rare_bug.run(seed, None)) {
             panic!("seed {seed} of {bug:?} also fails without the bug: {violation}");
         }
-    }
-}
-
-#[test]
-fn dledger_regression_seeds() {
-    for &seed in selected_seeds(&REGRESSION_SEEDS) {
-        let outcome = catch_panic(|| run(seed, None, &[]));
-        assert!(outcome.is_ok(), "seed {seed}: {outcome:?}");
     }
 }
 

@@ -266,10 +266,3 @@ fn injected_timer_bugs_are_caught() {
         println!("{bug:?}: {}", violation.unwrap_or_else(|| panic!("{bug:?} is not caught")));
     }
 }
-
-/// In the runs of these seeds, the group commits nothing for two seconds. It then commits the records that precede a
-/// recall, and the recall itself a moment later.
-#[test]
-fn a_recall_committed_after_its_timer_was_due_still_applies() {
-    assert_eq!([216, 244].map(|seed| run(seed, None).err()), [None, None]);
-}

@@ -437,9 +437,18 @@ fn pop_admin_seeds_of_one_master() {
     run_seeds(6, |seed| run(seed, None));
 }
 
+/// After an offset reset, a batch can hold two retries of one message. Its queue waits for both acks.
 #[test]
-fn an_ordered_batch_with_two_retries_of_one_message_is_consumed() {
-    assert_eq!([100_256, 100_666, 100_768, 101_490, 101_681].map(|seed| run(seed, None).err()), [const { None }; 5]);
+fn the_client_acknowledges_both_copies_of_a_message_in_an_ordered_batch() {
+    let mut broker = Broker::new(0, "");
+    let mut client = AdminClient { is_ordered: [true; 2], ..AdminClient::new(0, None) };
+    let (send, _) = client.send(0);
+    for command in [send.clone(), send, client.pop(0, 3).0] {
+        broker.advance(0);
+        broker.push_command(command);
+    }
+    client.on_pop_response(0, &broker.last_response()).unwrap();
+    assert_eq!(std::iter::from_fn(|| client.ack()).count(), 2);
 }
 
 #[test]

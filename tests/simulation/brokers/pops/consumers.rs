@@ -16,6 +16,7 @@ use mqcontainer::protocol::pop::{Handle, Receipts};
 use mqcontainer::protocol::record::{BodyCrc, records};
 use mqcontainer::protocol::topic_name::REVIVE_GROUP;
 
+use crate::brokers::timers::broker::Broker;
 use crate::support::rng::SeededRng;
 
 /// The first topic is consumed without ordering, and the second in order.
@@ -371,4 +372,38 @@ fn command_with_handle(code: i32, Delivery { topic, handle, .. }: &Delivery) -> 
             ("extraInfo", handle),
         ],
     )
+}
+
+/// A master responds to an ack and to the next ordered pop. Its successor has neither, and delivers the message again.
+#[test]
+fn a_failover_may_lose_an_ack_only_if_the_master_timed_out_or_was_short_of_replicas() {
+    let check = |response_millis: i64, is_short_of_replicas: bool| {
+        let mut consumers = Consumers::new(0, None);
+        consumers.is_master_short_of_replicas = is_short_of_replicas;
+        let [mut master, mut successor] = [0, 1].map(|seed| Broker::new(seed, ""));
+        for body in ["0", "1"] {
+            consumers.messages.push(Message::default());
+            for broker in [&mut master, &mut successor] {
+                broker.push_message(TOPICS[1], body, &[]);
+                broker.advance(0);
+            }
+        }
+        let pop = |broker: &mut Broker, consumers: &mut Consumers, millis: i64| {
+            let queue = [("consumerGroup", "poppers"), ("topic", TOPICS[1]), ("queueId", "0")];
+            let options = [("order", "true"), ("maxMsgNums", "1"), ("invisibleTime", "1000")];
+            let response = broker.call(request::POP_MESSAGE, &[queue, options].concat());
+            consumers.on_pop_response(TOPICS[1], &response, broker.now.wall.plus(millis))
+        };
+        pop(&mut master, &mut consumers, 0).unwrap();
+        let delivery = consumers.unacked.remove(0);
+        let (ack, purpose) = consumers.ack(delivery, master.now.wall);
+        master.push_command(ack);
+        consumers.on_response(purpose, &master.last_response(), master.now.wall.plus(response_millis)).unwrap();
+        pop(&mut master, &mut consumers, response_millis).unwrap();
+        successor.advance(5_000);
+        pop(&mut successor, &mut consumers, 0)
+    };
+    assert!(check(0, false).is_err_and(|violation| violation.contains("after its ack")));
+    assert_eq!(check(3_000, false), Ok(()));
+    assert_eq!(check(0, true), Ok(()));
 }

@@ -8,8 +8,10 @@ mod archive;
 pub mod consumers;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use mqcontainer::broker::engine::action::RequestId;
+use mqcontainer::broker::offsets::ConsumerOffsets;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::protocol::record::{BodyCrc, records};
@@ -18,7 +20,7 @@ use crate::brokers::timers::broker::Broker;
 use crate::disk::Crash;
 use crate::runner;
 use crate::support::rng::SeededRng;
-use consumers::{Consumers, PopBug, RequestPurpose};
+use consumers::{Consumers, PopBug, RequestPurpose, command};
 
 /// Number of seeds within which each injected bug must be caught.
 const BUG_SEEDS: u64 = 40;
@@ -109,20 +111,6 @@ fn pop_seeds_of_one_master() {
     run_seeds(6, |seed| run(seed, None));
 }
 
-/// Regression seeds in which the consumer offset of a retry queue is saved, and a power failure then loses the messages
-/// below it.
-#[test]
-fn new_messages_are_not_stored_below_the_consumer_offset() {
-    assert_eq!([335, 419].map(|seed| run(seed, None).err()), [None, None]);
-}
-
-/// Regression seed in which two pops of one queue are written together, and the power fails between their POP
-/// checkpoint records.
-#[test]
-fn a_power_failure_between_two_pop_checkpoints_skips_no_message() {
-    assert_eq!(run(146, None).err(), None);
-}
-
 #[test]
 fn injected_pop_bugs_of_one_master_are_caught() {
     for bug in [PopBug::OffsetAhead, PopBug::ExtendNothing] {
@@ -188,4 +176,59 @@ fn a_cold_page_cache_does_not_change_where_a_new_group_begins() {
         let body = broker.call(request::POP_MESSAGE, &fields).body.to_bytes();
         assert_eq!(records(&body, BodyCrc::Check).count(), expected, "{config_lines}");
     }
+}
+
+/// Restarts the broker after a power failure that loses only the last record of the log.
+fn lose_last_record(broker: &mut Broker) {
+    let (file, base, range) = broker.disk.records(Path::new("/b/commitlog")).pop().unwrap();
+    let start = (base + range.start) as i64;
+    assert!(broker.view().flushed().0 <= start, "a flushed record cannot be lost");
+    let mut content = broker.disk.content(&file).unwrap();
+    content[range].fill(0);
+    broker.disk.mount(&file, vec![(file.clone(), content.into())]);
+    broker.crash(Crash::Power, 0);
+    assert_eq!(broker.view().log_range().1.0, start);
+}
+
+#[test]
+fn new_messages_are_not_stored_below_the_consumer_offset() {
+    let mut broker = Broker::new(1, "flushConsumerOffsetInterval = 100");
+    broker.send("flushed", &[]);
+    assert_eq!(pop(&mut broker, "false"), ["T flushed"]);
+    broker.machine.store.request_flush();
+    broker.advance(1_000);
+    broker.send("lost", &[]);
+    let commit = [("consumerGroup", "g"), ("topic", "T"), ("queueId", "0"), ("commitOffset", "2")];
+    broker.call(request::UPDATE_CONSUMER_OFFSET, &commit);
+    broker.advance(150);
+    let saved = broker.disk.durable_content(Path::new("/b/config/consumerOffset.json")).unwrap();
+    assert_eq!(ConsumerOffsets::from_json(&saved).unwrap().get("T", "g", QueueId(0)).unwrap().0, 2);
+    lose_last_record(&mut broker);
+    broker.send("new", &[]);
+    assert_eq!(pop(&mut broker, "false"), ["T new"]);
+}
+
+#[test]
+fn a_power_failure_between_two_pop_checkpoints_skips_no_message() {
+    let mut broker = Broker::new(1, "");
+    broker.send("old", &[]);
+    assert_eq!(pop(&mut broker, "false"), ["T old"]);
+    broker.send("first", &[]);
+    broker.send("second", &[]);
+    broker.advance(20_000);
+    let record_count = |broker: &Broker| broker.disk.records(Path::new("/b/commitlog")).len();
+    let count_before = record_count(&broker);
+    for invisible_time in [6_000, 7_000] {
+        let mut pop = command(request::POP_MESSAGE, &[("consumerGroup", &"g"), ("topic", &"T"), ("queueId", &0)]);
+        pop.ext.set("maxMsgNums", 1);
+        pop.ext.set("invisibleTime", invisible_time);
+        broker.push_command(pop);
+    }
+    let counts = std::iter::repeat_with(|| {
+        broker.turn();
+        record_count(&broker) - count_before
+    });
+    assert_eq!(counts.take(10).find(|count| *count > 0), Some(2), "one turn must write both checkpoints");
+    lose_last_record(&mut broker);
+    assert_eq!(pop(&mut broker, "false"), ["T second"]);
 }

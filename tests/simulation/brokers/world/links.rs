@@ -378,6 +378,8 @@ impl World {
         for ReplicatedRange { leader, incarnation, at, end } in std::mem::take(&mut running.unverified_ranges) {
             if incarnation == self.members[leader].incarnations {
                 self.compare_logs(leader, member, at, end)?;
+            } else if self.compare_logs(leader, member, at, end).is_err() {
+                self.coverage.outdated_frames += 1;
             }
         }
         Ok(())

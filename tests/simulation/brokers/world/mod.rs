@@ -28,6 +28,7 @@ mod foreign_store;
 mod group;
 mod links;
 mod older_tables;
+mod regressions;
 mod retention;
 
 use std::collections::BTreeMap;
@@ -174,6 +175,8 @@ pub struct Coverage {
     pub promotions: u64,
     /// Replication frames that pre-online masters received from slaves.
     pub frames_fetched_by_master: u64,
+    /// Frames that arrived after their master had restarted and written other data at their offset.
+    pub outdated_frames: u64,
     /// Followers that were rejected by a broker that did not accept followers yet.
     pub followers_rejected: u64,
     /// Followers that had diverged and needed the operator.
@@ -206,6 +209,7 @@ impl Coverage {
         self.retention_runs += other.retention_runs;
         self.promotions += other.promotions;
         self.frames_fetched_by_master += other.frames_fetched_by_master;
+        self.outdated_frames += other.outdated_frames;
         self.followers_rejected += other.followers_rejected;
         self.divergences += other.divergences;
         self.disks_changed += other.disks_changed;
@@ -401,6 +405,10 @@ impl World {
         self.schedule_initial_events();
         let until = self.now + 3_000 + i64::try_from(self.fault_rng.below(12_000)).unwrap();
         self.run_until(until)?;
+        self.heal_and_check()
+    }
+
+    fn heal_and_check(&mut self) -> Result<(), String> {
         self.is_healing = true;
         self.schedule(0, SimEvent::Heal);
         self.run_until(self.now + HEAL_MILLIS)?;

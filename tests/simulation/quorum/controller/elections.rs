@@ -10,10 +10,13 @@
 //! - `inDoubt` means that it may have lost acknowledged data.
 //! - `unfit` means that its disk is full or stalled.
 
-use mqcontainer::protocol::codes::request::{CONTROLLER_ELECT_MASTER, UPDATE_CONTROLLER_CONFIG};
+use mqcontainer::protocol::codes::request::{
+    CONTROLLER_ALTER_SYNC_STATE_SET, CONTROLLER_ELECT_MASTER, CONTROLLER_GET_REPLICA_INFO, CONTROLLER_REGISTER_BROKER,
+    UPDATE_CONTROLLER_CONFIG,
+};
 use mqcontainer::protocol::codes::response::{CONTROLLER_ELECT_MASTER_FAILED, CONTROLLER_MASTER_NOT_AVAILABLE};
 
-use super::world::{TIMEOUT_MILLIS, World, command, numeric_field};
+use super::world::{Replica, TIMEOUT_MILLIS, World, command, numeric_field};
 
 /// Extra heartbeat fields of an mqcontainer broker. The Java broker sends none of them.
 pub const NATIVE_HEARTBEAT: &str = "life=1 knownEpoch=1 spentEpoch=0";
@@ -244,5 +247,42 @@ fn controller_downtime_does_not_cause_failover() {
         world.replica(1).unreachable_controllers.clear();
         world.advance(15_000);
         assert_eq!(world.groups()[0].master_epoch, 1);
+    }
+}
+
+#[test]
+fn slaves_find_a_master_whose_former_address_was_registered_last() {
+    let mut world = World::with_group(1, 1, &[NATIVE_HEARTBEAT; 2]);
+    assert_eq!(world.call_leader(CONTROLLER_REGISTER_BROKER, "brokerId=1 brokerAddress=replica1:2", "").code, 0);
+    world.advance(TIMEOUT_MILLIS);
+    assert_eq!(world.call_leader(CONTROLLER_GET_REPLICA_INFO, "", "").ext.get("masterAddress"), Some("replica1:1"));
+}
+
+/// Replica 2 is master in epoch 2 and never reports a confirmed offset. Its successor is restored to a log of epoch 1.
+#[test]
+fn an_election_waits_for_a_former_master_whose_log_has_a_later_epoch() {
+    for (log_epoch, expected_master) in [(1, Some(1)), (2, None)] {
+        let mut world = World::with_group(1, 1, &[NATIVE_HEARTBEAT; 2]);
+        world.block_heartbeats(1);
+        wait_until_elected(&mut world, 2);
+        world.replica(1).unreachable_controllers.clear();
+        for id in [1, 2] {
+            world.replica(id).heartbeat_fields =
+                format!("life=1 knownEpoch=2 spentEpoch=1 epoch={log_epoch} maxOffset=9");
+        }
+        world.advance(TIMEOUT_MILLIS);
+        world.block_heartbeats(2);
+        wait_until_elected(&mut world, 1);
+        let set = r#"{"syncStateSet":[1],"syncStateSetEpoch":4}"#;
+        let response = world.call_leader(CONTROLLER_ALTER_SYNC_STATE_SET, "masterBrokerId=1 masterEpoch=3", set);
+        assert_eq!(response.remark, None);
+
+        world.kill_replica(1);
+        world.run_until("the group has no master", |world| world.master().is_none());
+        let epoch = world.groups()[0].master_epoch;
+        let heartbeat_fields = format!("life=2 knownEpoch={epoch} spentEpoch=1 epoch=1 maxOffset=9 inDoubt=true");
+        *world.replica(1) = Replica { heartbeat_fields, ..Replica::default() };
+        world.advance(15_000);
+        assert_eq!(world.master(), expected_master, "the log of replica 2 ends in epoch {log_epoch}");
     }
 }

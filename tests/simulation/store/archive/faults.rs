@@ -35,7 +35,9 @@ impl World {
     }
 
     pub fn actions_during_request(&mut self) -> u64 {
-        if let Some(action) = self.scripted_action.take() {
+        if self.scripted_action_delay > 0 {
+            self.scripted_action_delay -= 1;
+        } else if let Some(action) = self.scripted_action.take() {
             action(self);
         }
         match self.rng.percent(self.scenario.slow_percent) {

@@ -23,7 +23,7 @@ pub struct StoreCopy {
 }
 
 /// Makes a store look as it does after `cp` or `mqcontainer restore`. The simulated disk has no inode numbers.
-fn mark_as_copied(disk: &SimDisk) {
+pub fn mark_as_copied(disk: &SimDisk) {
     let marker = path("owner/broker.json");
     let mut content: serde_json::Value = serde_json::from_slice(&disk.read(&marker).unwrap()).unwrap();
     content["lock"] = 1.into();

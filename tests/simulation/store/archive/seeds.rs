@@ -76,22 +76,3 @@ fn archive_seeds_of_stores() {
         coverage.assert_complete();
     }
 }
-
-#[test]
-fn archive_seeds_that_once_failed_pass() {
-    for (seed, situation) in [
-        (104, "a new leader deletes an upload of which it has left a part to its predecessor"),
-        (884, "a copy inherits an upload that the group excludes"),
-        (1_568, "a truncation reopens a file that a directory has archived"),
-        (1_750, "a queue expires at its reported max offset, and is rebuilt"),
-        (1_901, "a crash interrupts the last upload before the switch to a bucket"),
-        (70_038, "a peer loses its archive while a new replica copies it"),
-        (70_458, "the same, between two uploads"),
-        (70_410, "a replica with a diverged upload moves to a bucket and restarts"),
-        (70_418, "an audit is older than the move of an inherited upload"),
-        (70_428, "a new replica cannot confirm its id, and the bucket has many pages"),
-    ] {
-        println!("seed {seed}: {situation}");
-        run(seed, None, &Coverage::default());
-    }
-}

@@ -6,8 +6,10 @@ use mqcontainer::store::{ArchiveRole, TopicRetention};
 
 use super::coverage::Coverage;
 use super::healing::{CLEANING_INTERVAL_MILLIS, ForeignObjects};
+use super::mistakes::mark_as_copied;
 use super::network::{Damage, Outcome};
 use super::reads::Walk;
+use super::rules::{BUCKET, DIRECTORY, group};
 use super::world::{
     EXPIRING_DISK_USAGE, FILE_BYTES, FILE_RESERVED_MILLIS, LONG_RETENTION, Scenario, Simulation, StartedStep,
 };
@@ -39,6 +41,19 @@ fn pair_with_history(has_bucket: bool) -> Simulation {
     simulation.pass(CLEANING_INTERVAL_MILLIS);
     simulation.expire_files();
     simulation
+}
+
+/// Lets the leader archive its first file in its directory, and stops before it deletes that file.
+fn archive_first_file(simulation: &Simulation) {
+    simulation.world().now += FILE_RESERVED_MILLIS + 1;
+    while simulation.names("manifests").is_empty() {
+        let mut world = simulation.world();
+        let now = world.clocks();
+        world.members[LEADER].finish_jobs(now);
+        let Some(step) = world.advance_step(LEADER) else { continue };
+        drop(world);
+        simulation.run_step(step);
+    }
 }
 
 #[test]
@@ -125,17 +140,8 @@ fn a_directory_loses_a_diverged_upload_before_the_log_starts_anew() {
     let simulation = pair(false);
     simulation.world().set_retention("a", Some(LONG_RETENTION));
     fill_files(&simulation);
-    simulation.world().now += FILE_RESERVED_MILLIS + 1;
-    // The leader archives its first file, but has not deleted it when the failover comes.
+    archive_first_file(&simulation);
     let mut world = simulation.world();
-    let now = world.clocks();
-    while world.members[LEADER].archive_directory().list("manifests").unwrap().is_empty() {
-        world.members[LEADER].finish_jobs(now);
-        let Some(step) = world.advance_step(LEADER) else { continue };
-        drop(world);
-        simulation.run_step(step);
-        world = simulation.world();
-    }
     world.promote(FOLLOWER);
     (0..20).for_each(|_| world.send("a", 0, 1_400));
     world.flush_leader();
@@ -399,4 +405,141 @@ fn a_switch_to_a_bucket_leaves_nothing_of_an_interrupted_upload_in_the_directory
         assert_eq!(simulation.world().reader(LEADER, "a").walk(QueueId(0), Walk::Pull).unwrap().len(), 16);
     }
     assert!(interrupted_count > 0);
+}
+
+#[test]
+fn a_new_replica_awaits_the_history_if_its_peer_loses_the_archive_at_any_point_of_the_copy() {
+    // The delay is even before each request.
+    for delay in (0..).step_by(2) {
+        let simulation = pair_with_history(false);
+        let mut world = simulation.world();
+        world.wipe(FOLLOWER, false);
+        world.replicate(FOLLOWER);
+        world.scripted_action = Some(|world| world.start_without_archive_disk(LEADER));
+        world.scripted_action_delay = delay;
+        drop(world);
+        simulation.finish_work(FOLLOWER);
+        if simulation.world().scripted_action.is_some() {
+            assert!(delay > 0 && simulation.names("manifests").len() > 1);
+            assert_eq!(simulation.readable(FOLLOWER, "a"), Some(8));
+            break;
+        }
+        assert!(simulation.status(LEADER).is_missing);
+        let has_history = simulation.readable(FOLLOWER, "a") == Some(8);
+        assert!(has_history || simulation.status(FOLLOWER).is_incomplete, "with a delay of {delay}");
+    }
+}
+
+#[test]
+fn a_new_replica_that_cannot_confirm_its_id_does_not_list_a_large_bucket_without_a_pause() {
+    let simulation = group(Scenario { members: 2, ..BUCKET });
+    (0..5).for_each(|_| fill_files(&simulation));
+    simulation.world().replicate(FOLLOWER);
+    simulation.expire_files();
+    // One step lists 16 pages of three objects.
+    assert!(simulation.names("").len() > 16 * 3);
+    let mut world = simulation.world();
+    world.wipe(FOLLOWER, true);
+    world.replicate(FOLLOWER);
+    world.crash(LEADER, Crash::Process);
+    drop(world);
+    assert!(simulation.finish_work(FOLLOWER) <= 2);
+    assert!(simulation.status(FOLLOWER).is_incomplete);
+}
+
+/// Restarts the former leader, and lets it truncate its log and copy its successor's without a step of the archive.
+fn rejoin_former_leader(simulation: &Simulation) {
+    let mut world = simulation.world();
+    world.start(LEADER);
+    let now = world.clocks();
+    for _ in 0..3 {
+        world.replicate(LEADER);
+        world.members[LEADER].finish_jobs(now);
+    }
+    assert!(world.members[LEADER].has_lost_records && world.members[LEADER].has_matching_log());
+}
+
+#[test]
+fn a_diverged_upload_in_the_directory_stays_excluded_after_a_switch_to_a_bucket_and_a_restart() {
+    let simulation = group(Scenario { members: 2, ..DIRECTORY });
+    simulation.world().send("a", 0, 100);
+    simulation.pass(0);
+    fill_files(&simulation);
+    archive_first_file(&simulation);
+    let diverged = simulation.names("manifests").remove(0);
+    simulation.world().crash(LEADER, Crash::Process);
+    simulation.world().promote(FOLLOWER);
+    (0..20).for_each(|_| simulation.world().send("a", 0, 1_400));
+    rejoin_former_leader(&simulation);
+    let mut world = simulation.world();
+    world.uses_bucket = true;
+    for member in [LEADER, FOLLOWER] {
+        world.crash(member, Crash::Process);
+        world.start(member);
+    }
+    world.promote(FOLLOWER);
+    drop(world);
+    simulation.expire_files();
+    simulation.audit();
+    let mut world = simulation.world();
+    assert!(world.members[LEADER].archive_directory().get(&diverged, 0..1).is_ok());
+    world.restart_gracefully(LEADER);
+    world.check_all_reads();
+}
+
+#[test]
+fn an_inherited_upload_survives_the_audit_during_which_it_moves_to_the_bucket() {
+    let simulation = group(DIRECTORY);
+    fill_files(&simulation);
+    archive_first_file(&simulation);
+    let inherited = simulation.names("data");
+    simulation.restart_leader(|world| {
+        world.crash(LEADER, Crash::Process);
+        world.uses_bucket = true;
+        mark_as_copied(&world.members[LEADER].disk);
+        world.start(LEADER);
+        world.members[LEADER].disk.set_used_ratio(Some(0.5));
+    });
+    simulation.repeat(4, CLEANING_INTERVAL_MILLIS);
+    assert_eq!(simulation.world().members[LEADER].log_start, Some(PhysicalOffset(0)));
+    let state = simulation.names("state").remove(0);
+    let (new_id, _) = state["state/".len()..].split_once('-').unwrap();
+    assert!(!inherited[0].contains(new_id));
+    assert_eq!(simulation.names("data/00000000000000000000"), inherited);
+}
+
+#[test]
+fn a_directory_may_keep_the_upload_of_a_file_that_a_truncation_has_reopened() {
+    let simulation = group(Scenario { members: 2, ..DIRECTORY });
+    simulation.world().send("a", 0, 100);
+    simulation.pass(0);
+    simulation.close_file();
+    archive_first_file(&simulation);
+    let uploads = simulation.names("manifests");
+    simulation.world().crash(LEADER, Crash::Process);
+    simulation.world().promote(FOLLOWER);
+    rejoin_former_leader(&simulation);
+    simulation.audit();
+    assert_eq!(simulation.names("manifests"), uploads);
+    simulation.heal_and_check(&ForeignObjects::new());
+}
+
+#[test]
+fn an_upload_that_the_group_excludes_may_stay_for_a_copy_that_has_inherited_it() {
+    let simulation = group(Scenario { members: 2, ..BUCKET });
+    simulation.world().send("a", 0, 100);
+    simulation.repeat(2, CLEANING_INTERVAL_MILLIS);
+    fill_files(&simulation);
+    simulation.world().now += CLEANING_INTERVAL_MILLIS;
+    simulation.finish_work(LEADER);
+    let diverged = simulation.names("data");
+    let mut world = simulation.world();
+    world.start_copy(LEADER);
+    world.finish_work_of_copy();
+    world.promote(FOLLOWER);
+    (0..20).for_each(|_| world.send("a", 0, 1_400));
+    drop(world);
+    simulation.repeat(3, CLEANING_INTERVAL_MILLIS);
+    simulation.heal_and_check(&ForeignObjects::new());
+    assert!(simulation.names("data").iter().any(|name| diverged.contains(name)));
 }

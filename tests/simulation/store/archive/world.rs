@@ -90,6 +90,8 @@ pub struct World {
     pub outage_ends_at: i64,
     /// Runs once, during the next request of a step.
     pub scripted_action: Option<fn(&mut World)>,
+    /// How many starts and ends of requests pass before `scripted_action` runs.
+    pub scripted_action_delay: usize,
     /// A copy of a member's store that runs beside the group.
     pub copy: Option<StoreCopy>,
     pub coverage: Coverage,
@@ -128,6 +130,7 @@ impl Simulation {
                 actions_left: 0,
                 outage_ends_at: 0,
                 scripted_action: None,
+                scripted_action_delay: 0,
                 copy: None,
                 coverage: coverage.clone(),
                 rng,
