@@ -51,7 +51,7 @@ impl World {
     pub fn inject_backup(&mut self, broker: usize) {
         let backup = self.back_up(broker);
         self.brokers[broker].backups.extend(backup);
-        if self.rng.percent(30) {
+        if self.fault_rng.percent(30) {
             self.crash_process(broker, Crash::Process);
         }
     }
@@ -62,7 +62,7 @@ impl World {
             return self.inject_backup(broker);
         };
         self.record_coverage("replicas restored from a backup");
-        let is_site_down = self.rng.percent(50);
+        let is_site_down = self.fault_rng.percent(50);
         for process in (0..self.processes.len()).filter(|process| is_site_down || *process == broker) {
             if self.processes[process].is_up {
                 self.crash_process(process, Crash::Process);
@@ -86,7 +86,7 @@ impl World {
     fn recent_backup(&mut self, broker: usize) -> Option<Backup> {
         let id = self.running_broker(broker).replica().id()?;
         let backup = self.brokers[broker].backups.last().filter(|backup| backup.id == id).cloned()?;
-        self.rng.percent(40).then(|| {
+        self.fault_rng.percent(40).then(|| {
             self.record_coverage("replicas restored from a recent snapshot");
             self.oracle.allows_displacement = true;
             backup

@@ -157,7 +157,7 @@ impl World {
     }
 
     pub fn open_broker(&mut self, process: usize) {
-        let (now, seed) = (self.clock(process), self.rng.next());
+        let (now, seed) = (self.clock(process), self.io_rng.next());
         let port_offset = if self.scenario.changes_address { self.processes[process].incarnation } else { 0 };
         let broker = &mut self.brokers[process];
         let own_port = u16::try_from(10_000 + 1_000 * process as u64 + port_offset).unwrap();
@@ -179,7 +179,7 @@ impl World {
 
     pub fn push_broker_input(&mut self, broker: usize, input: Input) {
         self.running_broker(broker).inputs.push(input);
-        let delay_millis = self.random_below(self.scenario.max_turn_delay_millis);
+        let delay_millis = self.io_rng.below(self.scenario.max_turn_delay_millis).cast_signed();
         self.wake(broker, delay_millis);
     }
 
@@ -306,15 +306,15 @@ impl World {
 
     /// Simulates a job on the I/O pool. The power may fail during the job, most likely during a log truncation.
     fn run_disk_job(&mut self, broker: usize, work: impl FnOnce(&SimDisk) -> Input + 'static) {
-        let latency =
-            (self.brokers[broker].hangs_until - self.now).max(1) + self.random_below(self.scenario.max_write_millis);
+        let latency = (self.brokers[broker].hangs_until - self.now).max(1)
+            + self.io_rng.below(self.scenario.max_write_millis).cast_signed();
         let step = move |world: &mut World| {
             let (disk, is_truncating) =
                 (world.brokers[broker].disk.clone(), world.running_broker(broker).links.is_truncating());
             let is_crash_chosen =
-                world.is_fault_phase() && world.random_below(if is_truncating { 5 } else { 1_000 }) == 0;
+                world.is_fault_phase() && world.io_rng.between(0, if is_truncating { 5 } else { 1_000 }) == 0;
             if is_crash_chosen && world.may_crash_in_disk_jobs {
-                disk.crash_after_changes(world.rng.below(6), |disk| drop(work(disk)));
+                disk.crash_after_changes(world.io_rng.below(6), |disk| drop(work(disk)));
                 world.record_coverage(if is_truncating {
                     "crashes during log truncation"
                 } else {

@@ -51,7 +51,7 @@ impl World {
     }
 
     pub fn open_controller(&mut self, process: usize) {
-        let (now, seed) = (self.clock(process).steady, self.rng.next());
+        let (now, seed) = (self.clock(process).steady, self.io_rng.next());
         self.processes[process].address = address(process - self.brokers.len());
         let Controller { config, state_file, machine, inputs } = self.controller(process);
         *machine = Some(Machine::open(config.clone(), state_file.as_deref(), now, seed).unwrap());
@@ -122,7 +122,8 @@ impl World {
     /// Saves the Controller's state file after a delay. The process may crash before the file is written, or before it
     /// learns that the write has completed.
     fn save(&mut self, process: usize, content: Vec<u8>) {
-        let (process_ref, latency) = (self.process_ref(process), 1 + self.random_below(self.scenario.max_write_millis));
+        let (process_ref, latency) =
+            (self.process_ref(process), 1 + self.io_rng.below(self.scenario.max_write_millis).cast_signed());
         if self.bug != Some(Bug::ControllerSkipsSave) {
             self.schedule_for_process(
                 process_ref,

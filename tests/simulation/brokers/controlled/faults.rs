@@ -196,29 +196,29 @@ impl World {
             return;
         }
         let (fault, group) =
-            (pick(&mut self.rng, &self.scenario.faults), self.random_index(self.scenario.groups.len()));
-        let random_process = self.random_index(self.processes.len());
-        let victim = self.masters(group).pop().filter(|_| self.rng.percent(50)).unwrap_or(random_process);
+            (pick(&mut self.fault_rng, &self.scenario.faults), self.fault_rng.index(self.scenario.groups.len()));
+        let random_process = self.fault_rng.index(self.processes.len());
+        let victim = self.masters(group).pop().filter(|_| self.fault_rng.percent(50)).unwrap_or(random_process);
         if self.processes[victim].is_up {
             self.trace(|| format!("injecting {fault:?} into process {victim}"));
             self.inject_fault(fault, victim);
         }
         // Often inject the next fault while the system is still recovering from this one.
-        let max_pause = if self.rng.percent(30) { 150 } else { self.scenario.max_fault_interval_millis };
-        let pause = self.random_below(max_pause);
+        let max_pause = if self.fault_rng.percent(30) { 150 } else { self.scenario.max_fault_interval_millis };
+        let pause = self.fault_rng.below(max_pause).cast_signed();
         self.schedule(pause, World::inject_faults);
     }
 
     fn inject_fault(&mut self, fault: Fault, victim: usize) {
         let (all_processes, broker_count, duration) =
-            (0..self.processes.len(), self.brokers.len(), self.random_below(5_000));
+            (0..self.processes.len(), self.brokers.len(), self.fault_rng.between(0, 5_000));
         match fault {
             Fault::Kill => self.crash_process(victim, Crash::Process),
             Fault::PowerLoss | Fault::Blackout => {
                 let other_hosts_percent = if matches!(fault, Fault::Blackout) { 70 } else { 0 };
                 for process in all_processes {
                     if self.processes[process].host == self.processes[victim].host
-                        || self.rng.percent(other_hosts_percent)
+                        || self.fault_rng.percent(other_hosts_percent)
                     {
                         self.crash_process(process, Crash::Power);
                     }
@@ -233,7 +233,7 @@ impl World {
             }
             Fault::Disconnect => self.disconnect(victim),
             Fault::PartitionOneWay => {
-                let (other, outwards) = (self.random_index(all_processes.end), self.rng.percent(50));
+                let (other, outwards) = (self.fault_rng.index(all_processes.end), self.fault_rng.percent(50));
                 self.partition(victim, other..other + 1, (outwards, !outwards), duration);
             }
             Fault::Isolate => self.partition(victim, all_processes, (true, true), duration),
@@ -244,7 +244,7 @@ impl World {
             }
             // The remaining faults apply only to brokers.
             _ if victim >= broker_count => {}
-            Fault::DiskFails if self.rng.percent(50) => self.brokers[victim].disk.fail_writes(1),
+            Fault::DiskFails if self.fault_rng.percent(50) => self.brokers[victim].disk.fail_writes(1),
             Fault::DiskFails => self.brokers[victim].disk.fail_syncs(1),
             Fault::DiskHangs => self.brokers[victim].hangs_until = self.now + duration,
             Fault::GracefulShutdown => self.shut_down(victim),
@@ -252,7 +252,7 @@ impl World {
             Fault::Unreachable => {
                 self.record_coverage("brokers reachable in one direction only");
                 self.processes[victim].unreachable_until = self.now + 2 * duration;
-                if self.rng.percent(50) {
+                if self.fault_rng.percent(50) {
                     self.shut_down(victim);
                 }
             }
@@ -290,7 +290,7 @@ impl World {
     /// damage.
     fn elect_master_manually(&mut self, broker: usize) {
         if self.scenario.is_sync_flush && !self.scenario.has_spare_broker && self.reference.is_none() {
-            let id = BrokerId(1 + self.random_below(3));
+            let id = BrokerId(1 + self.fault_rng.between(0, 3));
             self.designate_master(broker, id, |world, response| {
                 if response.is_some_and(|response| response.code == 0) {
                     world.record_coverage("masters designated by an operator");
@@ -356,13 +356,13 @@ impl World {
         let ended = &mut self.processes[process];
         (ended.incarnation, ended.is_up, ended.is_powered_off) = (ended.incarnation + 1, false, crash == Crash::Power);
         (ended.suspended, ended.turn_at) = (None, None);
-        let max_delay = pick(&mut self.rng, &[100, 1_500, 4_000]);
+        let max_delay = pick(&mut self.fault_rng, &[100, 1_500, 4_000]);
         self.start_within(process, max_delay);
     }
 
     /// Schedules the start of a process after a random delay of up to about `millis` milliseconds.
     pub fn start_within(&mut self, process: usize, millis: u64) {
-        let pause = 10 + self.random_below(millis);
+        let pause = 10 + self.fault_rng.below(millis).cast_signed();
         self.schedule(pause, move |world| world.start(process));
     }
 

@@ -39,7 +39,7 @@ fn is_rolled_back(number: u64) -> bool {
 
 impl World {
     fn send_timer_or_transaction(&mut self, master: usize, expected: ExpectedMessages) {
-        let (number, due) = (self.next_id(), self.clock(master).wall.plus(self.random_below(5_000)));
+        let (number, due) = (self.next_id(), self.clock(master).wall.plus(self.load_rng.between(0, 5_000)));
         let kind_property =
             if is_timer(number) { format!("TIMER_DELIVER_MS\u{1}{due}") } else { "TRAN_MSG\u{1}true".to_owned() };
         let properties = format!("UNIQ_KEY\u{1}{number}\u{2}{kind_property}\u{2}");
@@ -51,7 +51,7 @@ impl World {
             let Some(stored) = SendResponse::decode(&response.ext).ok().filter(|_| response.code == 0) else { return };
             expected.borrow_mut().extend((!is_rolled_back(number)).then_some(number));
             // The producer ends most transactions itself, and leaves the rest to check-backs.
-            if !is_timer(number) && world.rng.percent(60) {
+            if !is_timer(number) && world.load_rng.percent(60) {
                 world.end_transaction(number, (stored.queue_offset, message_id::decode(stored.msg_id).unwrap().1));
             }
         };
@@ -60,7 +60,8 @@ impl World {
 
     /// Sends the producer's commit or rollback after a random delay, to the brokers that are master at that time.
     fn end_transaction(&mut self, number: u64, (offset, physical_offset): (QueueOffset, PhysicalOffset)) {
-        let (id, pause) = (number.to_string(), self.random_below(if self.is_fault_phase() { 1_000 } else { 10 }));
+        let (id, pause) =
+            (number.to_string(), self.load_rng.between(0, if self.is_fault_phase() { 1_000 } else { 10 }));
         let decision =
             if is_rolled_back(number) { sys_flag::TRANSACTION_ROLLBACK } else { sys_flag::TRANSACTION_COMMIT };
         let mut end_request = Command { code: request::END_TRANSACTION, ..Command::default() };
@@ -135,7 +136,7 @@ fn run(seed: u64) -> (usize, u64) {
             }
         }
         // After the faults, wait long enough for any duplicate delivery to show up.
-        let pause = if world.is_fault_phase() { world.random_below(150) } else { 6_000 };
+        let pause = if world.is_fault_phase() { world.load_rng.between(0, 150) } else { 6_000 };
         world.run_until(world.now + pause);
     }
     let master = world.masters(0)[0];

@@ -53,7 +53,7 @@ impl World {
                 let mut offsets = ConsumerOffsets::from_json(&response.body.to_bytes()).unwrap();
                 stale.iter().for_each(|highest| keep_stale_offsets(&mut offsets, highest));
                 let input = Input::Event(Event::MetadataFetched(FetchedTable::ConsumerOffsets(Box::new(offsets))));
-                let latency = world.random_below(300);
+                let latency = world.load_rng.between(0, 300);
                 world.schedule_for_process(
                     world.process_ref(slave),
                     latency,
@@ -73,12 +73,12 @@ fn run(number: u64, bug: Option<LiteBug>) -> Result<Clients, String> {
     let (mut clients, responses) = (Clients::new(seed, bug), Rc::new(RefCell::new(Vec::new())));
     let stale = (bug == Some(LiteBug::SkipReplay)).then(HighestOffsets::default);
     while world.now < RECOVERY_DEADLINE && (world.is_fault_phase() || !clients.is_done()) {
-        if world.is_fault_phase() && world.random_below(200) == 0 {
+        if world.is_fault_phase() && world.load_rng.between(0, 200) == 0 {
             // Set all wall clocks far enough forward that idle lite topics expire.
             world.wall_clock_offset += JUMP_MILLIS;
         }
         for master in world.masters(0) {
-            if world.rng.percent(1) {
+            if world.load_rng.percent(1) {
                 world.sync_offsets_to_slaves(master, stale.clone());
             }
             if !world.is_fault_phase() {
@@ -90,7 +90,7 @@ fn run(number: u64, bug: Option<LiteBug>) -> Result<Clients, String> {
                 move |_: &mut World, response| responses.borrow_mut().push((process_ref, purpose, response));
             world.request_broker(master, command, Box::new(on_response));
         }
-        let pause = world.random_below(25);
+        let pause = world.load_rng.between(0, 25);
         world.run_until(world.now + pause);
         for (process_ref, purpose, response) in responses.take() {
             clients.on_response(process_ref, purpose, &response)?;

@@ -96,7 +96,12 @@ struct World {
     archive: Option<GroupArchive>,
     /// The original log, in the runs of `damage.rs`.
     reference: Option<Reference>,
-    rng: SeededRng,
+    /// Chooses the scheduled faults and restarts. It is separate, so that an extra message or job does not shift them.
+    fault_rng: SeededRng,
+    /// Chooses the delays and failures of single messages, turns and disk jobs.
+    io_rng: SeededRng,
+    /// Chooses what the clients do.
+    load_rng: SeededRng,
     scenario: Scenario,
     bug: Option<Bug>,
     is_tracing: bool,
@@ -165,7 +170,9 @@ impl World {
         processes[brokers.len() - 1].is_held = scenario.has_spare_broker;
         let (event_queue, network, oracle, coverage) = Default::default();
         let mut world = World {
-            rng,
+            fault_rng: SeededRng::new(rng.next()),
+            io_rng: SeededRng::new(rng.next()),
+            load_rng: SeededRng::new(rng.next()),
             scenario,
             bug,
             is_tracing,
@@ -188,7 +195,7 @@ impl World {
         world.trace(|| format!("{:?}", world.scenario));
         for process in 0..world.processes.len() {
             // Occasionally start a process long after the others have begun writing.
-            let max_delay = if world.rng.percent(5) { 8_000 } else { 200 };
+            let max_delay = if world.fault_rng.percent(5) { 8_000 } else { 200 };
             world.start_within(process, max_delay);
         }
         world
@@ -280,14 +287,6 @@ impl World {
 
     fn is_fault_phase(&self) -> bool {
         self.now < FAULTS_UNTIL
-    }
-
-    fn random_below(&mut self, limit: u64) -> i64 {
-        self.rng.below(limit).cast_signed()
-    }
-
-    fn random_index(&mut self, count: usize) -> usize {
-        usize::try_from(self.rng.below(count as u64)).unwrap()
     }
 
     fn record_coverage(&mut self, name: &'static str) {

@@ -60,7 +60,7 @@ impl World {
         if let Some(held) = self.network.partitioned.get_mut(&(self.processes[from].host, self.processes[to.0].host)) {
             return held.push((from, to, step));
         }
-        let earliest = self.now + 1 + self.random_below(4);
+        let earliest = self.now + 1 + self.io_rng.between(0, 4);
         let last_arrival = self.network.last_arrival.entry((from, to.0)).or_default();
         *last_arrival = earliest.max(*last_arrival);
         let latency = *last_arrival - self.now;
@@ -75,10 +75,10 @@ impl World {
 
     /// Sends a message that may be lost or delayed during the fault phase, as when connections break and are reopened.
     fn send_unreliably(&mut self, from: usize, to: ProcessRef, step: Callback) {
-        if !self.is_fault_phase() || !self.rng.percent(self.scenario.lost_or_late_percent) {
+        if !self.is_fault_phase() || !self.io_rng.percent(self.scenario.lost_or_late_percent) {
             self.send_in_order(from, to, step);
-        } else if self.rng.percent(50) {
-            let delay_millis = self.random_below(2_500);
+        } else if self.io_rng.percent(50) {
+            let delay_millis = self.io_rng.between(0, 2_500);
             self.schedule(delay_millis, move |world| world.send_in_order(from, to, step));
         }
     }

@@ -127,13 +127,16 @@ impl World {
         for master in groups.flat_map(|group| self.masters(group)).collect::<Vec<_>>() {
             self.send_message(master);
         }
-        let pause = self.random_below(if self.is_fault_phase() { self.scenario.max_send_interval_millis } else { 300 });
+        let pause = self
+            .load_rng
+            .below(if self.is_fault_phase() { self.scenario.max_send_interval_millis } else { 300 })
+            .cast_signed();
         self.schedule(pause, World::produce);
     }
 
     pub fn send_message(&mut self, master: usize) {
-        let max_length = if self.rng.percent(10) { 2_000 } else { 100 };
-        let body = Bytes::from(format!("{}:{}", self.next_id(), "x".repeat(self.random_index(max_length))));
+        let max_length = if self.load_rng.percent(10) { 2_000 } else { 100 };
+        let body = Bytes::from(format!("{}:{}", self.next_id(), "x".repeat(self.load_rng.index(max_length))));
         let mut command = Command { code: request::SEND_MESSAGE_V2, body: body.clone().into(), ..Command::default() };
         let (producer_group, default_topic) = ("p", "TBW102");
         let properties = self.uses_light_queues.then(|| light_queues::properties(self.last_id));

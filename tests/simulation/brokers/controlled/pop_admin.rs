@@ -79,7 +79,7 @@ fn run_with(number: u64, client_for_seed: fn(u64) -> AdminClient) -> Result<Admi
     let mut all_up_since = 0;
     let responses = Rc::new(RefCell::new(Vec::new()));
     while world.now < RECOVERY_DEADLINE && (world.now < ADMIN_OPERATIONS_UNTIL || client.check_done().is_err()) {
-        let pause = 1 + world.random_below(20);
+        let pause = 1 + world.load_rng.between(0, 20);
         world.run_until(world.now + pause);
         if world.processes.iter().any(|process| !process.is_up) {
             all_up_since = world.now;
@@ -89,8 +89,8 @@ fn run_with(number: u64, client_for_seed: fn(u64) -> AdminClient) -> Result<Admi
         for (request, response, is_admin_operation) in responses.take() {
             let kills_master = !is_finishing
                 && world.now - all_up_since > SETTLED_MILLIS
-                && world.rng.percent(if is_admin_operation { 40 } else { 2 });
-            if world.processes[master].is_up && (is_admin_operation || kills_master || world.rng.percent(20)) {
+                && world.fault_rng.percent(if is_admin_operation { 40 } else { 2 });
+            if world.processes[master].is_up && (is_admin_operation || kills_master || world.load_rng.percent(20)) {
                 world.sync_metadata_to_slaves(master);
             }
             client.on_response(request, &response)?;

@@ -22,7 +22,7 @@ fn run(number: u64) -> Result<Consumers, String> {
     while world.now < RECOVERY_DEADLINE && (world.is_fault_phase() || consumers.check_done().is_err()) {
         for master in world.masters(0) {
             // Metadata is not replicated here, so keep sending: the sends create the topics on a new master.
-            let is_send = world.rng.percent(if world.is_fault_phase() { 20 } else { 2 });
+            let is_send = world.load_rng.percent(if world.is_fault_phase() { 20 } else { 2 });
             let (command, purpose) = if is_send {
                 consumers.send()
             } else {
@@ -35,7 +35,7 @@ fn run(number: u64) -> Result<Consumers, String> {
             };
             world.request_broker(master, command, Box::new(on_response));
         }
-        let pause = world.random_below(30);
+        let pause = world.load_rng.between(0, 30);
         world.run_until(world.now + pause);
         for (purpose, response, is_short) in responses.take() {
             world.trace(|| format!("{purpose:?} gets response {} {:?}", response.code, response.ext));
