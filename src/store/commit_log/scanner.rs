@@ -58,8 +58,10 @@ pub(crate) fn end_if_one_bit_is_flipped(
     if header.iter().all(|byte| *byte == 0) {
         return Ok(None);
     }
-    let lens = std::iter::once(stored_len).chain((0..u32::BITS).map(|bit| stored_len ^ (1 << bit)));
-    for len in lens.filter(|len| (RECORD_SIZE_MIN..=REPLACEMENT_BYTES_MAX).contains(len)) {
+    let mut lens: Vec<_> = (0..u32::BITS).map(|bit| stored_len ^ (1 << bit)).chain([stored_len]).collect();
+    lens.sort_unstable();
+    // The longest comes first, because a flip in the length of the properties can also explain a size that is too small.
+    for len in lens.into_iter().rev().filter(|len| (RECORD_SIZE_MIN..=REPLACEMENT_BYTES_MAX).contains(len)) {
         let bytes = read(log, position, end, len)?;
         // A write that was cut short ends in zeros.
         if bytes.len() < len || bytes.last() == Some(&0) {

@@ -228,9 +228,9 @@ pub fn delete_all_derived_files(world: &World) {
 
 /// No later record or checkpoint shows where the record ends, so it resembles a partly written one.
 #[test]
-fn flipped_bit_that_raises_the_size_of_the_last_record_is_repaired() {
+fn flipped_bit_in_the_size_of_the_last_record_is_repaired() {
     const SIZE: i64 = 212;
-    for bit in (0..32u8).filter(|bit| SIZE >> bit & 1 == 0) {
+    for bit in 0..32u8 {
         let mut world = World::new(5, FlushDiskType::Sync);
         world.append_one("t", 0, 100).unwrap();
         let last = world.append_one("t", 0, 100).unwrap();
