@@ -1,5 +1,5 @@
 //! Tests that every store written by an earlier release opens intact in this one.
-//! `tests/integration/store_compatibility/N` holds small stores of format version N:
+//! `tests/fixtures/stores/N` holds small stores of format version N:
 //!
 //! | directory | written by | since version |
 //! |---|---|---|
@@ -28,7 +28,7 @@
 //! To add a version, run this command with MinIO installed. `WRITER` names the binary that writes the stores (default: this build).
 //!
 //! ```text
-//! WRITE_STORES=tests/integration/store_compatibility/N cargo test --test integration this_release_writes
+//! WRITE_STORES=tests/fixtures/stores/N cargo test --test integration this_release_writes
 //! ```
 
 mod archives;
@@ -61,7 +61,7 @@ const HANDLES_FILE: &str = "handles.json";
 
 /// Returns the fixture directories of format version `first` and later.
 fn versions(first: u32) -> Vec<PathBuf> {
-    let fixtures_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/store_compatibility");
+    let fixtures_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/stores");
     let versions = (first..).map(|version| fixtures_dir.join(version.to_string()));
     let versions: Vec<PathBuf> = versions.take_while(|path| path.is_dir()).collect();
     assert!(!versions.is_empty(), "there are no stores of format version {first}");

@@ -1,5 +1,5 @@
-//! Tests over the frames in `golden/`, which were recorded from Java RocketMQ. Each file holds one frame, and the
-//! README there explains the file names.
+//! Tests over the frames in `tests/fixtures/frames`, which were recorded from Java RocketMQ. Each file holds one frame,
+//! and the README there explains the file names.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -25,7 +25,7 @@ pub(crate) struct GoldenFrame {
 
 /// Returns all recorded frames, sorted by name.
 pub(crate) fn all() -> Vec<GoldenFrame> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/wire_format/golden");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/frames");
     let mut frames: Vec<GoldenFrame> = std::fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().path())

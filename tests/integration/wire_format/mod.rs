@@ -1,4 +1,4 @@
-//! Tests of the wire format against frames recorded from unmodified Java RocketMQ (`golden/`), and of the decoders
+//! Tests of the wire format against frames recorded from unmodified Java RocketMQ, and of the decoders
 //! against malformed input.
 //!
 //! - `auto_switch`: recorded AutoSwitchHA replication frames are decoded, encoded again and compared.
