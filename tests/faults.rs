@@ -11,7 +11,11 @@ mod faults {
     pub mod crash;
     pub mod hostile;
     pub mod hosts;
+    pub mod idle_priority;
+    pub mod ipv6;
+    pub mod many_connections;
     pub mod moves;
+    pub mod queued_requests;
     pub mod shared_disk;
     pub mod site;
     pub mod soak;

@@ -1,4 +1,7 @@
 //! Integration tests: the servers, with real sockets and real files.
+//!
+//! No test here may be skipped. One that needs another server, a privilege or more than 1,024 open files belongs in the
+//! target `program` or `faults`.
 
 #![allow(clippy::disallowed_methods, reason = "tests use real files, sockets, clocks and processes")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic fails the test, in shared code too")]
@@ -7,9 +10,6 @@ mod support;
 
 mod integration {
     pub mod access;
-    pub mod archive;
-    pub mod bucket;
-    pub mod bucket_services;
     pub mod container;
     pub mod dledger;
     pub mod log_names;

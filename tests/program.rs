@@ -1,4 +1,5 @@
 //! Tests of what users run from a shell: the commands, Java's start scripts, the load generator and the examples.
+//! The tests of the archive and of load balancers are here too, because they need MinIO, nginx and HAProxy.
 
 #![allow(clippy::disallowed_methods, reason = "tests use real files, sockets, clocks and processes")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic fails the test, in shared code too")]
@@ -6,9 +7,11 @@
 mod support;
 
 mod program {
+    pub mod archive;
     pub mod commands;
     pub mod examples;
     pub mod java_commands;
+    pub mod load_balancers;
     pub mod load_generator;
     pub mod progress;
 }

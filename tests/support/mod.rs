@@ -6,6 +6,7 @@
 
 pub mod archive;
 pub mod child;
+pub mod clock;
 pub mod consumer;
 pub mod faulty_disk;
 pub mod grpc;
@@ -18,11 +19,14 @@ pub mod namespaces;
 pub mod pending_work;
 pub mod ports;
 pub mod process;
+pub mod proxy_cluster;
 pub mod raw_connection;
+pub mod remoting;
 pub mod rng;
 pub mod s3_mock;
 pub mod shell;
 pub mod store;
+pub mod store_fixtures;
 pub mod tls;
 
 use std::error::Error;
@@ -69,6 +73,17 @@ pub fn free_port() -> u16 {
 /// Returns the `[[broker]]` table of one broker.
 pub fn broker_table(name: &str, port: u16) -> String {
     format!("[[broker]]\nbrokerName = \"{name}\"\nlistenPort = {port}\n")
+}
+
+/// Returns the `[[broker]]` table of a slave. Its store directory includes the id, because brokers with the same name
+/// need separate directories.
+pub fn slave_table(name: &str, id: i64, port: u16, dir: &Path) -> String {
+    let store = dir.join(format!("{name}-{id}"));
+    format!(
+        "{}brokerRole = \"SLAVE\"\nbrokerId = {id}\nstorePathRootDir = \"{}\"\n",
+        broker_table(name, port),
+        store.display()
+    )
 }
 
 /// Returns the `[[broker]]` tables of a DLedger group, in the order of the member ids. `ports` are the client ports,
@@ -457,10 +472,22 @@ pub const NO_FAST_FAILURE: &str = "waitTimeMillsInSendQueue = \"1h\"\nosPageCach
 
 /// Reports that the calling test, or a part of it, cannot run on this machine. With `CI=true` the test fails instead.
 pub fn skip(reason: &str) {
+    assert_ne!(env!("CARGO_CRATE_NAME"), "integration", "move this test to a target that may skip: {reason}");
     assert!(std::env::var("CI").as_deref() != Ok("true"), "no test may be skipped with CI=true: {reason}");
     // The harness names a test's thread after the test.
     let thread = std::thread::current();
     let line = format!("SKIPPED {}: {reason}\n", thread.name().unwrap_or("a test"));
     // The harness captures `eprintln!` and discards the output of a test that passes, but it does not capture this.
     let _stderr_is_closed = std::io::stderr().write_all(line.as_bytes());
+}
+
+/// Raises the limit on open files, and returns whether it is at least `needed`. If not, reports a skip.
+pub fn has_open_files(needed: u64) -> bool {
+    mqcontainer::env::raise_file_limit();
+    let is_enough =
+        rustix::process::getrlimit(rustix::process::Resource::Nofile).current.is_none_or(|limit| limit >= needed);
+    if !is_enough {
+        skip(&format!("needs {needed} open files; raise ulimit -Hn"));
+    }
+    is_enough
 }

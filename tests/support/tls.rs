@@ -1,15 +1,19 @@
-//! A self-signed certificate for a Proxy under test, and a TLS client that trusts only that certificate.
+//! A self-signed certificate for a Proxy under test, and TLS clients.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use mqcontainer::protocol::codes::request;
+use mqcontainer::remoting::{Limits, TlsClient, TlsClientOptions, Transport};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+
+use super::TestClient;
 
 /// The host name for which the certificate is issued.
 const NAME: &str = "proxy.test";
@@ -44,4 +48,15 @@ impl TestCertificate {
 fn pem(label: &str, der: &[u8]) -> String {
     let base64 = BASE64_STANDARD.encode(der);
     format!("-----BEGIN {label}-----\n{base64}\n-----END {label}-----\n")
+}
+
+/// Returns a client that uses TLS with `options`, or plaintext without them.
+pub fn test_client(options: Option<&TlsClientOptions>) -> TestClient {
+    TestClient::over(&Transport::with_tls(Limits::default(), options.map(|options| TlsClient::new(options).unwrap())))
+}
+
+/// Returns whether a new connection to the remoting port at `address` gets a response.
+pub async fn responds(address: &str, options: Option<&TlsClientOptions>) -> bool {
+    let query = mqcontainer::protocol::command::Command { code: request::GET_BROKER_CONFIG, ..Default::default() };
+    test_client(options).call_any_code(address, query).await.is_ok()
 }

@@ -150,67 +150,13 @@ fn parse_times(schedstat: &str, stat: &str) -> Option<ThreadTimes> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-
     use rustix::process::{Resource, getrlimit};
-    use rustix::thread::{CapabilitySet, CpuSet};
+    use rustix::thread::CapabilitySet;
 
-    use super::super::{TaskKind, Tasks, let_others_run};
     use super::*;
 
     fn has_idle_priority() -> bool {
         thread_priority::thread_schedule_policy().unwrap() == ThreadSchedulePolicy::Normal(Policy::Idle)
-    }
-
-    fn skip(reason: &str) {
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "no test may be skipped with CI=true: {reason}");
-        io::Write::write_all(&mut io::stderr(), format!("SKIPPED: {reason}\n").as_bytes()).unwrap();
-    }
-
-    fn spin(duration: Duration) {
-        let start = Instant::now();
-        while start.elapsed() < duration {}
-    }
-
-    /// Keeps the calling broker saturated until its thread has the idle priority, or no longer has it.
-    async fn work_until(priority: Priority) {
-        loop {
-            spin(Duration::from_micros(500));
-            let has_moved = std::thread::current().name() == Some("saturated");
-            if has_moved && has_idle_priority() == (priority == Priority::Idle) {
-                return;
-            }
-            let_others_run().await;
-        }
-    }
-
-    #[tokio::test]
-    async fn a_saturated_broker_gives_way_until_another_program_takes_its_core() {
-        if let Err(error) = std::thread::spawn(try_both_priorities).join().unwrap() {
-            return skip(&format!("a thread cannot return from the idle priority: {error}"));
-        }
-        // The threads that this one starts inherit its core.
-        let mut core = CpuSet::new();
-        core.set(rustix::thread::sched_getcpu());
-        rustix::thread::sched_setaffinity(None, &core).unwrap();
-        let tasks = Tasks::new().with_saturated_runtime(1);
-        let [broker, _neighbor] = [1, 1].map(|weight| tasks.with_cpu_share(weight));
-        let (start_rival, rival_may_start) = std::sync::mpsc::channel();
-        let is_done = Arc::new(AtomicBool::new(false));
-        let may_end = Arc::clone(&is_done);
-        let rival = std::thread::spawn(move || {
-            rival_may_start.recv().unwrap();
-            while !may_end.load(Relaxed) {}
-        });
-        let actor = broker.spawn(TaskKind::BrokerActor, &Arc::from("test"), async move {
-            work_until(Priority::Idle).await;
-            start_rival.send(()).unwrap();
-            work_until(Priority::Normal).await;
-        });
-        actor.await.unwrap().unwrap();
-        assert!(!has_idle_priority());
-        is_done.store(true, Relaxed);
-        rival.join().unwrap();
     }
 
     #[test]

@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::hostile::program::Program;
-use crate::support::{DEADLINE, TestClient, TestResult, skip};
+use crate::support::{DEADLINE, TestClient, TestResult, has_open_files, skip};
 
 /// Number of connections that start a frame and never finish it.
 const PARTIAL_FRAMES: usize = 200;
@@ -156,15 +156,8 @@ pub async fn drip_frame(program: &Program) -> TestResult<()> {
 
 /// Opens connections that send nothing. If the file descriptor limit is too low, reports a skip and returns `None`.
 pub async fn idle_connections(program: &Program) -> TestResult<Option<Vec<TcpStream>>> {
-    let needed = IDLE_CONNECTIONS as u64 + OTHER_DESCRIPTORS;
-    let mut limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
-    if limit.maximum.is_some_and(|hard| hard < needed) {
-        skip(&format!("{IDLE_CONNECTIONS} idle connections need {needed} files, ulimit -Hn is {:?}", limit.maximum));
+    if !has_open_files(IDLE_CONNECTIONS as u64 + OTHER_DESCRIPTORS) {
         return Ok(None);
-    }
-    if limit.current.is_some_and(|soft| soft < needed) {
-        limit.current = Some(needed);
-        rustix::process::setrlimit(rustix::process::Resource::Nofile, limit)?;
     }
     let addresses = [
         &program.default_broker,

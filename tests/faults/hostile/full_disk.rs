@@ -10,9 +10,10 @@ use mqcontainer::protocol::ids::QueueOffset;
 use crate::disk;
 use crate::hostile::log_output::flood_log;
 use crate::hostile::setup::SmallContainer;
+use crate::support::child::Child;
 use crate::support::namespaces;
 use crate::support::process::Process;
-use crate::support::{NO_FAST_FAILURE, TestClient, TestResult, get, until};
+use crate::support::{NO_FAST_FAILURE, TestClient, TestResult, broker_table, free_port, get, until};
 
 const TOPIC: &str = "T";
 /// Number of messages that the consumer reads repeatedly, which is as many as fit into one pull response.
@@ -132,4 +133,30 @@ async fn keep_reading(broker: &str, oldest: &[String], pull_count: &Cell<usize>)
         }
         pull_count.set(pull_count.get() + usize::from(!read.is_empty()));
     }
+}
+
+#[test]
+fn the_banner_names_the_key_that_lets_sends_through() -> TestResult<()> {
+    namespaces::run_isolated(std::thread::current().name().ok_or("the test has no name")?, || {
+        let dir = tempfile::tempdir()?;
+        let disk = dir.path().display();
+        namespaces::run_script(&format!(
+            "ip link set lo up; mount -t tmpfs -o size=100m disk {disk}; fallocate -l 96m {disk}/other"
+        ))?;
+        for (level, is_refused) in [(90, true), (99, false)] {
+            let port = free_port();
+            let keys = format!(
+                "{NO_FAST_FAILURE}diskSpaceWarningLevelRatio = {level}\nstorePathRootDir = \"{disk}/${{brokerName}}\"\n"
+            );
+            let mut child =
+                Child::start_with(&(broker_table("a", port) + &keys + &broker_table("b", free_port()) + &keys))?;
+            let banner = child.wait_until_ready()?;
+            let advice = "% full; free some space, or raise diskSpaceWarningLevelRatio";
+            assert_eq!(banner.matches(advice).count(), usize::from(is_refused), "{banner}");
+            let send = async { TestClient::new().send(&format!("127.0.0.1:{port}"), "t", "m").await };
+            assert_eq!(tokio::runtime::Runtime::new()?.block_on(send).is_err(), is_refused);
+            child.stop()?;
+        }
+        namespaces::run_script(&format!("umount {disk}"))
+    })
 }

@@ -18,7 +18,8 @@ use crate::support::namespaces::{run_isolated, run_script};
 use crate::support::process::Process;
 use crate::support::raw_connection::RawConnection;
 use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestResult, broker_table, create_topic_command, pull_command, send_command, skip,
+    NO_FAST_FAILURE, TestClient, TestResult, broker_table, create_topic_command, has_open_files, pull_command,
+    send_command, skip,
 };
 
 const BROKERS: [&str; 2] = ["127.0.0.1:10911", "127.0.0.1:10921"];
@@ -68,13 +69,10 @@ async fn hold_polls(broker: &str) -> TestResult<RawConnection> {
 fn mixed_overload_stays_within_the_limit() -> TestResult<()> {
     const LIMIT: usize = 256 << 20;
     const UNFINISHED_FRAMES: usize = 4_500;
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    if maximum.is_some_and(|files| files < 2 * UNFINISHED_FRAMES as u64) {
-        skip("ulimit -Hn is too low for thousands of connections");
+    if !has_open_files(2 * UNFINISHED_FRAMES as u64) {
         return Ok(());
     }
     run_isolated("faults::hosts::memory_limit::mixed_overload_stays_within_the_limit", || {
-        setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?;
         let dir = tempfile::tempdir()?;
         let process = start(dir.path(), LIMIT)?;
         tokio::runtime::Runtime::new()?.block_on(async {

@@ -109,14 +109,3 @@ impl Certificates {
         options
     }
 }
-
-/// Returns a client that uses TLS with `options`, or plaintext without them.
-pub fn test_client(options: Option<&TlsClientOptions>) -> TestClient {
-    TestClient::over(&Transport::with_tls(Limits::default(), options.map(|options| TlsClient::new(options).unwrap())))
-}
-
-/// Returns whether a new connection to the remoting port at `address` gets a response.
-pub async fn responds(address: &str, options: Option<&TlsClientOptions>) -> bool {
-    let query = mqcontainer::protocol::command::Command { code: request::GET_BROKER_CONFIG, ..Default::default() };
-    test_client(options).call_any_code(address, query).await.is_ok()
-}

@@ -6,8 +6,7 @@ use mqcontainer::protocol::codes::response;
 
 use super::acl_v1::settings;
 use super::setup::{ACL_V2, AccessFixture, User};
-use crate::container::slaves::slave_table;
-use crate::support::{TestResult, create_topic_command, free_port};
+use crate::support::{TestResult, create_topic_command, free_port, slave_table};
 
 /// The slave has no access control, so only the master can refuse. It replicates with the container's credentials.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -10,9 +10,9 @@ use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::remoting::TlsClientOptions;
 use tempfile::TempDir;
 
-use super::certificates::{responds, test_client};
 use super::secure_command::{merge, run};
 use super::user_admin::{UserAdmin, create_user, grant};
+use crate::support::tls::{responds, test_client};
 use crate::support::{
     NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command,
     free_port, send_command, until,

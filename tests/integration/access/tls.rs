@@ -12,14 +12,11 @@ use mqcontainer::remoting::TlsClientOptions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
-use super::certificates::{Certificates, P256, RSA, responds, test_client};
-use crate::support::tls::TestCertificate;
+use super::certificates::{Certificates, P256, RSA};
+use crate::support::tls::{TestCertificate, responds, test_client};
 use crate::support::{
     DEADLINE, NO_FAST_FAILURE, TestContainer, TestResult, broker_table, configuration, free_port, until,
 };
-
-/// The start of a ClientHello whose remainder never arrives.
-const PARTIAL_HELLO: &[u8] = b"\x16\x03\x01\x02\x00\x01";
 
 fn loopback_address(port: u16) -> String {
     format!("127.0.0.1:{port}")
@@ -254,34 +251,6 @@ fn check_names_the_cause_and_the_remedy_for_unusable_files() -> TestResult<()> {
         assert!(error.contains(expected) && !error.contains("guessed"), "{error}");
     }
     assert_eq!(check_errors(&files, "ciphers = \"TLS_RSA_WITH_RC4_128_SHA, ECDHE-ECDSA-AES128-GCM-SHA256\""), None);
-    Ok(())
-}
-
-#[tokio::test]
-async fn stalled_handshakes_are_evicted_and_delay_neither_clients_nor_the_shutdown() -> TestResult<()> {
-    const HANDSHAKES_MAX: usize = 1024;
-    mqcontainer::env::raise_file_limit();
-    let running = TestContainer::start("").await?;
-    let (options, mut stalled) = (TlsClientOptions::default(), Vec::new());
-    let established = test_client(Some(&options));
-    established.call_any_code(&running.namesrv, Default::default()).await?;
-    for _ in 0..HANDSHAKES_MAX + 50 {
-        let socket = TcpSocket::new_v4()?;
-        socket.bind("127.0.0.2:0".parse()?)?;
-        let mut socket = socket.connect(running.namesrv.parse()?).await?;
-        socket.write_all(PARTIAL_HELLO).await?;
-        stalled.push(socket);
-    }
-    let aborted_handshakes = || async {
-        let count =
-            async |outcome| metric(&running, &format!("mqcontainer_tls_handshakes_total{{outcome=\"{outcome}\"")).await;
-        count("evicted").await.unwrap() + count("timeout").await.unwrap()
-    };
-    until("the excess is closed", || async { aborted_handshakes().await >= 50.0 }).await;
-    assert!(responds(&running.namesrv, Some(&options)).await && responds(&running.namesrv, None).await);
-    established.call_any_code(&running.namesrv, Default::default()).await?;
-    assert_eq!(tokio::time::timeout(DEADLINE, stalled[0].read(&mut [0])).await?.unwrap_or(0), 0);
-    tokio::time::timeout(DEADLINE, running.stop()).await?;
     Ok(())
 }
 

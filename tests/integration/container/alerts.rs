@@ -10,12 +10,13 @@ use mqcontainer::env::Env;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 
-use crate::container::clock::SkippingClock;
 use crate::container::promql::ScrapeHistory;
-use crate::container::slaves::slave_table;
+use crate::support::clock::SkippingClock;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::shell::Shell;
-use crate::support::{DEADLINE, TestClient, TestContainer, TestResult, broker_table, free_port, java_conf};
+use crate::support::{
+    DEADLINE, TestClient, TestContainer, TestResult, broker_table, free_port, java_conf, slave_table,
+};
 
 /// A stand-in for a Prometheus server that scrapes one container.
 pub(super) struct AlertWatcher<'a> {

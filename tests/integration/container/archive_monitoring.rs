@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::alerts::AlertWatcher;
 use super::status_api::{api, until_value};
 use crate::support::consumer::Consumer;
-use crate::support::minio::Minio;
+use crate::support::s3_mock::{S3Mock, error};
 use crate::support::shell::Shell;
 use crate::support::{
     NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port, pull_command, until,
@@ -163,16 +163,16 @@ async fn missing_and_unknown_objects_are_reported_until_they_are_repaired() -> T
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outage_of_the_bucket_is_reported_and_does_not_hide_the_lag() -> TestResult<()> {
-    let Some(mut minio) = Minio::start()? else { return Ok(()) };
+    let bucket = S3Mock::start();
     let port = free_port();
     let broker = format!("127.0.0.1:{port}");
-    let running = TestContainer::start(&(eager_broker(port) + &minio.toml())).await?;
+    let running = TestContainer::start(&(eager_broker(port) + &bucket.toml())).await?;
     let shell = Shell::new(&running.namesrv);
     let mut watcher = AlertWatcher::new(&running);
     fill_archive(&running, &shell, &broker).await?;
     Consumer::new(&broker, "g").commit("t", 0).await;
 
-    minio.kill()?;
+    bucket.refuse(|_| Some(error(503, "ServiceUnavailable")));
     let pulled = TestClient::new().call_any_code(&broker, pull_command("t", QueueOffset(0))).await?;
     assert_eq!(pulled.code, response::SYSTEM_BUSY, "{:?}", pulled.remark);
     watcher.until_alert("ArchiveFailing", true, "node_id=\"a\"").await?;
@@ -181,7 +181,7 @@ async fn an_outage_of_the_bucket_is_reported_and_does_not_hide_the_lag() -> Test
     assert!(shell.json("topic show t")["oldest_stored_at"].is_i64());
     assert!(sample(&running, "errors_total", "").await > Some(0.0));
 
-    minio.restart()?;
+    bucket.refuse(|_| None);
     watcher.until_alert("ArchiveFailing", false, "node_id=\"a\"").await?;
     shell.ok("status --wait 60s");
     running.stop().await;

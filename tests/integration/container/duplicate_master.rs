@@ -11,7 +11,7 @@ use mqcontainer::env::{Clock, Env, SystemClock};
 use mqcontainer::protocol::ids::QueueOffset;
 use tempfile::TempDir;
 
-use crate::container::clock::SkippingClock;
+use crate::support::clock::SkippingClock;
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, configuration, free_port, until};
 
 /// Starts a container with broker `a` on `port`. The broker registers with another container's NameServer.

@@ -6,8 +6,7 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;
 use tempfile::TempDir;
 
-use crate::container::slaves::slave_table;
-use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, until};
+use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, slave_table, until};
 
 /// Configures small commit log files that expire immediately.
 const EXPIRE_AT_ONCE: &str =

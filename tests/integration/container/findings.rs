@@ -16,12 +16,13 @@ use serde_json::{Value, json};
 
 use super::alerts::AlertWatcher;
 use super::controller_mode::{LONG_HEARTBEAT_TIMEOUT, controller_table, replica_table, start};
-use super::slaves::slave_table;
 use super::status_api::until_value;
 use crate::support::child::Child;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::shell::Shell;
-use crate::support::{NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port, until};
+use crate::support::{
+    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port, slave_table, until,
+};
 
 const FAILED: i32 = 2;
 const INCOMPLETE: i32 = 4;

@@ -5,9 +5,9 @@ use mqcontainer::protocol::command::Command;
 use serde_json::{Value, json};
 
 use super::controller_mode::group_tables;
-use super::slaves::slave_table;
 use crate::support::{
-    TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, member_tables, until,
+    TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, member_tables, slave_table,
+    until,
 };
 
 fn create_batch_topic(topic: &str) -> Command {

@@ -8,10 +8,8 @@ use mqcontainer::protocol::codes::response;
 use tempfile::TempDir;
 
 use super::controller_mode::group_tables;
-use crate::support::child::Child;
 use crate::support::consumer::Consumer;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
-use crate::support::namespaces::{run_isolated, run_script};
 use crate::support::pending_work::{commit_offset, committed_offset, open_transaction};
 use crate::support::{
     NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port,
@@ -122,30 +120,4 @@ async fn a_new_dledger_group_elects_a_leader() -> TestResult<()> {
     assert!(running.container.brokers().iter().all(|broker| broker.restarts == 0));
     running.stop().await;
     Ok(())
-}
-
-#[test]
-fn the_banner_names_the_key_that_lets_sends_through() -> TestResult<()> {
-    run_isolated(std::thread::current().name().ok_or("the test has no name")?, || {
-        let dir = tempfile::tempdir()?;
-        let disk = dir.path().display();
-        run_script(&format!(
-            "ip link set lo up; mount -t tmpfs -o size=100m disk {disk}; fallocate -l 96m {disk}/other"
-        ))?;
-        for (level, is_refused) in [(90, true), (99, false)] {
-            let port = free_port();
-            let keys = format!(
-                "{NO_FAST_FAILURE}diskSpaceWarningLevelRatio = {level}\nstorePathRootDir = \"{disk}/${{brokerName}}\"\n"
-            );
-            let mut child =
-                Child::start_with(&(broker_table("a", port) + &keys + &broker_table("b", free_port()) + &keys))?;
-            let banner = child.wait_until_ready()?;
-            let advice = "% full; free some space, or raise diskSpaceWarningLevelRatio";
-            assert_eq!(banner.matches(advice).count(), usize::from(is_refused), "{banner}");
-            let send = async { TestClient::new().send(&format!("127.0.0.1:{port}"), "t", "m").await };
-            assert_eq!(tokio::runtime::Runtime::new()?.block_on(send).is_err(), is_refused);
-            child.stop()?;
-        }
-        run_script(&format!("umount {disk}"))
-    })
 }

@@ -8,11 +8,11 @@ use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;
 
-use crate::container::slaves::{slave_table, until_metadata_synced};
+use crate::container::slaves::until_metadata_synced;
 use crate::support::raw_connection::RawConnection;
 use crate::support::{
     NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command,
-    free_port, pull_command, send_command, until,
+    free_port, pull_command, send_command, slave_table, until,
 };
 
 /// A number of long polls that exceeds a connection's limit on in-flight requests, which does not apply to long polls.

@@ -14,10 +14,10 @@ use mqcontainer::protocol::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::container::slaves::{slave_table, until_metadata_synced};
+use crate::container::slaves::until_metadata_synced;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{
-    TestClient, TestContainer, TestResult, broker_table, free_port, member_tables, send_command, until,
+    TestClient, TestContainer, TestResult, broker_table, free_port, member_tables, send_command, slave_table, until,
 };
 
 /// Returns the values of all series of the metric `name` whose label text contains `labels`.

@@ -10,10 +10,9 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::pop::{PopRequest, init_mode};
 
 use crate::container::controller_mode::{self, group_tables};
-use crate::container::slaves::slave_table;
 use crate::support::shell::Shell;
 use crate::support::{
-    TestClient, TestContainer, TestResult, broker_table, free_port, member_tables, send_command, until,
+    TestClient, TestContainer, TestResult, broker_table, free_port, member_tables, send_command, slave_table, until,
 };
 
 const FILE_BYTES: u64 = 65_536;

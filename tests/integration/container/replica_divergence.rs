@@ -13,8 +13,10 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;
 
 use crate::container::fleet::{commit_offset, query_offset};
-use crate::container::slaves::{slave_table, until_metadata_synced};
-use crate::support::{TestClient, TestContainer, TestResult, broker_table, configuration, free_port, java_conf, until};
+use crate::container::slaves::until_metadata_synced;
+use crate::support::{
+    TestClient, TestContainer, TestResult, broker_table, configuration, free_port, java_conf, slave_table, until,
+};
 
 /// A master and its slave in one container. The master can be removed and added again.
 struct ColocatedPair {

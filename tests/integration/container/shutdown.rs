@@ -7,8 +7,8 @@ use std::time::Duration;
 use mqcontainer::container::State;
 use mqcontainer::env::Env;
 
-use crate::container::clock::SkippingClock;
 use crate::support::child::Child;
+use crate::support::clock::SkippingClock;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::ports::occupy;
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, until};

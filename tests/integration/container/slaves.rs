@@ -12,19 +12,8 @@ use mqcontainer::protocol::record::{BodyCrc, records};
 use serde_json::Value;
 
 use crate::support::{
-    TestClient, TestContainer, TestResult, broker_table, configuration, free_port, pull_command, until,
+    TestClient, TestContainer, TestResult, broker_table, configuration, free_port, pull_command, slave_table, until,
 };
-
-/// Returns the `[[broker]]` table of a slave. Its store directory includes the id, because brokers with the same name
-/// need separate directories.
-pub fn slave_table(name: &str, id: i64, port: u16, dir: &Path) -> String {
-    let store = dir.join(format!("{name}-{id}"));
-    format!(
-        "{}brokerRole = \"SLAVE\"\nbrokerId = {id}\nstorePathRootDir = \"{}\"\n",
-        broker_table(name, port),
-        store.display()
-    )
-}
 
 /// Returns one field of the `/brokers` entry of the broker with the given id.
 async fn broker_field(running: &TestContainer, id: i64, field: &str) -> TestResult<Value> {

@@ -187,32 +187,3 @@ async fn a_query_creates_an_unknown_group_if_automatic_creation_is_allowed() -> 
     }
     Ok(())
 }
-
-#[tokio::test]
-async fn an_ipv4_client_is_stored_with_an_ipv4_born_host() -> TestResult<()> {
-    if std::net::TcpListener::bind("[::ffff:127.0.0.1]:0").is_err() {
-        skip("this machine has no IPv6 sockets");
-        return Ok(());
-    }
-    // This makes the broker listen on an IPv6 socket that only local IPv4 clients can reach.
-    let (dir, [admin, namesrv, port]) = (tempfile::tempdir()?, [(); 3].map(|()| free_port()));
-    let text = configuration(dir.path(), admin, namesrv, &broker_table("a", port));
-    let text = text.replace("bindAddress = \"127.0.0.1", "bindAddress = \"::ffff:127.0.0.1");
-    let running = TestContainer::from_text(dir, &text, (admin, namesrv), |env| env).await?;
-    running.container.ready().await?;
-    let (peer, broker) = (TestClient::new(), format!("127.0.0.1:{port}"));
-    let send = frame::encode_to_bytes(&send_command("t", None, "body".into()));
-    let (mut direct, mut balanced) = (TcpStream::connect(&broker).await?, TcpStream::connect(&broker).await?);
-    exchange(&mut direct, &send).await?;
-    balanced.write_all(b"PROXY TCP6 ::ffff:192.0.2.1 ::1 4000 10911\r\n").await?;
-    exchange(&mut balanced, &send).await?;
-    peer.pull_all(&broker, "t", 2).await?;
-    for (expected, offset) in
-        [direct.local_addr()?, SocketAddr::from((Ipv4Addr::new(192, 0, 2, 1), 4000))].into_iter().zip(0..)
-    {
-        let pulled = peer.call(&broker, pull_command("t", QueueOffset(offset))).await?.body.to_bytes();
-        assert_eq!(RecordView::parse(&pulled, BodyCrc::Check)?.born_host, expected);
-    }
-    running.stop().await;
-    Ok(())
-}

@@ -16,7 +16,7 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::requests::Port;
 use mqcontainer::remoting::{CloseReason, Limits, Service};
 
-use crate::remoting::harness::*;
+use crate::support::remoting::*;
 
 #[tokio::test]
 async fn requests_in_flight_pause_reading() {
@@ -325,30 +325,4 @@ async fn large_sends_to_a_stalled_broker_are_refused() {
     let (server, admission, _response_codes) = start_large_sends(Duration::from_millis(20)).await;
     until("each send is held or refused", || server.service.held() + admission.refused(Lane::Send) == 10).await;
     assert!(admission.refused(Lane::Send) >= 4, "at most three sends with a reservation and three without are held");
-}
-
-/// The received parts of many incomplete small frames and one large frame together exceed the limit for partial frames.
-#[tokio::test]
-async fn many_incomplete_small_frames_do_not_block_a_large_frame() {
-    const PEERS: usize = 400;
-    const LIMIT: usize = 32 << 20;
-    let server = Server::start(Limits { partial_bytes: LIMIT, slow_frame: DEADLINE, ..Limits::default() });
-    let frame = encode_frames(&[Command { body: vec![0; 60_000].into(), ..oneway(ECHO, 0) }]);
-    let (start, end) = frame.split_at(59_000);
-    let mut peers = Vec::new();
-    for _ in 0..PEERS {
-        let mut peer = server.peer().await;
-        peer.send_bytes(start).await;
-        peers.push(peer);
-    }
-    until("the frames are being received", || server.transport.partial_bytes() >= PEERS * 59_000).await;
-    // This frame fits only because the incomplete small frames count against a separate budget.
-    let mut large = server.peer().await;
-    large.send(&Command { body: vec![0; 15 << 20].into(), ..oneway(ECHO, 0) }).await;
-    until("the large frame has arrived", || server.service.oneways.load(Ordering::SeqCst) == 1).await;
-    for peer in &mut peers {
-        peer.send_bytes(end).await;
-    }
-    until("all frames have arrived", || server.service.oneways.load(Ordering::SeqCst) == PEERS + 1).await;
-    until("their memory is released", || server.transport.partial_bytes() == 0).await;
 }

@@ -9,7 +9,7 @@ use mqcontainer::protocol::codes::request::{GET_CONSUMER_RUNNING_INFO, NOTIFY_CO
 use mqcontainer::protocol::command::{Command, FLAG_ONEWAY, FLAG_RESPONSE};
 use mqcontainer::remoting::{CallError, Client, CloseReason, Connection, Limits, PushError, Service, Transport};
 
-use crate::remoting::harness::*;
+use crate::support::remoting::*;
 
 /// Connects a peer and exchanges one request. Returns the peer and the server's handle to its connection.
 async fn connected_peer(server: &Server) -> (Peer, Connection) {

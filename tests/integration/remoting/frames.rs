@@ -12,7 +12,7 @@ use mqcontainer::protocol::codes::{language, version};
 use mqcontainer::protocol::command::Serialization;
 use mqcontainer::remoting::Limits;
 
-use crate::remoting::harness::*;
+use crate::support::remoting::*;
 
 #[tokio::test]
 async fn response_echoes_opaque_and_codec_and_sets_version_and_language() {

@@ -10,7 +10,7 @@ use mqcontainer::protocol::command::{Command, FLAG_RESPONSE};
 use mqcontainer::remoting::{CloseReason, Limits};
 use tokio::io::AsyncWriteExt;
 
-use crate::remoting::harness::*;
+use crate::support::remoting::*;
 
 /// Returns `rest` behind the length prefix `length`, which need not be correct.
 fn with_length(length: u32, rest: &[u8]) -> Vec<u8> {

@@ -15,7 +15,7 @@ use mqcontainer::protocol::requests::Port;
 use mqcontainer::remoting::{CloseReason, Limits, ReplySlot, Service};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::remoting::harness::*;
+use crate::support::remoting::*;
 
 #[tokio::test]
 async fn idle_connections_are_closed() {
@@ -29,29 +29,6 @@ async fn idle_connections_are_closed() {
     until("both connections are counted as closed for idleness", || server.counters().closed(CloseReason::Idle) == 2)
         .await;
     assert_eq!(server.service.closed.load(Ordering::SeqCst), 2);
-}
-
-#[tokio::test]
-async fn two_thousand_idle_connections_do_not_affect_other_clients() {
-    // Raise the open file limit, because both ends of every connection are in this process.
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
-    let server = Server::start(Limits::default());
-    let mut idle = Vec::new();
-    for n in 0..2000 {
-        let mut peer = server.peer().await;
-        if n % 2 == 0 {
-            peer.send(&request(ECHO, n, &[0; 1000])).await;
-            peer.expect_echo(n, &[0; 1000]).await;
-        }
-        idle.push(peer);
-    }
-    until("all connections are accepted", || server.count(|c| &c.active) == 2000).await;
-    server.assert_serves_new_client().await;
-    assert_eq!(server.transport.partial_bytes(), 0);
-    drop(idle);
-    until("all connections are closed", || server.transport.open_connections() == 0).await;
-    assert_eq!(server.service.closed.load(Ordering::SeqCst), 2001);
 }
 
 #[tokio::test]

@@ -18,7 +18,7 @@ use mqcontainer::protocol::requests::Port;
 use mqcontainer::remoting::{CallError, Client, CloseReason, Connection, Limits, PushError, Service, Transport};
 use tokio::task::JoinHandle;
 
-use crate::remoting::harness::*;
+use crate::support::remoting::*;
 
 /// The way in which a client reaches the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,7 +13,6 @@ mod backpressure;
 mod calls;
 mod frames;
 mod handshake;
-mod harness;
 mod hostile;
 mod lifecycle;
 mod local;

@@ -6,7 +6,7 @@ use mqcontainer::protocol::command::{Command, Serialization};
 use mqcontainer::protocol::frame;
 use mqcontainer::remoting::Limits;
 
-use crate::remoting::harness::*;
+use crate::support::remoting::*;
 
 fn json_frame(header: impl AsRef<[u8]>) -> Vec<u8> {
     let (header, length) = (header.as_ref(), header.as_ref().len() as u32);

@@ -15,8 +15,8 @@ use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::message_id;
 
 use super::{bodies, command, numbered};
-use crate::container::clock::SkippingClock;
 use crate::support::archive::metric;
+use crate::support::clock::SkippingClock;
 use crate::support::{
     NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port, member_tables, pull_command,
     send_command, until,

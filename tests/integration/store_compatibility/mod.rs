@@ -19,7 +19,7 @@
 //! Version 3 was written by revision bf0b6357. From that version on, the stores also hold users and light queues.
 //!
 //! Version 4 was written by release 0.1.1, revision 39963ca5. From that version on, there are also stores with an
-//! archive (`archives.rs`).
+//! archive (`tests/program/archive/earlier_releases.rs`).
 //!
 //! Version 5 was written by release 0.1.2, revision a0e417b3.
 //!
@@ -28,10 +28,9 @@
 //! To add a version, run this command with MinIO installed. `WRITER` names the binary that writes the stores (default: this build).
 //!
 //! ```text
-//! WRITE_STORES=tests/fixtures/stores/N cargo test --test integration this_release_writes
+//! WRITE_STORES=tests/fixtures/stores/N cargo test --test integration --test program this_release_writes
 //! ```
 
-mod archives;
 mod contents;
 mod light_queues;
 mod pending;
@@ -46,6 +45,7 @@ use std::time::Duration;
 use pending::Handles;
 use server::{Server, StoreDirs, Writer};
 
+use crate::support::store_fixtures::{assert_files_are_classified, versions};
 use crate::support::{TestClient, TestResult, until};
 
 /// An age of the stores at which none of their pending work is due.
@@ -58,15 +58,6 @@ const MEMBERS: [&str; 3] = ["n0", "n1", "n2"];
 
 /// The file that holds the clients' handles, by broker name.
 const HANDLES_FILE: &str = "handles.json";
-
-/// Returns the fixture directories of format version `first` and later.
-fn versions(first: u32) -> Vec<PathBuf> {
-    let fixtures_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/stores");
-    let versions = (first..).map(|version| fixtures_dir.join(version.to_string()));
-    let versions: Vec<PathBuf> = versions.take_while(|path| path.is_dir()).collect();
-    assert!(!versions.is_empty(), "there are no stores of format version {first}");
-    versions
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn master_store_opens_intact() -> TestResult<()> {
@@ -282,7 +273,7 @@ async fn this_release_writes_the_same() -> TestResult<()> {
     }
     writer.stop_and_kill(&client).await?;
     for name in ["master", "slave", "n0", "n1", "n2", "replica"] {
-        server::assert_files_are_classified(&dir.path().join(name));
+        assert_files_are_classified(&dir.path().join(name));
     }
     if let Some(target) = std::env::var_os("WRITE_STORES").map(PathBuf::from) {
         server::save_fixtures(dir.path(), &target)?;

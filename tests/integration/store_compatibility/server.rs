@@ -11,12 +11,12 @@ use std::time::Duration;
 use mqcontainer::env::{Clock, Env, SystemClock};
 use mqcontainer::observe::build_info::STORE_FORMAT;
 use mqcontainer::protocol::record::{BodyCrc, records};
-use mqcontainer::store::file_names::ENTRIES;
 use tempfile::TempDir;
 
 use super::users;
 use crate::support::process::Process;
 use crate::support::shell::run_with_config;
+use crate::support::store_fixtures::{copy_dir, writer_program};
 use crate::support::{
     NO_FAST_FAILURE, TestClient, TestContainer, TestResult, configuration, free_port, light_queues, until,
 };
@@ -89,37 +89,6 @@ pub fn save_fixtures(dir: &Path, target: &Path) -> TestResult<()> {
         copy_dir(&dir.join(name), &target.join(name))?;
     }
     Ok(())
-}
-
-/// Returns the binary that the environment variable `WRITER` names, or else this build.
-pub fn writer_program() -> String {
-    std::env::var("WRITER").unwrap_or_else(|_| env!("CARGO_BIN_EXE_mqcontainer").to_owned())
-}
-
-pub fn copy_dir(from: &Path, to: &Path) -> TestResult<()> {
-    fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let target = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            copy_dir(&entry.path(), &target)?;
-        } else if entry.file_name() != "timerwheel" {
-            // `timerwheel` is a sparse file of 37 MiB that only Java reads.
-            fs::copy(entry.path(), target)?;
-        }
-    }
-    Ok(())
-}
-
-/// Asserts that the table of a store's files has every entry of `root`. A backup would silently omit any other.
-pub fn assert_files_are_classified(root: &Path) {
-    for entry in fs::read_dir(root).unwrap() {
-        let name = entry.unwrap().file_name().into_string().unwrap();
-        // A kill can interrupt the replacement of a file.
-        let name = name.strip_suffix(".new").unwrap_or(&name);
-        let is_known = ENTRIES.iter().any(|entry| entry.name == name);
-        assert!(is_known, "{} has {name}, which src/store/files/file_names.rs lacks", root.display());
-    }
 }
 
 /// The client address of each store's broker, by store name.

@@ -4,8 +4,8 @@ use mqcontainer::proxy::api::Code;
 
 use super::client::*;
 use super::*;
-use crate::container::slaves::slave_table;
 use crate::support::configuration;
+use crate::support::slave_table;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_from_an_acting_master_can_be_acknowledged() {

@@ -7,7 +7,7 @@ use mqcontainer::proxy::api::*;
 
 use super::client::*;
 use super::*;
-use crate::container::clock::SkippingClock;
+use crate::support::clock::SkippingClock;
 use crate::support::send_command;
 
 #[tokio::test]

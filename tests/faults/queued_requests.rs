@@ -16,7 +16,9 @@ use mqcontainer::remoting::CloseReason;
 use tokio::task::JoinHandle;
 
 use crate::support::faulty_disk::{Faults, FaultyDisk};
-use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, pull_command, until};
+use crate::support::{
+    TestClient, TestContainer, TestResult, broker_table, free_port, has_open_files, pull_command, until,
+};
 
 /// Starts a broker whose commit log can be made to hang. Its other files are unaffected and periodic flushes are off,
 /// so any blocked disk call is a write of messages. Returns the container, the fault switches and the broker's address.
@@ -125,6 +127,9 @@ async fn consumer_list_code(address: &str, group: &str) -> TestResult<i32> {
 async fn clients_that_disconnect_with_queued_requests_leave_no_state() -> TestResult<()> {
     // More clients than the broker's queue of connection-closed notifications can hold.
     const REGISTERED_CLIENTS: usize = 400;
+    if !has_open_files(2_000) {
+        return Ok(());
+    }
     let (running, faults, address) =
         start("waitTimeMillsInSendQueue = \"1h\"\nosPageCacheBusyTimeOutMills = \"1h\"\n").await?;
     let registered: Vec<TestClient> = (0..REGISTERED_CLIENTS).map(|_| TestClient::new()).collect();

@@ -1,4 +1,4 @@
-//! The stores with an archive, from format version 4 on. Each belongs to a lone broker.
+//! The stores with an archive in `tests/fixtures/stores`, from format version 4 on. Each belongs to a lone broker.
 //!
 //! | directory | content |
 //! |---|---|
@@ -17,12 +17,11 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::server::{assert_files_are_classified, copy_dir, writer_program};
-use super::versions;
 use crate::support::archive::{log_files, newest_log_file};
 use crate::support::minio::Minio;
 use crate::support::process::Process;
 use crate::support::shell::{Shell, run_with_config};
+use crate::support::store_fixtures::{assert_files_are_classified, copy_dir, versions, writer_program};
 use crate::support::{DEADLINE, NO_FAST_FAILURE, TestResult, broker_table, configuration, free_port};
 
 /// Files are small, and a commit log file is deleted as soon as it is full.

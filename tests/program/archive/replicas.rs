@@ -1,7 +1,7 @@
 //! A master and its slave. `tests/faults/archive.rs` has the modes with elections.
 
 use super::*;
-use crate::container::slaves::slave_table;
+use crate::support::slave_table;
 
 /// Starts the master `a` and its slave, and waits until both are ready.
 async fn start_pair(dir: tempfile::TempDir, port: u16, minio: Option<&Minio>) -> TestResult<Broker> {

@@ -1,5 +1,8 @@
 //! The archive of a real broker, in the store's directory and in MinIO.
 
+mod bucket;
+mod bucket_services;
+mod earlier_releases;
 mod failed_reads;
 mod limits;
 mod outages;

@@ -1,4 +1,4 @@
-//! Test harness: a server port with a scripted service, and a peer that sends and receives raw frames.
+//! A remoting port with a scripted service, and a peer that sends and receives raw frames.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -15,8 +15,7 @@ use mqcontainer::remoting::{Connection, Counters, Limits, ReplySlot, Request, Se
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Upper bound on any wait for something that must happen. It detects hangs and does not measure speed.
-pub const DEADLINE: Duration = Duration::from_secs(30);
+pub use super::DEADLINE;
 
 /// Request code to which the service responds immediately, with the request's fields and body.
 pub const ECHO: i32 = 9001;

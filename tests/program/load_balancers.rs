@@ -5,15 +5,16 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command as Program};
 
+use mqcontainer::protocol::codes::request;
 use mqcontainer::proxy::api::*;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use super::client::*;
-use super::*;
-use crate::support::skip;
+use crate::support::grpc::*;
+use crate::support::proxy_cluster::Cluster;
+use crate::support::{free_port, skip, until};
 
-const MANUAL: &str = include_str!("../../../../docs/deployment/load-balancers.md");
+const MANUAL: &str = include_str!("../../docs/deployment/load-balancers.md");
 
 /// Proxy settings under which a message is invisible for 4 s at a time and a client expires after 3 s without a call.
 const SHORT_TIMEOUTS: &str = "defaultInvisibleTimeMills = \"4s\"\nchannelExpiredTimeout = \"3s\"\n";

@@ -1,0 +1,48 @@
+//! Finds, copies and writes the stores of earlier releases in `tests/fixtures/stores`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use mqcontainer::store::file_names::ENTRIES;
+
+use super::TestResult;
+
+/// Returns the fixture directories of format version `first` and later.
+pub fn versions(first: u32) -> Vec<PathBuf> {
+    let fixtures_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/stores");
+    let versions = (first..).map(|version| fixtures_dir.join(version.to_string()));
+    let versions: Vec<PathBuf> = versions.take_while(|path| path.is_dir()).collect();
+    assert!(!versions.is_empty(), "there are no stores of format version {first}");
+    versions
+}
+
+/// Returns the binary that the environment variable `WRITER` names, or else this build.
+pub fn writer_program() -> String {
+    std::env::var("WRITER").unwrap_or_else(|_| env!("CARGO_BIN_EXE_mqcontainer").to_owned())
+}
+
+pub fn copy_dir(from: &Path, to: &Path) -> TestResult<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let target = to.join(entry.file_name());
+        if entry.file_type()?.is_dir() {
+            copy_dir(&entry.path(), &target)?;
+        } else if entry.file_name() != "timerwheel" {
+            // `timerwheel` is a sparse file of 37 MiB that only Java reads.
+            fs::copy(entry.path(), target)?;
+        }
+    }
+    Ok(())
+}
+
+/// Asserts that the table of a store's files has every entry of `root`. A backup would silently omit any other.
+pub fn assert_files_are_classified(root: &Path) {
+    for entry in fs::read_dir(root).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        // A kill can interrupt the replacement of a file.
+        let name = name.strip_suffix(".new").unwrap_or(&name);
+        let is_known = ENTRIES.iter().any(|entry| entry.name == name);
+        assert!(is_known, "{} has {name}, which src/store/files/file_names.rs lacks", root.display());
+    }
+}
