@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -167,61 +168,73 @@ impl Drop for TemporaryDir {
 }
 
 /// Raises this process's open file limit to the hard limit. A process that runs many children needs file descriptors
-/// for the port locks and connections of each.
+/// for the connections of each.
 pub fn raise_file_limit() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     // Raising the soft limit needs no privileges. If it fails anyway, the lower limit stays in force.
     let _ignored_result = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
-/// The lowest base port that `claim_port` can return. The base ports lie below the ephemeral range, from which the
-/// kernel picks the ports of outgoing connections.
+/// The lowest port that `claim_port` can reserve. All blocks lie below the ephemeral range, from which the kernel picks
+/// the ports of outgoing connections.
 const FIRST_PORT: u16 = 12_000;
-/// The number of base ports that `claim_port` tries.
-const PORT_COUNT: u16 = 20_000;
+/// Ports are locked in blocks, because a test process needs more ports than it may open files.
+const PORTS_PER_BLOCK: u16 = 200;
+const BLOCK_COUNT: u16 = 100;
 
-/// The lock files of the ports that this process has claimed. They are released when it exits.
-static PORT_LOCK_FILES: Mutex<Vec<File>> = Mutex::new(Vec::new());
+/// Consecutive ports that belong to this process until it exits.
+struct PortBlock {
+    _lock_file: File,
+    unused: Range<u16>,
+}
+
+static PORT_BLOCKS: Mutex<Vec<PortBlock>> = Mutex::new(Vec::new());
 
 /// Reserves a set of ports until this process exits, and returns their base port. Each port is the base port plus one
 /// of the `distances`, so `[0, 1]` reserves the base port and the next one.
 ///
 /// It is not enough to test whether a port can be bound: while a server restarts, another process could find its port
-/// free and take it. Each port therefore has a lock file that its owner keeps locked.
+/// free and take it. Each block of ports therefore has a lock file that its owner keeps locked.
 ///
 /// # Errors
-/// No ports are free, or the lock directory cannot be created.
+/// No ports are free, the distances span more than 200 ports, or the lock files cannot be created.
 pub fn claim_port(distances: &[i32]) -> io::Result<u16> {
-    // One user cannot create files in another's directory, as after a run with sudo.
-    let dir = std::env::temp_dir().join(format!("mqcontainer-ports-{}", geteuid()));
-    match std::fs::create_dir(&dir) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-        _ => {}
-    }
-    let mut lock_files = PORT_LOCK_FILES.lock().unwrap_or_else(PoisonError::into_inner);
-    // The search starts after the ports that this process already holds, of which there can be thousands.
-    let first_index = (std::process::id() as usize + lock_files.len()) % usize::from(PORT_COUNT);
-    let first_index = u16::try_from(first_index).unwrap_or(0);
-    for step in 0..PORT_COUNT {
-        let port = FIRST_PORT + (first_index + step) % PORT_COUNT;
-        let port_at = |distance: &i32| port.checked_add_signed(i16::try_from(*distance).ok()?);
-        let ports: Vec<u16> = distances.iter().filter_map(port_at).collect();
-        let claims: Vec<File> =
-            ports.iter().map_while(|port| try_claim_port(&dir.join(port.to_string()), *port)).collect();
-        if claims.len() == distances.len() {
-            lock_files.extend(claims);
+    let mut blocks = PORT_BLOCKS.lock().unwrap_or_else(PoisonError::into_inner);
+    loop {
+        if let Some(port) = blocks.last_mut().and_then(|block| block.take(distances)) {
             return Ok(port);
         }
+        blocks.push(PortBlock::lock_any()?);
     }
-    Err(io::Error::new(io::ErrorKind::AddrInUse, format!("no free ports at distances {distances:?}")))
 }
 
-/// Locks the file at `path` and checks that `port` can be bound. Returns the locked file if both succeed.
-#[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
-fn try_claim_port(path: &Path, port: u16) -> Option<File> {
-    let file = File::options().create(true).append(true).open(path).ok()?;
-    file.try_lock().ok()?;
-    probe_port(port).is_ok().then_some(file)
+impl PortBlock {
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
+    fn lock_any() -> io::Result<PortBlock> {
+        // One user cannot create files in another's directory, as after a run with sudo.
+        let dir = std::env::temp_dir().join(format!("mqcontainer-ports-{}", geteuid()));
+        std::fs::create_dir_all(&dir)?;
+        // Different users do not see each other's locks, so processes start their search at different blocks.
+        let first_block = u16::try_from(std::process::id() % u32::from(BLOCK_COUNT)).unwrap_or(0);
+        for step in 0..BLOCK_COUNT {
+            let start = FIRST_PORT + (first_block + step) % BLOCK_COUNT * PORTS_PER_BLOCK;
+            let file = File::options().create(true).append(true).open(dir.join(start.to_string()))?;
+            if file.try_lock().is_ok() {
+                return Ok(PortBlock { _lock_file: file, unused: start..start + PORTS_PER_BLOCK });
+            }
+        }
+        Err(io::Error::new(io::ErrorKind::AddrInUse, "no free ports"))
+    }
+
+    /// Takes the first unused ports at these distances that can be bound, and returns their base port.
+    fn take(&mut self, distances: &[i32]) -> Option<u16> {
+        let port_at = |base: u16, distance: i32| u16::try_from(i32::from(base) + distance).ok();
+        let is_free = |port: u16| self.unused.contains(&port) && probe_port(port).is_ok();
+        let fits = |base: &u16| distances.iter().all(|distance| port_at(*base, *distance).is_some_and(is_free));
+        let base = self.unused.clone().find(fits)?;
+        self.unused.start = port_at(base, distances.iter().copied().fold(0, i32::max) + 1)?;
+        Some(base)
+    }
 }
 
 /// Binds `port` without listening. A child process that another thread is spawning shares the socket until its `exec`,
@@ -276,6 +289,15 @@ mod tests {
         let _probe = probe_port(port).unwrap();
         let _listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap();
         assert_eq!(probe_port(port).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+    }
+
+    #[test]
+    fn many_ports_need_few_lock_files() {
+        let bases: Vec<u16> = (0..100).map(|_| claim_port(&[-2, 0, 1]).unwrap()).collect();
+        let ports: std::collections::BTreeSet<u16> =
+            bases.iter().flat_map(|base| [base - 2, *base, base + 1]).collect();
+        assert_eq!(ports.len(), 300);
+        assert!(PORT_BLOCKS.lock().unwrap().len() < 10);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 /// Finds a port `p` such that `p + offset` is free for each of `offsets`, reserves those ports until this process
 /// exits, and returns `p`.
 pub fn claim(offsets: &[i32]) -> u16 {
-    // Each reserved port keeps a lock file open until the process ends, and one process runs hundreds of tests.
+    // The servers of all tests that run at once share the limit of this process.
     mqcontainer::env::raise_file_limit();
     match mqcontainer::env::claim_port(offsets) {
         Ok(port) => port,

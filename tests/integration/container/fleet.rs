@@ -11,12 +11,15 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use mqcontainer::protocol::body::route::BrokerMemberGroupBody;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::json;
+use rustix::process::{Resource, getrlimit};
 use tempfile::TempDir;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, configuration, free_port, until};
 
@@ -28,6 +31,12 @@ pub const SIZE: usize = 3;
 const GROUP_CONFIG: &str = "brokerClusterName = \"DefaultCluster\"\ntotalReplicas = 3\ninSyncReplicas = 2\nminInSyncReplicas = 1\n\
     enableSlaveActingMaster = true\ncompatibleWithOldNameSrv = false\nslaveReadEnable = true\nlockInStrictMode = true\n\
     brokerHeartbeatInterval = 200\nbrokerNotActiveTimeoutMillis = 5000\nsyncBrokerMemberGroupPeriod = 100\nslaveTimeout = 20000\n";
+
+/// Lets fleets, which need hundreds of descriptors each, take turns if this process may open only few files.
+static ROOM_FOR_FLEETS: LazyLock<Semaphore> = LazyLock::new(|| {
+    let open_files = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    Semaphore::new((open_files / 512).clamp(1, 64) as usize)
+});
 
 /// The broker settings that vary between tests.
 #[derive(Clone, Copy)]
@@ -51,10 +60,12 @@ pub struct Fleet {
     broker_ports: BTreeMap<(usize, usize), u16>,
     /// The directories of the stopped containers, by container number.
     stopped_dirs: BTreeMap<usize, TempDir>,
+    _room: SemaphorePermit<'static>,
 }
 
 impl Fleet {
     pub async fn start(settings: FleetSettings) -> TestResult<Fleet> {
+        let room = ROOM_FOR_FLEETS.acquire().await?;
         let (dir, ports) = (tempfile::tempdir()?, (free_port(), free_port()));
         let text = configuration(dir.path(), ports.0, ports.1, "");
         let text = text.replacen("[namesrv]", "[namesrv]\nsupportActingMaster = true", 1);
@@ -69,6 +80,7 @@ impl Fleet {
             ports: std::array::from_fn(|_| (free_port(), free_port())),
             broker_ports,
             stopped_dirs: BTreeMap::new(),
+            _room: room,
         };
         for container in 0..SIZE {
             let dir = tempfile::tempdir()?;
