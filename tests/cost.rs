@@ -30,7 +30,7 @@ use mqcontainer::protocol::command::{Command, Serialization};
 use mqcontainer::protocol::frame;
 use mqcontainer::protocol::ids::QueueOffset;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
-use support::{NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port};
+use support::{TestClient, TestContainer, TestResult, broker_table, free_port};
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
@@ -280,7 +280,7 @@ async fn paths_over_budget() -> TestResult<Vec<String>> {
     // Periodic work would add more to each message the slower the machine is.
     let intervals =
         "flushIntervalCommitLog = 60000\nflushCommitLogThoroughInterval = 60000\ncleanResourceInterval = 600000\n";
-    let running = TestContainer::start(&(broker_table("a", port) + NO_FAST_FAILURE + intervals)).await?;
+    let running = TestContainer::start(&(broker_table("a", port) + intervals)).await?;
     // Start the spare runtime worker thread, as the mqcontainer binary does.
     running.env.tasks.start_spare_worker();
     TestClient::new().send(&format!("127.0.0.1:{port}"), TOPIC, "creates the topic").await?;

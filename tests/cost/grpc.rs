@@ -5,9 +5,7 @@ use mqcontainer::proxy::api::{Code, Message};
 
 use crate::HeapStats;
 use crate::support::grpc::{Client, TOPIC, message, push_poll};
-use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, until,
-};
+use crate::support::{TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, until};
 use crate::{BODY_BYTES, MEASUREMENTS, WARM_UP_ROUNDS};
 
 const QUEUES: i32 = 16;
@@ -31,7 +29,7 @@ impl Site {
             "[proxy]\ngrpcServerPort = {}\nremotingListenPort = 0\ngrpcClientConsumerMinLongPollingTimeoutMillis = 0\n",
             free_port()
         );
-        let running = TestContainer::start(&(broker_table("a", port) + NO_FAST_FAILURE + &proxy)).await?;
+        let running = TestContainer::start(&(broker_table("a", port) + &proxy)).await?;
         let admin = TestClient::new();
         admin.call(&format!("127.0.0.1:{port}"), create_topic_command(TOPIC, "NORMAL", QUEUES)).await?;
         until("the topic has a route", || async { admin.route(&running.namesrv, TOPIC).await.is_ok() }).await;

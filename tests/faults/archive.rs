@@ -12,7 +12,7 @@ use crate::support::archive::{
 use crate::support::minio::Minio;
 use crate::support::process::Process;
 use crate::support::shell::Shell;
-use crate::support::{NO_FAST_FAILURE, TestClient, TestResult, broker_table, configuration, free_port, until};
+use crate::support::{TestClient, TestResult, broker_table, configuration, free_port, until};
 
 /// Makes everything that was sent so far leave the commit log of every replica.
 pub async fn expire_logs(site: &Site) {
@@ -81,8 +81,7 @@ async fn kills_during_uploads_lose_nothing_and_leave_no_objects() -> TestResult<
     let objects = minio.objects("DefaultCluster/a")?;
     let dir = tempfile::tempdir()?;
     let [port, admin, namesrv] = [(); 3].map(|()| free_port());
-    let tables =
-        format!("{NO_FAST_FAILURE}{}{EXPIRING_LOG}{}read_timeout = \"60s\"\n", broker_table("a", port), minio.toml());
+    let tables = format!("{}{EXPIRING_LOG}{}read_timeout = \"60s\"\n", broker_table("a", port), minio.toml());
     let config = dir.path().join("container.toml");
     std::fs::write(&config, configuration(dir.path(), admin, namesrv, &tables))?;
     let start =

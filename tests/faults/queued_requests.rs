@@ -67,8 +67,7 @@ async fn hang_commit_log(faults: &Faults, address: &str) -> PendingSend {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn sends_that_have_waited_too_long_are_refused() -> TestResult<()> {
-    let (running, faults, address) =
-        start("waitTimeMillsInSendQueue = 50\nosPageCacheBusyTimeOutMills = \"1h\"\n").await?;
+    let (running, faults, address) = start("waitTimeMillsInSendQueue = 50\n").await?;
     let blocked_send = hang_commit_log(&faults, &address).await;
     let queued: Vec<PendingSend> = (0..10).map(|number| send(&address, &number.to_string())).collect();
     until("all sends are queued", || async { serving(&running).handle.queued_requests() == 10 }).await;
@@ -130,8 +129,7 @@ async fn clients_that_disconnect_with_queued_requests_leave_no_state() -> TestRe
     if !has_open_files(2_000) {
         return Ok(());
     }
-    let (running, faults, address) =
-        start("waitTimeMillsInSendQueue = \"1h\"\nosPageCacheBusyTimeOutMills = \"1h\"\n").await?;
+    let (running, faults, address) = start("").await?;
     let registered: Vec<TestClient> = (0..REGISTERED_CLIENTS).map(|_| TestClient::new()).collect();
     for peer in &registered {
         peer.call(&address, heartbeat("known")).await?;

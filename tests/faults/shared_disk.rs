@@ -13,7 +13,7 @@ use crate::site::{BROKER_NAMES, Site, writable_master};
 use crate::support::archive::log_files;
 use crate::support::namespaces::{run_isolated, run_script};
 use crate::support::shell::Shell;
-use crate::support::{NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port, until};
+use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, until};
 
 const MIB: f64 = 1_048_576.0;
 /// The index has few hash slots, because each key would otherwise take a page, which adds up on so small a disk.
@@ -62,7 +62,7 @@ impl Host {
         let table = |(number, port): (usize, &u16)| {
             broker_table(&format!("b{number}"), *port) + &scale.settings() + "cleanFileForciblyEnable = true\n"
         };
-        let tables = NO_FAST_FAILURE.to_owned() + &ports.iter().enumerate().map(table).collect::<String>();
+        let tables = ports.iter().enumerate().map(table).collect::<String>();
         let running = TestContainer::start_in(dir, &tables, |env| env).await?;
         let brokers = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         Ok(Host { running, brokers, client: TestClient::new(), body: "x".repeat(scale.body_bytes) })

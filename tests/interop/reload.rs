@@ -10,7 +10,7 @@ use crate::server::{Broker, Server, skip_with_java_peer};
 use crate::support::raw_connection::RawConnection;
 use crate::support::rng::SeededRng;
 use crate::support::shell::run_with_config;
-use crate::support::{NO_FAST_FAILURE, TestResult, broker_table, configuration, free_port, get, member_tables};
+use crate::support::{TestResult, broker_table, configuration, free_port, get, member_tables};
 use crate::toolchain;
 
 const RELOADS: usize = 50;
@@ -124,14 +124,11 @@ async fn fifty_random_reloads_lose_no_message_and_no_connection_of_an_unchanged_
     let text = |tables: &[Table]| {
         let brokers: String = tables.iter().filter(|table| table.is_present).map(Table::text).collect();
         let rest = format!(
-            "{NO_FAST_FAILURE}{brokers}[controller]\ncontrollerDLegerPeers = \"n0-127.0.0.1:{controller}\"\n\
+            "{brokers}[controller]\ncontrollerDLegerPeers = \"n0-127.0.0.1:{controller}\"\n\
              controllerStorePath = {:?}\n",
             dir.join("controller")
         );
-        // The test can outlast the default idle timeout, after which brokers close unused connections.
-        configuration(dir, admin, namesrv, &rest)
-            .replace("[container]\n", "[container]\nserverChannelMaxIdleTimeSeconds = 86400\n")
-            .replace("127.0.0.1:0", &format!("127.0.0.1:{http}"))
+        configuration(dir, admin, namesrv, &rest).replace("127.0.0.1:0", &format!("127.0.0.1:{http}"))
     };
     let mut tables = tables(dir, controller);
     let masters = ["a", "b", "c", "d", OPTIONAL].map(|name| Broker::new(name, dir)).into();

@@ -14,7 +14,7 @@ use crate::run::KillOnDrop;
 use crate::server::skip_with_java_peer;
 use crate::support::grpc::{Client, GROUP, TOPIC, consumer_settings, heartbeat, message, push_poll};
 use crate::support::shell::Shell;
-use crate::support::{NO_FAST_FAILURE, TestContainer, TestResult, broker_table, free_port, get, until};
+use crate::support::{TestContainer, TestResult, broker_table, free_port, get, until};
 use crate::toolchain::is_installed;
 
 const MANUAL: &str = include_str!("../../docs/deployment/load-balancers.md");
@@ -63,7 +63,7 @@ async fn a_consumer_keeps_its_stream_and_its_message_for_more_than_a_minute() ->
     if skip_with_java_peer() || !is_installed("traefik", "version") {
         return Ok(());
     }
-    let running = TestContainer::start(&(broker_table("a", free_port()) + NO_FAST_FAILURE)).await?;
+    let running = TestContainer::start(&broker_table("a", free_port())).await?;
     let shell = Shell::new(&running.namesrv);
     shell.ok("status --wait 60s");
     shell.ok(&format!("topic create {TOPIC} --queues 1"));

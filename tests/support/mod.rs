@@ -206,16 +206,18 @@ pub fn environment(config: &Config) -> TestResult<Env> {
 /// Returns the configuration of a container that keeps all its data in the given directory. `admin` and `namesrv` are
 /// the ports of the container and its NameServer, and `brokers` holds `[[broker]]` tables.
 ///
-/// Forced cleanup is off, because it would delete a test's messages on a machine whose disk is 85% full.
+/// Forced cleanup is off, because it would delete a test's messages on a machine whose disk is 85% full. Fast failure
+/// and the idle timeout are off, so that results do not depend on the machine's speed. A broker's table can set its own
+/// limits for fast failure.
 pub fn configuration(dir: &Path, admin: u16, namesrv: u16, brokers: &str) -> String {
     let warning_level = host_disk::warning_level_setting(dir);
     let dir = dir.display();
     format!(
-        "[container]\nlistenPort = {admin}\nbindAddress = \"127.0.0.1\"\n\
+        "[container]\nlistenPort = {admin}\nbindAddress = \"127.0.0.1\"\n{NO_IDLE_TIMEOUT}\
          [http]\nlisten = \"127.0.0.1:0\"\n\
          [namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{dir}/kvConfig.json\"\n\
          [defaults]\nbrokerIP1 = \"127.0.0.1\"\nmappedFileSizeCommitLog = \"16MiB\"\ncleanFileForciblyEnable = false\n\
-         {warning_level}storePathRootDir = \"{dir}/${{brokerName}}\"\n{brokers}"
+         {NO_FAST_FAILURE}{warning_level}storePathRootDir = \"{dir}/${{brokerName}}\"\n{brokers}"
     )
 }
 
@@ -466,6 +468,9 @@ pub async fn until<F: Future<Output = bool>>(what: &str, mut condition: impl FnM
     };
     assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "timed out waiting until {what}");
 }
+
+/// The container setting that keeps unused connections open, however long a test takes.
+pub const NO_IDLE_TIMEOUT: &str = "serverChannelMaxIdleTimeSeconds = 86400\n";
 
 /// Broker settings that disable fast failure, so that a brief stall of the machine does not cause sends to be refused.
 pub const NO_FAST_FAILURE: &str = "waitTimeMillsInSendQueue = \"1h\"\nosPageCacheBusyTimeOutMills = \"1h\"\n";

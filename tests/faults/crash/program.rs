@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
-use crate::support::{NO_FAST_FAILURE, TestResult, broker_table, configuration, free_port};
+use crate::support::{TestResult, broker_table, configuration, free_port};
 
 pub struct Program {
     dir: TempDir,
@@ -26,7 +26,7 @@ impl Program {
             let table = broker_table(&format!("b{index}"), *port);
             format!(
                 "{table}flushDiskType = \"{flush_disk_type}\"\nmappedFileSizeCommitLog = \"2MiB\"\nmessageDelayLevel = \"1s 2s\"\n\
-                 syncFlushTimeout = \"1h\"\n{NO_FAST_FAILURE}"
+                 syncFlushTimeout = \"1h\"\n"
             )
         };
         let tables: String = ports.iter().enumerate().map(table).collect();

@@ -13,7 +13,7 @@ use crate::hostile::setup::SmallContainer;
 use crate::support::child::Child;
 use crate::support::namespaces;
 use crate::support::process::Process;
-use crate::support::{NO_FAST_FAILURE, TestClient, TestResult, broker_table, free_port, get, until};
+use crate::support::{TestClient, TestResult, broker_table, free_port, get, until};
 
 const TOPIC: &str = "T";
 /// Number of messages that the consumer reads repeatedly, which is as many as fit into one pull response.
@@ -91,7 +91,7 @@ async fn fill_disk_then_free_space() -> TestResult<()> {
 
 /// Creates a container whose configuration, log file and stores are alone on a 100 MiB tmpfs.
 fn setup_on_tmpfs() -> TestResult<SmallContainer> {
-    let setup = SmallContainer::new("file = \"FOLDER/logs/mq.log\"\n", &[DEFAULTS, NO_FAST_FAILURE].concat())?;
+    let setup = SmallContainer::new("file = \"FOLDER/logs/mq.log\"\n", DEFAULTS)?;
     // "FOLDER" is a placeholder for the container's directory, which is known only now.
     let text = setup.read("container.toml")?.replace("FOLDER", &setup.file("").display().to_string());
     disk::mount(&setup.file(""), "100m")?;
@@ -145,9 +145,7 @@ fn the_banner_names_the_key_that_lets_sends_through() -> TestResult<()> {
         ))?;
         for (level, is_refused) in [(90, true), (99, false)] {
             let port = free_port();
-            let keys = format!(
-                "{NO_FAST_FAILURE}diskSpaceWarningLevelRatio = {level}\nstorePathRootDir = \"{disk}/${{brokerName}}\"\n"
-            );
+            let keys = format!("diskSpaceWarningLevelRatio = {level}\nstorePathRootDir = \"{disk}/${{brokerName}}\"\n");
             let mut child =
                 Child::start_with(&(broker_table("a", port) + &keys + &broker_table("b", free_port()) + &keys))?;
             let banner = child.wait_until_ready()?;

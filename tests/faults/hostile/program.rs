@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::support::{NO_FAST_FAILURE, TestResult, broker_table, configuration, free_port};
+use crate::support::{NO_IDLE_TIMEOUT, TestResult, broker_table, configuration, free_port};
 
 /// Time after which the server closes an idle or slow connection. The server checks eight times per timeout.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,18 +45,13 @@ impl Program {
             std::array::from_fn(|_| free_port());
         let limits = "[broker.limits]\ninflight_bytes = \"8MiB\"\n";
         let tables = [
-            broker_table("open", default_broker)
-                + &format!("maxMessageSize = {MESSAGE_MAX}\n{NO_FAST_FAILURE}")
-                + limits,
+            broker_table("open", default_broker) + &format!("maxMessageSize = {MESSAGE_MAX}\n") + limits,
             broker_table("strict", read_only_broker) + "brokerPermission = 4\nautoCreateSubscriptionGroup = false\n",
             broker_table("mute", write_only_broker) + "brokerPermission = 2\n",
         ];
         let text = configuration(dir.path(), admin, namesrv, &tables.concat())
             .replace("listen = \"127.0.0.1:0\"", &format!("listen = \"127.0.0.1:{http}\""))
-            .replace(
-                "bindAddress = ",
-                &format!("serverChannelMaxIdleTimeSeconds = {}\nbindAddress = ", IDLE_TIMEOUT.as_secs()),
-            );
+            .replace(NO_IDLE_TIMEOUT, &format!("serverChannelMaxIdleTimeSeconds = {}\n", IDLE_TIMEOUT.as_secs()));
         let limits = format!("\n[container.limits]\nconnections = {CONNECTIONS}\ninbound_bytes = {INBOUND_BYTES}\n");
         let file = dir.path().join("container.toml");
         std::fs::write(&file, text + &limits)?;

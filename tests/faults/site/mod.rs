@@ -22,9 +22,7 @@ use tempfile::TempDir;
 pub use crate::support::load::{Load, writable_master};
 use crate::support::process::Process;
 use crate::support::shell::{Exited, Shell, run_with_config};
-use crate::support::{
-    DEADLINE, NO_FAST_FAILURE, TestClient, TestResult, broker_table, configuration, free_port, member_tables, until,
-};
+use crate::support::{DEADLINE, TestClient, TestResult, broker_table, configuration, free_port, member_tables, until};
 
 pub const BROKER_NAMES: [&str; 3] = ["controlled", "group", "pair"];
 const BROKER_COUNT: usize = 8;
@@ -77,7 +75,7 @@ impl Site {
         for (node, namesrv_port) in namesrv_ports.into_iter().enumerate() {
             let disk = site.disk(node);
             let mut tables = format!(
-                "{NO_FAST_FAILURE}[controller]\ncontrollerDLegerPeers = {peers:?}\ncontrollerDLegerSelfId = \"n{node}\"\n\
+                "[controller]\ncontrollerDLegerPeers = {peers:?}\ncontrollerDLegerSelfId = \"n{node}\"\n\
                  controllerStorePath = {:?}\n{}enableControllerMode = true\ncontrollerAddr = {:?}\n\
                  allAckInSyncStateSet = true\n{}",
                 disk.join("controller"),

@@ -8,8 +8,8 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;
 
 use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command,
-    free_port, send_command, until,
+    TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command, free_port, send_command,
+    until,
 };
 
 const OLD_CREDENTIALS: &str = "access_key = \"old\"\nsecret_key = \"old-secret\"\n";
@@ -32,7 +32,7 @@ async fn start(credentials: &str, (shared_namesrv, namesrv): (u16, u16), tables:
     let path = dir.path().display().to_string();
     let tables = format!(
         "authenticationEnabled = true\nauthorizationEnabled = true\nslaveReadEnable = true\nslaveTimeout = 20000\n\
-         {NO_FAST_FAILURE}{}[security]\n{credentials}require_credentials = true\nnamesrv.close_routes = true\n\
+         {}[security]\n{credentials}require_credentials = true\nnamesrv.close_routes = true\n\
          audit.file = \"{path}/audit.log\"\n",
         tables.replace("DIR", &path)
     );

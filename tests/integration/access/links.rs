@@ -19,8 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::support::{
-    DEADLINE, NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, configuration, free_port,
-    member_tables, until,
+    DEADLINE, TestClient, TestContainer, TestResult, broker_table, configuration, free_port, member_tables, until,
 };
 
 const CREDENTIALS: &str = "[security]\naccess_key = \"cluster\"\nsecret_key = \"first secret\"\n";
@@ -82,7 +81,7 @@ async fn a_slave_replicates_at_every_step_of_closing_and_encrypting_a_group() ->
     .map(|(master, slave)| (master.to_owned(), slave.to_owned()));
     let replicate = async |(master_keys, slave_keys): &(String, String)| -> TestResult<()> {
         let (master_port, slave_port, peer) = (free_port(), free_port(), TestClient::new());
-        let master = TestContainer::start(&(broker_table("a", master_port) + NO_FAST_FAILURE + master_keys)).await?;
+        let master = TestContainer::start(&(broker_table("a", master_port) + master_keys)).await?;
         let slave = start(tempfile::tempdir()?, &master.namesrv, &(slave_table(slave_port) + slave_keys)).await?;
         for body in [&*large, "small"] {
             peer.send(&loopback_address(master_port), "t", body).await?;

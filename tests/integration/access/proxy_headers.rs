@@ -9,8 +9,8 @@ use tokio::net::TcpSocket;
 
 use crate::support::tls::TestCertificate;
 use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port,
-    pull_command, send_command, until,
+    TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, pull_command, send_command,
+    until,
 };
 
 const CLAIMED_ADDRESS: &str = "127.0.0.77";
@@ -37,7 +37,7 @@ async fn with_access_control_only_trusted_peers_can_claim_an_address() -> TestRe
     ] {
         let ([broker, grpc, proxy], peer) = ([(); 3].map(|()| free_port()), TestClient::new());
         let running = TestContainer::start(&format!(
-            "{}{NO_FAST_FAILURE}[proxy]\ngrpcServerPort = {grpc}\nremotingListenPort = {proxy}\n\
+            "{}[proxy]\ngrpcServerPort = {grpc}\nremotingListenPort = {proxy}\n\
              [tls]\nserver.certPath = {chain:?}\nserver.keyPath = {key:?}\n[security]\n{security}",
             broker_table("a", broker)
         ))

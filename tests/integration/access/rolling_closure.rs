@@ -14,8 +14,8 @@ use super::secure_command::{merge, run};
 use super::user_admin::{UserAdmin, create_user, grant};
 use crate::support::tls::{responds, test_client};
 use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command,
-    free_port, send_command, until,
+    TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command, free_port, send_command,
+    until,
 };
 
 /// The topic that exists from the start.
@@ -51,7 +51,7 @@ impl Cluster {
 
     async fn start_container(&mut self, number: usize, dir: TempDir, settings: &str) -> TestResult<()> {
         let (admin, namesrv) = self.ports[number];
-        let tables = format!("slaveReadEnable = true\n{NO_FAST_FAILURE}{}", self.tables[number]);
+        let tables = format!("slaveReadEnable = true\n{}", self.tables[number]);
         let settings = format!("[container]\nnamesrvAddr = \"127.0.0.1:{}\"\n{settings}", self.ports[0].1);
         let text = merge(&configuration(dir.path(), admin, namesrv, &tables), &settings)?;
         let running = TestContainer::from_text(dir, &text, (admin, namesrv), |env| env).await?;

@@ -13,9 +13,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::shell::{Exited, Shell};
-use crate::support::{
-    DEADLINE, NO_FAST_FAILURE, TestContainer, TestResult, broker_table, free_port, send_command, until,
-};
+use crate::support::{DEADLINE, TestContainer, TestResult, broker_table, free_port, send_command, until};
 
 /// The broker settings that switch ACL 2.0 on.
 pub const ACL_V2: &str = "authenticationEnabled = true\nauthorizationEnabled = true\n";
@@ -98,7 +96,7 @@ impl AccessFixture {
 /// Returns the part of an [`AccessFixture`]'s configuration that follows `[defaults]`.
 pub fn fixture_tables(dir: &Path, port: u16, broker: &str, security: &str) -> String {
     format!(
-        "{NO_FAST_FAILURE}{}{broker}\n[security]\naccess_key = \"{CONTAINER}\"\nsecret_key = \"{}\"\n\
+        "{}{broker}\n[security]\naccess_key = \"{CONTAINER}\"\nsecret_key = \"{}\"\n\
          audit.file = {:?}\n{security}\n",
         broker_table("a", port),
         password(CONTAINER),

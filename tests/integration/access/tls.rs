@@ -14,9 +14,7 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use super::certificates::{Certificates, P256, RSA};
 use crate::support::tls::{TestCertificate, responds, test_client};
-use crate::support::{
-    DEADLINE, NO_FAST_FAILURE, TestContainer, TestResult, broker_table, configuration, free_port, until,
-};
+use crate::support::{DEADLINE, TestContainer, TestResult, broker_table, configuration, free_port, until};
 
 fn loopback_address(port: u16) -> String {
     format!("127.0.0.1:{port}")
@@ -85,7 +83,7 @@ async fn the_http_endpoint_can_require_tls() -> TestResult<()> {
 #[tokio::test]
 async fn large_and_small_frames_pass_in_both_directions() -> TestResult<()> {
     let port = free_port();
-    let _running = TestContainer::start(&(broker_table("a", port) + NO_FAST_FAILURE)).await?;
+    let _running = TestContainer::start(&broker_table("a", port)).await?;
     let client = test_client(Some(&TlsClientOptions::default()));
     let bodies = [3_000_000, 1, 70_000, 16_384].map(|length| "x".repeat(length));
     for body in &bodies {
@@ -259,7 +257,7 @@ async fn bench_and_the_shell_commands_connect_with_certificates_and_credentials(
     let files = Certificates::new();
     files.issue("node", "ca", P256);
     let running = TestContainer::start(&format!(
-        "{}{NO_FAST_FAILURE}authenticationEnabled = true\n[security]\naccess_key = \"cluster\"\nsecret_key = \"sesame\"\n\
+        "{}authenticationEnabled = true\n[security]\naccess_key = \"cluster\"\nsecret_key = \"sesame\"\n\
          [tls]\nserver.mode = \"enforcing\"\nserver.need.client.auth = \"require\"\n{}{}",
         broker_table("a", free_port()),
         files.keys("server", "node"),

@@ -11,8 +11,8 @@ use mqcontainer::protocol::command::Command;
 
 use crate::support::process::Process;
 use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command,
-    free_port, java_conf, send_command, until,
+    TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command, free_port, java_conf,
+    send_command, until,
 };
 
 fn command(code: i32, fields: &[(&str, &str)], body: &str) -> Command {
@@ -49,9 +49,7 @@ fn proxy_table(remoting_port: u16) -> String {
 async fn clients_get_the_addresses_of_their_network_and_servers_the_internal_ones() -> TestResult<()> {
     let [admin, namesrv, outside, master, slave, other, proxy] = std::array::from_fn(|_| free_port());
     let tables = [
-        broker_table("a", master)
-            + NO_FAST_FAILURE
-            + "networks.addresses = [\"outside=out.test:1\", \"office=office.test\"]\n",
+        broker_table("a", master) + "networks.addresses = [\"outside=out.test:1\", \"office=office.test\"]\n",
         broker_table("a", slave) + "brokerId = 1\nbrokerRole = \"SLAVE\"\nstorePathRootDir = \"DIR/slave\"\n",
         "networks.addresses = [\"outside=[fd00::1]:2\"]\n".to_owned(),
         broker_table("b", other) + &proxy_table(proxy),
@@ -117,7 +115,7 @@ async fn a_broker_in_a_container_advertises_a_mapped_port_and_keeps_its_sockets(
     let (dir, port, mapped, proxy) = (tempfile::tempdir()?, free_port(), free_port(), free_port());
     let (conf, broker) = (dir.path().join("a.conf"), format!("127.0.0.1:{port}"));
     fs::write(&conf, java_conf("a", port, &dir.path().join("a")))?;
-    let tables = format!("[[broker]]\ninclude = \"a.conf\"\n{NO_FAST_FAILURE}{}", proxy_table(proxy));
+    let tables = format!("[[broker]]\ninclude = \"a.conf\"\n{}", proxy_table(proxy));
     let (running, peer) = (TestContainer::start_in(dir, &tables, |env| env).await?, TestClient::new());
 
     peer.call(&broker, update("brokerIP1=localhost")).await?;

@@ -12,9 +12,7 @@ use super::status_api::{api, until_value};
 use crate::support::consumer::Consumer;
 use crate::support::s3_mock::{S3Mock, error};
 use crate::support::shell::Shell;
-use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port, pull_command, until,
-};
+use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, pull_command, until};
 
 /// The exit code of `status` and `doctor` if they find a problem.
 const UNHEALTHY: i32 = 5;
@@ -25,7 +23,7 @@ const MESSAGES: usize = 60;
 fn eager_broker(port: u16) -> String {
     let all_hours = (0..24).map(|hour| format!("{hour:02}")).collect::<Vec<_>>().join(";");
     format!(
-        "{NO_FAST_FAILURE}{}mappedFileSizeCommitLog = \"1MiB\"\nmaxMessageSize = \"64KiB\"\nfileReservedTime = 0\n\
+        "{}mappedFileSizeCommitLog = \"1MiB\"\nmaxMessageSize = \"64KiB\"\nfileReservedTime = 0\n\
          deleteWhen = \"{all_hours}\"\ncleanResourceInterval = 100\n",
         broker_table("a", port)
     )

@@ -12,7 +12,7 @@ use crate::support::consumer::Consumer;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::shell::Shell;
 use crate::support::tls::TestCertificate;
-use crate::support::{NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port};
+use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port};
 
 const SLAVE: &str = "brokerId = 1\nbrokerRole = \"SLAVE\"\n";
 
@@ -27,9 +27,7 @@ fn descriptions(overview: &Value) -> Value {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slave_reports_the_cluster_as_status_and_top_do() -> TestResult<()> {
     let port = free_port();
-    let masters =
-        TestContainer::start(&[NO_FAST_FAILURE, &broker_table("a", port), &broker_table("b", free_port())].concat())
-            .await?;
+    let masters = TestContainer::start(&[broker_table("a", port), broker_table("b", free_port())].concat()).await?;
     let slave = masters.start_peer(&(broker_table("a", free_port()) + SLAVE), |env| env).await?;
     let shell = Shell::new(&masters.namesrv);
     let master = format!("127.0.0.1:{port}");
@@ -109,7 +107,7 @@ async fn viewers_share_the_queries_and_nothing_else_starts_them() -> TestResult<
 async fn a_page_that_is_opened_without_name_servers_finds_the_master() -> TestResult<()> {
     let port = free_port();
     let namesrv = TestContainer::start("").await?;
-    let master = namesrv.start_peer(&[NO_FAST_FAILURE, &broker_table("a", port)].concat(), |env| env).await?;
+    let master = namesrv.start_peer(&broker_table("a", port), |env| env).await?;
     let slave = namesrv.start_peer(&(broker_table("a", free_port()) + SLAVE), |env| env).await?;
     Shell::new(&namesrv.namesrv).ok("status --wait 60s --brokers 2");
     namesrv.stop().await;
@@ -129,7 +127,7 @@ async fn a_hung_broker_is_reported_and_the_others_are_still_listed() -> TestResu
     let faults = Arc::new(Faults::default());
     let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
     let ports = [free_port(), free_port()];
-    let tables = [NO_FAST_FAILURE, &broker_table("a", ports[0]), &broker_table("b", ports[1])].concat();
+    let tables = [broker_table("a", ports[0]), broker_table("b", ports[1])].concat();
     let masters = TestContainer::start_in(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
     // Without a spare worker, the hung append may block the thread that polls sockets and timers.
     masters.env.tasks.start_spare_worker();

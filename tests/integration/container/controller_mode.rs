@@ -499,7 +499,10 @@ fn the_startup_banner_shows_role_epoch_sync_state_set_and_controller() -> TestRe
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_without_a_controller_accepts_sends_until_it_loses_its_slave() -> TestResult<()> {
-    let (port, peer, heartbeat_timeout) = (free_port(), TestClient::new(), std::time::Duration::from_secs(3));
+    let port = free_port();
+    let peer = TestClient::new();
+    // The lease has to expire in this test, but a stall of the machine must not end it while the Controller runs.
+    let heartbeat_timeout = std::time::Duration::from_secs(10);
     let controller = start(tempfile::tempdir()?, |dir| controller_table(dir, port)).await?;
     let timeout = format!("controllerHeartBeatTimeoutMills = {}\n", heartbeat_timeout.as_millis());
     let running = start(tempfile::tempdir()?, |dir| replica_tables(dir, port, 2, &timeout)).await?;

@@ -12,7 +12,7 @@ use mqcontainer::protocol::{message_id, topic_name};
 use crate::support::consumer::Consumer;
 use crate::support::shell::Shell;
 use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port, member_tables, send_command, until,
+    TestClient, TestContainer, TestResult, broker_table, free_port, member_tables, send_command, until,
 };
 
 /// Returns whether this process holds a file under `dir` open, deleted or not.
@@ -24,7 +24,7 @@ fn has_open_file_under(dir: &Path) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_queue_files_of_a_deleted_topic_are_closed() -> TestResult<()> {
     let port = free_port();
-    let (tables, broker) = (broker_table("a", port) + NO_FAST_FAILURE, format!("127.0.0.1:{port}"));
+    let (tables, broker) = (broker_table("a", port), format!("127.0.0.1:{port}"));
     let running = TestContainer::start(&tables).await?;
     TestClient::new().send(&broker, "t", "text").await?;
     // Restart the broker, so that the pull has to open the consume queue's file.
@@ -71,7 +71,7 @@ async fn look_up(client: &TestClient, broker: &str, offsets: &[String]) -> Vec<S
 
 /// Deletes and recreates a topic, and checks the lookups on every replica, before and after a restart.
 async fn check_lookups(dir: tempfile::TempDir, tables: &str, ports: &[u16]) -> TestResult<()> {
-    let tables = format!("{NO_FAST_FAILURE}slaveReadEnable = true\n{tables}");
+    let tables = format!("slaveReadEnable = true\n{tables}");
     let running = TestContainer::start_in(dir, &tables, |env| env).await?;
     let shell = Shell::new(&running.namesrv);
     let status = shell.json(&format!("status --wait 60s --brokers {}", ports.len()));
@@ -124,7 +124,7 @@ async fn no_lookup_in_a_dledger_group_finds_a_message_of_a_deleted_topic() -> Te
 async fn the_retry_topics_that_a_broker_deletes_by_itself_lose_their_routes() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let tables = broker_table("a", free_port()) + &member_tables("d", &[free_port()], dir.path()).concat();
-    let running = TestContainer::start_in(dir, &format!("{NO_FAST_FAILURE}{tables}"), |env| env).await?;
+    let running = TestContainer::start_in(dir, &tables, |env| env).await?;
     let shell = Shell::new(&running.namesrv);
     let status = shell.json("status --wait 60s --brokers 2");
     let admin = AdminClient::new(&running.namesrv);

@@ -20,9 +20,7 @@ use super::status_api::until_value;
 use crate::support::child::Child;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::shell::Shell;
-use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port, slave_table, until,
-};
+use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, slave_table, until};
 
 const FAILED: i32 = 2;
 const INCOMPLETE: i32 = 4;
@@ -105,7 +103,7 @@ fn append_unreplicated_message(store: &Path) -> TestResult<()> {
 
 fn pair_tables(dir: &Path) -> String {
     let slave = slave_table("a", 1, free_port(), dir);
-    format!("{NO_FAST_FAILURE}{}{SMALL_FILES}{slave}{SMALL_FILES}", broker_table("a", free_port()))
+    format!("{}{SMALL_FILES}{slave}{SMALL_FILES}", broker_table("a", free_port()))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -214,7 +212,7 @@ async fn forced_cleaning_leaves_a_warning_when_the_disk_has_room_again() -> Test
     let dir = tempfile::tempdir()?;
     let faults = Arc::new(Faults::default());
     let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
-    let table = || format!("{NO_FAST_FAILURE}{}{SMALL_FILES}", broker_table("a", free_port()));
+    let table = || format!("{}{SMALL_FILES}", broker_table("a", free_port()));
     let cleaning = table() + "cleanFileForciblyEnable = true\ncleanResourceInterval = 100\n";
     let running = TestContainer::start_in(dir, &cleaning, |env| Env { disk: Arc::new(disk), ..env }).await?;
     send_messages(&running).await.ok(&format!("send t {} --count 40", "x".repeat(60_000)));

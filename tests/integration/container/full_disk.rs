@@ -12,8 +12,8 @@ use crate::support::consumer::Consumer;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::pending_work::{commit_offset, committed_offset, open_transaction};
 use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port,
-    member_tables, only_on_master, send_command, until,
+    TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, member_tables,
+    only_on_master, send_command, until,
 };
 
 /// Starts the brokers of `tables` on a disk that has no room even for pending work.
@@ -50,7 +50,7 @@ async fn until_replicated(running: &TestContainer, client: &TestClient, master: 
 
 async fn assert_consumers_are_served(tables: impl FnOnce(&Path) -> String) -> TestResult<()> {
     let dir = tempfile::tempdir()?;
-    let tables = NO_FAST_FAILURE.to_owned() + &tables(dir.path());
+    let tables = tables(dir.path());
     let running = TestContainer::start_in(dir, &tables, |env| env).await?;
     let client = TestClient::new();
     let master = create_on_master(&running, &client, "t").await;

@@ -15,8 +15,7 @@ use mqcontainer::remoting::{self, Limits, Transport};
 
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command,
-    free_port, until,
+    TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command, free_port, until,
 };
 
 /// More topics than a broker may process on a thread of the async runtime.
@@ -56,7 +55,7 @@ async fn offset_count(client: &TestClient, broker: &str) -> usize {
 async fn large_tables_are_saved_registered_and_replicated() -> TestResult<()> {
     let (dir, ports, client) = (tempfile::tempdir()?, [free_port(), free_port()], TestClient::new());
     let [master, slave] = ports.map(|port| format!("127.0.0.1:{port}"));
-    let [master_table, slave_table] = ports.map(|port| broker_table("a", port) + NO_FAST_FAILURE);
+    let [master_table, slave_table] = ports.map(|port| broker_table("a", port));
     let slave_lines =
         format!("brokerRole = \"SLAVE\"\nbrokerId = 1\nstorePathRootDir = {:?}\n", dir.path().join("slave"));
     let running = TestContainer::start_in(dir, &format!("{master_table}{slave_table}{slave_lines}"), |env| env).await?;
@@ -128,8 +127,8 @@ async fn a_registration_beyond_a_size_limit_fails_readiness_and_keeps_the_routes
 async fn checkpoints_of_many_queues_leave_an_io_thread_for_a_neighbor() -> TestResult<()> {
     let (dir, faults, client) = (tempfile::tempdir()?, Arc::new(Faults::default()), TestClient::new());
     let (large, quiet_port) = (["a", "b", "c", "d"].map(|name| (name, free_port())), free_port());
-    let settings = format!("{NO_FAST_FAILURE}flushConsumeQueueThoroughInterval = \"100ms\"\n");
-    let tables: String = large.iter().map(|(name, port)| broker_table(name, *port) + &settings).collect();
+    let settings = "flushConsumeQueueThoroughInterval = \"100ms\"\n";
+    let tables: String = large.iter().map(|(name, port)| broker_table(name, *port) + settings).collect();
     let disk = FaultyDisk { dir: dir.path().join("unused"), faults: Arc::clone(&faults) };
     let tables = tables + &broker_table("quiet", quiet_port);
     let running = TestContainer::start_in(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;

@@ -11,8 +11,8 @@ use mqcontainer::protocol::{message_id, sys_flag};
 
 use crate::support::light_queues::{self as lmq, CONFIG_LINES, command, with_fields};
 use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port,
-    member_tables, only_on_master, send_command, until,
+    TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, member_tables,
+    only_on_master, send_command, until,
 };
 
 const QUEUE: &str = "%LMQ%home%+%me@example.com%";
@@ -30,7 +30,7 @@ impl Fixture {
     /// Starts the broker with the additional configuration `lines`.
     async fn start(lines: &str) -> TestResult<Fixture> {
         let port = free_port();
-        let tables = broker_table("a", port) + NO_FAST_FAILURE + "messageDelayLevel = \"1s\"\n" + lines;
+        let tables = broker_table("a", port) + "messageDelayLevel = \"1s\"\n" + lines;
         let running = TestContainer::start(&tables).await?;
         let fixture = Fixture { running, tables, address: format!("127.0.0.1:{port}"), peer: TestClient::new() };
         fixture.call(create_topic_command("home", "NORMAL", 1)).await?;
@@ -232,7 +232,7 @@ async fn check_replication(replicas: &[u16]) -> TestResult<()> {
 async fn a_slave_builds_and_deletes_the_light_queues_of_its_master() -> TestResult<()> {
     let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port()]);
     let slave = format!("brokerRole = \"SLAVE\"\nbrokerId = 1\nstorePathRootDir = {:?}\n", dir.path().join("slave"));
-    let tables = ports.map(|port| broker_table("a", port) + NO_FAST_FAILURE + CONFIG_LINES).concat() + &slave;
+    let tables = ports.map(|port| broker_table("a", port) + CONFIG_LINES).concat() + &slave;
     let running = TestContainer::start_in(dir, &tables, |env| env).await?;
     check_replication(&ports).await?;
     running.stop().await;
@@ -243,7 +243,7 @@ async fn a_slave_builds_and_deletes_the_light_queues_of_its_master() -> TestResu
 async fn a_slave_with_lmq_disabled_builds_and_deletes_the_light_queues_of_its_master() -> TestResult<()> {
     let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port()]);
     let slave = format!("brokerRole = \"SLAVE\"\nbrokerId = 1\nstorePathRootDir = {:?}\n", dir.path().join("slave"));
-    let tables = broker_table("a", ports[0]) + NO_FAST_FAILURE + CONFIG_LINES + &broker_table("a", ports[1]) + &slave;
+    let tables = broker_table("a", ports[0]) + CONFIG_LINES + &broker_table("a", ports[1]) + &slave;
     let running = TestContainer::start_in(dir, &tables, |env| env).await?;
     check_replication(&ports).await?;
     running.stop().await;
@@ -253,7 +253,7 @@ async fn a_slave_with_lmq_disabled_builds_and_deletes_the_light_queues_of_its_ma
 #[tokio::test(flavor = "multi_thread")]
 async fn dledger_members_build_and_delete_the_light_queues_of_their_leader() -> TestResult<()> {
     let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
-    let tables = member_tables("a", &ports, dir.path()).into_iter().map(|table| table + NO_FAST_FAILURE + CONFIG_LINES);
+    let tables = member_tables("a", &ports, dir.path()).into_iter().map(|table| table + CONFIG_LINES);
     let running = TestContainer::start_in(dir, &tables.collect::<String>(), |env| env).await?;
     check_replication(&ports).await?;
     running.stop().await;

@@ -11,8 +11,8 @@ use mqcontainer::protocol::ids::QueueOffset;
 use crate::container::slaves::until_metadata_synced;
 use crate::support::raw_connection::RawConnection;
 use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command,
-    free_port, pull_command, send_command, slave_table, until,
+    TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command, free_port, pull_command,
+    send_command, slave_table, until,
 };
 
 /// A number of long polls that exceeds a connection's limit on in-flight requests, which does not apply to long polls.
@@ -89,7 +89,7 @@ async fn check_polls_leave_room(fixture: &Fixture, server: &str, code: i32, topi
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_polls_do_not_block_their_connection() -> TestResult<()> {
-    let (fixture, peer) = (Fixture::start(NO_FAST_FAILURE).await?, TestClient::new());
+    let (fixture, peer) = (Fixture::start("").await?, TestClient::new());
     peer.call(&fixture.broker, create_topic_command("Parent", "LITE", 1)).await?;
     for code in [request::PULL_MESSAGE, request::POP_MESSAGE, request::NOTIFICATION] {
         check_polls_leave_room(&fixture, &fixture.broker, code, "T").await?;
@@ -104,7 +104,7 @@ async fn long_polls_do_not_block_their_connection() -> TestResult<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_polls_do_not_block_their_connection_to_the_proxy() -> TestResult<()> {
-    let fixture = Fixture::start(NO_FAST_FAILURE).await?;
+    let fixture = Fixture::start("").await?;
     check_polls_leave_room(&fixture, &fixture.proxy, request::PULL_MESSAGE, "T").await?;
     fixture.running.stop().await;
     Ok(())
@@ -125,7 +125,7 @@ async fn two_thousand_consumers_of_one_group_can_wait_for_a_topic() -> TestResul
 /// `limits.inflight_bytes`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn producers_of_large_messages_wait_for_the_broker() -> TestResult<()> {
-    let fixture = Fixture::start(&format!("{NO_FAST_FAILURE}limits.inflight_bytes = \"2MiB\"\n")).await?;
+    let fixture = Fixture::start("limits.inflight_bytes = \"2MiB\"\n").await?;
     let mut send = send_command("T", None, vec![0; 256 << 10].into());
     send.ext.set("n", "a");
     for server in [&fixture.broker, &fixture.proxy] {
@@ -171,7 +171,7 @@ async fn clients_at_the_connection_limit_do_not_cut_off_servers() -> TestResult<
     let [master_port, slave_port, grpc, proxy] = [(); 4].map(|()| free_port());
     let [master, slave, proxy_address] = [master_port, slave_port, proxy].map(|port| format!("127.0.0.1:{port}"));
     let controller = format!("127.0.0.1:{}", free_port());
-    let tables = broker_table("a", master_port) + NO_FAST_FAILURE + &proxy_table(grpc, proxy);
+    let tables = broker_table("a", master_port) + &proxy_table(grpc, proxy);
     let full = start_with("limits.connections = 20", |dir| {
         format!(
             "{tables}[controller]\ncontrollerDLegerPeers = [\"n0-{controller}\"]\ncontrollerDLegerSelfId = \"n0\"\n\

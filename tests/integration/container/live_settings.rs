@@ -8,9 +8,7 @@ use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 
 use crate::support::faulty_disk::{Faults, FaultyDisk};
-use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port, java_conf, send_command,
-};
+use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, java_conf, send_command};
 
 /// Updates the broker's configuration with the properties in `text`, and returns the response's remark.
 async fn update(peer: &TestClient, broker: &str, text: &str) -> TestResult<Option<String>> {
@@ -27,7 +25,7 @@ async fn send_code(peer: &TestClient, broker: &str) -> TestResult<i32> {
 async fn sends_wait_for_the_fsync_as_soon_as_sync_flush_is_set() -> TestResult<()> {
     let (dir, port, faults) = (tempfile::tempdir()?, free_port(), Arc::new(Faults::default()));
     let disk = FaultyDisk { dir: dir.path().join("a/commitlog"), faults: Arc::clone(&faults) };
-    let tables = format!("{}{NO_FAST_FAILURE}syncFlushTimeout = \"1h\"\n", broker_table("a", port));
+    let tables = format!("{}syncFlushTimeout = \"1h\"\n", broker_table("a", port));
     let running = TestContainer::start_in(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
     let (peer, broker) = (TestClient::new(), format!("127.0.0.1:{port}"));
     for (round, flush_type) in ["SYNC_FLUSH", "ASYNC_FLUSH", "SYNC_FLUSH"].into_iter().enumerate() {
@@ -46,7 +44,7 @@ async fn sends_wait_for_the_fsync_as_soon_as_sync_flush_is_set() -> TestResult<(
 async fn a_master_without_its_slave_accepts_sends_after_in_sync_replicas_is_lowered() -> TestResult<()> {
     let port = free_port();
     let keys = "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2\nslaveTimeout = 10\n";
-    let running = TestContainer::start(&format!("{}{NO_FAST_FAILURE}{keys}", broker_table("a", port))).await?;
+    let running = TestContainer::start(&format!("{}{keys}", broker_table("a", port))).await?;
     let (peer, broker) = (TestClient::new(), format!("127.0.0.1:{port}"));
     assert_ne!(send_code(&peer, &broker).await?, response::SUCCESS);
     update(&peer, &broker, "inSyncReplicas=1").await?;

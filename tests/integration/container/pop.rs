@@ -13,8 +13,7 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use crate::container::metrics::until_metric_is;
 use crate::support::{
-    DEADLINE, NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port,
-    send_command, until,
+    DEADLINE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, send_command, until,
 };
 
 /// A consumer connection that reads from its socket only when the test asks it to. The second field buffers the bytes
@@ -174,7 +173,7 @@ async fn revived_messages_are_counted() -> TestResult<()> {
 async fn no_large_message_is_read_for_a_pop_while_outbound_bytes_is_used_up() -> TestResult<()> {
     let (port, peer) = (free_port(), TestClient::new());
     let settings = "maxMessageSize = 12000000\n[container.limits]\noutbound_bytes = \"16MiB\"\n";
-    let running = TestContainer::start(&format!("{}{NO_FAST_FAILURE}{settings}", broker_table("a", port))).await?;
+    let running = TestContainer::start(&format!("{}{settings}", broker_table("a", port))).await?;
     let broker = format!("127.0.0.1:{port}");
     for (topic, kind) in [("large", "NORMAL"), ("T", "NORMAL"), ("chat", "LITE")] {
         peer.call(&broker, create_topic_command(topic, kind, 1)).await?;

@@ -13,8 +13,8 @@ use tokio::net::TcpStream;
 
 use crate::support::tls::TestCertificate;
 use crate::support::{
-    DEADLINE, NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port,
-    pull_command, send_command, until,
+    DEADLINE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, pull_command,
+    send_command, until,
 };
 
 /// A Proxy with the brokers `a` and `b`. Both have the topic `wide`, and only `b` has the topic `narrow`.
@@ -31,7 +31,7 @@ struct ProxyFixture {
 impl ProxyFixture {
     async fn start(proxy_settings: &str) -> TestResult<ProxyFixture> {
         let ports @ [a, b, grpc, remoting] = [(); 4].map(|()| free_port());
-        let brokers = broker_table("a", a) + NO_FAST_FAILURE + &broker_table("b", b) + NO_FAST_FAILURE;
+        let brokers = broker_table("a", a) + &broker_table("b", b);
         let text =
             format!("{brokers}[proxy]\ngrpcServerPort = {grpc}\nremotingListenPort = {remoting}\n{proxy_settings}");
         let (running, peer) = (TestContainer::start(&text).await?, TestClient::new());

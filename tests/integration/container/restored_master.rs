@@ -19,7 +19,7 @@ use super::replica_divergence::copy_dir;
 use crate::support::archive::{EXPIRING_LOG, fill_file, newest_log_file, until_log_starts_at};
 use crate::support::shell::Shell;
 use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port, pull_command, send_command, until,
+    TestClient, TestContainer, TestResult, broker_table, free_port, pull_command, send_command, until,
 };
 
 const CAUSE: &str = "restored from a copy that lacks confirmed messages of broker 1";
@@ -48,7 +48,7 @@ impl Group {
         let ports: Vec<u16> = (0..count).map(|_| free_port()).collect();
         let table = |number: usize| {
             let store = stores.path().join(number.to_string());
-            let common = format!("{NO_FAST_FAILURE}{EXPIRING_LOG}maxHashSlotNum = 50\nmaxIndexNum = 100\n");
+            let common = format!("{EXPIRING_LOG}maxHashSlotNum = 50\nmaxIndexNum = 100\n");
             format!(
                 "{}storePathRootDir = {store:?}\n{common}{}",
                 broker_table("a", ports[number]),

@@ -10,8 +10,8 @@ use tokio::net::TcpStream;
 
 use crate::support::raw_connection::RawConnection;
 use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port,
-    pull_command, send_command, until,
+    TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, pull_command, send_command,
+    until,
 };
 
 /// A Proxy and the broker `a` with the topics `T`, `large` and `chat`. The client `c` of group `lite` subscribes to the
@@ -28,7 +28,7 @@ impl Fixture {
     async fn start() -> TestResult<Fixture> {
         let [port, grpc, remoting] = [(); 3].map(|()| free_port());
         let tables = format!(
-            "{}{NO_FAST_FAILURE}maxMessageSize = 12000000\n[container.limits]\noutbound_bytes = \"16MiB\"\n\
+            "{}maxMessageSize = 12000000\n[container.limits]\noutbound_bytes = \"16MiB\"\n\
              [proxy]\ngrpcServerPort = {grpc}\nremotingListenPort = {remoting}\n",
             broker_table("a", port)
         );

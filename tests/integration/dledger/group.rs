@@ -27,7 +27,7 @@ use mqcontainer::replication::link::tcp::Listener;
 use mqcontainer::store::Progress;
 use tokio::sync::watch;
 
-use crate::support::{TestResult, free_port, until};
+use crate::support::{NO_FAST_FAILURE, TestResult, free_port, until};
 
 /// Handles of the running brokers, by member id.
 type Handles = Arc<Mutex<BTreeMap<MemberId, broker::Handle>>>;
@@ -56,7 +56,8 @@ pub struct Group {
 pub fn config(dir: &Path, tables: &str) -> Config {
     let text = format!(
         "[container]\nlistenPort = {}\n[defaults]\nbrokerName = \"g\"\nbrokerIP1 = \"127.0.0.1\"\n\
-         storePathRootDir = \"{}/n${{brokerId}}\"\nmappedFileSizeCommitLog = \"1MiB\"\nmaxMessageSize = \"64KiB\"\n{tables}",
+         storePathRootDir = \"{}/n${{brokerId}}\"\nmappedFileSizeCommitLog = \"1MiB\"\nmaxMessageSize = \"64KiB\"\n\
+         {NO_FAST_FAILURE}{tables}",
         free_port(),
         dir.display()
     );

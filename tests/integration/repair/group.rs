@@ -18,8 +18,7 @@ use super::{bodies, command, numbered};
 use crate::support::archive::metric;
 use crate::support::clock::SkippingClock;
 use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port, member_tables, pull_command,
-    send_command, until,
+    TestClient, TestContainer, TestResult, broker_table, free_port, member_tables, pull_command, send_command, until,
 };
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -83,7 +82,7 @@ impl Group {
         let hub =
             TestContainer::start_in(dir, if mode == Mode::Controller { &controller_table } else { "" }, |env| env)
                 .await?;
-        let settings = format!("{NO_FAST_FAILURE}slaveReadEnable = true\n{settings}");
+        let settings = format!("slaveReadEnable = true\n{settings}");
         let mut group = Group { mode, hub, controller, clock: Arc::default(), repair_wait: "1h", settings, replicas };
         for number in 0..count {
             group.start_replica(number).await?;

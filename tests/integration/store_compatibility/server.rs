@@ -17,9 +17,7 @@ use super::users;
 use crate::support::process::Process;
 use crate::support::shell::run_with_config;
 use crate::support::store_fixtures::{copy_dir, writer_program};
-use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, configuration, free_port, light_queues, until,
-};
+use crate::support::{TestClient, TestContainer, TestResult, configuration, free_port, light_queues, until};
 
 /// The store directories of one format version.
 const STORES: [&str; 7] = ["master", "slave", "n0", "n1", "n2", "controller", "replica"];
@@ -118,7 +116,7 @@ fn config_tables(dir: &Path, version: u32, names: &[&'static str]) -> (String, A
                  dLegerPeers = \"{members}\"\nraft.election_timeout_millis = [2500, 3500]\n"
             ),
         };
-        format!("[[broker]]\n{role}listenPort = {port}\nstorePathRootDir = \"{store}\"\n{settings}{NO_FAST_FAILURE}")
+        format!("[[broker]]\n{role}listenPort = {port}\nstorePathRootDir = \"{store}\"\n{settings}")
     };
     let addresses = names.iter().map(|name| (*name, format!("127.0.0.1:{}", ports[name]))).collect();
     (names.iter().map(table).collect(), addresses)

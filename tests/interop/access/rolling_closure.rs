@@ -9,7 +9,7 @@ use crate::run::{ClientProgram, jvm};
 use crate::server::{Server, skip_with_java_peer};
 use crate::support::process::Process;
 use crate::support::shell::{Exited, Shell};
-use crate::support::{NO_FAST_FAILURE, TestResult, broker_table, configuration, free_port};
+use crate::support::{TestResult, broker_table, configuration, free_port};
 use crate::toolchain;
 
 fn program(dir: &Path) -> Command {
@@ -30,8 +30,7 @@ fn no_send_fails_under_the_conditions_of_the_manual() -> TestResult<()> {
     let namesrvs = namesrv_ports.map(|port| format!("127.0.0.1:{port}")).join(";");
     let open_configs = [0, 1, 2].map(|node| {
         let brokers = ["a", "b"].map(|letter| broker_table(&format!("n{node}{letter}"), free_port())).concat();
-        let tables = format!("{NO_FAST_FAILURE}{brokers}");
-        let text = configuration(&dir.join(node.to_string()), free_port(), namesrv_ports[node], &tables);
+        let text = configuration(&dir.join(node.to_string()), free_port(), namesrv_ports[node], &brokers);
         text.replacen("[container]", &format!("[container]\nnamesrvAddr = {namesrvs:?}"), 1)
     });
     let start = |node: usize, security: &str| {

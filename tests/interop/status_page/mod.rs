@@ -21,7 +21,7 @@ use crate::server::skip_with_java_peer;
 use crate::support::consumer::Consumer;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::shell::Shell;
-use crate::support::{NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port};
+use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port};
 use crate::toolchain::{build_cached_by_file, is_installed};
 
 /// A name that would run a script if the page treated it as markup.
@@ -123,7 +123,7 @@ async fn check_failures_and_clients(browser: &mut Browser) -> TestResult<()> {
     let (dir, a, b, faults) = (tempfile::tempdir()?, free_port(), free_port(), Arc::new(Faults::default()));
     let disk = FaultyDisk { dir: dir.path().join("b"), faults: Arc::clone(&faults) };
     let tables = format!(
-        "{NO_FAST_FAILURE}{}totalReplicas = 2\nhaMaxGapNotInSync = \"64KiB\"\n{}flushDiskType = \"SYNC_FLUSH\"\n\
+        "{}totalReplicas = 2\nhaMaxGapNotInSync = \"64KiB\"\n{}flushDiskType = \"SYNC_FLUSH\"\n\
          [security]\nhttp.require_credentials = true\nhttp.user = \"viewer\"\nhttp.password = \"{PASSWORD}\"\n",
         broker_table("a", a),
         broker_table("b", b)
@@ -184,7 +184,7 @@ async fn check_cluster_from_a_slave(browser: &mut Browser) -> TestResult<()> {
     const SEARCH_TOPICS: [&str; 2] = ["100%25|odd", "misspelt"];
     let port = free_port();
     let namesrv = TestContainer::start("").await?;
-    let tables = [NO_FAST_FAILURE, &broker_table("a", port), &broker_table("b", free_port())].concat();
+    let tables = [broker_table("a", port), broker_table("b", free_port())].concat();
     let masters =
         namesrv.start_peer(&tables, |env| Env { clock: Arc::new(SlowClock(SystemClock::new())), ..env }).await?;
     let slave_table = broker_table("a", free_port()) + "brokerId = 1\nbrokerRole = \"SLAVE\"\n";
@@ -251,7 +251,7 @@ async fn check_dead_machine(browser: &mut Browser) -> TestResult<()> {
 async fn check_withheld_cluster(browser: &mut Browser) -> TestResult<()> {
     let security = "authenticationEnabled = true\n[security]\naccess_key = 'node'\nsecret_key = 'secret-of-the-node'\n";
     let port = free_port();
-    let running = TestContainer::start(&[NO_FAST_FAILURE, &broker_table("a", port), security].concat()).await?;
+    let running = TestContainer::start(&(broker_table("a", port) + security)).await?;
     TestClient::new()
         .signing_as("node", "secret-of-the-node")
         .send(&format!("127.0.0.1:{port}"), "orders", "m")

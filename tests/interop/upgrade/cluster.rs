@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use crate::server::Server;
 use crate::support::archive::EXPIRING_LOG;
 use crate::support::shell::Shell;
-use crate::support::{NO_FAST_FAILURE, broker_table, configuration, free_port, member_tables};
+use crate::support::{broker_table, configuration, free_port, member_tables};
 
 /// The roles of a master and its slave.
 const PAIR: [&str; 2] = [
@@ -101,7 +101,7 @@ impl Cluster {
                 Mode::Controller => with_controller(&table, number, &addresses(&controller_ports), &dir),
             };
             // A transaction must stay open however long the test takes.
-            let tables = format!("{tables}{NO_FAST_FAILURE}{EXPIRING_LOG}transactionCheckMax = 1000\n");
+            let tables = format!("{tables}{EXPIRING_LOG}transactionCheckMax = 1000\n");
             let http_port = free_port();
             let config = configuration(&dir, free_port(), namesrv_ports[number], &tables)
                 .replace("[container]", &container)

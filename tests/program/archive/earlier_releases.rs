@@ -22,7 +22,7 @@ use crate::support::minio::Minio;
 use crate::support::process::Process;
 use crate::support::shell::{Shell, run_with_config};
 use crate::support::store_fixtures::{assert_files_are_classified, copy_dir, versions, writer_program};
-use crate::support::{DEADLINE, NO_FAST_FAILURE, TestResult, broker_table, configuration, free_port};
+use crate::support::{DEADLINE, TestResult, broker_table, configuration, free_port};
 
 /// Files are small, and a commit log file is deleted as soon as it is full.
 const SETTINGS: &str = r#"
@@ -56,7 +56,7 @@ impl Site {
     fn new(minio: Option<&Minio>) -> TestResult<Site> {
         let dir = tempfile::tempdir()?;
         let archive = minio.map(Minio::toml).unwrap_or_default();
-        let tables = format!("{}{NO_FAST_FAILURE}{SETTINGS}{archive}", broker_table("a", free_port()));
+        let tables = format!("{}{SETTINGS}{archive}", broker_table("a", free_port()));
         let namesrv = free_port();
         let config = dir.path().join("container.toml");
         fs::write(&config, configuration(dir.path(), free_port(), namesrv, &tables))?;

@@ -26,7 +26,7 @@ use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::minio::Minio;
 use crate::support::shell::Shell;
 use crate::support::{
-    NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port, pull_command, send_command, until,
+    TestClient, TestContainer, TestResult, broker_table, free_port, pull_command, send_command, until,
 };
 
 /// A lone broker whose commit log files expire as soon as they are full.
@@ -68,10 +68,7 @@ impl Broker {
     async fn start_in(dir: tempfile::TempDir, port: u16, archive: &str) -> TestResult<Broker> {
         let faults = Arc::new(Faults::default());
         let disk = Arc::new(FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) });
-        let tables = format!(
-            "{NO_FAST_FAILURE}{}{EXPIRING_LOG}cleanFileForciblyEnable = true\n{archive}",
-            broker_table("a", port)
-        );
+        let tables = format!("{}{EXPIRING_LOG}cleanFileForciblyEnable = true\n{archive}", broker_table("a", port));
         let running = TestContainer::start_in(dir, &tables, |env| Env { disk, ..env }).await?;
         let shell = Shell::new(&running.namesrv);
         until("the broker is registered", || async { shell.run("topic list").code == 0 }).await;

@@ -98,7 +98,7 @@ impl Broker {
     async fn restart_after_invisible_time(self, archive: &str) -> TestResult<Broker> {
         let clock = Arc::new(SkippingClock::default());
         clock.advance(INVISIBLE * 2);
-        let tables = format!("{NO_FAST_FAILURE}{}{EXPIRING_LOG}{archive}", broker_table("a", self.port));
+        let tables = format!("{}{EXPIRING_LOG}{archive}", broker_table("a", self.port));
         let running = TestContainer::start_in(self.running.stop().await, &tables, |env| Env { clock, ..env }).await?;
         let broker = Broker { running, client: TestClient::new(), ..self };
         until("POP is served", || async { broker.poll(request::POLLING_INFO, &[]).await.code == 0 }).await;

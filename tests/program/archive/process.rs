@@ -27,7 +27,7 @@ impl Site {
         let dir = tempfile::tempdir()?;
         let port = free_port();
         let namesrv = free_port();
-        let tables = format!("{NO_FAST_FAILURE}{}{EXPIRING_LOG}{archive}", broker_table("a", port));
+        let tables = format!("{}{EXPIRING_LOG}{archive}", broker_table("a", port));
         fs::write(dir.path().join("container.toml"), configuration(dir.path(), free_port(), namesrv, &tables))?;
         let shell = Shell::new(&format!("127.0.0.1:{namesrv}"));
         Ok(Site { dir, address: format!("127.0.0.1:{port}"), client: TestClient::new(), shell })

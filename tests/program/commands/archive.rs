@@ -13,7 +13,7 @@ use super::{FAILED, INCOMPLETE, UNHEALTHY, column};
 use crate::support::minio::Minio;
 use crate::support::process::Process;
 use crate::support::shell::{Exited, Shell, run_with_config};
-use crate::support::{DEADLINE, NO_FAST_FAILURE, TestResult, broker_table, configuration, free_port, member_tables};
+use crate::support::{DEADLINE, TestResult, broker_table, configuration, free_port, member_tables};
 
 /// The directory of broker `a` in the bucket.
 pub(super) const BUCKET_DIR: &str = "DefaultCluster/a";
@@ -69,7 +69,7 @@ impl Site {
         let brokers = layout.tables(&disk);
         // Above `diskMaxUsedSpaceRatio`, a directory would delete hidden objects at once.
         let tables = format!(
-            "{NO_FAST_FAILURE}diskMaxUsedSpaceRatio = 95\nfileReservedTime = 0\ndeleteWhen = {:?}\ncleanResourceInterval = 100\n\
+            "diskMaxUsedSpaceRatio = 95\nfileReservedTime = 0\ndeleteWhen = {:?}\ncleanResourceInterval = 100\n\
              maxMessageSize = \"64KiB\"\n{brokers}{}",
             hours.join(";"),
             minio.map(Minio::toml).unwrap_or_default()

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use super::{FAILED, INCOMPLETE, UNHEALTHY};
 use crate::support::process::Process;
 use crate::support::shell::{Exited, Shell, run_with_config};
-use crate::support::{NO_FAST_FAILURE, TestClient, TestResult, broker_table, configuration, free_port, until};
+use crate::support::{TestClient, TestResult, broker_table, configuration, free_port, until};
 
 const FIRST_LOG_FILE: &str = "commitlog/00000000000000000000";
 /// The directory of the master in the backup `saved`.
@@ -38,7 +38,7 @@ impl Host {
         let dir = tempfile::tempdir()?;
         let [admin, namesrv, port] = [(); 3].map(|()| free_port());
         let config = dir.path().join("container.toml");
-        let tables = format!("{NO_FAST_FAILURE}{}{settings}", broker_table("a", port));
+        let tables = format!("{}{settings}", broker_table("a", port));
         fs::write(&config, configuration(dir.path(), admin, namesrv, &tables))?;
         Ok(Host {
             dir,

@@ -5,9 +5,7 @@ use serde_json::{Value, json};
 use super::{FAILED, INCOMPLETE, UNHEALTHY, column, one_master, start};
 use crate::support::consumer::Consumer;
 use crate::support::shell::{Background, Shell};
-use crate::support::{
-    NO_FAST_FAILURE, TestContainer, TestResult, broker_table, configuration, free_port, java_conf, until,
-};
+use crate::support::{TestContainer, TestResult, broker_table, configuration, free_port, java_conf, until};
 
 const DRAIN_AND_WAIT: &str = "broker drain a --quiet-period 1ms --wait";
 
@@ -159,7 +157,7 @@ impl ControlledCluster {
                 controller_addresses.join(";")
             )
         };
-        let tables = NO_FAST_FAILURE.to_owned() + &(0..3).map(replica).collect::<String>();
+        let tables = (0..3).map(replica).collect::<String>();
         let brokers = TestContainer::start_in(dir, &tables, |env| env).await?;
         let shell = Shell::new(&brokers.namesrv);
         shell.ok("status --wait 60s --brokers 3");

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use super::{FAILED, INCOMPLETE, one_master};
 use crate::support::process::isolated;
 use crate::support::shell::{Exited, Shell};
-use crate::support::{NO_FAST_FAILURE, TestContainer, TestResult, broker_table, free_port};
+use crate::support::{TestContainer, TestResult, broker_table, free_port};
 
 fn mqcontainer(arguments: &[&str]) -> Command {
     let mut command = isolated(env!("CARGO_BIN_EXE_mqcontainer"));
@@ -48,7 +48,7 @@ fn namesrv_address_precedence_is_flag_environment_connection_file_then_container
 async fn requests_are_signed_with_credentials_from_flags_variables_or_a_file() -> TestResult<()> {
     let access = "authenticationEnabled = true\nauthorizationEnabled = true\n\
                   initAuthenticationUser = '{\"username\":\"root\",\"password\":\"0012345678\"}'\n";
-    let running = TestContainer::start(&format!("{NO_FAST_FAILURE}{}{access}", broker_table("a", free_port()))).await?;
+    let running = TestContainer::start(&format!("{}{access}", broker_table("a", free_port()))).await?;
     let (shell, file) = (Shell::new(&running.namesrv), running.file("tools.yml"));
     std::fs::write(&file, "accessKey: root\nsecretKey: 0012345678\n")?;
     shell.ok(&format!("status --wait 60s --connection {}", file.display()));

@@ -12,7 +12,7 @@ use super::failures::register_dead_broker;
 use super::{FAILED, INCOMPLETE, UNHEALTHY, column, one_master, start, two_masters};
 use crate::support::consumer::Consumer;
 use crate::support::shell::{Exited, Shell};
-use crate::support::{NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port};
+use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port};
 
 const AS_ROOT: &str = "--access-key root --secret-key root-password";
 const ROOT_USER: &str = "initAuthenticationUser = '{\"username\":\"root\",\"password\":\"root-password\"}'\n";
@@ -31,7 +31,7 @@ async fn closed_cluster() -> TestResult<(TestContainer, Shell)> {
     let dir = tempfile::tempdir()?;
     let [a, b, slave] = ["a", "b", "a"].map(|name| broker_table(name, free_port()) + ACCESS_CONTROL + ROOT_USER);
     let role = format!("brokerId = 1\nbrokerRole = \"SLAVE\"\nstorePathRootDir = \"{}/slave\"\n", dir.path().display());
-    let running = TestContainer::start_in(dir, &[NO_FAST_FAILURE, &a, &b, &slave, &role].concat(), |env| env).await?;
+    let running = TestContainer::start_in(dir, &[a, b, slave, role].concat(), |env| env).await?;
     let shell = Shell::new(&running.namesrv);
     shell.ok(&format!("status --wait 60s --brokers 3 {AS_ROOT}"));
     Ok((running, shell))

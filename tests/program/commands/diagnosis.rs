@@ -17,9 +17,7 @@ use super::failures::register_dead_broker;
 use super::{FAILED, INCOMPLETE, UNHEALTHY, column, one_master};
 use crate::support::consumer::Consumer;
 use crate::support::shell::Shell;
-use crate::support::{
-    DEADLINE, NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, configuration, free_port,
-};
+use crate::support::{DEADLINE, TestClient, TestContainer, TestResult, broker_table, configuration, free_port};
 
 /// The option that skips the checks whose result depends on the machine that runs the test.
 pub(super) const SKIP_MACHINE_CHECKS: &str = "--skip file-limit,disk,inodes";
@@ -100,7 +98,7 @@ async fn a_closed_cluster_passes_and_its_bundle_has_no_secret_or_body() -> TestR
                   initAuthenticationUser = '{\"username\":\"root\",\"password\":\"hunter2-root\"}'\n\
                   [security]\naccess_key = \"container\"\nsecret_key = \"hunter2-of-the-container\"\n\
                   namesrv.require_credentials = true\n";
-    let running = TestContainer::start(&format!("{NO_FAST_FAILURE}{}{closed}", broker_table("a", free_port()))).await?;
+    let running = TestContainer::start(&format!("{}{closed}", broker_table("a", free_port()))).await?;
     let shell = Shell::new(&running.namesrv);
     let run_as_root = |line: &str| shell.run(&format!("{line} --access-key root --secret-key hunter2-root"));
     run_as_root("status --wait 60s --brokers 1").ok();

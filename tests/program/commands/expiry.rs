@@ -9,7 +9,7 @@ use super::diagnosis::SKIP_MACHINE_CHECKS;
 use super::{FAILED, UNHEALTHY, one_master};
 use crate::support::archive::{EXPIRING_LOG, fill_file};
 use crate::support::shell::{Exited, Shell};
-use crate::support::{NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port};
+use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port};
 
 const DAY_MILLIS: i64 = 86_400_000;
 
@@ -34,7 +34,7 @@ fn definitions(shell: &Shell, action: &str, file: &str) -> Exited {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn status_warns_with_exit_code_0_while_a_clock_ahead_holds_back_an_expiry() -> TestResult<()> {
-    let tables = format!("{NO_FAST_FAILURE}{}cleanResourceInterval = 100\n", broker_table("a", free_port()));
+    let tables = format!("{}cleanResourceInterval = 100\n", broker_table("a", free_port()));
     let start = async |dir, days| -> TestResult<(TestContainer, Shell)> {
         let clock = Arc::new(ClockAhead { system: SystemClock::new(), days });
         let running = TestContainer::start_in(dir, &tables, |mut env| {

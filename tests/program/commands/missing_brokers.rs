@@ -4,11 +4,11 @@ use serde_json::{Value, json};
 
 use super::{FAILED, INCOMPLETE, UNHEALTHY, column, one_master};
 use crate::support::shell::Shell;
-use crate::support::{NO_FAST_FAILURE, TestContainer, TestResult, broker_table, free_port, until};
+use crate::support::{TestContainer, TestResult, broker_table, free_port, until};
 
 /// Starts the master `b` in a container of its own, and waits until it is registered beside `a`.
 async fn start_b(first: &TestContainer, shell: &Shell) -> TestResult<TestContainer> {
-    let peer = first.start_peer(&(NO_FAST_FAILURE.to_owned() + &broker_table("b", free_port())), |env| env).await?;
+    let peer = first.start_peer(&broker_table("b", free_port()), |env| env).await?;
     shell.ok("status --wait 60s --brokers 2");
     Ok(peer)
 }

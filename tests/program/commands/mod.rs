@@ -28,7 +28,7 @@ mod users;
 use serde_json::Value;
 
 use crate::support::shell::Shell;
-use crate::support::{NO_FAST_FAILURE, TestContainer, TestResult, broker_table, free_port};
+use crate::support::{TestContainer, TestResult, broker_table, free_port};
 
 /// Exit codes (docs/reference/command-line.md).
 const FAILED: i32 = 2;
@@ -37,7 +37,7 @@ const UNHEALTHY: i32 = 5;
 
 /// Starts the brokers in `tables` and waits until `count` of them are registered and healthy.
 async fn start(tables: &str, count: usize) -> TestResult<(TestContainer, Shell)> {
-    let running = TestContainer::start(&format!("{NO_FAST_FAILURE}{tables}")).await?;
+    let running = TestContainer::start(tables).await?;
     let shell = Shell::new(&running.namesrv);
     shell.ok(&format!("status --wait 60s --brokers {count}"));
     Ok((running, shell))

@@ -12,7 +12,7 @@ use super::failures::register_dead_broker;
 use super::{FAILED, INCOMPLETE, one_master, two_masters};
 use crate::support::consumer::Consumer;
 use crate::support::shell::{Exited, Shell};
-use crate::support::{NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, free_port};
+use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port};
 
 /// Splits each line of a table into its cells, without the header.
 fn rows(table: &str) -> Vec<Vec<&str>> {
@@ -121,7 +121,7 @@ async fn address_credentials_and_tls_come_from_java_s_environment() -> TestResul
         fs::write(home.path().join(format!("{name}.key")), generated.signing_key.serialize_pem())?;
     }
     let running = TestContainer::start(&format!(
-        "{NO_FAST_FAILURE}{}authenticationEnabled = true\n\
+        "{}authenticationEnabled = true\n\
          initAuthenticationUser = '{{\"username\":\"root\",\"password\":\"012345678\"}}'\n\
          [tls]\nenable = true\nserver.mode = \"enforcing\"\n\
          server.certPath = \"{dir}/server.crt\"\nserver.keyPath = \"{dir}/server.key\"\n",

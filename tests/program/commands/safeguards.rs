@@ -15,7 +15,7 @@ use crate::support::consumer::Consumer;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::process::{Process, isolated};
 use crate::support::shell::{Exited, Shell, run_with_config};
-use crate::support::{NO_FAST_FAILURE, TestContainer, TestResult, broker_table, configuration, free_port, java_conf};
+use crate::support::{TestContainer, TestResult, broker_table, configuration, free_port, java_conf};
 
 /// Returns the table of a slave of `a`.
 fn slave_table(store: &std::path::Path) -> String {
@@ -183,7 +183,7 @@ fn commands_connect_as_the_configuration_says_and_every_restore_warns_about_cons
     let temporary = tempfile::tempdir()?;
     let dir = temporary.path();
     let namesrv = free_port();
-    let brokers = format!("{NO_FAST_FAILURE}{}{}", broker_table("a", free_port()), slave_table(&dir.join("slave")));
+    let brokers = format!("{}{}", broker_table("a", free_port()), slave_table(&dir.join("slave")));
     let config = dir.join("container.toml");
     fs::write(&config, configuration(dir, free_port(), namesrv, &brokers) + "[security]\ndirectory = \"secrets\"\n")?;
     let program = |line: &str| {

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{FAILED, INCOMPLETE, UNHEALTHY, column};
 use crate::support::shell::Shell;
-use crate::support::{NO_FAST_FAILURE, TestContainer, TestResult, broker_table, free_port};
+use crate::support::{TestContainer, TestResult, broker_table, free_port};
 
 const AS_ROOT: &str = "--access-key root --secret-key root-password";
 const ACCESS_CONTROL: &str = "authenticationEnabled = true\nauthorizationEnabled = true\n\
@@ -16,7 +16,7 @@ const ACCESS_CONTROL: &str = "authenticationEnabled = true\nauthorizationEnabled
 /// Starts the masters `a` and `b` with access control.
 async fn masters_with_access_control() -> TestResult<(TestContainer, Shell)> {
     let tables = ["a", "b"].map(|name| broker_table(name, free_port()) + ACCESS_CONTROL).concat();
-    let running = TestContainer::start(&format!("{NO_FAST_FAILURE}{tables}")).await?;
+    let running = TestContainer::start(&tables).await?;
     let shell = Shell::new(&running.namesrv);
     shell.ok(&format!("status --wait 60s --brokers 2 {AS_ROOT}"));
     shell.ok(&format!("topic create t {AS_ROOT}"));

@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::support::child::Child;
-use crate::support::{NO_FAST_FAILURE, TestResult, broker_table, free_port};
+use crate::support::{TestResult, broker_table, free_port};
 
 /// Builds an `mqcontainer bench` command that runs in a container's directory, so that it uses the NameServer
 /// configured there.
@@ -119,7 +119,7 @@ fn results_are_printed_when_the_server_dies_during_a_run() -> TestResult<()> {
 
 #[test]
 fn rejected_oneway_messages_are_not_counted_as_sent() -> TestResult<()> {
-    let tables = broker_table("b", free_port()) + "maxMessageSize = 2048\n" + NO_FAST_FAILURE;
+    let tables = broker_table("b", free_port()) + "maxMessageSize = 2048\n";
     let mut server = Child::start_with(&tables)?;
     server.wait_until_ready()?;
     let send = |size: &str| {
@@ -151,7 +151,7 @@ fn an_interrupt_during_a_oneway_warmup_ends_the_run_and_the_warmup_is_reported()
 
 #[test]
 fn a_drain_reads_every_sent_message_once_and_commits_its_offsets() -> TestResult<()> {
-    let mut server = Child::start_with(&(broker_table("b", free_port()) + NO_FAST_FAILURE))?;
+    let mut server = Child::start_with(&broker_table("b", free_port()))?;
     server.wait_until_ready()?;
     let message_count = |arguments: &str| -> TestResult<u64> {
         let arguments = format!("{arguments} --connections 3 --warmup 0s --duration 1h --json result.json");
@@ -202,7 +202,7 @@ fn invalid_arguments_produce_helpful_errors() -> TestResult<()> {
 #[test]
 fn a_config_option_after_the_bench_subcommand_is_ignored_with_a_warning() -> TestResult<()> {
     const WARNING: &str = "warning: -c after bench has no effect";
-    let mut server = Child::start_with(&(broker_table("b0", free_port()) + NO_FAST_FAILURE))?;
+    let mut server = Child::start_with(&broker_table("b0", free_port()))?;
     server.wait_until_ready()?;
     let run = |dir: &Path, arguments: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));

@@ -17,8 +17,8 @@ use mqcontainer::protocol::record::{BodyCrc, records};
 use crate::support::archive::{EXPIRING_LOG, fill_file, newest_log_file, until_log_starts_at};
 use crate::support::shell::Shell;
 use crate::support::{
-    DEADLINE, NO_FAST_FAILURE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port,
-    pull_command, send_command, until,
+    DEADLINE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, pull_command,
+    send_command, until,
 };
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -60,7 +60,7 @@ impl Cluster {
         let ports: Vec<u16> = (0..broker_count).map(|_| free_port()).collect();
         let tables: String =
             NAMES.iter().zip(&ports).map(|(name, port)| broker_table(name, *port) + EXPIRING_LOG).collect();
-        let running = TestContainer::start(&format!("{NO_FAST_FAILURE}{tables}")).await?;
+        let running = TestContainer::start(&tables).await?;
         let shell = Shell::new(&running.namesrv);
         shell.ok(&format!("status --wait 60s --brokers {broker_count}"));
         Ok(Cluster {

@@ -14,7 +14,7 @@ use crate::support::process::isolated;
 use crate::support::raw_connection::RawConnection;
 use crate::support::shell::{Exited, Shell};
 use crate::support::{
-    NO_FAST_FAILURE, Refused, TestClient, TestContainer, TestResult, broker_table, configuration, free_port, java_conf,
+    Refused, TestClient, TestContainer, TestResult, broker_table, configuration, free_port, java_conf,
 };
 
 /// A container whose file a test can rewrite.
@@ -31,7 +31,7 @@ impl Site {
     async fn start(tables: &str) -> TestResult<Site> {
         let dir = tempfile::tempdir()?;
         let ports = (free_port(), free_port());
-        let head = configuration(dir.path(), ports.0, ports.1, NO_FAST_FAILURE);
+        let head = configuration(dir.path(), ports.0, ports.1, "");
         let text = head.clone() + &tables.replace("DIR", &dir.path().display().to_string());
         let running = TestContainer::from_text(dir, &text, ports, |env| env).await?;
         running.container.settled().await;
