@@ -6,6 +6,7 @@ use std::process::{Child as Process, ChildStdout, Command, ExitStatus, Stdio};
 
 use tempfile::TempDir;
 
+use super::watchdog::Watchdog;
 use super::{TestResult, broker_table, configuration, free_port};
 
 pub struct Child {
@@ -56,6 +57,7 @@ impl Child {
 
     /// Reads and returns the startup banner. If the process fails to start, returns its output up to its exit.
     pub fn wait_until_ready(&mut self) -> TestResult<String> {
+        let _watchdog = Watchdog::start(&self.process);
         let mut banner = String::new();
         while self.stdout.read_line(&mut banner)? > 0 {
             if banner.lines().last().is_some_and(|line| line.contains(" brokers serve after ")) {
@@ -66,14 +68,15 @@ impl Child {
     }
 
     /// Sends SIGTERM and waits for the process to exit.
-    pub fn stop(mut self) -> TestResult<ExitStatus> {
+    pub fn stop(self) -> TestResult<ExitStatus> {
         let pid = rustix::process::Pid::from_child(&self.process);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM)?;
-        Ok(self.process.wait()?)
+        self.wait_for_exit()
     }
 
     /// Waits for the process to exit, without sending it a signal.
     pub fn wait_for_exit(mut self) -> TestResult<ExitStatus> {
+        let _watchdog = Watchdog::start(&self.process);
         Ok(self.process.wait()?)
     }
 }

@@ -28,6 +28,7 @@ pub mod shell;
 pub mod store;
 pub mod store_fixtures;
 pub mod tls;
+pub mod watchdog;
 
 use std::error::Error;
 use std::io::Write;
@@ -64,6 +65,9 @@ pub type TestResult<T> = Result<T, Box<dyn Error>>;
 
 /// Upper bound on any wait for something that must happen. It detects hangs and does not measure speed.
 pub const DEADLINE: Duration = Duration::from_secs(60);
+
+/// Like [`DEADLINE`], for a whole command or for the start or stop of a container. Some commands install a cluster.
+pub const LONG_DEADLINE: Duration = Duration::from_secs(20 * 60);
 
 /// Reserves the ports `p - 2` to `p + 1`, which is enough for one broker or one container, and returns `p`.
 pub fn free_port() -> u16 {
@@ -138,7 +142,7 @@ impl TestContainer {
         customize_env: impl FnOnce(Env) -> Env,
     ) -> TestResult<TestContainer> {
         let running = TestContainer::start_without_waiting(dir, brokers, customize_env).await?;
-        running.container.settled().await;
+        tokio::time::timeout(LONG_DEADLINE, running.container.settled()).await?;
         Ok(running)
     }
 
@@ -177,7 +181,7 @@ impl TestContainer {
         let text = configuration(dir.path(), admin, namesrv, brokers)
             .replace("[container]\n", &format!("[container]\nnamesrvAddr = \"{}\"\n", self.namesrv));
         let running = TestContainer::from_text(dir, &text, (admin, namesrv), customize_env).await?;
-        running.container.settled().await;
+        tokio::time::timeout(LONG_DEADLINE, running.container.settled()).await?;
         Ok(running)
     }
 
@@ -193,7 +197,7 @@ impl TestContainer {
 
     /// Shuts the container down gracefully and returns its directory.
     pub async fn stop(self) -> TempDir {
-        self.container.stop().await;
+        assert!(tokio::time::timeout(LONG_DEADLINE, self.container.stop()).await.is_ok(), "the container did not stop");
         self.dir
     }
 }

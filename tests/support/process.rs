@@ -6,6 +6,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use rustix::process::{Pid, Signal};
 
 use super::TestResult;
+use super::watchdog::Watchdog;
 
 /// Returns a command whose environment is empty, so that the developer's variables cannot affect a test. Only the
 /// variable that tells an instrumented program where to write its coverage is passed on.
@@ -43,6 +44,7 @@ impl Process {
     /// Runs any program and waits until it prints a line that contains `expected`. Also returns the output so far.
     pub fn start_until_output(command: &mut Command, expected: &str) -> TestResult<(Process, String)> {
         let mut child = command.stdout(Stdio::piped()).spawn()?;
+        let _watchdog = Watchdog::start(&child);
         let stdout = child.stdout.take();
         let process = Process { child };
         let mut lines = BufReader::new(stdout.ok_or("no stdout")?);
@@ -63,14 +65,15 @@ impl Process {
     }
 
     /// Sends SIGTERM and waits for the process to exit. Fails unless it exits successfully.
-    pub fn stop(mut self) -> TestResult<()> {
+    pub fn stop(self) -> TestResult<()> {
         self.signal(Signal::TERM)?;
-        let status = self.child.wait()?;
+        let status = self.wait_for_exit()?;
         if status.success() { Ok(()) } else { Err(format!("the process did not shut down cleanly: {status}").into()) }
     }
 
     /// Waits for the process to exit. The caller must already have triggered the shutdown.
     pub fn wait_for_exit(mut self) -> TestResult<ExitStatus> {
+        let _watchdog = Watchdog::start(&self.child);
         Ok(self.child.wait()?)
     }
 

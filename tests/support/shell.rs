@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::DEADLINE;
 use super::process::isolated;
+use super::watchdog::Watchdog;
 
 /// Runs commands against one cluster, whose NameServer address it passes in `NAMESRV_ADDR`. Command lines are split at
 /// spaces.
@@ -31,6 +32,7 @@ impl Exited {
     /// Runs `command` with `input` as its stdin.
     pub fn run(command: &mut Command, input: &[u8]) -> Exited {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let _watchdog = Watchdog::start(&child);
         let mut stdin = child.stdin.take().unwrap();
         let output = std::thread::scope(|scope| {
             // A command that fails early does not read its input.
@@ -166,6 +168,7 @@ impl Background {
 
     /// Waits for the command to exit. Returns `None` if a signal ended it.
     pub fn exit_code(mut self) -> Option<i32> {
+        let _watchdog = Watchdog::start(&self.child);
         self.child.wait().unwrap().code()
     }
 }

@@ -232,7 +232,10 @@ async fn member_port_also_accepts_replication_connections() {
     let assert_handed_off = async |zero: &mut TestMember, first_bytes: &[u8]| {
         let mut client = TcpStream::connect(&peers[0].address).await.unwrap();
         client.write_all(first_bytes).await.unwrap();
-        let mut stream = zero.handoff_receiver.recv().await.expect("the connection is handed off to replication");
+        let mut stream = tokio::time::timeout(Duration::from_secs(20), zero.handoff_receiver.recv())
+            .await
+            .unwrap()
+            .expect("the connection is handed off to replication");
         let mut read = vec![0; first_bytes.len()];
         stream.read_exact(&mut read).await.unwrap();
         assert_eq!(read, first_bytes, "the listener consumed no bytes");
@@ -246,7 +249,7 @@ async fn member_port_also_accepts_replication_connections() {
         client.write_all(&[byte]).await.unwrap();
         tokio::task::yield_now().await;
     }
-    assert!(zero.handoff_receiver.recv().await.is_some());
+    assert!(tokio::time::timeout(Duration::from_secs(20), zero.handoff_receiver.recv()).await.unwrap().is_some());
 }
 
 /// Opens a raw connection that poses as a container and exchanges greetings.

@@ -165,7 +165,7 @@ mod tests {
             };
             drop(tasks.spawn(TaskKind::Load, &owner, async move { tasks_handle.run_disk_io(append) }));
         }
-        (0..DISKS).for_each(|_| hang_receiver.recv().unwrap());
+        (0..DISKS).for_each(|_| hang_receiver.recv_timeout(TEST_TIMEOUT).unwrap());
         assert_eq!(tasks.spawn(TaskKind::Load, &owner, async { "runs" }).await.unwrap(), Ok("runs"));
         release.wait();
         tasks.cancel();
@@ -185,7 +185,7 @@ mod tests {
                 woken.await.unwrap();
                 sender.send("runs").unwrap();
             }));
-            assert_eq!(receiver.recv(), Ok("waits"));
+            assert_eq!(receiver.recv_timeout(TEST_TIMEOUT), Ok("waits"));
             let tasks_handle = tasks.clone();
             let hung_task = tasks.spawn(TaskKind::Load, &owner, async move {
                 wake.send(()).unwrap();

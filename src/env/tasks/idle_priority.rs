@@ -176,7 +176,10 @@ mod tests {
         let read = || read_times(rustix::thread::gettid()).unwrap();
         let before = read();
         assert!(before.is_runnable);
-        while read().run == before.run {}
+        let start = Instant::now();
+        while read().run == before.run {
+            assert!(start.elapsed() < Duration::from_secs(60), "the run time does not grow");
+        }
     }
 
     #[test]

@@ -170,6 +170,13 @@ mod tests {
     use super::super::{TaskKind, Tasks, let_others_run};
     use super::*;
 
+    const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+    #[track_caller]
+    fn assert_in_time(start_nanos: u64) {
+        assert!(Duration::from_nanos(monotonic_nanos() - start_nanos) < TEST_TIMEOUT, "the task stays on its runtime");
+    }
+
     fn has_moved() -> bool {
         std::thread::current().name() == Some(THREAD_NAME)
     }
@@ -180,7 +187,9 @@ mod tests {
     }
 
     async fn work_until_moved() {
+        let start = monotonic_nanos();
         while !has_moved() {
+            assert_in_time(start);
             work_for_long();
             let_others_run().await;
         }
@@ -202,7 +211,7 @@ mod tests {
         let busy = saturated.spawn(TaskKind::BrokerActor, &owner, async move {
             work_until_moved().await;
             report_blocked.send(()).unwrap();
-            released.recv().unwrap();
+            released.recv_timeout(TEST_TIMEOUT).unwrap();
         });
         let quiet = neighbor.spawn(TaskKind::BrokerActor, &owner, async move {
             blocked.await.unwrap();
@@ -225,7 +234,9 @@ mod tests {
             echo().await;
             work_until_moved().await;
             echo().await;
+            let start = monotonic_nanos();
             while has_moved() {
+                assert_in_time(start);
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
             echo().await;
@@ -275,7 +286,7 @@ mod tests {
             work_until_moved().await;
             tasks.run_disk_io(|| {
                 report_blocked.send(()).unwrap();
-                released.recv().unwrap();
+                released.recv_timeout(TEST_TIMEOUT).unwrap();
             });
         });
         blocked.await.unwrap();
@@ -332,7 +343,7 @@ mod tests {
         let load = busy.spawn(TaskKind::BrokerActor, &owner, async move {
             work_until_moved().await;
             report_blocked.send(()).unwrap();
-            released.recv().unwrap();
+            released.recv_timeout(TEST_TIMEOUT).unwrap();
         });
         blocked.await.unwrap();
 
@@ -359,7 +370,7 @@ mod tests {
             release.send(()).unwrap();
             work_until_moved().await;
         });
-        busy.run_disk_io(|| on_spare.recv().unwrap());
+        busy.run_disk_io(|| on_spare.recv_timeout(TEST_TIMEOUT).unwrap());
         report_recovered.send(()).unwrap();
         actor.await.unwrap().unwrap();
         load.await.unwrap().unwrap();
