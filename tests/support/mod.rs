@@ -35,7 +35,7 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use mqcontainer::Credentials;
@@ -466,8 +466,14 @@ pub fn pull_command(topic: &str, from: QueueOffset) -> Command {
 /// Waits until `condition` holds, and panics after `DEADLINE`. `what` describes the condition for the panic message.
 pub async fn until<F: Future<Output = bool>>(what: &str, mut condition: impl FnMut() -> F) {
     let waiting = async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
+        loop {
+            let start = Instant::now();
+            if condition().await {
+                break;
+            }
+            // A costly check, such as a scrape or a shell command, must leave the CPU to the servers.
+            let pause = (4 * start.elapsed()).clamp(Duration::from_millis(5), Duration::from_millis(100));
+            tokio::time::sleep(pause).await;
         }
     };
     assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "timed out waiting until {what}");
