@@ -28,6 +28,7 @@
 
 // On systems other than Linux, the library is empty, so that a build fails only with the explanation in main.rs.
 #![cfg(target_os = "linux")]
+#![warn(clippy::too_many_lines)]
 
 pub mod cli;
 

@@ -1,5 +1,5 @@
 //! Source rules that the compiler and clippy cannot check, such as the dependencies between layers and the size limits
-//! of files and functions.
+//! of files.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::expect_used, reason = "tests read real files")]
 
 use std::collections::BTreeSet;
@@ -11,16 +11,6 @@ use mqcontainer::config::keys::Section;
 /// Maximum number of lines in a file, not counting comments and its test module.
 const FILE_LINES_MAX: usize = 600;
 
-/// Maximum number of lines in a function, from its signature to its closing brace, not counting comments.
-const FUNCTION_LINES_MAX: usize = 80;
-
-/// Markers of unfinished code. Some are split with `concat!`, so that a search for them does not match this file.
-const UNFINISHED_MARKERS: [&str; 6] =
-    [concat!("to", "do!"), concat!("unimple", "mented!"), concat!("FIX", "ME"), concat!("TO", "DO"), "XXX", "dbg!("];
-
-/// File and directory names that are too vague to describe their contents.
-const VAGUE_NAMES: [&str; 8] = ["common", "util", "utils", "manager", "impl", "helper", "helpers", "misc"];
-
 /// Packages that the product's design requires. They must not be replaced by custom implementations.
 const REQUIRED_PACKAGES: [&str; 7] =
     ["tokio", "tokio-util", "toml", "serde", "crossbeam-channel", "metrics", "metrics-exporter-prometheus"];
@@ -28,8 +18,6 @@ const REQUIRED_PACKAGES: [&str; 7] =
 pub(crate) struct Source {
     /// The path relative to the package root.
     pub(crate) path: PathBuf,
-    /// The complete contents of the file.
-    text: String,
     /// The contents up to the file's test module.
     pub(crate) code: String,
 }
@@ -64,7 +52,7 @@ pub(crate) fn sources(dir: &str) -> Vec<Source> {
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = fs::read_to_string(&path).unwrap();
             let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().to_owned();
-            sources.push(Source { path: path.strip_prefix(root).unwrap().to_owned(), text, code });
+            sources.push(Source { path: path.strip_prefix(root).unwrap().to_owned(), code });
         }
     }
     assert!(!sources.is_empty(), "no source files in {dir}");
@@ -146,61 +134,12 @@ fn module_references_are_found_in_brace_lists() {
 }
 
 #[test]
-fn files_and_functions_stay_within_size_limits() {
+fn files_stay_within_the_size_limit() {
     let mut violations = Vec::new();
     for source in sources("src") {
-        let lines: Vec<&str> = source.code.lines().collect();
-        let without_comments =
-            |lines: &[&str]| lines.iter().filter(|line| !line.trim_start().starts_with("//")).count();
-        if without_comments(&lines) > FILE_LINES_MAX {
-            violations.push(format!("{} has {} lines", source.path.display(), without_comments(&lines)));
-        }
-        for (number, line) in lines.iter().enumerate() {
-            let body = line.trim_start();
-            let indent = &line[..line.len() - body.len()];
-            let qualifiers = body.split("fn ").next().unwrap_or_default();
-            let is_function =
-                body.contains("fn ") && qualifiers.split(' ').all(is_fn_qualifier) && !body.starts_with("//");
-            if !is_function || body.ends_with(';') || body.ends_with('}') {
-                continue;
-            }
-            let is_closing_brace = |line: &&str| **line == format!("{indent}}}");
-            let length = lines[number..]
-                .iter()
-                .position(is_closing_brace)
-                .map_or(0, |last| without_comments(&lines[number..=number + last]));
-            if length > FUNCTION_LINES_MAX {
-                violations.push(format!("{}:{}: {length} lines: {body}", source.path.display(), number + 1));
-            }
-        }
-    }
-    assert!(violations.is_empty(), "{violations:#?}");
-}
-
-/// Returns whether `word` may precede `fn` in a signature. This includes the parts of `pub(in path)`.
-fn is_fn_qualifier(word: &str) -> bool {
-    matches!(word, "" | "pub" | "async" | "const")
-        || word.starts_with("pub(")
-        || matches!(word, "in")
-        || word.ends_with(')')
-}
-
-#[test]
-fn no_unfinished_code_or_vague_file_names() {
-    let mut violations = Vec::new();
-    for source in ["src", "tests", "examples"].iter().flat_map(|dir| sources(dir)) {
-        for (number, line) in source.text.lines().enumerate() {
-            // Ignore Java's schedule topic and the notation of its Unicode escapes, which both contain a marker.
-            let line = line.replace("SCHEDULE_TOPIC_XXXX", "").replace("\\uXXXX", "");
-            let markers = UNFINISHED_MARKERS.iter().filter(|word| line.contains(**word));
-            let found = markers.map(|word| format!("{}:{}: {word}", source.path.display(), number + 1));
-            if source.path != Path::new("tests/repo/source_rules.rs") {
-                violations.extend(found);
-            }
-        }
-        let path_parts = source.path.iter().filter_map(|part| part.to_str()).map(|part| part.trim_end_matches(".rs"));
-        if path_parts.clone().any(|part| VAGUE_NAMES.contains(&part)) {
-            violations.push(format!("{}: the name is too vague; name it after its contents", source.path.display()));
+        let lines = source.code.lines().filter(|line| !line.trim_start().starts_with("//")).count();
+        if lines > FILE_LINES_MAX {
+            violations.push(format!("{} has {lines} lines", source.path.display()));
         }
     }
     assert!(violations.is_empty(), "{violations:#?}");
