@@ -3,6 +3,7 @@
 mod repo {
     pub mod benchmark_suite;
     pub mod broker_features;
+    pub mod config_keys;
     pub mod documentation;
     pub mod generated_docs;
     pub mod imports;

@@ -6,8 +6,6 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use mqcontainer::config::keys::Section;
-
 /// Maximum number of lines in a file, not counting comments and its test module.
 const FILE_LINES_MAX: usize = 600;
 
@@ -171,69 +169,4 @@ fn required_packages_are_dependencies_and_used() {
     for code in ["// metrics::Key", "use super::metrics::Key;", "mod metrics;\nuse metrics::Key;", "my_metrics::Key"] {
         assert!(!uses_crate(code, "metrics"), "{code}");
     }
-}
-
-/// Returns the fields into which the code in `parser` reads `key`: the field that is assigned next to the key and, if
-/// the key is read into a variable, the fields that are computed from that variable.
-fn fields_for_key<'a>(parser: &'a str, key: &str) -> Vec<&'a str> {
-    let is_name_char =
-        |character: char| character.is_ascii_lowercase() || character.is_ascii_digit() || character == '_';
-    let name_before = |text: &'a str, end: usize| {
-        let start = text[..end].rfind(|character| !is_name_char(character)).map_or(0, |at| at + 1);
-        Some(&text[start..end]).filter(|name| !name.is_empty())
-    };
-    let Some((before, _)) = parser.split_once(&format!("\"{key}\")")) else { return Vec::new() };
-    let Some(field) = before.rmatch_indices(": ").find_map(|(end, _)| name_before(before, end)) else {
-        return Vec::new();
-    };
-    let is_variable = parser.contains(&format!("let {field}"));
-    let lines_using_variable = parser.lines().filter(|line| is_variable && line.contains(field));
-    let derived_fields = lines_using_variable.filter_map(|line| name_before(line, line.find(": ")?));
-    std::iter::once(field).chain(derived_fields).collect()
-}
-
-/// A key is marked `idle` if mqcontainer accepts it for compatibility with Java although it has no effect. Every other
-/// key must be parsed into a field that the code outside `config` reads.
-#[test]
-fn every_config_key_is_read_or_marked_idle() {
-    let all_sources = sources("src");
-    let (config, others): (Vec<&Source>, Vec<&Source>) =
-        all_sources.iter().filter(|source| !source.is_test()).partition(|source| source.top_module() == "config");
-    let (parsers, other_config): (Vec<&Source>, Vec<&Source>) =
-        config.into_iter().partition(|source| source.path.starts_with("src/config/checked"));
-    // Configuration tables such as `[container]` and `[namesrv]` share some key names with `[[broker]]`, so each table
-    // is searched separately, in the `impl` block of its type.
-    let is_process_parser = |source: &&&Source| source.path.ends_with("container.rs");
-    let process_parser: String = parsers.iter().filter(is_process_parser).map(|source| source.code.as_str()).collect();
-    let broker_parser: String =
-        parsers.iter().filter(|source| !is_process_parser(source)).map(|source| source.code.as_str()).collect();
-    let all_parsers = process_parser + &broker_parser;
-    let impl_block = |name: &str| {
-        let (_, rest) = all_parsers.split_once(&format!("\nimpl {name} {{")).unwrap_or_default();
-        rest.split("\n}\n").next().unwrap_or_default().to_owned()
-    };
-    let parser_for = |section: Section| match section {
-        Section::Broker => broker_parser.clone(),
-        Section::Proxy => impl_block("Proxy") + &impl_block("BrokerAccess"),
-        _ => impl_block(&format!("{section:?}")),
-    };
-    let is_name_char = |character: char| character.is_ascii_alphanumeric() || character == '_';
-    let accessed_fields = others.iter().flat_map(|source| source.code.split('.').skip(1)).filter_map(|after| {
-        let (name, rest) = after.split_at(after.find(|character| !is_name_char(character)).unwrap_or(after.len()));
-        (!rest.starts_with('(')).then_some(name)
-    });
-    let accessed_fields: BTreeSet<&str> = accessed_fields.collect();
-    // A key also counts as used if the code that loads or updates the configuration refers to it by name.
-    let is_used_by_config = |key: &str| {
-        let mut candidates = other_config.iter().filter(|source| !source.path.starts_with("src/config/keys"));
-        candidates.any(|source| source.code.contains(&format!("\"{key}\"")))
-    };
-    let keys = Section::ALL.into_iter().flat_map(|section| section.keys().map(move |key| (section, key)));
-    let unread = keys.filter(|(section, key)| {
-        let is_accessed =
-            || fields_for_key(&parser_for(*section), key.name).iter().any(|field| accessed_fields.contains(field));
-        key.idle.is_none() && !is_accessed() && !is_used_by_config(key.name)
-    });
-    let unread: Vec<String> = unread.map(|(section, key)| format!("{} of {}", key.name, section.title())).collect();
-    assert!(unread.is_empty(), "no code reads {unread:?}: implement each key, or mark it as idle with a reason");
 }
