@@ -71,7 +71,7 @@ pub fn publish(results: &Results, dir: &Path) -> Result {
         replace_section(&dir.join("README.md"), part.name, &section)?;
     }
     if dir.ends_with("docs/benchmarks") {
-        replace_section(&dir.join("../../README.md"), "sharing", &render_curve::ratios(results))?;
+        replace_section(&dir.join("README.md"), "sharing", &render_curve::ratios(results))?;
         replace_section(&dir.join("../../README.md"), "headline", &headline(results))?;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! The results of the part `curve` by number of brokers: a line chart, and the ratios in the project's README.
+//! The results of the part `curve` by number of brokers: a line chart, and a table of ratios.
 
 use mqcontainer::bench::chart::{BLUE, Chart, LIGHT_BLUE, LegendEntry, LinePanel};
 use mqcontainer::bench::stats::Spread;

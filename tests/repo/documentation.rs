@@ -28,8 +28,9 @@ fn documents() -> Vec<Document> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let docs = source_files().into_iter().filter(|file| file.starts_with("docs/")).map(|file| root.join(file));
     let paths = docs.filter(|path| path.extension().is_some_and(|end| end == "md"));
-    let top_level = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md"];
-    let all = paths.chain(top_level.map(|name| root.join(name)));
+    let outside_manual =
+        ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "examples/README.md"];
+    let all = paths.chain(outside_manual.map(|name| root.join(name)));
     all.map(|path| Document { text: fs::read_to_string(&path).unwrap(), path }).collect()
 }
 
