@@ -331,7 +331,7 @@ fn unmarked_java_commands(text: &str) -> Vec<&str> {
 
 #[test]
 fn mqadmin_commands_are_built_in_or_marked_as_needing_java() {
-    for document in documents().iter().filter(|document| document.path.starts_with("docs")) {
+    for document in documents().iter().filter(|document| document.path.starts_with(concat!(env!("CARGO_MANIFEST_DIR"), "/docs"))) {
         assert_eq!(unmarked_java_commands(&document.text), [""; 0], "{}", document.path.display());
     }
     let text = "`mqadmin topicList`\n\nUse Java's tool:\n\n```console\n$ mqadmin queryCq\n```\n\n`mqadmin statsAll`";
