@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::hostile::program::Program;
-use crate::support::{DEADLINE, TestClient, TestResult, has_open_files, skip};
+use crate::support::{DEADLINE, TestClient, TestResult, has_open_files};
 
 /// Number of connections that start a frame and never finish it.
 const PARTIAL_FRAMES: usize = 200;

@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::frame;
 use mqcontainer::protocol::ids::QueueOffset;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::AsyncWriteExt;
 
 use super::PROGRAM;
@@ -19,7 +18,7 @@ use crate::support::process::Process;
 use crate::support::raw_connection::RawConnection;
 use crate::support::{
     NO_FAST_FAILURE, TestClient, TestResult, broker_table, create_topic_command, has_open_files, pull_command,
-    send_command, skip,
+    send_command,
 };
 
 const BROKERS: [&str; 2] = ["127.0.0.1:10911", "127.0.0.1:10921"];

@@ -3,11 +3,8 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use mqcontainer::protocol::codes::request;
-use mqcontainer::remoting::{Limits, TlsClient, TlsClientOptions, TlsIdentity, Transport};
+use mqcontainer::remoting::{TlsClientOptions, TlsIdentity};
 use tempfile::TempDir;
-
-use crate::support::TestClient;
 
 // Options of `openssl genpkey` for two kinds of key.
 pub const P256: &str = "-algorithm ec -pkeyopt ec_paramgen_curve:P-256";

@@ -10,11 +10,11 @@ use std::process::Command;
 use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::remoting::TlsClientOptions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::TcpStream;
 
 use super::certificates::{Certificates, P256, RSA};
 use crate::support::tls::{TestCertificate, responds, test_client};
-use crate::support::{DEADLINE, TestContainer, TestResult, broker_table, configuration, free_port, until};
+use crate::support::{TestContainer, TestResult, broker_table, configuration, free_port, until};
 
 fn loopback_address(port: u16) -> String {
     format!("127.0.0.1:{port}")

@@ -2,7 +2,6 @@
 //! replication is tested elsewhere.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;

@@ -1,7 +1,5 @@
 //! Tests of a whole container with clients that differ from today's Java client.
 
-use std::net::{Ipv4Addr, SocketAddr};
-
 use bytes::BytesMut;
 use mqcontainer::auth::{Credentials, Secret, Signature};
 use mqcontainer::protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupTable};
@@ -14,8 +12,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::support::{
-    DEADLINE, TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command, free_port,
-    pull_command, send_command, skip, until,
+    DEADLINE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, pull_command,
+    send_command, until,
 };
 
 fn command(code: i32, fields: &[(&str, &str)], body: &str) -> Command {

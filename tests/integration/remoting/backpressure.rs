@@ -12,7 +12,6 @@ use std::time::Duration;
 use mqcontainer::env::{Clock, SystemClock};
 use mqcontainer::ports::{Admission, AdmissionLimits, Lane, LaneLimits};
 use mqcontainer::protocol::codes::response::SYSTEM_BUSY;
-use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::requests::Port;
 use mqcontainer::remoting::{CloseReason, Limits, Service};
 

@@ -13,7 +13,6 @@ use mqcontainer::protocol::codes::response::{SERVICE_NOT_AVAILABLE, SYSTEM_ERROR
 use mqcontainer::protocol::command::FLAG_RESPONSE;
 use mqcontainer::protocol::requests::Port;
 use mqcontainer::remoting::{CloseReason, Limits, ReplySlot, Service};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::support::remoting::*;
 

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use super::users;
 use crate::support::process::Process;
 use crate::support::shell::run_with_config;
-use crate::support::store_fixtures::{copy_dir, writer_program};
+use crate::support::store_fixtures::{assert_files_are_classified, copy_dir, writer_program};
 use crate::support::{TestClient, TestContainer, TestResult, configuration, free_port, light_queues, until};
 
 /// The store directories of one format version.

@@ -19,7 +19,6 @@ mod trace_records;
 
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
-use mqcontainer::protocol::headers::topic_admin::CreateTopicRequest;
 use mqcontainer::{Configuration, Container};
 use serde_json::Value;
 
