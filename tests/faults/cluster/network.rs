@@ -70,6 +70,7 @@ impl Network {
         for host in hosts() {
             let interface = Iface::without_packet_info(&host.interface(), Mode::Tun)?;
             interface.set_non_blocking()?;
+            #[expect(deprecated, reason = "the replacement is unsafe, and `Iface` owns its descriptor as required")]
             interfaces.push(AsyncFd::new(interface)?);
             let namespace = if host == Host::TEST { None } else { Some(spawn_namespace_holder()?) };
             host.configure(namespace.as_ref().map(Child::id))?;
