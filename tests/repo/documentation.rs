@@ -7,10 +7,11 @@
     reason = "tests use real files and processes"
 )]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -176,7 +177,8 @@ fn camel_case_names_in_prose_exist() {
         .map(|file| fs::read_to_string(file).unwrap())
         .collect();
     let is_word_char = |ch: char| ch.is_ascii_alphanumeric() || ch == '_';
-    let mut known: BTreeSet<&str> = code.split(|ch| !is_word_char(ch)).collect();
+    let mut known: BTreeSet<&str> =
+        code.split(|ch| !is_word_char(ch)).filter(|word| !word.is_empty() && is_in_camel_case(word)).collect();
     let config_keys = config::document() + &config::ignored_keys();
     known.extend(config_keys.split(|ch| !is_word_char(ch)));
     known.extend(THIRD_PARTY_NAMES);
@@ -221,9 +223,14 @@ fn referenced_source_paths_exist() {
 /// Returns the output of `mqcontainer COMMAND --help`, or `None` if there is no such subcommand. An empty `command`
 /// gives the top-level help. The environment is cleared, because variables can turn on colours.
 pub(crate) fn help(command: &[&str]) -> Option<String> {
-    let mut program = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-    let output = program.args(command).arg("--help").env_clear().output().unwrap();
-    output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+    // The manual repeats the same commands hundreds of times.
+    static CACHE: Mutex<BTreeMap<String, Option<String>>> = Mutex::new(BTreeMap::new());
+    let run = || {
+        let mut program = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
+        let output = program.args(command).arg("--help").env_clear().output().unwrap();
+        output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+    };
+    CACHE.lock().unwrap().entry(command.join(" ")).or_insert_with(run).clone()
 }
 
 /// Checks documented commands against the manifest and the sources.
@@ -235,9 +242,10 @@ struct CommandChecker {
 
 impl CommandChecker {
     fn load() -> CommandChecker {
-        let is_outside_src_and_docs = |file: &String| !file.starts_with("src/") && !file.starts_with("docs/");
+        let is_test_code =
+            |file: &String| !["src/", "docs/", "tests/fixtures/"].iter().any(|dir| file.starts_with(dir));
         let read = |file: String| (file.clone(), fs::read(&file).unwrap());
-        let sources = source_files().into_iter().filter(is_outside_src_and_docs).map(read);
+        let sources = source_files().into_iter().filter(is_test_code).map(read);
         let sources = sources.map(|(file, text)| (file, String::from_utf8_lossy(&text).into_owned())).collect();
         CommandChecker { manifest: fs::read_to_string("Cargo.toml").unwrap(), sources }
     }
@@ -331,7 +339,9 @@ fn unmarked_java_commands(text: &str) -> Vec<&str> {
 
 #[test]
 fn mqadmin_commands_are_built_in_or_marked_as_needing_java() {
-    for document in documents().iter().filter(|document| document.path.starts_with(concat!(env!("CARGO_MANIFEST_DIR"), "/docs"))) {
+    for document in
+        documents().iter().filter(|document| document.path.starts_with(concat!(env!("CARGO_MANIFEST_DIR"), "/docs")))
+    {
         assert_eq!(unmarked_java_commands(&document.text), [""; 0], "{}", document.path.display());
     }
     let text = "`mqadmin topicList`\n\nUse Java's tool:\n\n```console\n$ mqadmin queryCq\n```\n\n`mqadmin statsAll`";
