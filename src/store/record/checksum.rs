@@ -32,11 +32,7 @@ pub enum Checksum {
 pub fn verify(record: &[u8]) -> Checksum {
     match record.split_last_chunk::<TRAILER_BYTES>() {
         Some((covered, trailer)) if trailer.starts_with(TRAILER_PREFIX) => {
-            if *trailer == trailer_for(crc32fast::hash(covered)) {
-                Checksum::Valid
-            } else {
-                Checksum::Mismatch
-            }
+            if *trailer == trailer_for(crc32fast::hash(covered)) { Checksum::Valid } else { Checksum::Mismatch }
         }
         _ => Checksum::Absent,
     }

@@ -9,7 +9,7 @@ use crate::store::commit_log::check::Condition;
 use crate::store::commit_log::damage::FindingKind;
 use crate::store::error::Error;
 use crate::store::record::checksum::{self, Checksum};
-use crate::store::record::{corruption, has_zero_sector};
+use crate::store::record::{corruption, has_zero_sector, range_of};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Choice {
@@ -39,9 +39,14 @@ impl RepairTarget<'_> {
             return Ok(Choice::Keep);
         }
         let Some(local) = local else { return Ok(Choice::Replace) };
+        // A placeholder has a valid CRC over a damaged body, and further damage can remove its mark.
+        let may_be_placeholder = log.damage.at(position).is_some_and(|finding| {
+            finding.range == range_of(local) && matches!(finding.kind, FindingKind::Corrupt | FindingKind::Unidentified)
+        });
+        let has_other_body = local.body != other.body && !may_be_placeholder;
         Ok(match (checksum::verify(local.bytes) == Checksum::Valid, is_proven) {
             // These are two messages, not two copies of one.
-            _ if local.bytes.len() != other.bytes.len() || local.body != other.body => Choice::Undecided,
+            _ if local.bytes.len() != other.bytes.len() || has_other_body => Choice::Undecided,
             (true, true) => Choice::Undecided,
             (true, false) => Choice::Keep,
             (false, true) => Choice::Replace,

@@ -15,6 +15,7 @@ use crate::support::rng::SeededRng;
 
 const BODY_BYTES: usize = 200;
 const FLAG_AT: i64 = 16;
+const PREPARED_OFFSET_AT: i64 = 76;
 /// The last character of the topics "t0" and "t1".
 const TOPIC_END_AT: i64 = BODY_AT + BODY_BYTES as i64 + 2;
 
@@ -207,6 +208,19 @@ fn readers_wait_for_a_record_whose_body_and_place_are_both_damaged() {
             9 => assert_eq!(master.append_one("t0", 0, 1).unwrap_err(), AppendError::AwaitingRepair),
             _ => assert!(read(master, "t0", message as i64).unwrap_err().is_awaiting_repair()),
         }
+        repair(master, healthy);
+        assert_whole(master, healthy);
+    }
+}
+
+#[test]
+fn a_placeholder_that_has_lost_its_mark_is_still_repaired() {
+    for setup in [REPLICATED, CHECKSUMMED] {
+        let master = &mut setup.master();
+        let healthy = &setup.slave_of(master);
+        flip_bit(master, 0, BODY_AT, 0);
+        rebuild(master);
+        flip_bit(master, 0, PREPARED_OFFSET_AT, 0);
         repair(master, healthy);
         assert_whole(master, healthy);
     }
