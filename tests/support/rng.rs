@@ -38,6 +38,11 @@ impl SeededRng {
         self.next() % limit.max(1)
     }
 
+    /// Like `below`, for simulated times and offsets.
+    pub fn signed_below(&mut self, limit: u64) -> i64 {
+        i64::try_from(self.below(limit)).unwrap()
+    }
+
     /// Returns an index into `length` items, or 0 if there are none.
     pub fn index(&mut self, length: usize) -> usize {
         usize::try_from(self.below(length as u64)).unwrap()

@@ -183,14 +183,14 @@ impl World {
         if self.is_load_finished() || self.clients.producers[producer].is_waiting {
             return;
         }
-        if self.rng.percent(20) {
-            self.clients.producers[producer].target = self.random_member();
+        if self.load_rng.percent(20) {
+            self.clients.producers[producer].target = self.load_rng.index(self.nodes.len());
         }
         let member = self.clients.producers[producer].target;
-        let max_padding = if self.rng.percent(10) { 2_000 } else { 200 };
-        let padding = self.random_below(max_padding);
+        let max_padding = if self.load_rng.percent(10) { 2_000 } else { 200 };
+        let padding = self.load_rng.signed_below(max_padding);
         let uses_quiet_queue = self.now < QUIET_FROM || !self.is_fault_phase;
-        let queue = if uses_quiet_queue && self.rng.below(QUIET_QUEUE_ONE_IN) == 0 {
+        let queue = if uses_quiet_queue && self.load_rng.below(QUIET_QUEUE_ONE_IN) == 0 {
             QUIET_QUEUE
         } else {
             // The idle queue is the last one, so this selects one of the others.
@@ -248,8 +248,8 @@ impl World {
 
     fn retry_send(&mut self, producer: usize) {
         self.clients.producers[producer].is_waiting = false;
-        self.clients.producers[producer].target = self.random_member();
-        let pause = 20 + self.random_below(60);
+        self.clients.producers[producer].target = self.load_rng.index(self.nodes.len());
+        let pause = 20 + self.load_rng.signed_below(60);
         self.schedule(pause, SimEvent::Send { producer });
     }
 
@@ -332,7 +332,7 @@ impl World {
             }
             RequestKind::MemberCall { member, incarnation, then } => {
                 let event = Event::CallCompleted { then, response: Ok(response.clone()) };
-                let latency = 1 + self.random_below(10);
+                let latency = 1 + self.load_rng.signed_below(10);
                 self.schedule(latency, SimEvent::Input { member, incarnation, input: Input::Event(event) });
                 Ok(())
             }
@@ -362,10 +362,10 @@ impl World {
             _ => {
                 let is_full = response.remark.as_ref().is_some_and(|remark| remark.contains("full"));
                 self.coverage.record(if is_full { "appends refused by a full disk" } else { "messages refused" });
-                self.clients.producers[producer].target = self.random_member();
+                self.clients.producers[producer].target = self.load_rng.index(self.nodes.len());
             }
         }
-        let pause = 3 + self.random_below(40);
+        let pause = 3 + self.load_rng.signed_below(40);
         self.schedule(pause, SimEvent::Send { producer });
         Ok(())
     }
@@ -374,8 +374,8 @@ impl World {
         if self.is_load_finished() || self.clients.consumers[consumer].is_waiting {
             return;
         }
-        let member = self.random_member();
-        let is_long_poll = self.rng.percent(50);
+        let member = self.load_rng.index(self.nodes.len());
+        let is_long_poll = self.load_rng.percent(50);
         let client = &mut self.clients.consumers[consumer];
         let mut command = Command { code: request::PULL_MESSAGE, ..Command::default() };
         PullRequest {
@@ -404,7 +404,7 @@ impl World {
 
     fn pull_again(&mut self, consumer: usize) {
         self.clients.consumers[consumer].is_waiting = false;
-        let pause = 10 + self.random_below(60);
+        let pause = 10 + self.load_rng.signed_below(60);
         self.schedule(pause, SimEvent::Consume { consumer });
     }
 
@@ -515,12 +515,12 @@ impl World {
         if self.is_load_finished() {
             return;
         }
-        let pause = 300 + self.random_below(2_000);
+        let pause = 300 + self.load_rng.signed_below(2_000);
         self.schedule(pause, SimEvent::CreateTopic);
         let Some(leader) = self.leader() else { return };
         self.clients.topics_created += 1;
         let topic = format!("made-{}", self.clients.topics_created);
-        let queues = 1 + i32::try_from(self.random_below(9)).unwrap();
+        let queues = 1 + i32::try_from(self.load_rng.signed_below(9)).unwrap();
         let mut command = Command { code: request::UPDATE_AND_CREATE_TOPIC, ..Command::default() };
         CreateTopicRequest {
             topic: &topic,

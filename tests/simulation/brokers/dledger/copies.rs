@@ -124,7 +124,7 @@ impl World {
         }
         let files = disk.snapshot(&config.store.root);
         let copy = StoreCopy { member, files, hard_state, log_end: second.machine.store.written() };
-        let delay = self.random_below(3_000);
+        let delay = self.fault_rng.signed_below(3_000);
         self.schedule(delay, SimEvent::Restore(Box::new(copy)));
         Ok(())
     }

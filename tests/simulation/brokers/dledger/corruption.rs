@@ -126,13 +126,13 @@ impl World {
             return;
         }
         let first_candidate =
-            if self.rng.percent(NEWEST_PERCENT) { records.len().saturating_sub(NEWEST_RECORDS) } else { 0 };
+            if self.fault_rng.percent(NEWEST_PERCENT) { records.len().saturating_sub(NEWEST_RECORDS) } else { 0 };
         let index =
-            first_candidate + usize::try_from(self.rng.below((records.len() - first_candidate) as u64)).unwrap();
+            first_candidate + usize::try_from(self.fault_rng.below((records.len() - first_candidate) as u64)).unwrap();
         // `base` is the commit log offset at which `file` starts, and `range` is the record's position within the file.
         let (file, base, range) = records[index].clone();
-        let byte_offset = range.start + usize::try_from(self.rng.below(range.len() as u64)).unwrap();
-        let bit = u8::try_from(self.rng.below(8)).unwrap();
+        let byte_offset = range.start + usize::try_from(self.fault_rng.below(range.len() as u64)).unwrap();
+        let bit = u8::try_from(self.fault_rng.below(8)).unwrap();
         let node = &mut self.nodes[member];
         let original = node.disk.content(&file).unwrap_or_default()[range.clone()].to_vec();
         let record = RecordView::parse(&original, BodyCrc::Trust);
@@ -153,7 +153,7 @@ impl World {
             self.delayed_messages.stop_tracking(PhysicalOffset(i64::try_from(base + range.start).unwrap()));
         }
         self.coverage.record("bits flipped");
-        if self.rng.percent(50) {
+        if self.fault_rng.percent(50) {
             self.delete_derived_files(member);
         }
     }
@@ -165,7 +165,7 @@ impl World {
         let store = &node.config.store;
         let derived = [store.consume_queue(), store.index_dir(), store.checkpoint()];
         // Each bit of the mask selects one entry of `derived`.
-        let deleted_mask = 1 + self.rng.below(7);
+        let deleted_mask = 1 + self.fault_rng.below(7);
         for (_, derived) in (0..).zip(&derived).filter(|(index, _)| deleted_mask >> index & 1 == 1) {
             node.disk
                 .paths()

@@ -99,7 +99,7 @@ impl World {
         if self.is_load_finished() {
             return;
         }
-        let pause = 50 + self.random_below(200);
+        let pause = 50 + self.load_rng.signed_below(200);
         self.schedule(pause, SimEvent::SendDelayed);
         let Some(leader) = self.leader() else { return };
         self.delayed_messages.sent += 1;

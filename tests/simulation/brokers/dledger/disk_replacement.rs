@@ -52,7 +52,7 @@ impl World {
         self.crash(member, Crash::Power);
         self.install_empty_disk(member);
         self.coverage.record("disks replaced in turn");
-        self.nodes[member].down_until = self.now + REPLACEMENT_MILLIS + self.random_below(1_000);
+        self.nodes[member].down_until = self.now + REPLACEMENT_MILLIS + self.fault_rng.signed_below(1_000);
     }
 
     /// Returns whether every member has saved a membership (the list of voters and learners) from a leader. The

@@ -26,7 +26,7 @@ impl World {
     /// Queues an input for a member and schedules a turn shortly afterwards. Inputs that arrive meanwhile join that
     /// turn.
     pub(super) fn push_input(&mut self, member: usize, input: Input) {
-        let pause = self.random_below(self.scenario.max_turn_delay_millis);
+        let pause = self.io_rng.signed_below(self.scenario.max_turn_delay_millis);
         let now = self.clocks(member);
         let Some(running) = &mut self.nodes[member].running else { return };
         running.push_input(now, input);
@@ -90,11 +90,11 @@ impl World {
             return self.on_broker_failure(member, &failure.reason);
         }
         for job in effects.jobs {
-            let latency = self.random_below(12);
+            let latency = self.io_rng.signed_below(12);
             self.schedule(latency, SimEvent::Job { member, incarnation, job });
         }
         for write in effects.files {
-            let latency = self.random_below(self.scenario.max_write_millis);
+            let latency = self.io_rng.signed_below(self.scenario.max_write_millis);
             self.nodes[member].is_saving |= write.hard_state.is_some();
             self.schedule(latency, SimEvent::WriteFile { member, incarnation, write });
         }
@@ -121,10 +121,10 @@ impl World {
     }
 
     fn read_latency(&mut self) -> i64 {
-        if self.is_fault_phase && self.rng.percent(SLOW_READ_PERCENT) {
-            self.random_below(SLOW_READ_MILLIS)
+        if self.is_fault_phase && self.io_rng.percent(SLOW_READ_PERCENT) {
+            self.io_rng.signed_below(SLOW_READ_MILLIS)
         } else {
-            self.random_below(3)
+            self.io_rng.signed_below(3)
         }
     }
 
@@ -135,13 +135,13 @@ impl World {
             |to: &usize| !self.partitioned.contains(&(member, *to)) && !self.partitioned.contains(&(*to, member));
         match to.filter(is_reachable) {
             Some(to) => {
-                let latency = 1 + self.random_below(10);
+                let latency = 1 + self.io_rng.signed_below(10);
                 let kind = RequestKind::MemberCall { member, incarnation, then };
                 self.schedule(latency, SimEvent::MemberCall { to, command, kind });
             }
             None => {
                 let event = Event::CallCompleted { then, response: Err("the member is unreachable".to_owned()) };
-                let latency = self.random_below(CALL_TIMEOUT_MILLIS);
+                let latency = self.io_rng.signed_below(CALL_TIMEOUT_MILLIS);
                 self.schedule(latency, SimEvent::Input { member, incarnation, input: Input::Event(event) });
             }
         }
@@ -176,8 +176,8 @@ impl World {
     /// may be made to fail, either before or after its data has reached the disk.
     pub(super) fn write_file(&mut self, member: usize, incarnation: u64, write: FileWrite) -> Result<(), String> {
         let is_hard_state = write.hard_state.is_some();
-        let fails = is_hard_state && self.is_fault_phase && self.rng.percent(self.scenario.save_failure_percent);
-        let is_written = !fails || self.rng.percent(50);
+        let fails = is_hard_state && self.is_fault_phase && self.io_rng.percent(self.scenario.save_failure_percent);
+        let is_written = !fails || self.io_rng.percent(50);
         let node = &mut self.nodes[member];
         let mut result = if is_written { (write.write)(&node.disk) } else { Err("injected write failure".to_owned()) };
         if let Some(hard_state) = write.hard_state.filter(|_| result.is_ok()) {
@@ -194,7 +194,7 @@ impl World {
             self.coverage.record("Raft state saved but reported as failed");
             result = Err("injected write failure".to_owned());
         }
-        let latency = self.random_below(3);
+        let latency = self.io_rng.signed_below(3);
         let input = Input::Event((write.then)(result));
         self.schedule(latency, SimEvent::FileWritten { member, incarnation, input });
         Ok(())

@@ -25,14 +25,14 @@ impl World {
             return Ok(());
         }
         let max_fault_interval_millis = self.scenario.max_fault_interval_millis;
-        let pause = max_fault_interval_millis / 8 + self.rng.below(max_fault_interval_millis);
+        let pause = max_fault_interval_millis / 8 + self.fault_rng.below(max_fault_interval_millis);
         self.schedule(i64::try_from(pause).unwrap(), SimEvent::Fault);
-        let (mut member, other) = (self.random_member(), self.random_member());
-        if self.rng.percent(self.scenario.leader_fault_percent) {
+        let (mut member, other) = (self.fault_rng.index(self.nodes.len()), self.fault_rng.index(self.nodes.len()));
+        if self.fault_rng.percent(self.scenario.leader_fault_percent) {
             // Target the leader, where a fault has the most impact.
             member = self.leader().unwrap_or(member);
         }
-        let kind_index = usize::try_from(self.rng.below(self.scenario.faults.len() as u64)).unwrap();
+        let kind_index = usize::try_from(self.fault_rng.below(self.scenario.faults.len() as u64)).unwrap();
         let kind = self.scenario.faults[kind_index];
         self.trace(|| format!("injecting {kind:?} into n{member}"));
         let others: Vec<usize> = (0..self.nodes.len()).filter(|other| *other != member).collect();
@@ -40,7 +40,7 @@ impl World {
             Fault::KillProcess => self.crash(member, Crash::Process),
             Fault::PowerLoss => self.lose_power(member),
             Fault::Suspend => {
-                self.nodes[member].suspended_until = self.now + 20 + self.random_below(1_500);
+                self.nodes[member].suspended_until = self.now + 20 + self.fault_rng.signed_below(1_500);
                 self.coverage.record("processes suspended");
             }
             Fault::PartitionOneWay if member != other => {
@@ -55,38 +55,38 @@ impl World {
                 self.raft_blocked.extend(others.iter().flat_map(|other| [(member, *other), (*other, member)]));
                 self.coverage.record("members with Raft messages blocked");
                 // Usually also slow down a replication link, as if a network buffer were full.
-                if self.rng.percent(70) {
+                if self.fault_rng.percent(70) {
                     self.slow_down_link(member, other);
                 }
             }
             Fault::SlowLink => self.slow_down_link(member, other),
             Fault::BreakLink => {
                 let count = self.links.len() as u64;
-                let index = usize::try_from(self.rng.below(count)).unwrap();
+                let index = usize::try_from(self.fault_rng.below(count)).unwrap();
                 if let Some(link) = self.links.keys().nth(index).copied() {
                     self.break_link(link);
                 }
             }
             Fault::FailDiskOnce => {
-                let count = 1 + usize::from(self.rng.percent(30));
-                match self.rng.percent(50) {
+                let count = 1 + usize::from(self.fault_rng.percent(30));
+                match self.fault_rng.percent(50) {
                     true => self.nodes[member].disk.fail_writes(count),
                     false => self.nodes[member].disk.fail_syncs(count),
                 }
             }
             Fault::BreakDisk => {
                 self.nodes[member].disk.fail_syncs(ALL_OPERATIONS);
-                if self.rng.percent(70) {
+                if self.fault_rng.percent(70) {
                     self.nodes[member].disk.fail_writes(ALL_OPERATIONS);
                 }
-                let duration = 300 + self.random_below(4_000);
+                let duration = 300 + self.fault_rng.signed_below(4_000);
                 self.schedule(duration, SimEvent::RepairDisk { member });
             }
             Fault::FillDisk => {
-                let free_bytes = usize::try_from(self.rng.below(20_000)).unwrap();
+                let free_bytes = usize::try_from(self.fault_rng.below(20_000)).unwrap();
                 self.nodes[member].disk.limit_space(Some(free_bytes));
                 self.coverage.record("disks filled up");
-                let duration = 300 + self.random_below(3_000);
+                let duration = 300 + self.fault_rng.signed_below(3_000);
                 self.schedule(duration, SimEvent::RepairDisk { member });
             }
             Fault::HealPartitions => self.heal_partitions(),
@@ -106,15 +106,16 @@ impl World {
 
     /// Makes the member's wall clock jump, as when an operator sets it or the machine resumes from sleep.
     fn step_wall_clock(&mut self, member: usize) {
-        let max_offset = if self.rng.percent(50) { CLOCK_OFFSET_MILLIS_MAX } else { SMALL_CLOCK_OFFSET_MILLIS_MAX };
-        let clock_offset = self.random_below(2 * max_offset) - max_offset.cast_signed();
+        let max_offset =
+            if self.fault_rng.percent(50) { CLOCK_OFFSET_MILLIS_MAX } else { SMALL_CLOCK_OFFSET_MILLIS_MAX };
+        let clock_offset = self.fault_rng.signed_below(2 * max_offset) - max_offset.cast_signed();
         self.nodes[member].clock_offsets.push((self.now, clock_offset));
         self.trace(|| format!("the wall clock of n{member} is ahead by {clock_offset} ms"));
         self.coverage.record("wall clock jumps");
     }
 
     fn slow_down_link(&mut self, member: usize, other: usize) {
-        let extra_latency = 200 + self.random_below(1_500);
+        let extra_latency = 200 + self.fault_rng.signed_below(1_500);
         self.extra_latency.insert((member, other), extra_latency);
         self.coverage.record("links slowed down");
     }
@@ -141,9 +142,13 @@ impl World {
         let involves_member = |link: &super::Link| link.leader == member || link.follower == member;
         let links: Vec<u64> = self.links.iter().filter(|(_, link)| involves_member(link)).map(|(id, _)| *id).collect();
         links.into_iter().for_each(|link| self.break_link(link));
-        let pause = if self.rng.percent(70) { self.random_below(200) } else { self.random_below(2_500) };
+        let pause = if self.fault_rng.percent(70) {
+            self.fault_rng.signed_below(200)
+        } else {
+            self.fault_rng.signed_below(2_500)
+        };
         self.schedule(pause, SimEvent::Start { member });
-        if !is_power_loss && self.rng.percent(50) {
+        if !is_power_loss && self.fault_rng.percent(50) {
             self.announce_process_exit(member, running.incarnation);
         }
     }
@@ -158,7 +163,7 @@ impl World {
             if is_blocked(&(exited, member)) || is_blocked(&(member, exited)) {
                 continue;
             }
-            let latency = 1 + self.random_below(10);
+            let latency = 1 + self.fault_rng.signed_below(10);
             self.schedule(latency, SimEvent::ProcessExited { member, exited, exited_incarnation });
         }
     }

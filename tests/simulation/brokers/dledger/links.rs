@@ -61,7 +61,7 @@ impl World {
     /// Sends a message on the link `id`: to the leader if `to_leader` is true, and otherwise to the follower.
     fn send_link_message(&mut self, id: u64, to_leader: bool, message: LinkMessage) {
         let now = self.now;
-        let latency = 1 + self.random_below(6);
+        let latency = 1 + self.io_rng.signed_below(6);
         let Some(link) = self.links.get_mut(&id) else { return };
         let direction = if to_leader { (link.follower, link.leader) } else { (link.leader, link.follower) };
         let latency = latency + self.extra_latency.get(&direction).copied().unwrap_or(0);
@@ -306,7 +306,7 @@ impl World {
             let now = self.steady(member);
             // The follower's task may notice a new leader late, and use its link to the former leader until then.
             let detects_change =
-                self.rng.percent(if self.is_fault_phase { self.scenario.stale_link_detection_percent } else { 70 });
+                self.io_rng.percent(if self.is_fault_phase { self.scenario.stale_link_detection_percent } else { 70 });
             let Some(running) = &mut self.nodes[member].running else { return never };
             if running.link_target != running.target && detects_change {
                 // The leader or the term has changed: `target` is the pair that the broker wants, and `link_target` the

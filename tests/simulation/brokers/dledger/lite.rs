@@ -14,14 +14,17 @@ impl World {
     /// Sends the clients' next request and schedules the following step. Occasionally sets all wall clocks forward, so
     /// that lite topics expire.
     pub(super) fn step_lite_clients(&mut self) {
-        let pause = self.random_below(20);
+        let pause = self.load_rng.signed_below(20);
         self.schedule(pause, SimEvent::Lite);
-        if self.is_fault_phase && self.random_below(250) == 0 {
+        if self.is_fault_phase && self.load_rng.signed_below(250) == 0 {
             let now = self.now;
             self.nodes.iter_mut().for_each(|node| node.clock_offsets.push((now, node.clock_offset() + JUMP_MILLIS)));
         }
-        let (is_healed, triggers_bug, any_member) =
-            (!self.is_fault_phase, self.is_fault_phase && self.rng.percent(10), self.random_member());
+        let (is_healed, triggers_bug, any_member) = (
+            !self.is_fault_phase,
+            self.is_fault_phase && self.load_rng.percent(10),
+            self.load_rng.index(self.nodes.len()),
+        );
         let Some(member) = self.leader() else { return };
         let (now, incarnation) = (self.clocks(member).wall, self.nodes[member].incarnations);
         let Some(clients) = &mut self.lite else { return };

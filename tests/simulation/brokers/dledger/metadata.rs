@@ -73,17 +73,17 @@ impl World {
         if self.is_load_finished() {
             return;
         }
-        let pause = 10 + self.random_below(150);
+        let pause = 10 + self.load_rng.signed_below(150);
         self.schedule(pause, SimEvent::ChangeMetadata);
         let member = match self.leader() {
-            Some(leader) if !self.rng.percent(10) => leader,
-            _ => self.random_member(),
+            Some(leader) if !self.load_rng.percent(10) => leader,
+            _ => self.load_rng.index(self.nodes.len()),
         };
         if self.nodes[member].running.is_none() || self.nodes[member].suspended_until > self.now {
             return;
         }
         let names = metadata_names();
-        let name = names[usize::try_from(self.rng.below(names.len() as u64)).unwrap()].clone();
+        let name = names[usize::try_from(self.load_rng.below(names.len() as u64)).unwrap()].clone();
         self.metadata.changes_requested += 1;
         let number = self.metadata.changes_requested;
         let (change, command) = self.random_change(&name, i64::try_from(number).unwrap());
@@ -94,12 +94,12 @@ impl World {
 
     /// Returns a random change of the topic or group `name`, and the request that makes it.
     fn random_change(&mut self, name: &str, number: i64) -> (MetadataChange, Command) {
-        let random_percentile = self.rng.below(100);
+        let random_percentile = self.load_rng.below(100);
         let queues = QUEUES_MIN + number;
         match (is_topic(name), random_percentile) {
             (true, 0..45) => (MetadataChange::Set(queues), create_topic(name, queues)),
             (true, 45..75) => {
-                let queues = 1 + self.rng.below(8);
+                let queues = 1 + self.load_rng.below(8);
                 let command = self.send_command((name, QueueId(0), queues), b"hello".to_vec(), None);
                 (MetadataChange::CreateIfAbsent(queues.cast_signed()), command)
             }
@@ -153,7 +153,7 @@ impl World {
             self.coverage.record("new leaders queried");
             return names.into_iter().for_each(|name| self.query_metadata(leader, name, true));
         }
-        let name = names[usize::try_from(self.rng.below(names.len() as u64)).unwrap()].clone();
+        let name = names[usize::try_from(self.load_rng.below(names.len() as u64)).unwrap()].clone();
         self.query_metadata(leader, name, true);
     }
 
@@ -222,11 +222,11 @@ impl World {
     /// Makes a random member fetch the metadata tables from its leader, or from another member that claims to be
     /// leader. The tables may be stale when they arrive.
     pub(super) fn sync_random_metadata(&mut self) {
-        let pause = 20 + self.random_below(400);
+        let pause = 20 + self.load_rng.signed_below(400);
         self.schedule(pause, SimEvent::SyncMetadata);
-        let (other, member) = (self.random_member(), self.random_member());
+        let (other, member) = (self.load_rng.index(self.nodes.len()), self.load_rng.index(self.nodes.len()));
         let known_leader = self.nodes[member].running.as_ref().and_then(|running| running.source);
-        let source = known_leader.filter(|_| self.rng.percent(60)).unwrap_or(other);
+        let source = known_leader.filter(|_| self.load_rng.percent(60)).unwrap_or(other);
         self.sync_metadata_from(source, member);
     }
 
@@ -264,7 +264,8 @@ impl World {
             return Ok(());
         }
         let input = Input::Event(Event::MetadataFetched(read(&response.body.to_bytes())?));
-        let latency = if self.rng.percent(70) { self.random_below(20) } else { self.random_below(1_500) };
+        let latency =
+            if self.load_rng.percent(70) { self.load_rng.signed_below(20) } else { self.load_rng.signed_below(1_500) };
         self.schedule(latency, SimEvent::Input { member, incarnation, input });
         Ok(())
     }

@@ -276,7 +276,12 @@ struct World {
     last_probe_success: BTreeMap<(usize, usize), i64>,
     /// Additional latency of replication links, by `(from, to)`.
     extra_latency: BTreeMap<(usize, usize), i64>,
-    rng: SeededRng,
+    /// Chooses the scheduled faults and restarts. It is separate, so that an extra message or job does not shift them.
+    fault_rng: SeededRng,
+    /// Chooses the delays and failures of single messages, turns and disk jobs.
+    io_rng: SeededRng,
+    /// Chooses what the clients do.
+    load_rng: SeededRng,
     /// Separate random number generator for the faults that lose acknowledged data.
     loss_rng: SeededRng,
     scenario: Scenario,
@@ -320,7 +325,9 @@ fn new_world(seed: u64, bug: Option<Bug>) -> World {
         undialable: BTreeSet::new(),
         last_probe_success: BTreeMap::new(),
         extra_latency: BTreeMap::new(),
-        rng,
+        fault_rng: SeededRng::new(rng.next()),
+        io_rng: SeededRng::new(rng.next()),
+        load_rng: SeededRng::new(rng.next()),
         loss_rng: SeededRng::new(seed ^ 0x10_55E5),
         scenario,
         clients: Clients::new(),
@@ -475,14 +482,6 @@ impl World {
         self.event_queue.insert((self.now + after.max(0), self.last_id), event);
     }
 
-    fn random_below(&mut self, limit: u64) -> i64 {
-        i64::try_from(self.rng.below(limit)).unwrap()
-    }
-
-    fn random_member(&mut self) -> usize {
-        usize::try_from(self.rng.below(self.nodes.len() as u64)).unwrap()
-    }
-
     fn is_current_incarnation(&self, member: usize, incarnation: u64) -> bool {
         self.nodes[member].running.as_ref().is_some_and(|running| running.incarnation == incarnation)
     }
@@ -567,7 +566,7 @@ impl World {
             }
             SimEvent::Job { member, incarnation, job } if self.is_current_incarnation(member, incarnation) => {
                 let job_result = job.run(&self.nodes[member].disk);
-                let latency = self.random_below(4);
+                let latency = self.io_rng.signed_below(4);
                 self.schedule(latency, SimEvent::Input { member, incarnation, input: Input::Job(job_result) });
             }
             SimEvent::WriteFile { member, incarnation, write } if self.is_current_incarnation(member, incarnation) => {
@@ -645,7 +644,7 @@ impl World {
             self.schedule(downtime, SimEvent::Start { member });
             return Ok(());
         }
-        let (now, seed) = (self.clocks(member), self.rng.next());
+        let (now, seed) = (self.clocks(member), self.io_rng.next());
         let bug = self.bug;
         let archive = self.archive.as_ref().map(|archive| archive.access(member));
         let node = &mut self.nodes[member];
@@ -667,7 +666,7 @@ impl World {
                 node.disk.crash(Crash::Process);
                 self.trace(|| format!("n{member} failed to start: {reason}"));
                 self.coverage.record("starts failed by disk errors");
-                let pause = 100 + self.random_below(500);
+                let pause = 100 + self.fault_rng.signed_below(500);
                 self.schedule(pause, SimEvent::Start { member });
                 return Ok(());
             }

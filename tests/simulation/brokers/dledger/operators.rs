@@ -13,17 +13,17 @@ impl World {
     /// to it. Schedules the next change.
     pub(super) fn reconfigure_group(&mut self) {
         let Some(pause) = self.scenario.reconfiguration_pause.filter(|_| self.is_fault_phase) else { return };
-        let pause = pause / 4 + self.rng.below(pause);
+        let pause = pause / 4 + self.fault_rng.below(pause);
         self.schedule(i64::try_from(pause).unwrap(), SimEvent::Reconfigure);
         let Some(leader) = self.leader() else { return };
-        let target_member = usize::try_from(self.rng.below(self.nodes.len() as u64)).unwrap();
+        let target_member = usize::try_from(self.fault_rng.below(self.nodes.len() as u64)).unwrap();
         let Some(running) = &self.nodes[leader].running else { return };
         let Some(group) = running.machine.core.ha.dledger_member() else { return };
         let current = group.raft().membership().clone();
         let (mut voters, mut learners) = (current.voters.clone(), current.learners.clone());
         let id = MemberId(u32::try_from(target_member).unwrap());
         let mut preferred_leader = None;
-        let random_percentile = self.rng.below(100);
+        let random_percentile = self.fault_rng.below(100);
         // The pair says whether the target is currently a voter and whether it is a learner.
         match (voters.contains(&id), learners.contains(&id)) {
             (true, _) if random_percentile < 40 => preferred_leader = Some(id),

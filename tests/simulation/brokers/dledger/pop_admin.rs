@@ -11,7 +11,7 @@ const SEEDS: u64 = 3;
 impl World {
     /// Sends the admin client's next request to the leader and schedules the following step.
     pub(super) fn administer_pops(&mut self) {
-        let pause = 1 + self.random_below(8);
+        let pause = 1 + self.load_rng.signed_below(8);
         self.schedule(pause, SimEvent::AdministerPops);
         let (now, is_finishing) = (self.wall(), !self.is_fault_phase);
         let (Some(member), Some(client)) = (self.leader(), &mut self.pop_admin) else { return };

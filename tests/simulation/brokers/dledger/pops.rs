@@ -13,10 +13,11 @@ const SEEDS: u64 = 6;
 impl World {
     /// Sends the next request of the producers or consumers, and schedules the following step.
     pub(super) fn step_pop_consumers(&mut self) {
-        let (pause, is_send, any_member) = (self.random_below(20), self.rng.percent(20), self.random_member());
+        let (pause, is_send, any_member) =
+            (self.load_rng.signed_below(20), self.load_rng.percent(20), self.load_rng.index(self.nodes.len()));
         self.schedule(pause, SimEvent::Pop);
         let (now, is_load_finished, picks_any_member) =
-            (self.wall(), self.is_load_finished(), self.is_fault_phase && self.rng.percent(5));
+            (self.wall(), self.is_load_finished(), self.is_fault_phase && self.load_rng.percent(5));
         let member = if picks_any_member { Some(any_member) } else { self.leader() };
         let (Some(member), Some(consumers)) = (member, &mut self.pops) else { return };
         if is_load_finished && consumers.check_done().is_ok() {

@@ -29,10 +29,13 @@ impl World {
         if let Some((term, candidate)) = vote {
             let is_new = self.votes.record(from, term, candidate)?;
             self.coverage.record(if is_new { "votes given" } else { "votes repeated" });
-            if is_new && candidate != from && self.is_fault_phase && self.rng.percent(self.scenario.voter_kill_percent)
+            if is_new
+                && candidate != from
+                && self.is_fault_phase
+                && self.io_rng.percent(self.scenario.voter_kill_percent)
             {
                 // Kill the voter to check that it still honors the vote after its restart.
-                let latency = self.random_below(20);
+                let latency = self.io_rng.signed_below(20);
                 self.coverage.record("voters killed after a vote");
                 self.schedule(latency, SimEvent::Kill { member: from });
             }
@@ -42,8 +45,8 @@ impl World {
             return Ok(());
         }
         let copies = match self.is_fault_phase {
-            true if self.rng.percent(self.scenario.lost_percent) => 0,
-            true if self.rng.percent(self.scenario.duplicated_percent) => 2,
+            true if self.io_rng.percent(self.scenario.lost_percent) => 0,
+            true if self.io_rng.percent(self.scenario.duplicated_percent) => 2,
             _ => 1,
         };
         match copies {
@@ -52,11 +55,11 @@ impl World {
             _ => {}
         }
         for _ in 0..copies {
-            let is_late = self.is_fault_phase && self.rng.percent(self.scenario.late_percent);
+            let is_late = self.is_fault_phase && self.io_rng.percent(self.scenario.late_percent);
             if is_late {
                 self.coverage.record("Raft messages delayed");
             }
-            let latency = 1 + self.random_below(if is_late { 700 } else { 15 });
+            let latency = 1 + self.io_rng.signed_below(if is_late { 700 } else { 15 });
             let content = Content::Message { message: message.clone(), gossip: gossip.clone() };
             self.schedule(latency, SimEvent::RaftMessage { from, to, content });
         }

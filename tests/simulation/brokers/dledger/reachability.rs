@@ -13,7 +13,7 @@ const PROBE_VALID_MILLIS: i64 = 2_200;
 impl World {
     /// Keeps `other`, and sometimes all members, from connecting to `member`. Open links are not affected.
     pub(super) fn hide_address(&mut self, member: usize, other: usize) {
-        let affects_all = self.rng.percent(50);
+        let affects_all = self.fault_rng.percent(50);
         self.undialable
             .extend((0..self.nodes.len()).filter(|from| affects_all || *from == other).map(|from| (from, member)));
         self.coverage.record("addresses made unreachable");

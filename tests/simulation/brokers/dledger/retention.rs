@@ -14,8 +14,8 @@ const UNEXPIRED_FILES_MAX: u64 = 5;
 impl World {
     /// Expires and deletes old commit log files on `member` or, at random, on all running members.
     pub(super) fn run_retention(&mut self, member: usize) {
-        let on_all_members = self.rng.percent(60);
-        let unexpired_files = usize::try_from(self.rng.below(UNEXPIRED_FILES_MAX)).unwrap();
+        let on_all_members = self.fault_rng.percent(60);
+        let unexpired_files = usize::try_from(self.fault_rng.below(UNEXPIRED_FILES_MAX)).unwrap();
         // Keep the files from the oldest undelivered delayed message onwards.
         let oldest_pending = self.delayed_messages.oldest_pending_offset(self.now).unwrap_or(PhysicalOffset(i64::MAX));
         // The keeper of `damage.rs` must neither delete its files nor fall so far behind that it discards them.

@@ -28,7 +28,7 @@ impl RareBug {
     /// Runs the scenario with the faults and delays of `schedule_seed`. `injected` is the bug, or `None` for a control
     /// run.
     fn run(&self, schedule_seed: u64, injected: Option<Bug>) -> Result<Coverage, String> {
-        let mut world = World { rng: SeededRng::new(schedule_seed), ..new_world(self.scenario_seed, injected) };
+        let mut world = World { fault_rng: SeededRng::new(schedule_seed), ..new_world(self.scenario_seed, injected) };
         self.bug.favor(&mut world.scenario);
         catch_panic(|| run_world(&mut world))
     }

@@ -38,7 +38,7 @@ impl Story {
             max_turn_delay_millis: 1,
             ..world.scenario
         };
-        world.nodes = (0..MEMBERS).map(|member| Node::new(member, &world.scenario, &mut world.rng)).collect();
+        world.nodes = (0..MEMBERS).map(|member| Node::new(member, &world.scenario, &mut world.fault_rng)).collect();
         world.metadata.is_disabled = true;
         (0..MEMBERS).for_each(|member| world.boot(member));
         world.heal();

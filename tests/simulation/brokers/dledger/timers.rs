@@ -137,10 +137,11 @@ impl World {
         if self.is_load_finished() {
             return;
         }
-        let (pause, delay, is_recall) = (10 + self.random_below(80), self.random_below(9_000), self.rng.percent(15));
+        let (pause, delay, is_recall) =
+            (10 + self.load_rng.signed_below(80), self.load_rng.signed_below(9_000), self.load_rng.percent(15));
         self.schedule(pause, SimEvent::SendTimer);
         let Some(leader) = self.leader() else { return };
-        if self.is_fault_phase && self.scenario.faults.contains(&Fault::RunRetention) && self.rng.percent(10) {
+        if self.is_fault_phase && self.scenario.faults.contains(&Fault::RunRetention) && self.load_rng.percent(10) {
             self.run_retention(leader);
         }
         self.timers.sent += 1;

@@ -56,18 +56,18 @@ impl World {
         topic: &'static str,
         kind: RequestKind,
     ) -> (&'static str, QueueId, u64) {
-        match self.rng.below(100) {
+        match self.load_rng.below(100) {
             0 => {
                 let mut delete = Command { code: request::DELETE_TOPIC_IN_BROKER, ..Command::default() };
                 delete.ext.set("topic", topic);
                 self.send_request(leader, delete, kind);
             }
             1..6 => {
-                let queues = 1 + self.rng.below(QUEUES_MAX);
+                let queues = 1 + self.load_rng.below(QUEUES_MAX);
                 self.send_request(leader, create_topic(topic, queues.cast_signed()), kind);
             }
             _ => {}
         }
-        (topic, QueueId(i32::try_from(self.rng.below(QUEUES_MAX)).unwrap()), QUEUES_MAX)
+        (topic, QueueId(i32::try_from(self.load_rng.below(QUEUES_MAX)).unwrap()), QUEUES_MAX)
     }
 }

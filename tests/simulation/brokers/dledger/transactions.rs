@@ -157,14 +157,14 @@ impl Transactions {
 impl World {
     /// Sends a producer heartbeat to the leader and, unless the load has ended, begins another transaction.
     pub(super) fn prepare_transaction(&mut self) {
-        let pause = 20 + self.random_below(100);
+        let pause = 20 + self.load_rng.signed_below(100);
         self.schedule(pause, SimEvent::PrepareTransaction);
         let Some(leader) = self.leader() else { return };
         let heartbeat =
             Command { code: request::HEART_BEAT, body: HEARTBEAT.as_bytes().to_vec().into(), ..Command::default() };
         self.send_request(leader, heartbeat, RequestKind::Transaction(TransactionRequest::Other));
         if !self.is_load_finished() {
-            self.transactions.all.push(Transaction { commits: self.rng.percent(70), ..Transaction::default() });
+            self.transactions.all.push(Transaction { commits: self.load_rng.percent(70), ..Transaction::default() });
             self.send_half(leader, self.transactions.all.len() - 1);
         }
     }
@@ -217,10 +217,10 @@ impl World {
     /// Schedules the producer's commit or rollback. During the fault phase it is sent zero, one or two times, either
     /// promptly or after several check-backs.
     fn schedule_end_transaction(&mut self, half_message: HalfMessageRef) {
-        let times = if self.is_fault_phase { self.random_below(3) } else { 1 };
+        let times = if self.is_fault_phase { self.load_rng.signed_below(3) } else { 1 };
         for _ in 0..times {
-            let max_delay = if self.is_fault_phase && self.rng.percent(30) { 1_500 } else { 10 };
-            let after = self.random_below(max_delay);
+            let max_delay = if self.is_fault_phase && self.load_rng.percent(30) { 1_500 } else { 10 };
+            let after = self.load_rng.signed_below(max_delay);
             self.schedule(after, SimEvent::EndTransaction(half_message));
         }
     }
