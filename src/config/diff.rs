@@ -12,7 +12,7 @@ use super::error::Errors;
 use super::keys::{self, Key, Kind, Section};
 use super::load::INCLUDE;
 use super::raw::{Document, RawEntry, RawValue};
-use super::risks::{DELETES, DELETES_OR_REFUSES, OPENS, risk_of};
+use super::risks::{Risk, risk_of};
 use super::rules::check_broker;
 use super::update::is_reloadable;
 use super::values::{Value, Values};
@@ -31,16 +31,16 @@ pub(crate) struct KeyChange {
     pub to: String,
     pub is_live: bool,
     /// Why the change needs a confirmation, if it does.
-    pub risk: Option<&'static str>,
+    pub risk: Option<Risk>,
 }
 
 impl KeyChange {
     pub(crate) fn deletes_earlier(&self) -> bool {
-        matches!(self.risk, Some(DELETES | DELETES_OR_REFUSES))
+        matches!(self.risk, Some(Risk::DeletesEarlier | Risk::DeletesEarlierOrRefuses))
     }
 
     pub(crate) fn opens_access(&self) -> bool {
-        self.risk == Some(OPENS)
+        self.risk == Some(Risk::OpensAccess)
     }
 
     pub(crate) fn sets_address(&self) -> bool {

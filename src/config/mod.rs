@@ -87,6 +87,7 @@ pub(crate) use java_server::{JavaOptions, JavaServer, Override};
 pub(crate) use memory_limit::memory_limit;
 pub use properties::properties_text;
 pub use reference_docs::{document, ignored_keys};
+pub(crate) use risks::Risk;
 pub(crate) use rules::normalize_path;
 pub use summary::summary;
 pub use tls::Tls;

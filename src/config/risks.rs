@@ -1,5 +1,7 @@
 //! The changes of a key that `mqcontainer reload` makes only after a confirmation.
 
+use std::fmt;
+
 use super::values::Value;
 
 /// The direction in which a change is risky.
@@ -20,72 +22,95 @@ enum When {
     Changed,
 }
 
-pub(super) const DELETES: &str = "can delete messages earlier";
-pub(super) const DELETES_OR_REFUSES: &str = "can delete messages earlier or refuse sends";
-const LOSES: &str = "can lose acknowledged messages in a crash or failover";
-const REFUSES: &str = "can refuse messages that are accepted now";
-const HIDES: &str = "can keep stored messages from being delivered";
-pub(super) const OPENS: &str = "can open access";
-const MOVES: &str = "leaves the data behind at the old path";
-const STORE: &str = "changes a setting on which the existing store depends";
+/// What a change can do. Its text follows the name of the key in a plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Risk {
+    DeletesEarlier,
+    DeletesEarlierOrRefuses,
+    LosesMessages,
+    RefusesMessages,
+    HidesMessages,
+    OpensAccess,
+    LeavesDataBehind,
+    AffectsStore,
+    FewerVoters,
+    ReturningVoter,
+}
 
-const RISKS: &[(&str, When, &str)] = &[
-    ("fileReservedTime", When::Lowered, DELETES),
-    ("limits.max_store_size", When::LimitLowered, DELETES_OR_REFUSES),
-    ("limits.disk_pool", When::Changed, DELETES_OR_REFUSES),
-    ("replicasPerDiskPartition", When::Raised, DELETES),
-    ("diskMaxUsedSpaceRatio", When::Lowered, DELETES),
-    ("diskSpaceCleanForciblyRatio", When::Lowered, DELETES),
-    ("cleanFileForciblyEnable", When::SwitchedOn, DELETES),
-    ("minLiteTTl", When::Lowered, DELETES),
-    ("diskSpaceWarningLevelRatio", When::Lowered, REFUSES),
-    ("maxMessageSize", When::Lowered, REFUSES),
-    ("transactionCheckMax", When::Lowered, HIDES),
-    ("transactionCheckInterval", When::Lowered, HIDES),
-    ("transactionTimeOut", When::Lowered, HIDES),
-    ("enableRetryTopicV2", When::SwitchedOff, HIDES),
-    ("retrieveMessageFromPopRetryTopicV1", When::SwitchedOff, HIDES),
-    ("enableMultiDispatch", When::SwitchedOff, HIDES),
-    ("timerWheelEnable", When::SwitchedOff, HIDES),
-    ("enableLmq", When::SwitchedOff, HIDES),
-    ("enableElectUncleanMaster", When::SwitchedOn, LOSES),
-    ("flushDiskType", When::Leaves("SYNC_FLUSH"), LOSES),
-    ("brokerRole", When::Leaves("SYNC_MASTER"), LOSES),
-    ("allAckInSyncStateSet", When::SwitchedOff, LOSES),
-    ("inSyncReplicas", When::Lowered, LOSES),
-    ("minInSyncReplicas", When::Lowered, LOSES),
-    ("enableAutoInSyncReplicas", When::SwitchedOn, LOSES),
-    ("asyncLearner", When::SwitchedOn, LOSES),
-    ("authenticationEnabled", When::SwitchedOff, OPENS),
-    ("authorizationEnabled", When::SwitchedOff, OPENS),
-    ("aclEnable", When::SwitchedOff, OPENS),
-    ("authenticationWhitelist", When::GainsEntry, OPENS),
-    ("authorizationWhitelist", When::GainsEntry, OPENS),
-    ("initAuthenticationUser", When::Changed, OPENS),
-    ("innerClientAuthenticationCredentials", When::Changed, OPENS),
-    ("migrateAuthFromV1Enabled", When::SwitchedOn, OPENS),
-    ("acl.file", When::Changed, OPENS),
-    ("acl.directory", When::Changed, OPENS),
-    ("configBlackList", When::LosesEntry, OPENS),
-    ("brokerPermission", When::GainsBit, OPENS),
-    ("storePathRootDir", When::Changed, MOVES),
-    ("storePathCommitLog", When::Changed, MOVES),
-    ("storePathBrokerIdentity", When::Changed, MOVES),
-    ("storePathEpochFile", When::Changed, MOVES),
-    ("enableDLegerCommitLog", When::Changed, STORE),
-    ("dLegerGroup", When::Changed, STORE),
-    ("enableControllerMode", When::Changed, STORE),
-    ("mappedFileSizeCommitLog", When::Changed, STORE),
-    ("mappedFileSizeConsumeQueue", When::Changed, STORE),
-    ("mappedFileSizeTimerLog", When::Changed, STORE),
-    ("maxHashSlotNum", When::Changed, STORE),
-    ("maxIndexNum", When::Changed, STORE),
-    ("timerPrecisionMs", When::Changed, STORE),
-    ("messageDelayLevel", When::Changed, STORE),
+impl fmt::Display for Risk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Risk::DeletesEarlier => "can delete messages earlier",
+            Risk::DeletesEarlierOrRefuses => "can delete messages earlier or refuse sends",
+            Risk::LosesMessages => "can lose acknowledged messages in a crash or failover",
+            Risk::RefusesMessages => "can refuse messages that are accepted now",
+            Risk::HidesMessages => "can keep stored messages from being delivered",
+            Risk::OpensAccess => "can open access",
+            Risk::LeavesDataBehind => "leaves the data behind at the old path",
+            Risk::AffectsStore => "changes a setting on which the existing store depends",
+            Risk::FewerVoters => "become fewer",
+            Risk::ReturningVoter => "gain a member that may have been removed on purpose",
+        })
+    }
+}
+
+const RISKS: &[(&str, When, Risk)] = &[
+    ("fileReservedTime", When::Lowered, Risk::DeletesEarlier),
+    ("limits.max_store_size", When::LimitLowered, Risk::DeletesEarlierOrRefuses),
+    ("limits.disk_pool", When::Changed, Risk::DeletesEarlierOrRefuses),
+    ("replicasPerDiskPartition", When::Raised, Risk::DeletesEarlier),
+    ("diskMaxUsedSpaceRatio", When::Lowered, Risk::DeletesEarlier),
+    ("diskSpaceCleanForciblyRatio", When::Lowered, Risk::DeletesEarlier),
+    ("cleanFileForciblyEnable", When::SwitchedOn, Risk::DeletesEarlier),
+    ("minLiteTTl", When::Lowered, Risk::DeletesEarlier),
+    ("diskSpaceWarningLevelRatio", When::Lowered, Risk::RefusesMessages),
+    ("maxMessageSize", When::Lowered, Risk::RefusesMessages),
+    ("transactionCheckMax", When::Lowered, Risk::HidesMessages),
+    ("transactionCheckInterval", When::Lowered, Risk::HidesMessages),
+    ("transactionTimeOut", When::Lowered, Risk::HidesMessages),
+    ("enableRetryTopicV2", When::SwitchedOff, Risk::HidesMessages),
+    ("retrieveMessageFromPopRetryTopicV1", When::SwitchedOff, Risk::HidesMessages),
+    ("enableMultiDispatch", When::SwitchedOff, Risk::HidesMessages),
+    ("timerWheelEnable", When::SwitchedOff, Risk::HidesMessages),
+    ("enableLmq", When::SwitchedOff, Risk::HidesMessages),
+    ("enableElectUncleanMaster", When::SwitchedOn, Risk::LosesMessages),
+    ("flushDiskType", When::Leaves("SYNC_FLUSH"), Risk::LosesMessages),
+    ("brokerRole", When::Leaves("SYNC_MASTER"), Risk::LosesMessages),
+    ("allAckInSyncStateSet", When::SwitchedOff, Risk::LosesMessages),
+    ("inSyncReplicas", When::Lowered, Risk::LosesMessages),
+    ("minInSyncReplicas", When::Lowered, Risk::LosesMessages),
+    ("enableAutoInSyncReplicas", When::SwitchedOn, Risk::LosesMessages),
+    ("asyncLearner", When::SwitchedOn, Risk::LosesMessages),
+    ("authenticationEnabled", When::SwitchedOff, Risk::OpensAccess),
+    ("authorizationEnabled", When::SwitchedOff, Risk::OpensAccess),
+    ("aclEnable", When::SwitchedOff, Risk::OpensAccess),
+    ("authenticationWhitelist", When::GainsEntry, Risk::OpensAccess),
+    ("authorizationWhitelist", When::GainsEntry, Risk::OpensAccess),
+    ("initAuthenticationUser", When::Changed, Risk::OpensAccess),
+    ("innerClientAuthenticationCredentials", When::Changed, Risk::OpensAccess),
+    ("migrateAuthFromV1Enabled", When::SwitchedOn, Risk::OpensAccess),
+    ("acl.file", When::Changed, Risk::OpensAccess),
+    ("acl.directory", When::Changed, Risk::OpensAccess),
+    ("configBlackList", When::LosesEntry, Risk::OpensAccess),
+    ("brokerPermission", When::GainsBit, Risk::OpensAccess),
+    ("storePathRootDir", When::Changed, Risk::LeavesDataBehind),
+    ("storePathCommitLog", When::Changed, Risk::LeavesDataBehind),
+    ("storePathBrokerIdentity", When::Changed, Risk::LeavesDataBehind),
+    ("storePathEpochFile", When::Changed, Risk::LeavesDataBehind),
+    ("enableDLegerCommitLog", When::Changed, Risk::AffectsStore),
+    ("dLegerGroup", When::Changed, Risk::AffectsStore),
+    ("enableControllerMode", When::Changed, Risk::AffectsStore),
+    ("mappedFileSizeCommitLog", When::Changed, Risk::AffectsStore),
+    ("mappedFileSizeConsumeQueue", When::Changed, Risk::AffectsStore),
+    ("mappedFileSizeTimerLog", When::Changed, Risk::AffectsStore),
+    ("maxHashSlotNum", When::Changed, Risk::AffectsStore),
+    ("maxIndexNum", When::Changed, Risk::AffectsStore),
+    ("timerPrecisionMs", When::Changed, Risk::AffectsStore),
+    ("messageDelayLevel", When::Changed, Risk::AffectsStore),
 ];
 
 /// Returns the risk of changing `key` between two different values. `None` stands for a key without a value.
-pub(super) fn risk_of(key: &str, from: Option<&Value>, to: Option<&Value>) -> Option<&'static str> {
+pub(super) fn risk_of(key: &str, from: Option<&Value>, to: Option<&Value>) -> Option<Risk> {
     let (_, when, risk) = RISKS.iter().find(|(name, ..)| *name == key)?;
     let has_more = |one: &[String], other: &[String]| one.iter().any(|entry| !other.contains(entry));
     let is_risky = match (when, from, to) {

@@ -8,7 +8,7 @@ use super::quorum::OtherReplicas;
 use crate::admin;
 use crate::broker::{Duty, Voters};
 use crate::config::keys::Section;
-use crate::config::{Broker, Config, KeyChange};
+use crate::config::{Broker, Config, KeyChange, Risk};
 use crate::protocol::body::reload::{self as wire, Action};
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
 use crate::protocol::raft::MemberId;
@@ -317,9 +317,9 @@ fn add_voter_change(step: &mut Step, voters: &BTreeSet<MemberId>, wanted: &BTree
     }
     let is_addition = wanted.len() > voters.len();
     let risk = if !is_addition {
-        Some("become fewer")
+        Some(Risk::FewerVoters)
     } else if step.voters() == Voters::Keep {
-        Some("gain a member that may have been removed on purpose")
+        Some(Risk::ReturningVoter)
     } else {
         None
     };
