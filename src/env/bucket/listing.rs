@@ -132,8 +132,7 @@ fn unescape(text: &str) -> String {
 
 /// Decodes a key as a value of a form, because S3 writes a space as `+`.
 fn percent_decode(text: &str) -> String {
-    let pair = format!("key={}", text.replace('&', "%26"));
-    form_urlencoded::parse(pair.as_bytes()).map(|(_, value)| value).collect()
+    percent_encoding::percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use crossbeam_channel::{Receiver, Sender, bounded, select};
 use object_store::aws::AmazonS3Builder;
 use object_store::client::HttpConnector;
 use object_store::{Certificate, ClientOptions, RetryConfig};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use self::failure::{Failure, root_cause};
@@ -155,8 +156,8 @@ pub(crate) fn is_plain_name(name: &str) -> bool {
 
 /// Encodes text for a URL exactly as signatures do.
 fn percent_encode(text: &str) -> String {
-    let encoded: String = form_urlencoded::byte_serialize(text.as_bytes()).collect();
-    encoded.replace('+', "%20").replace('*', "%2A").replace("%7E", "~")
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 struct Objects {

@@ -2,7 +2,6 @@
 //!
 //! A `Charge` counts buffered bytes against the connection's account, which is its part of the Proxy's memory budget.
 
-use std::fmt::Write;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,6 +13,7 @@ use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use prost::Message;
 use tokio::time::timeout;
 
@@ -356,13 +356,9 @@ fn response_headers(mut headers: HeaderMap) -> Response<()> {
 
 /// Encodes text for the `grpc-message` trailer. It is truncated so that it stays small even if every byte is escaped.
 fn percent_encoded(text: &str) -> String {
-    text.bytes().take(SMALL_MESSAGE_BYTES / 3).fold(String::new(), |mut out, byte| {
-        match byte {
-            b' '..=b'~' if byte != b'%' => out.push(byte.into()),
-            _ => _ = write!(out, "%{byte:02X}"),
-        }
-        out
-    })
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+    let length = text.len().min(SMALL_MESSAGE_BYTES / 3);
+    percent_encode(&text.as_bytes()[..length], ESCAPED).to_string()
 }
 
 impl GrpcFailure {
