@@ -104,7 +104,8 @@ impl BatchBuilder {
 
     /// Counts one unit against the batch's limits. `timer` is `None` if the unit is skipped.
     fn add(&mut self, timer: Option<DueTimer>) {
-        (self.has_progressed, self.timers_left) = (true, self.timers_left - 1);
+        self.has_progressed = true;
+        self.timers_left -= 1;
         self.bytes_left = self.bytes_left.saturating_sub(timer.as_ref().map_or(0, |timer| timer.record.len()));
         self.batch.timers.extend(timer);
     }
@@ -262,7 +263,8 @@ impl Wheel {
 
     /// Adds the due timers of each tick until the batch is full. Returns the bursts that were skipped.
     fn add_due_ticks(&mut self, reader: LogReader<'_>, builder: &mut BatchBuilder) -> Result<Vec<(Tick, Slot)>, Error> {
-        let (mut bursts, mut finished_ticks) = (Vec::new(), Tick::ALL.start..Tick::ALL.start);
+        let mut bursts = Vec::new();
+        let mut finished_ticks = Tick::ALL.start..Tick::ALL.start;
         while bursts.len() < BURSTS_MAX
             && let Some((tick, slot)) = slots::next_pending(&self.slots, finished_ticks.end, &self.done)
             && self.ready_time(tick, slot) <= builder.due_by
@@ -367,7 +369,8 @@ impl Wheel {
                 }
                 scan.timers_seen += 1;
             }
-            (scan.next, builder.units_left) = (unit.previous, builder.units_left - 1);
+            scan.next = unit.previous;
+            builder.units_left -= 1;
         }
         Ok(())
     }
@@ -379,7 +382,8 @@ impl Wheel {
         bookmark: TimerLogOffset,
         done_below: QueueOffset,
     ) -> Result<Vec<TimerUnit>, Error> {
-        let (mut units, mut next) = (Vec::new(), Some(bookmark));
+        let mut units = Vec::new();
+        let mut next = Some(bookmark);
         while let Some(position) = next {
             let unit = self.timer_log.read_backward(position)?;
             if unit.queue_offset < done_below {
@@ -399,7 +403,8 @@ impl Wheel {
         pending_deletion_end: PhysicalOffset,
         builder: &mut BatchBuilder,
     ) -> Result<(), Error> {
-        let (mut position, mut done_below) = (self.oldest_pending, QueueOffset(0));
+        let mut position = self.oldest_pending;
+        let mut done_below = QueueOffset(0);
         while position < self.timer_log.end() && !builder.is_full() && builder.units_left > 0 {
             let unit = self.timer_log.read_forward(position)?;
             if unit.physical_offset >= pending_deletion_end || self.must_keep_recall(reader, &unit) {
@@ -411,8 +416,9 @@ impl Wheel {
                         .map(|record| DueTimer { record, should_requeue: true }),
                 );
             }
-            (position, done_below, builder.units_left) =
-                (self.timer_log.next_position(position), unit.queue_offset + 1, builder.units_left - 1);
+            position = self.timer_log.next_position(position);
+            done_below = unit.queue_offset + 1;
+            builder.units_left -= 1;
         }
         builder.batch.progress_after.mark_done_below(Tick::ALL, done_below);
         Ok(())

@@ -204,8 +204,10 @@ impl Wheel {
         if let Some((snapshot, slots)) = SnapshotHeader::load(self.checkpoint.snapshot_checksum, &self.store, disk)
             && snapshot.units.start >= self.timer_log.start()
         {
-            (self.oldest_pending, self.loaded_until) = (snapshot.units.start, snapshot.units.end);
-            (self.slots, self.newest_indexed) = (slots, snapshot.newest_message);
+            self.oldest_pending = snapshot.units.start;
+            self.loaded_until = snapshot.units.end;
+            self.slots = slots;
+            self.newest_indexed = snapshot.newest_message;
             self.metrics.restore(&snapshot.waiting_counts);
         }
     }
@@ -413,7 +415,8 @@ impl Wheel {
                     }
                 }
             }
-            (self.first_unindexed_offset, self.is_dirty) = (scan.next, true);
+            self.first_unindexed_offset = scan.next;
+            self.is_dirty = true;
         }
         self.index_target = (self.first_unindexed_offset < target_offset).then_some((target_offset, sampled_at));
         if self.index_target.is_none() {
@@ -444,9 +447,10 @@ impl Wheel {
     /// does not create a slot, unless it is a recall: a copy of the timer that it cancels may come later in the log.
     /// `is_new` is false for a unit reloaded from the timer log at startup.
     fn add_to_slot(&mut self, unit: &TimerUnit, is_new: bool) -> Option<TimerLogOffset> {
-        let (position, time) = (self.loaded_until, unit.tick.slot_time());
-        (self.loaded_until, self.newest_indexed) =
-            (self.timer_log.next_position(position), (unit.physical_offset, unit.store_time));
+        let position = self.loaded_until;
+        let time = unit.tick.slot_time();
+        self.loaded_until = self.timer_log.next_position(position);
+        self.newest_indexed = (unit.physical_offset, unit.store_time);
         self.changes_since_snapshot += 1;
         if self.done.is_done(unit.tick, unit.queue_offset)
             && !self.slots.contains_key(&time)
@@ -480,8 +484,9 @@ impl Wheel {
                 slot.unit_count -= 1;
                 self.metrics.on_dequeued(&unit);
             }
-            (self.oldest_pending, self.is_dirty, units_left) =
-                (self.timer_log.next_position(self.oldest_pending), true, units_left - 1);
+            self.oldest_pending = self.timer_log.next_position(self.oldest_pending);
+            self.is_dirty = true;
+            units_left -= 1;
         }
         while !self.has_indexing_backlog(reader)
             && self.oldest_slot_end_if_finished().is_some_and(|end| end <= now)
@@ -496,7 +501,8 @@ impl Wheel {
             self.metrics.on_dequeued(&unit);
             self.finished_chains
                 .extend(unit.previous.filter(|previous| chain.contains(previous)).map(|last| *chain.start()..=last));
-            (self.is_dirty, units_left) = (true, units_left - 1);
+            self.is_dirty = true;
+            units_left -= 1;
         }
         self.changes_since_snapshot += UNITS_PER_STEP_MAX - units_left;
         Ok(units_left == 0)
@@ -602,7 +608,8 @@ impl Wheel {
     }
 
     fn save(&mut self, log: &CommitLog, disk: &dyn Disk, now: Millis) -> Result<(), Error> {
-        let (flushed, required_end) = (log.flushed(), self.checkpoint.commit_log_end);
+        let flushed = log.flushed();
+        let required_end = self.checkpoint.commit_log_end;
         if flushed < required_end {
             log.sync(flushed, required_end)?;
         }
@@ -616,10 +623,12 @@ impl Wheel {
         let has_completed_file = self.timer_log.save(disk)?;
         self.refresh_snapshot(disk);
         let precision = self.options.precision_millis;
-        let (java_fields, current_slot) = (&mut self.checkpoint.java, timer::slot_of(now.plus(1), precision));
+        let java_fields = &mut self.checkpoint.java;
+        let current_slot = timer::slot_of(now.plus(1), precision);
         java_fields.last_read = self.slots.keys().next().map_or(current_slot, |first| current_slot.min(*first));
-        (java_fields.log_flushed, java_fields.queue_offset, java_fields.master_queue_offset) =
-            (self.timer_log.end().0, self.first_unindexed_offset.0, self.first_unindexed_offset.0);
+        java_fields.log_flushed = self.timer_log.end().0;
+        java_fields.queue_offset = self.first_unindexed_offset.0;
+        java_fields.master_queue_offset = self.first_unindexed_offset.0;
         self.checkpoint.oldest_pending = self.oldest_pending;
         self.checkpoint.save(&self.store, disk)?;
         self.is_dirty = false;
