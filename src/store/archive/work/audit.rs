@@ -7,11 +7,51 @@ use std::io;
 use super::Work;
 use super::objects::Objects;
 use crate::env::{ObjectEntry, ObjectStore};
+use crate::protocol::ids::Moment;
 use crate::store::archive::format::names::{Part, SignName, StateName, UploadName, data_dir};
 use crate::store::archive::inspect::is_file_of_replica;
 
 /// The number of pages after which a step ends.
 const PAGES_PER_STEP: usize = 16;
+
+/// When audits run, and what the last one found.
+#[derive(Default)]
+pub(super) struct AuditState {
+    /// When the last audit had adopted the manifests. Before the first one, the catalog proves nothing about the backend.
+    pub(super) adopted_at: Option<Moment>,
+    pub(super) is_requested: bool,
+    running: Option<Audit>,
+    /// Whether the directory may still have uploads that belong into the bucket.
+    pub(super) has_local_data: bool,
+    /// The uploads that were moved to the bucket since the last audit listed the manifests.
+    pub(super) moved: BTreeSet<UploadName>,
+    /// The uploads whose manifest the last audit found corrupt.
+    pub(super) unreadable: BTreeSet<UploadName>,
+}
+
+impl AuditState {
+    /// Returns whether the periodic audit should start.
+    pub(super) fn is_due(&self, now: Moment, interval_millis: i64) -> bool {
+        self.running.is_none() && self.adopted_at.is_none_or(|at| now.since(at) >= interval_millis)
+    }
+
+    /// Discards the progress of the previous audit.
+    pub(super) fn begin(&mut self) {
+        self.running = None;
+        self.moved.clear();
+    }
+
+    /// Ends the first half of an audit.
+    pub(super) fn note_adoption(&mut self, now: Moment, second_half: Option<Audit>) {
+        self.adopted_at = Some(now);
+        self.is_requested = false;
+        self.running = second_half;
+    }
+
+    pub(super) fn restart_if_running(&mut self) {
+        self.is_requested |= self.running.take().is_some();
+    }
+}
 
 /// An audit that has adopted the manifests and is listing the objects.
 #[derive(Default)]
@@ -38,7 +78,7 @@ impl Audit {
 
 impl Work<'_> {
     pub(super) fn continue_audit(&mut self) -> io::Result<()> {
-        let Some(mut audit) = self.worker.audit.take() else { return Ok(()) };
+        let Some(mut audit) = self.worker.audit.running.take() else { return Ok(()) };
         let mut result = Ok(());
         for _ in 0..PAGES_PER_STEP {
             match self.check_page(&mut audit) {
@@ -50,7 +90,7 @@ impl Work<'_> {
                 }
             }
         }
-        self.worker.audit = Some(audit);
+        self.worker.audit.running = Some(audit);
         self.result.has_more = true;
         result
     }
@@ -106,7 +146,7 @@ impl Work<'_> {
         let is_known = |path: &str| match UploadName::from_path(path) {
             Some(name) => {
                 catalog.uploads.contains_key(&name)
-                    || self.worker.interrupted.as_ref().is_some_and(|upload| upload.name == name)
+                    || self.worker.upload.interrupted.as_ref().is_some_and(|upload| upload.name == name)
                     || self.abandoned_upload(path, &audit.listed).is_some()
             }
             None => {
@@ -138,10 +178,10 @@ impl Work<'_> {
                  mqcontainer archive list shows them"
             );
         }
-        self.worker.has_local_data = audit.has_local_data;
+        self.worker.audit.has_local_data = audit.has_local_data;
         // Each audit moves a part of the directory, and the last one finds that nothing is left.
         if audit.has_local_data && self.is_writer() {
-            self.worker.is_audit_requested = true;
+            self.worker.audit.is_requested = true;
             self.result.has_more = true;
         }
         self.save_state()

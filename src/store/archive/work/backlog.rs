@@ -51,8 +51,8 @@ impl Backlog {
 
 impl Work<'_> {
     pub(super) fn find_backlog(&mut self) -> io::Result<Option<Backlog>> {
-        let is_current = self.worker.covered.policy_version == self.step.policy_version;
-        let from = if is_current { self.worker.covered.end.max(self.log_start) } else { self.log_start };
+        let is_current = self.worker.upload.covered.policy_version == self.step.policy_version;
+        let from = if is_current { self.worker.upload.covered.end.max(self.log_start) } else { self.log_start };
         let due_end = self.due_end();
         if from >= due_end {
             return Ok(None);
@@ -73,7 +73,8 @@ impl Work<'_> {
         }
         let oldest = queues.iter().map(|queue| queue.entry).min_by_key(|entry| entry.physical_offset);
         let end = oldest.map_or(due_end, |entry| entry.physical_offset);
-        self.worker.covered = Release { end, policy_version: self.step.policy_version, ..self.worker.covered };
+        self.worker.upload.covered =
+            Release { end, policy_version: self.step.policy_version, ..self.worker.upload.covered };
         let Some(oldest) = oldest else { return Ok(None) };
         queues.retain(|queue| queue.entry.physical_offset < self.log.file_end(end));
         let oldest_time = self.log_reader.entry_store_time(&oldest, ReadMode::Blocking).map_err(io::Error::other)?;
@@ -82,9 +83,9 @@ impl Work<'_> {
     }
 
     fn is_open_file_due(&mut self, oldest_position: PhysicalOffset, oldest_time: Option<Millis>) -> bool {
-        self.worker.oldest_unarchived.take_if(|seen| seen.position != oldest_position);
+        self.worker.upload.oldest_unarchived.take_if(|seen| seen.position != oldest_position);
         let first_seen = FirstSeen { position: oldest_position, at: self.step.now };
-        let waited_millis = self.step.now.since(self.worker.oldest_unarchived.get_or_insert(first_seen).at);
+        let waited_millis = self.step.now.since(self.worker.upload.oldest_unarchived.get_or_insert(first_seen).at);
         let age_millis = oldest_time.map_or(0, |time| self.step.wall_time.since(time));
         let within = self.options.archive_times.upload_within;
         // Small uploads add many runs, and must leave room in the catalog for the uploads of full files.

@@ -111,8 +111,8 @@ impl Work<'_> {
             knowledge.origin = Default::default();
         }
         knowledge.state.is_listed &= former.is_some() || !self.archive.backend.has_bucket();
-        self.worker.is_audit_requested |= was_copy || former != Some(id);
-        self.worker.id_confirmed_for = knowledge.awaited_end.filter(|end| *end <= self.log_start);
+        self.worker.audit.is_requested |= was_copy || former != Some(id);
+        self.worker.ownership.id_confirmed_for = knowledge.awaited_end.filter(|end| *end <= self.log_start);
     }
 
     fn fetch_summary(&self, peer: &dyn ArchivePeer) -> io::Result<Summary> {

@@ -38,7 +38,7 @@ impl Work<'_> {
         let catalog = self.archive.catalog();
         self.archive.knowledge().state.floors.retain(|topic, floor| {
             *floor > self.log_start.0
-                || self.worker.spent_floors.contains_key(topic)
+                || self.worker.ownership.spent_floors.contains_key(topic)
                 || catalog.spans.get(topic.as_str()).is_some_and(|span| span.start.0 < *floor)
         });
     }
@@ -54,7 +54,7 @@ impl Work<'_> {
 
     /// Keeps floors in the published state, as far as they concern files that have left the log.
     pub(super) fn keep_published<'t>(&mut self, floors: impl Iterator<Item = (&'t str, i64)>) {
-        let spent = &mut self.worker.spent_floors;
+        let spent = &mut self.worker.ownership.spent_floors;
         for (topic, position) in floors {
             state::raise(spent, topic, self.log_start.0.min(position));
         }
@@ -89,16 +89,16 @@ impl Work<'_> {
 
     /// Writes the writer's state to the backend if it has changed.
     pub(super) fn publish_state(&mut self, is_about_to_upload: bool) -> io::Result<()> {
-        let Some(name) = self.worker.own_state.filter(|_| self.is_writer()) else { return Ok(()) };
+        let Some(name) = self.worker.ownership.own_state.filter(|_| self.is_writer()) else { return Ok(()) };
         let catalog = self.archive.catalog();
-        let is_first = name.generation == 0 && self.worker.published_state.is_none();
+        let is_first = name.generation == 0 && self.worker.ownership.published_state.is_none();
         if is_first && catalog.uploads.is_empty() && !is_about_to_upload {
             return Ok(());
         }
-        let known = catalog.uploads.keys().chain(&self.worker.unreadable).copied();
+        let known = catalog.uploads.keys().chain(&self.worker.audit.unreadable).copied();
         let knowledge = self.archive.knowledge();
         let mut current = PublishedState {
-            floors: self.worker.spent_floors.clone(),
+            floors: self.worker.ownership.spent_floors.clone(),
             excluded: knowledge.state.excluded.clone(),
             included: known.filter(|upload| upload.archive != name.archive).collect(),
             aliases: knowledge.state.aliases.clone(),
@@ -111,17 +111,18 @@ impl Work<'_> {
             let definition = self.step.definitions.as_ref().and_then(|get| get(topic));
             current.topics.extend(definition.map(|definition| (topic.to_string(), definition)));
         }
-        if self.worker.published_state.as_ref() == Some(&current) {
+        if self.worker.ownership.published_state.as_ref() == Some(&current) {
             return Ok(());
         }
         match self.archive.backend.put(&name.path(), state::encode(&current)?.into()) {
-            Ok(()) => self.worker.published_state = Some(current),
+            Ok(()) => self.worker.ownership.published_state = Some(current),
             // Deleting expired objects may be the only way to free the disk, and the file `replica` has their floors.
             Err(error) if is_disk_full(&error) && !self.archive.backend.has_bucket() => {}
             Err(error) => {
                 // The write can still arrive, and must then not replace a later state.
-                self.worker.own_state = Some(StateName { generation: name.generation.saturating_add(1), ..name });
-                self.worker.published_state = None;
+                self.worker
+                    .ownership
+                    .switch_state(Some(StateName { generation: name.generation.saturating_add(1), ..name }));
                 return Err(error);
             }
         }

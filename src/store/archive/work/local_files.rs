@@ -73,7 +73,7 @@ impl Work<'_> {
             knowledge.state.waits = self.worker.waits.clone();
         }
         let changed = (self.worker.saved.state.as_ref() != Some(&knowledge.state)).then(|| knowledge.state.clone());
-        let marker = knowledge.to_marker(self.archive.backend.has_bucket() && !self.worker.has_local_data);
+        let marker = knowledge.to_marker(self.archive.backend.has_bucket() && !self.worker.audit.has_local_data);
         drop(knowledge);
 
         if let Some(changed) = changed {

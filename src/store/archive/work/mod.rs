@@ -32,8 +32,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::catalog::Catalog;
 use super::format::manifest::Manifest;
-use super::format::names::{ArchiveId, Part, StateName, UploadName};
-use super::format::state::{PublishedState, SavedFloors};
+use super::format::names::{Part, UploadName};
 use super::format::waits::Waits;
 use super::open::{WorkerStart, has_anchor};
 use super::read::ArchiveReader;
@@ -103,45 +102,18 @@ pub(in crate::store) struct Worker {
     copy_id: u64,
     last_random: u64,
     saved: local_files::Saved,
+    audit: audit::AuditState,
+    upload: upload::UploadState,
+    ownership: owners::Ownership,
     /// The current waits. Those in the replica's state are saved only now and then.
     waits: Waits,
     last_step_at: Option<Moment>,
-    /// The `awaited_end` at the time when another replica last reported the id.
-    id_confirmed_for: Option<PhysicalOffset>,
-    /// When this replica last sent a sign of life.
-    signed_at: Option<Moment>,
-    /// The installation's ids at the last look for other writers, if this replica has been the master since.
-    observed_as_master_of: Option<BTreeSet<ArchiveId>>,
-    /// The state that this replica writes as the writer, and its last content.
-    own_state: Option<StateName>,
-    published_state: Option<PublishedState>,
-    /// The floors by which writers have deleted uploads. They stay published, because a replica that still lists those
-    /// uploads may have lost the floors' records in a failover.
-    spent_floors: SavedFloors,
-    /// When the last audit had adopted the manifests. Before the first one, the catalog proves nothing about the backend.
-    audited_at: Option<Moment>,
-    is_audit_requested: bool,
-    audit: Option<audit::Audit>,
-    was_writer: bool,
-    /// Whether the directory may still have uploads that belong into the bucket.
-    has_local_data: bool,
-    oldest_unarchived: Option<backlog::FirstSeen>,
-    /// The upload that a failed request has interrupted. The next attempt keeps its objects.
-    interrupted: Option<upload::Attempt>,
-    /// Uploads of the catalog whose manifest the backend may lack.
-    unlisted: BTreeSet<UploadName>,
-    /// The uploads that were moved to the bucket since the last audit listed the manifests.
-    moved: BTreeSet<UploadName>,
-    /// The uploads whose manifest the last audit found corrupt.
-    unreadable: BTreeSet<UploadName>,
     /// Uploads of files in the log whose anchor the log lacks.
     mismatched: BTreeSet<UploadName>,
     /// Uploads of other replicas that add nothing to this replica's directory.
     redundant: BTreeSet<UploadName>,
     /// The objects of the catalog that have expired and are deleted. A follower assumes that the master deletes them.
     deleted: BTreeSet<(UploadName, Part)>,
-    /// The part of the log that needs no further upload.
-    covered: Release,
     /// The log's count of repairs at the last step.
     repairs: u64,
     last_release: Release,
@@ -150,7 +122,8 @@ pub(in crate::store) struct Worker {
 
 impl Worker {
     pub(in crate::store) fn new(WorkerStart { copy_id, seed, marker, waits, has_local_data }: WorkerStart) -> Worker {
-        let mut worker = Worker { copy_id, last_random: seed, waits, has_local_data, ..Worker::default() };
+        let mut worker = Worker { copy_id, last_random: seed, waits, ..Worker::default() };
+        worker.audit.has_local_data = has_local_data;
         worker.saved.marker = marker;
         worker
     }
@@ -270,7 +243,7 @@ impl Work<'_> {
         let has_released_more = self.release(backlog.as_ref(), is_archive_failing)?;
         reconciled?;
 
-        if self.worker.is_audit_requested {
+        if self.worker.audit.is_requested {
             // The catalog is still being loaded.
             self.result.has_more = true;
             return Ok(());
@@ -291,7 +264,7 @@ impl Work<'_> {
             closed_end: self.step.closed_end,
         };
         if let Some(end) = missing.stop_waiting_before() {
-            self.worker.covered.end = self.worker.covered.end.max(end);
+            self.worker.upload.covered.end = self.worker.upload.covered.end.max(end);
         }
     }
 
@@ -299,7 +272,7 @@ impl Work<'_> {
     fn update_backlog(&mut self, before: Option<Backlog>) -> io::Result<Option<Backlog>> {
         let was_due = before.as_ref().is_some_and(|backlog| backlog.is_due);
         let covered_end_before = before.as_ref().map_or(self.due_end(), Backlog::oldest_position);
-        let has_lost_uploads = self.worker.covered.end < covered_end_before;
+        let has_lost_uploads = self.worker.upload.covered.end < covered_end_before;
         let backlog = if was_due || has_lost_uploads { self.find_backlog()? } else { before };
         self.publish_backlog(backlog.as_ref());
         if !self.is_writer() && backlog.as_ref().is_some_and(|backlog| backlog.file() < self.step.wanted_end) {
@@ -326,7 +299,7 @@ impl Work<'_> {
     /// Drops what a truncation has made wrong. Reads are unaffected meanwhile, because they use only files that have left
     /// the log.
     fn revalidate_after_truncation(&mut self) -> io::Result<()> {
-        if self.worker.covered.truncations == self.step.truncations {
+        if self.worker.upload.covered.truncations == self.step.truncations {
             return Ok(());
         }
         let mut stale = Vec::new();
@@ -340,10 +313,10 @@ impl Work<'_> {
         knowledge.state.floors.values_mut().for_each(|floor| *floor = self.log_start.0.min(*floor));
         self.worker.mismatched.clear();
         self.worker.waits.forget_floors();
-        self.worker.interrupted = None;
-        self.worker.is_audit_requested |= self.worker.audit.take().is_some();
+        self.worker.upload.interrupted = None;
+        self.worker.audit.restart_if_running();
         self.worker.dropped_end = PhysicalOffset(0);
-        self.worker.covered = Release { truncations: self.step.truncations, ..Release::default() };
+        self.worker.upload.covered = Release { truncations: self.step.truncations, ..Release::default() };
         Ok(())
     }
 
@@ -351,16 +324,15 @@ impl Work<'_> {
     fn revalidate_after_repair(&mut self) {
         let repairs = self.log.damage.repair_count();
         if std::mem::replace(&mut self.worker.repairs, repairs) != repairs {
-            self.worker.covered.end = PhysicalOffset(0);
+            self.worker.upload.covered.end = PhysicalOffset(0);
             self.worker.mismatched.clear();
         }
     }
 
     fn reconcile_if_needed(&mut self, has_backlog: bool) -> io::Result<()> {
         let is_writer = self.is_writer();
-        if std::mem::replace(&mut self.worker.was_writer, is_writer) != is_writer {
-            self.worker.is_audit_requested = true;
-            self.worker.observed_as_master_of = None;
+        if self.worker.ownership.note_role(is_writer) {
+            self.worker.audit.is_requested = true;
             // A writer also refuses corrupt manifests, but a follower must keep their files.
             self.worker.mismatched.clear();
             // The previous master may have stopped before the deletions that this replica left to it.
@@ -371,16 +343,15 @@ impl Work<'_> {
             || !knowledge.damaged_objects.is_empty()
             || knowledge.corrupt_manifests > 0;
         let is_audit_needed =
-            self.worker.is_audit_requested || knowledge.awaits_listing(self.archive.backend.has_bucket());
+            self.worker.audit.is_requested || knowledge.awaits_listing(self.archive.backend.has_bucket());
         let is_failing = knowledge.status.failure.is_some();
-        let has_leftovers = !knowledge.state.unfinished.is_empty() || !self.worker.unlisted.is_empty();
+        let has_leftovers = !knowledge.state.unfinished.is_empty() || !self.worker.upload.unlisted.is_empty();
         drop(knowledge);
 
         let intervals = if is_troubled { TROUBLED_AUDIT_INTERVALS } else { AUDIT_INTERVALS };
         let interval = millis(self.settings.get().retention.clean_interval).saturating_mul(intervals);
-        let is_time = self.worker.audited_at.is_none_or(|at| self.step.now.since(at) >= interval);
-        if is_audit_needed || is_time && self.worker.audit.is_none() {
-            self.worker.is_audit_requested = true;
+        if is_audit_needed || self.worker.audit.is_due(self.step.now, interval) {
+            self.worker.audit.is_requested = true;
             self.start_audit()
         } else if has_backlog || is_failing || has_leftovers || self.step.wanted_end > self.log_start {
             self.refresh()
@@ -423,7 +394,7 @@ impl Work<'_> {
     /// Returns the first file whose visible messages are in an upload that the backend is not known to have. Other files
     /// need no backend, so that a lower retention frees the disk during an outage too.
     fn first_unverified_file(&self) -> Option<PhysicalOffset> {
-        let is_audited = self.worker.audited_at.is_some();
+        let is_audited = self.worker.audit.adopted_at.is_some();
         let knowledge = self.archive.knowledge();
         // A copy adopts its original's uploads up to the start of its log, which must not pass the point of the copy.
         let needs_anchors =
@@ -433,8 +404,9 @@ impl Work<'_> {
             return Some(self.log_start);
         }
         let catalog = self.archive.catalog();
-        let mut unverified =
-            catalog.uploads_from(self.log_start.0).filter(|it| !is_audited || self.worker.unlisted.contains(&it.name));
+        let mut unverified = catalog
+            .uploads_from(self.log_start.0)
+            .filter(|it| !is_audited || self.worker.upload.unlisted.contains(&it.name));
         let first = unverified.find(|it| !it.live_parts(|topic| self.archive_reader.floor(topic)).is_empty());
         first.map(|manifest| PhysicalOffset(manifest.name.base))
     }
@@ -470,11 +442,11 @@ impl Work<'_> {
         for name in removed {
             uploads.remove(name);
             if name.base >= self.log_start.0 {
-                self.worker.covered.end = PhysicalOffset(0);
+                self.worker.upload.covered.end = PhysicalOffset(0);
             }
         }
         self.worker.deleted.retain(|(name, _)| uploads.contains_key(name));
-        self.worker.unlisted.retain(|name| uploads.contains_key(name));
+        self.worker.upload.unlisted.retain(|name| uploads.contains_key(name));
         let catalog = Arc::new(Catalog::new(uploads));
         self.archive.hidden_counts.retain_topics_of(&catalog);
         let mut knowledge = self.archive.knowledge();

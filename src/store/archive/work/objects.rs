@@ -67,7 +67,7 @@ impl Work<'_> {
             let name = manifest.name;
             let missing = self.missing_parts(manifest, objects);
             let is_local = objects.has_local_data_of(manifest);
-            let is_listed = listed.contains(&name) || self.worker.moved.contains(&name);
+            let is_listed = listed.contains(&name) || self.worker.audit.moved.contains(&name);
             let may_publish = may_write && self.may_publish(name);
             if name.base >= kept_from && (!missing.is_empty() || !is_listed && !is_local && !may_publish) {
                 removed.push(name);
@@ -79,11 +79,11 @@ impl Work<'_> {
             }
             if is_local && may_write && self.is_writer() && !std::mem::replace(&mut self.has_moved_upload, true) {
                 self.move_to_bucket(manifest, objects)?;
-                self.worker.moved.insert(name);
+                self.worker.audit.moved.insert(name);
             } else if !is_listed && !is_local && may_publish && objects.has_any_of(manifest) {
                 self.archive.backend.put(&name.manifest_path(), manifest.encode().into())?;
             }
-            self.worker.unlisted.remove(&name);
+            self.worker.upload.unlisted.remove(&name);
         }
         self.drop_damaged(&removed)
     }
@@ -153,7 +153,7 @@ impl Work<'_> {
         let is_abandoned = (name.base >= self.log_start.0 || knowledge.state.unfinished.contains(&name))
             && !listed.contains(&name)
             && !knowledge.catalog.uploads.contains_key(&name)
-            && self.worker.interrupted.as_ref().is_none_or(|upload| upload.name != name);
+            && self.worker.upload.interrupted.as_ref().is_none_or(|upload| upload.name != name);
         is_abandoned.then_some(name)
     }
 

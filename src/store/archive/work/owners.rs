@@ -7,13 +7,13 @@ use std::io;
 use super::Work;
 use super::expiry::Owners;
 use crate::env::{ObjectEntry, ObjectStore};
-use crate::protocol::ids::millis;
+use crate::protocol::ids::{Moment, PhysicalOffset, millis};
 use crate::store::archive::backend::read_whole;
 use crate::store::archive::format::is_damage;
 use crate::store::archive::format::names::{
     ArchiveId, MANIFESTS_DIR, SIGNS_DIR, STATE_DIR, SignName, StateName, UploadName,
 };
-use crate::store::archive::format::state::{self, STATE_BYTES_MAX, SignOfLife};
+use crate::store::archive::format::state::{self, PublishedState, STATE_BYTES_MAX, SavedFloors, SignOfLife};
 use crate::store::archive::format::waits::Activity;
 
 /// The number of cleaning intervals between a master's signs of life: a minute by default.
@@ -24,6 +24,41 @@ const MISSED_SIGNS: i64 = 3;
 
 /// The number of other writers' signs and states that are watched. With more, nothing is deleted.
 const WATCHED_OBJECTS_MAX: usize = 1_024;
+
+/// What this replica knows and has published about its right to write.
+#[derive(Default)]
+pub(super) struct Ownership {
+    was_writer: bool,
+    /// The `awaited_end` at the time when another replica last reported the id.
+    pub(super) id_confirmed_for: Option<PhysicalOffset>,
+    /// When this replica last sent a sign of life.
+    signed_at: Option<Moment>,
+    /// The installation's ids at the last look for other writers, if this replica has been the master since.
+    observed_as_master_of: Option<BTreeSet<ArchiveId>>,
+    /// The state that this replica writes as the writer, and its last content.
+    pub(super) own_state: Option<StateName>,
+    pub(super) published_state: Option<PublishedState>,
+    /// The floors by which writers have deleted uploads. They stay published, because a replica that still lists those
+    /// uploads may have lost the floors' records in a failover.
+    pub(super) spent_floors: SavedFloors,
+}
+
+impl Ownership {
+    /// Returns whether the role has changed since the last step.
+    pub(super) fn note_role(&mut self, is_writer: bool) -> bool {
+        let has_changed = std::mem::replace(&mut self.was_writer, is_writer) != is_writer;
+        if has_changed {
+            self.observed_as_master_of = None;
+        }
+        has_changed
+    }
+
+    /// Sets the name under which this replica publishes its state next.
+    pub(super) fn switch_state(&mut self, name: Option<StateName>) {
+        self.own_state = name;
+        self.published_state = None;
+    }
+}
 
 impl Work<'_> {
     fn sign_interval_millis(&self) -> i64 {
@@ -44,9 +79,8 @@ impl Work<'_> {
         knowledge.origin.ancestors.extend(original);
         knowledge.origin.started_at = self.step.wall_time.0;
         drop(knowledge);
-        self.worker.own_state = Some(StateName { generation: 0, archive: id });
-        self.worker.published_state = None;
-        self.publish_state(true).inspect_err(|_| self.worker.own_state = None)?;
+        self.worker.ownership.switch_state(Some(StateName { generation: 0, archive: id }));
+        self.publish_state(true).inspect_err(|_| self.worker.ownership.own_state = None)?;
 
         let mut knowledge = self.archive.knowledge();
         knowledge.state.id = Some(id);
@@ -58,7 +92,7 @@ impl Work<'_> {
             "this store is a copy or was restored, so it writes to the bucket under a new archive id; it keeps reading the \
              original's objects, and deletes none of them while the original is in use");
         // The next audit takes the first look at the original, whose silence is counted from then on.
-        self.worker.is_audit_requested = true;
+        self.worker.audit.is_requested = true;
         self.result.has_more = true;
         self.save_state()
     }
@@ -66,15 +100,15 @@ impl Work<'_> {
     /// Refreshes the master's sign of life if that is due.
     pub(super) fn send_sign_of_life(&mut self) -> io::Result<()> {
         let interval_millis = self.sign_interval_millis();
-        let is_due = self.worker.signed_at.is_none_or(|at| self.step.now.since(at) >= interval_millis);
-        let has_archive = self.archive.backend.has_bucket() && self.worker.published_state.is_some();
-        let Some(own) = self.worker.own_state.filter(|_| is_due && has_archive && self.is_writer()) else {
+        let is_due = self.worker.ownership.signed_at.is_none_or(|at| self.step.now.since(at) >= interval_millis);
+        let has_archive = self.archive.backend.has_bucket() && self.worker.ownership.published_state.is_some();
+        let Some(own) = self.worker.ownership.own_state.filter(|_| is_due && has_archive && self.is_writer()) else {
             return Ok(());
         };
         let sign = SignOfLife { written_at: self.step.wall_time.0, interval_millis, random: self.worker.next_random() };
         let name = SignName { archive: own.archive, writer: self.worker.copy_id };
         self.archive.backend.put(&name.path(), state::encode(&sign)?.into())?;
-        self.worker.signed_at = Some(self.step.now);
+        self.worker.ownership.signed_at = Some(self.step.now);
         // The warning about a second master ends only with another look.
         let has_second_master = self.archive.knowledge().status.has_second_master;
         if has_second_master && !self.may_be_replaced() { self.observe_other_writers() } else { Ok(()) }
@@ -141,7 +175,7 @@ impl Work<'_> {
             Some(Watched { archive: name.archive, entry })
         });
         let is_by_another = |name: &StateName| {
-            name.archive != id || self.worker.own_state.is_some_and(|own| name.generation > own.generation)
+            name.archive != id || self.worker.ownership.own_state.is_some_and(|own| name.generation > own.generation)
         };
         let states = self.archive.backend.list(STATE_DIR)?.into_iter().filter_map(|entry| {
             let archive = StateName::from_path(&entry.name).filter(is_by_another)?.archive;
@@ -163,8 +197,8 @@ impl Work<'_> {
     /// What a master finds at its first look under an id may be from its predecessor.
     fn report_second_master(&mut self, has_changed: bool, own_ids: BTreeSet<ArchiveId>) {
         let is_master = self.is_writer() && !self.is_copy_on_bucket();
-        let was_master = self.worker.observed_as_master_of.as_ref() == Some(&own_ids);
-        self.worker.observed_as_master_of = is_master.then_some(own_ids);
+        let was_master = self.worker.ownership.observed_as_master_of.as_ref() == Some(&own_ids);
+        self.worker.ownership.observed_as_master_of = is_master.then_some(own_ids);
         let is_possible = is_master && self.may_be_replaced();
         let status = &mut self.archive.knowledge().status;
         let was_reported = status.has_second_master;

@@ -50,12 +50,11 @@ impl Work<'_> {
     }
 
     pub(super) fn start_audit(&mut self) -> io::Result<()> {
-        self.worker.audit = None;
-        self.worker.moved.clear();
+        self.worker.audit.begin();
         let listing = self.list_and_adopt(true)?;
         let catalog = self.archive.catalog();
         let in_log = catalog.uploads_from(self.log_start.0).map(|manifest| manifest.name);
-        self.worker.unlisted.extend(in_log.filter(|name| !listing.manifests.contains(name)));
+        self.worker.upload.unlisted.extend(in_log.filter(|name| !listing.manifests.contains(name)));
         self.check_current_files(&listing)?;
         if listing.has_more {
             return Ok(());
@@ -77,10 +76,9 @@ impl Work<'_> {
         }
         self.save_state()?;
         self.worker.mismatched.retain(|name| name.base >= self.log_start.0);
-        self.worker.audited_at = Some(self.step.now);
-        self.worker.is_audit_requested = false;
         // An audit that every step starts anew would never end, and would keep asking for the next step.
-        self.worker.audit = (!is_repeated).then(|| Audit::new(listing.manifests, uploads));
+        let second_half = (!is_repeated).then(|| Audit::new(listing.manifests, uploads));
+        self.worker.audit.note_adoption(self.step.now, second_half);
         Ok(())
     }
 
@@ -97,7 +95,9 @@ impl Work<'_> {
         let catalog = self.archive.catalog();
         let wanted = catalog.uploads_from(self.log_start.0).take_while(|manifest| manifest.end <= self.step.wanted_end);
         let mut files: BTreeSet<i64> = wanted.chain(&listing.matching).map(|manifest| manifest.name.base).collect();
-        files.extend(self.archive.knowledge().state.unfinished.union(&self.worker.unlisted).map(|name| name.base));
+        files.extend(
+            self.archive.knowledge().state.unfinished.union(&self.worker.upload.unlisted).map(|name| name.base),
+        );
         let mut objects = Objects::default();
         for base in &files {
             objects.add_from_backend(self.archive.backend.list(&data_dir(*base))?);
@@ -118,7 +118,7 @@ impl Work<'_> {
         self.keep_files_of_damaged_uploads(listing);
         self.delete_abandoned_in_directory(&objects)?;
         self.delete_abandoned(objects.names_in_backend(), &listing.manifests)?;
-        let interrupted = self.worker.interrupted.as_ref().map(|upload| upload.name);
+        let interrupted = self.worker.upload.interrupted.as_ref().map(|upload| upload.name);
         self.archive.knowledge().state.unfinished.retain(|name| Some(*name) == interrupted);
         self.save_state()
     }
@@ -159,7 +159,7 @@ impl Work<'_> {
         if let Some(published) = &published {
             self.merge_published(published, takes_history);
         }
-        let published = published.or_else(|| self.worker.published_state.clone()).unwrap_or_default();
+        let published = published.or_else(|| self.worker.ownership.published_state.clone()).unwrap_or_default();
         // All uploads in the directory are this replica's, whatever their id.
         let is_claimed =
             |name: UploadName| !backend.has_bucket() || name.archive == id || published.included.contains(&name);
@@ -243,8 +243,8 @@ impl Work<'_> {
         }
         let mut knowledge = self.archive.knowledge();
         // The master may have started a new installation, which the log of a follower does not show.
-        let is_unconfirmed =
-            knowledge.is_copy || knowledge.awaited_end.is_some_and(|end| Some(end) != self.worker.id_confirmed_for);
+        let is_unconfirmed = knowledge.is_copy
+            || knowledge.awaited_end.is_some_and(|end| Some(end) != self.worker.ownership.id_confirmed_for);
         let Some(id) = knowledge.state.id.filter(|_| self.is_writer() || !is_unconfirmed) else { return Ok(None) };
         let is_present =
             states.keys().any(|name| name.archive == id) || manifests.keys().any(|name| name.archive == id);
@@ -279,7 +279,7 @@ impl Work<'_> {
         if found.is_some() {
             knowledge.is_copy = has_bucket;
             knowledge.state.is_listed &= !has_bucket;
-            self.worker.is_audit_requested = true;
+            self.worker.audit.is_requested = true;
         }
         drop(knowledge);
         self.save_state()
@@ -292,10 +292,10 @@ impl Work<'_> {
         // A directory that was copied from a bucket can also have the states of other installations.
         own.sort_by_key(|(name, _)| name.archive == id);
         let newest = own.pop();
-        let own_state = self.worker.own_state.filter(|name| name.archive == id);
+        let own_state = self.worker.ownership.own_state.filter(|name| name.archive == id);
         // Two masters can choose the same name around a failover, so an audit also compares the content.
         if let Some((name, entry)) = newest
-            && let Some(written) = &self.worker.published_state
+            && let Some(written) = &self.worker.ownership.published_state
             && self.is_writer()
             && own_state == Some(*name)
             && (!is_audit || read_state(backend, entry).is_ok_and(|state| state == *written))
@@ -317,8 +317,7 @@ impl Work<'_> {
         let generation = newest.map_or(0, |(name, _)| name.generation.saturating_add(1));
         let generation = generation.max(own_state.map_or(0, |name| name.generation));
         let may_publish = self.is_writer() && !self.is_copy_on_bucket();
-        self.worker.own_state = may_publish.then_some(StateName { generation, archive: id });
-        self.worker.published_state = None;
+        self.worker.ownership.switch_state(may_publish.then_some(StateName { generation, archive: id }));
         Ok(Some(published.unwrap_or_default()))
     }
 
@@ -370,7 +369,7 @@ impl Work<'_> {
         self.result.has_more |= !entries.is_empty();
         if is_audit && entries.is_empty() {
             self.archive.knowledge().corrupt_manifests = corrupt.len();
-            self.worker.unreadable = corrupt.keys().copied().collect();
+            self.worker.audit.unreadable = corrupt.keys().copied().collect();
             for error in corrupt.into_values() {
                 tracing::error!(%error, "a manifest of the archive cannot be read, so consumers wait where its messages \
                     may be; restore it, or delete it to give them up");

@@ -1,13 +1,13 @@
 //! Writes one upload. It reads queue after queue through the consume queues, and holds one object in memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-use super::Work;
-use super::backlog::{Backlog, Unarchived};
+use super::backlog::{Backlog, FirstSeen, Unarchived};
 use super::pace::Pace;
 use super::release::is_disk_beyond_cleaning;
+use super::{Release, Work};
 use crate::env::ObjectStore;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::java_hash;
@@ -29,6 +29,18 @@ const OBJECT_BYTES_MAX: usize = 16 << 20;
 const LOCATOR_PAIRS_MAX: usize = 2 << 20;
 
 const SCAN_LIMIT: ScanLimit = ScanLimit { messages: 1_024, bytes: 256 << 10 };
+
+/// How far the log is uploaded, and which uploads are incomplete.
+#[derive(Default)]
+pub(super) struct UploadState {
+    /// The part of the log that needs no further upload.
+    pub(super) covered: Release,
+    pub(super) oldest_unarchived: Option<FirstSeen>,
+    /// The upload that a failed request has interrupted. The next attempt keeps its objects.
+    pub(super) interrupted: Option<Attempt>,
+    /// Uploads of the catalog whose manifest the backend may lack.
+    pub(super) unlisted: BTreeSet<UploadName>,
+}
 
 /// What has been sent under one upload's name. A repeated attempt builds the same objects again, and sends only those that
 /// the backend has not confirmed.
@@ -71,7 +83,10 @@ impl Work<'_> {
     pub(super) fn give_up_interrupted_upload_unless_for(&mut self, backlog: Option<&Backlog>) {
         let id = self.archive.knowledge().state.id.filter(|_| self.is_writer());
         let base = backlog.map(|backlog| backlog.base);
-        self.worker.interrupted.take_if(|upload| Some(upload.name.archive) != id || Some(upload.name.base) != base);
+        self.worker
+            .upload
+            .interrupted
+            .take_if(|upload| Some(upload.name.archive) != id || Some(upload.name.base) != base);
     }
 
     /// Returns whether the next step should follow at once. A floor or a deletion may have hidden all messages meanwhile.
@@ -81,7 +96,7 @@ impl Work<'_> {
         }
         self.check_space()?;
         self.give_up_interrupted_upload_unless_for(Some(backlog));
-        let mut attempt = match self.worker.interrupted.take() {
+        let mut attempt = match self.worker.upload.interrupted.take() {
             Some(attempt) => attempt,
             None => self.begin_attempt(backlog.base)?,
         };
@@ -91,7 +106,7 @@ impl Work<'_> {
             Err(_) if attempt.is_outdated => return Ok(true),
             Err(error) => {
                 // A directory fails when its disk is full, which the objects must not keep so.
-                self.worker.interrupted = self.archive.backend.has_bucket().then_some(attempt);
+                self.worker.upload.interrupted = self.archive.backend.has_bucket().then_some(attempt);
                 // Waiting for a repair is no failure of the archive, which would permit dropping the file.
                 let read_error = error.get_ref().and_then(|source| source.downcast_ref::<ReadError>());
                 return if read_error.is_some_and(ReadError::is_awaiting_repair) { Ok(false) } else { Err(error) };
@@ -138,9 +153,9 @@ impl Work<'_> {
         if self.archive.backend.has_bucket() {
             self.keep_manifest(&manifest)?;
             self.change_catalog(vec![Arc::new(manifest)], &[]);
-            self.worker.unlisted.insert(name);
+            self.worker.upload.unlisted.insert(name);
             self.archive.backend.put(&name.manifest_path(), content)?;
-            self.worker.unlisted.remove(&name);
+            self.worker.upload.unlisted.remove(&name);
         } else {
             self.archive.backend.put(&name.manifest_path(), content)?;
             self.change_catalog(vec![Arc::new(manifest)], &[]);
