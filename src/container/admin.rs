@@ -15,8 +15,10 @@
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::config::{self, Config, HostEnv, Warning, Warnings};
 use crate::env::{Env, TaskKind};
@@ -128,7 +130,7 @@ impl AdminService {
 
     /// Returns the `[container]` settings in force.
     pub(super) fn container_config(&self) -> config::Container {
-        self.shared.current_config().config.container.clone()
+        self.shared.current_config.lock().config.container.clone()
     }
 
     /// Starts a change in a task of its own.
@@ -256,7 +258,7 @@ impl AdminState {
     }
 
     fn get_config(&self) -> Command {
-        let current = self.current_config();
+        let current = self.current_config.lock();
         let body = config::properties_text(&current.config.container.effective());
         let mut response = Command { body: body.into_bytes().into(), ..success() };
         response.ext.set("version", current.version_text());
@@ -268,7 +270,7 @@ impl AdminState {
         let body = command.body.to_bytes();
         let text = std::str::from_utf8(&body).map_err(|_| Error::NotProperties)?;
         let (response, name_servers) = {
-            let mut current = self.current_config();
+            let mut current = self.current_config.lock();
             let (container, changes) = current.config.container.update(text).map_err(Error::Config)?;
             if container.namesrv_addrs.is_empty() && !current.config.container.namesrv_addrs.is_empty() {
                 return Err(Error::NoNameServer);
@@ -301,11 +303,7 @@ impl AdminState {
     }
 
     fn config(&self) -> Arc<Config> {
-        Arc::clone(&self.current_config().config)
-    }
-
-    fn current_config(&self) -> MutexGuard<'_, CurrentConfig> {
-        self.current_config.lock().unwrap_or_else(PoisonError::into_inner)
+        Arc::clone(&self.current_config.lock().config)
     }
 }
 

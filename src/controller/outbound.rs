@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::peer_access::PeerAccess;
 use crate::env::Stream;
@@ -35,12 +37,12 @@ pub(super) struct ReachableBrokers(Arc<Mutex<BTreeMap<String, bool>>>);
 impl ReachableBrokers {
     /// Returns whether `address` has accepted a connection before. It may be unreachable by now.
     pub(super) fn was_ever_reachable(&self, address: &str) -> bool {
-        self.lock().get(address) == Some(&true)
+        self.0.lock().get(address) == Some(&true)
     }
 
     /// Returns a future that tries to connect, or `None` if an attempt has succeeded or is in progress.
     pub(super) fn connect_if_unknown(&self, address: &str) -> Option<impl Future<Output = ()> + use<>> {
-        let mut addresses = self.lock();
+        let mut addresses = self.0.lock();
         if addresses.contains_key(address) {
             return None;
         }
@@ -52,14 +54,10 @@ impl ReachableBrokers {
         Some(async move {
             let connected = tokio::time::timeout(CALL_TIMEOUT, Stream::connect(&address)).await;
             match connected {
-                Ok(Ok(_)) => reachable.lock().insert(address, true),
-                _ => reachable.lock().remove(&address),
+                Ok(Ok(_)) => reachable.0.lock().insert(address, true),
+                _ => reachable.0.lock().remove(&address),
             };
         })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, bool>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

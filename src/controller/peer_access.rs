@@ -10,10 +10,11 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::auth::challenge::{Nonce, Proof, Side, Transcript, nonce};
 use crate::config::Security;
@@ -65,7 +66,7 @@ impl PeerAccess {
         if command.code != own::CONTROLLER_PEER {
             return None;
         }
-        let mut connections = self.connections();
+        let mut connections = self.connections.lock();
         let result = match (command.ext.get(STEP_FIELD), connections.get(&connection.id()).copied()) {
             (None, Some(ChallengeState::Authenticated)) => return None,
             (None, _) if !self.needs_challenge(connection.remote().ip()) => return None,
@@ -99,7 +100,7 @@ impl PeerAccess {
     }
 
     pub(super) fn on_closed(&self, connection: &Connection) {
-        self.connections().remove(&connection.id());
+        self.connections.lock().remove(&connection.id());
     }
 
     /// Runs the dialer's side on the client's connection to `address`. The error says why the peer is not trusted.
@@ -123,9 +124,5 @@ impl PeerAccess {
             Ok(proof) if transcript.is_valid_proof(&proof, Side::Acceptor, credentials) => Ok(()),
             _ => Err("it has other credentials in [security]".to_owned()),
         }
-    }
-
-    fn connections(&self) -> MutexGuard<'_, HashMap<ConnectionId, ChallengeState>> {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

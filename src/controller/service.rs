@@ -8,9 +8,11 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::error::{Error, OpenError};
 use super::machine::{Input, Machine, Output};
@@ -124,22 +126,18 @@ impl Handle {
     /// Returns the Controller's current status.
     #[must_use]
     pub fn status(&self) -> Status {
-        self.machine().status(self.now())
+        self.machine.lock().status(self.now())
     }
 
     /// Returns the configuration in force.
     pub(crate) fn config(&self) -> config::Controller {
-        self.machine().config().clone()
+        self.machine.lock().config().clone()
     }
 
     /// Applies the live values of `file`. Unlike UPDATE_CONTROLLER_CONFIG, it ignores `configBlackList` and writes no
     /// file.
     pub(crate) fn apply_live_values(&self, file: &config::Controller) {
-        self.machine().apply_live_values(file);
-    }
-
-    fn machine(&self) -> MutexGuard<'_, Machine<ReplySlot>> {
-        self.machine.lock().unwrap_or_else(PoisonError::into_inner)
+        self.machine.lock().apply_live_values(file);
     }
 
     fn now(&self) -> Moment {
@@ -194,7 +192,7 @@ impl ControllerTask {
             () = self.serve(&mut receiver) => {}
         }
         let mut outputs = Vec::new();
-        self.handle.machine().reject_pending(&mut outputs);
+        self.handle.machine.lock().reject_pending(&mut outputs);
         outputs.into_iter().for_each(|output| self.execute(output));
     }
 
@@ -219,9 +217,9 @@ impl ControllerTask {
         self.is_saving &= !inputs.iter().any(|input| matches!(input, Input::Saved(_)));
         inputs.iter().for_each(|input| self.learn_broker_reachability(input));
         let mut outputs = Vec::new();
-        self.handle.machine().turn(self.handle.now(), inputs, &mut outputs);
+        self.handle.machine.lock().turn(self.handle.now(), inputs, &mut outputs);
         outputs.into_iter().for_each(|output| self.execute(output));
-        Duration::from_millis(self.handle.machine().next_deadline().since(self.handle.now()).max(1).unsigned_abs())
+        Duration::from_millis(self.handle.machine.lock().next_deadline().since(self.handle.now()).max(1).unsigned_abs())
     }
 
     /// Restarts the state machine after a panic; other Controllers see this as a process restart. The state file is
@@ -242,7 +240,7 @@ impl ControllerTask {
         let read = self.pool_share.run(move || storage::read(&*disk, &file)).await.map_err(io::Error::other).flatten();
         let content = read.map_err(|error| format!("{}: {error}", self.state_file.display()))?;
         let (now, seed) = (self.handle.now(), self.handle.env.entropy.next_u64());
-        self.handle.machine().reopen(content.as_deref(), now, seed).map_err(|error| error.to_string())
+        self.handle.machine.lock().reopen(content.as_deref(), now, seed).map_err(|error| error.to_string())
     }
 
     /// On a registered broker's heartbeat, tries to connect to the broker unless that has succeeded before. This
@@ -251,7 +249,7 @@ impl ControllerTask {
     fn learn_broker_reachability(&self, input: &Input<ReplySlot>) {
         if let Input::Request { command: Command { code: request::BROKER_HEARTBEAT, ext, .. }, .. } = input
             && let Ok(heartbeat) = BrokerHeartbeatRequest::decode(ext)
-            && self.handle.machine().has_replica_at(heartbeat.broker_name, heartbeat.broker_address)
+            && self.handle.machine.lock().has_replica_at(heartbeat.broker_name, heartbeat.broker_address)
             && let Some(attempt) = self.reachable_brokers.connect_if_unknown(heartbeat.broker_address)
         {
             self.spawn(Box::pin(attempt));

@@ -7,8 +7,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rustix::process::{Pid, Resource, Rlimit, Signal, geteuid, getrlimit, kill_process, setrlimit};
 use socket2::{Domain, Socket, Type};
 
@@ -199,7 +199,7 @@ static PORT_BLOCKS: Mutex<Vec<PortBlock>> = Mutex::new(Vec::new());
 /// # Errors
 /// No ports are free, the distances span more than 200 ports, or the lock files cannot be created.
 pub fn claim_port(distances: &[i32]) -> io::Result<u16> {
-    let mut blocks = PORT_BLOCKS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut blocks = PORT_BLOCKS.lock();
     loop {
         if let Some(port) = blocks.last_mut().and_then(|block| block.take(distances)) {
             return Ok(port);
@@ -297,7 +297,7 @@ mod tests {
         let ports: std::collections::BTreeSet<u16> =
             bases.iter().flat_map(|base| [base - 2, *base, base + 1]).collect();
         assert_eq!(ports.len(), 300);
-        assert!(PORT_BLOCKS.lock().unwrap().len() < 10);
+        assert!(PORT_BLOCKS.lock().len() < 10);
     }
 
     #[test]

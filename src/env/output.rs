@@ -8,10 +8,12 @@
 //! Writing never blocks and never fails, even if the process that reads the output stalls or exits.
 
 use std::io::{self, Write};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
 
 use super::RotatedFile;
 
@@ -65,7 +67,7 @@ struct CloseOnDrop(Arc<Queue>);
 
 impl Drop for CloseOnDrop {
     fn drop(&mut self) {
-        self.0.lock_pending().is_closed = true;
+        self.0.pending.lock().is_closed = true;
         self.0.text_arrived.notify_one();
     }
 }
@@ -101,7 +103,7 @@ impl Output {
 
     /// Queues complete lines for writing, or drops them if the buffer is full.
     pub fn write(&self, lines: &[u8]) {
-        let mut pending = self.queue.lock_pending();
+        let mut pending = self.queue.pending.lock();
         if pending.text.len() + lines.len() > QUEUE_BYTES {
             pending.dropped += count_lines(lines);
             return;
@@ -116,22 +118,14 @@ impl Output {
 
     /// Waits until everything is written. Gives up if the target accepts nothing for `timeout`.
     pub fn flush(&self, timeout: Duration) {
-        let mut pending = self.queue.lock_pending();
+        let mut pending = self.queue.pending.lock();
         while pending.is_writing || pending.has_output() {
             let chunks_before = self.queue.chunks_written.load(Ordering::Relaxed);
-            let (relocked, wait_result) =
-                self.queue.written.wait_timeout(pending, timeout).unwrap_or_else(PoisonError::into_inner);
+            let wait_result = self.queue.written.wait_for(&mut pending, timeout);
             if wait_result.timed_out() && self.queue.chunks_written.load(Ordering::Relaxed) == chunks_before {
                 return;
             }
-            pending = relocked;
         }
-    }
-}
-
-impl Queue {
-    fn lock_pending(&self) -> MutexGuard<'_, PendingText> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -174,7 +168,7 @@ impl<T: Write> Writer<T> {
                 unreported_drops = 0;
             }
             text.clear();
-            self.queue.lock_pending().is_writing = false;
+            self.queue.pending.lock().is_writing = false;
             self.queue.written.notify_all();
         }
     }
@@ -183,20 +177,16 @@ impl<T: Write> Writer<T> {
     /// `None` once the output is closed and nothing is left to write. If `flush_interval` passes first, `text` stays
     /// empty.
     fn wait_for_text(&self, text: &mut Vec<u8>) -> Option<u64> {
-        let mut pending = self.queue.lock_pending();
+        let mut pending = self.queue.pending.lock();
         while !pending.has_output() {
             if pending.is_closed {
                 return None;
             }
             if let Some(flush_interval) = self.flush_interval {
-                (pending, _) = self
-                    .queue
-                    .text_arrived
-                    .wait_timeout(pending, flush_interval)
-                    .unwrap_or_else(PoisonError::into_inner);
+                self.queue.text_arrived.wait_for(&mut pending, flush_interval);
                 break;
             }
-            pending = self.queue.text_arrived.wait(pending).unwrap_or_else(PoisonError::into_inner);
+            self.queue.text_arrived.wait(&mut pending);
         }
         std::mem::swap(&mut pending.text, text);
         pending.is_writing = true;

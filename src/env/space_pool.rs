@@ -6,9 +6,10 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
+
+use parking_lot::Mutex;
 
 use super::disk::{DeviceId, Freeing, PoolId, SpacePool};
 
@@ -118,7 +119,7 @@ impl KnownMounts {
 
     /// Adds a mount, and returns the mount points of its device. They are copied, so that a hung disk holds no lock.
     fn add(&self, mount: &Mount) -> Vec<PathBuf> {
-        let mut mounts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut mounts = self.0.lock();
         if !mounts.contains(mount) {
             if mounts.len() == KNOWN_MOUNTS_MAX {
                 mounts.remove(0);

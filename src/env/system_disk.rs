@@ -6,10 +6,11 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::UNIX_EPOCH;
 
+use parking_lot::Mutex;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, SeekFrom};
 
 use super::disk::{DeviceId, DirEntry, Disk, DiskSpace, File, Inodes, LockGuard, OpenMode, SpacePool, Volume};
@@ -507,7 +508,7 @@ impl InProcessLock {
     fn acquire(path: &Path) -> io::Result<InProcessLock> {
         let metadata = fs::metadata(path)?;
         let file = (metadata.dev(), metadata.ino());
-        let mut locked_files = LOCKED_FILES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locked_files = LOCKED_FILES.lock();
         if locked_files.contains(&file) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
@@ -518,7 +519,7 @@ impl InProcessLock {
 
 impl Drop for InProcessLock {
     fn drop(&mut self) {
-        LOCKED_FILES.lock().unwrap_or_else(PoisonError::into_inner).retain(|file| *file != self.device_and_inode);
+        LOCKED_FILES.lock().retain(|file| *file != self.device_and_inode);
     }
 }
 

@@ -10,7 +10,9 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::StartError;
 use super::table::KvConfig;
@@ -71,7 +73,7 @@ impl Files {
 
     /// Reads the key-value configuration and the unwritable broker names. A missing file counts as empty.
     pub(super) fn read(&self) -> Result<(KvConfig, BTreeSet<String>), StartError> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         // If the directory is missing, there is no data to protect yet. The first write creates it and takes the lock.
         if self.kv_config_path.parent().is_none_or(|dir| self.disk.exists(dir)) {
             match self.try_lock_files() {
@@ -115,7 +117,7 @@ impl Files {
 
     /// Takes the lock if it is not held yet. Fails if the files have changed since they were read.
     fn ensure_locked(&self) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.lock.is_some() {
             return Ok(());
         }
@@ -148,9 +150,5 @@ impl Files {
     fn warn_cannot_load_unwritable_brokers(&self, error: &dyn std::fmt::Display) {
         let path = self.path(File::Unwritable);
         tracing::warn!(path = %path.display(), %error, "cannot read the list of brokers closed by mqadmin wipeWritePerm; they may become writable again");
-    }
-
-    fn state(&self) -> MutexGuard<'_, LockState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

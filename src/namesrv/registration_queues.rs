@@ -14,9 +14,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::FutureExt as _;
+use parking_lot::Mutex;
 
 use crate::env::{Computation, ComputePool, TaskKind, Tasks};
 
@@ -31,7 +32,7 @@ impl RegistrationQueues {
     /// Runs `parse` after all earlier computations for this broker name. If there are none and `parse` is too short to
     /// need the compute pool, it runs at once on the calling thread.
     pub(super) fn submit(self: &Arc<Self>, tasks: &Tasks, broker_name: String, parse: Computation<()>) {
-        let mut queues = self.by_broker_name.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.by_broker_name.lock();
         if let Some(queue) = queues.get_mut(&broker_name) {
             return queue.push_back(parse);
         }
@@ -52,11 +53,11 @@ impl RegistrationQueues {
         // reference and runs `parse`.
         fn run_if_last_reference(shared: Arc<Mutex<Computation<()>>>) {
             if let Some(parse) = Arc::into_inner(shared) {
-                parse.into_inner().unwrap_or_else(PoisonError::into_inner).run();
+                parse.into_inner().run();
             }
         }
         let shared = Arc::new(Mutex::new(parse));
-        for queue in self.by_broker_name.lock().unwrap_or_else(PoisonError::into_inner).values_mut() {
+        for queue in self.by_broker_name.lock().values_mut() {
             let shared = Arc::clone(&shared);
             queue.push_back(Computation::new(0, move || run_if_last_reference(shared)));
         }
@@ -74,7 +75,7 @@ impl RegistrationQueues {
 
     /// Returns the next computation for a broker name, or removes its queue if that is empty.
     fn take_next(&self, broker_name: &str) -> Option<Computation<()>> {
-        let mut queues = self.by_broker_name.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.by_broker_name.lock();
         let next = queues.get_mut(broker_name)?.pop_front();
         if next.is_none() {
             queues.remove(broker_name);
@@ -94,7 +95,7 @@ mod tests {
         let parsed = Arc::new(Mutex::new(Vec::<&str>::new()));
         let submit = |broker_name: &str, topic_count: usize, label: &'static str| {
             let parsed = Arc::clone(&parsed);
-            let parse = Computation::new(topic_count, move || parsed.lock().unwrap().push(label));
+            let parse = Computation::new(topic_count, move || parsed.lock().push(label));
             queues.submit(&tasks, broker_name.to_owned(), parse);
         };
         // The runtime has one thread, so the queue's task does not start before the first await.
@@ -103,7 +104,7 @@ mod tests {
         submit("b", 1, "register b");
         tasks.ended().await;
         submit("a", 1, "register a again");
-        assert_eq!(*parsed.lock().unwrap(), ["register b", "register a", "unregister a", "register a again"]);
+        assert_eq!(*parsed.lock(), ["register b", "register a", "unregister a", "register a again"]);
     }
 
     #[tokio::test]
@@ -122,7 +123,7 @@ mod tests {
         let parsed = Arc::new(Mutex::new(Vec::<&str>::new()));
         let parse = |topic_count: usize, label: &'static str| {
             let parsed = Arc::clone(&parsed);
-            Computation::new(topic_count, move || parsed.lock().unwrap().push(label))
+            Computation::new(topic_count, move || parsed.lock().push(label))
         };
         queues.submit_after_all(parse(0, "delete at once"));
         for broker_name in ["a", "b", "b"] {
@@ -130,6 +131,6 @@ mod tests {
         }
         queues.submit_after_all(parse(0, "delete"));
         tasks.ended().await;
-        assert_eq!(*parsed.lock().unwrap(), ["delete at once", "register", "register", "register", "delete"]);
+        assert_eq!(*parsed.lock(), ["delete at once", "register", "register", "register", "delete"]);
     }
 }

@@ -10,10 +10,11 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Interval, MissedTickBehavior};
 
@@ -270,7 +271,7 @@ impl Service for Handle {
     }
 
     fn closed(&self, connection: &Connection) {
-        self.closed.connections.lock().unwrap_or_else(PoisonError::into_inner).push(connection.id());
+        self.closed.connections.lock().push(connection.id());
         self.closed.added.notify_one();
     }
 }
@@ -492,7 +493,7 @@ impl NameServerTask {
 
     /// Removes the brokers whose connections have closed. Topics are visited only if there is such a broker.
     async fn on_connections_closed(self) -> NameServerTask {
-        let closed = std::mem::take(&mut *self.closed.connections.lock().unwrap_or_else(PoisonError::into_inner));
+        let closed = std::mem::take(&mut *self.closed.connections.lock());
         let table = self.core.table();
         let topic_count = if table.has_broker_on(&closed) { table.topic_count() } else { 0 };
         self.run_step(topic_count, |task| task.remove_brokers_on(closed)).await

@@ -1,8 +1,9 @@
 //! Request latencies of one broker, from arrival to response (Java: `rocketmq_rpc_latency`).
 
 use std::collections::BTreeMap;
-use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
+
+use parking_lot::RwLock;
 
 use crate::observe::histogram::{AtomicHistogram, Histogram};
 use crate::protocol::codes::{self, response};
@@ -110,15 +111,10 @@ pub struct Latencies {
 impl Latencies {
     pub(super) fn record(&self, labels: RpcLabels, latency: Duration) {
         let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
-        if let Some(histogram) = self.histograms.read().unwrap_or_else(PoisonError::into_inner).get(&labels) {
+        if let Some(histogram) = self.histograms.read().get(&labels) {
             return histogram.record(&LATENCY_BOUNDS_MICROS, micros);
         }
-        self.histograms
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .entry(labels)
-            .or_default()
-            .record(&LATENCY_BOUNDS_MICROS, micros);
+        self.histograms.write().entry(labels).or_default().record(&LATENCY_BOUNDS_MICROS, micros);
     }
 
     /// Returns the number of rejected sends by reason.
@@ -142,7 +138,7 @@ impl Latencies {
     /// Returns every histogram, in microseconds, with its key.
     #[must_use]
     pub fn all(&self) -> Vec<(RpcLabels, Histogram<BUCKETS>)> {
-        let histograms = self.histograms.read().unwrap_or_else(PoisonError::into_inner);
+        let histograms = self.histograms.read();
         histograms.iter().map(|(labels, histogram)| (*labels, histogram.load())).collect()
     }
 }

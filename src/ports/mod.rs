@@ -20,7 +20,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::env::Tasks;
 use crate::protocol::codes::response;
@@ -172,7 +174,7 @@ impl PortTable {
         admission: Option<&Arc<Admission>>,
         service: Arc<dyn Service>,
     ) -> Result<OpenPort, Error> {
-        let mut ports = self.shared.ports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ports = self.shared.ports.lock();
         if let Some(holder) = ports.get(&address) {
             return Err(Error::Taken { owner: Arc::clone(owner), address, holder: Arc::clone(&holder.owner) });
         }
@@ -205,7 +207,7 @@ impl PortTable {
     /// Returns the open ports, ordered by address.
     #[must_use]
     pub fn ports(&self) -> Vec<PortStatus> {
-        self.shared.ports.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
+        self.shared.ports.lock().values().cloned().collect()
     }
 
     /// Returns the transport, which holds the connection and memory limits that all ports share.
@@ -239,7 +241,7 @@ impl OpenPort {
 impl Drop for OpenPort {
     fn drop(&mut self) {
         self.tasks.cancel();
-        self.port_table.shared.ports.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.status.address);
+        self.port_table.shared.ports.lock().remove(&self.status.address);
         tracing::info!(owner = %self.status.owner, address = %self.status.address, "closed");
     }
 }

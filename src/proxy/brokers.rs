@@ -1,18 +1,19 @@
 //! Connection pools for requests to brokers, and a record of the brokers that failed recently.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashMap;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
+use super::Error;
 use super::access::{Access, Requester};
 use super::api::Code;
 use super::own_credentials::OwnCredentialRefusals;
 use super::routes::{Master, Routes};
-use super::{Error, locked};
 use crate::env::Clock;
 use crate::protocol::codes::response;
 use crate::protocol::command::{Command, ExtFields};
@@ -147,7 +148,9 @@ impl Brokers {
 
     /// Returns whether no call to `master` has failed within the last `FAILURE_BACKOFF` (see `record_outcome`).
     pub(super) fn is_healthy(&self, master: &Master) -> bool {
-        !locked(&self.failed_until)
+        !self
+            .failed_until
+            .lock()
             .iter()
             .any(|(address, until)| *address == master.address && self.clock.monotonic() < *until)
     }
@@ -155,12 +158,12 @@ impl Brokers {
     /// Returns whether the Proxy has called a broker with this name. Once `BROKER_NAMES_MAX` names are recorded, the
     /// brokers without a call in progress are forgotten.
     pub(super) fn was_contacted(&self, name: &str) -> bool {
-        locked(&self.permits).contains_key(name)
+        self.permits.lock().contains_key(name)
     }
 
     /// Returns the semaphores of `master`'s pooled connections, creating them on first use.
     fn permits_for(&self, master: &Master) -> Arc<Pools<Semaphore>> {
-        let mut permits = locked(&self.permits);
+        let mut permits = self.permits.lock();
         if permits.len() >= BROKER_NAMES_MAX {
             permits.retain(|_, pools| Arc::strong_count(pools) > 1);
         }
@@ -216,7 +219,7 @@ impl Brokers {
                 | Error::Broker { code: SERVICE_NOT_AVAILABLE | SLAVE_NOT_AVAILABLE | NO_PERMISSION, .. })
         );
         if has_failed {
-            let (now, mut failed_until) = (self.clock.monotonic(), locked(&self.failed_until));
+            let (now, mut failed_until) = (self.clock.monotonic(), self.failed_until.lock());
             failed_until.retain(|(address, until)| *address != master.address && now < *until);
             failed_until.push((Arc::clone(&master.address), now + FAILURE_BACKOFF));
             self.routes.shorten_cache_max_age();

@@ -2,14 +2,15 @@
 //! servers do not respond.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashMap;
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
-use super::{Error, locked};
+use super::Error;
 
 /// The maximum number of entries in one cache, as in Java. When the cache is full, a new entry evicts an arbitrary one.
 const ENTRIES_MAX: usize = 20_000;
@@ -60,7 +61,7 @@ impl<V: Clone> Cache<V> {
 
     /// Returns the cached value for `name` regardless of its age, without loading it.
     pub(super) fn peek(&self, name: &str) -> Option<V> {
-        locked(&self.entries).get(name)?.value.get().cloned()
+        self.entries.lock().get(name)?.value.get().cloned()
     }
 
     /// Runs the lookup and caches its result. If a refresh fails or times out, returns the stale value. If the result
@@ -77,7 +78,7 @@ impl<V: Clone> Cache<V> {
                 Err(_) => Err(Error::Unreachable(format!("the lookup of {name} timed out"))),
             },
         };
-        let mut entries = locked(&self.entries);
+        let mut entries = self.entries.lock();
         match (&outcome, entries.get_mut(name)) {
             (Ok(value), Some(entry)) => entry.value = Arc::new(OnceCell::from(value.clone())),
             _ => drop(entries.remove(name)),
@@ -88,7 +89,7 @@ impl<V: Clone> Cache<V> {
     /// Returns the cell for `name`, creating it if needed, and whether this caller must refresh it. Within any period
     /// of `max_age`, at most one caller is told to refresh.
     fn cell_and_claim_refresh(&self, name: &str, now: Duration, max_age: Duration) -> (Arc<OnceCell<V>>, bool) {
-        let mut entries = locked(&self.entries);
+        let mut entries = self.entries.lock();
         if entries.len() >= ENTRIES_MAX && !entries.contains_key(name) {
             // Evict an arbitrary entry.
             entries.extract_if(|_, _| true).next();

@@ -3,14 +3,15 @@
 //! A session is the Proxy's state for one gRPC client. A lease is a session's record of a message that a push consumer
 //! has not acknowledged yet.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hashbrown::HashMap;
 use metrics::Histogram;
+use parking_lot::Mutex;
 
-use super::{Shared, locked};
+use super::Shared;
 use crate::observe::catalogue as series;
 use crate::observe::exposition::{MetricsSource, OwnerLabels, to_sample};
 use crate::observe::recorder::ProcessMetrics;
@@ -38,7 +39,7 @@ impl CallMetrics {
     /// Records a finished call.
     pub(super) fn record(&self, method: &'static str, code: &'static str, elapsed: Duration) {
         let register = || self.recorder.histogram(&series::PROXY_CALL_SECONDS, &[method.into(), code.into()]);
-        locked(&self.durations).entry(CallLabels { method, code }).or_insert_with(register).record(elapsed);
+        self.durations.lock().entry(CallLabels { method, code }).or_insert_with(register).record(elapsed);
     }
 }
 

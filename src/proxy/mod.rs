@@ -47,7 +47,7 @@ mod session;
 mod traces;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
@@ -235,9 +235,4 @@ async fn follow_access_changes(shared: Arc<Shared>) {
         () = shared.env.tasks.cancelled() => {}
         () = shared.access.watch_user_changes() => {}
     }
-}
-
-/// Locks `mutex` and ignores poisoning. A panic fails only one call, so shared state must stay usable for the others.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,10 +3,12 @@
 //! Such a server words its refusal for the sender of the request. Passed on unchanged, it would send the user of a
 //! client in search of a wrong key, although only the Proxy's operator can help.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Error, locked};
+use parking_lot::Mutex;
+
+use super::Error;
 use crate::auth::refuses_credentials;
 use crate::env::Clock;
 use crate::protocol::command::Command;
@@ -35,7 +37,7 @@ impl OwnCredentialRefusals {
         if refuses_credentials(&response) {
             let reason = response.remark.replace(REMARK.to_owned()).unwrap_or_default();
             let now = self.clock.monotonic();
-            let mut next_warning_at = locked(&self.next_warning_at);
+            let mut next_warning_at = self.next_warning_at.lock();
             if *next_warning_at <= now {
                 *next_warning_at = now + WARNING_INTERVAL;
                 let remedy = self.remedy;

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::task::Waker;
+
+use parking_lot::Mutex;
 
 use super::ConnectionId;
 
@@ -96,14 +97,14 @@ impl Budget {
     /// Registers a waker for when bytes are released. The caller must then try to acquire again, because bytes may have
     /// been released between its failed attempt and this call.
     pub(super) fn register_waiter(&self, connection: ConnectionId, waker: &Waker) {
-        self.waiters.lock().unwrap_or_else(PoisonError::into_inner).insert(connection, waker.clone());
+        self.waiters.lock().insert(connection, waker.clone());
         self.has_waiters.store(true, Ordering::SeqCst);
     }
 
     /// Removes the waker of a closed connection.
     pub(super) fn remove_waiter(&self, connection: ConnectionId) {
         if self.has_waiters.load(Ordering::SeqCst) {
-            self.waiters.lock().unwrap_or_else(PoisonError::into_inner).remove(&connection);
+            self.waiters.lock().remove(&connection);
         }
     }
 
@@ -122,7 +123,7 @@ impl Budget {
 
     fn wake_all(&self) {
         let waiters = {
-            let mut waiters = self.waiters.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut waiters = self.waiters.lock();
             self.has_waiters.store(false, Ordering::SeqCst);
             std::mem::take(&mut *waiters)
         };

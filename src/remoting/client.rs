@@ -5,9 +5,10 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::net::lookup_host;
 
 use super::driver::Driver;
@@ -216,11 +217,11 @@ impl Client {
     /// callers with their own retry schedule.
     pub fn forget(&self, address: &str, reason: &'static str) {
         self.close(address, reason);
-        self.shared.peers.lock().unwrap_or_else(PoisonError::into_inner).remove(address);
+        self.shared.peers.lock().remove(address);
     }
 
     fn existing_connection(&self, address: &str) -> Option<Connection> {
-        let peer = self.shared.peers.lock().unwrap_or_else(PoisonError::into_inner).get(address).cloned()?;
+        let peer = self.shared.peers.lock().get(address).cloned()?;
         peer.live_connection()
     }
 
@@ -258,7 +259,7 @@ impl Client {
                     connection.identify_as_proxy();
                 }
                 *backoff = ConnectBackoff::default();
-                *peer.connection.lock().unwrap_or_else(PoisonError::into_inner) = Some(connection.clone());
+                *peer.connection.lock() = Some(connection.clone());
                 Ok(connection)
             }
             Err(error) => {
@@ -269,7 +270,7 @@ impl Client {
     }
 
     fn get_or_create_peer(&self, address: &str) -> Result<Arc<Peer>, CallError> {
-        let mut peers = self.shared.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.shared.peers.lock();
         if !peers.contains_key(address) && peers.len() >= PEERS_MAX {
             peers.retain(|_, peer| peer.live_connection().is_some());
             if peers.len() >= PEERS_MAX {
@@ -374,7 +375,7 @@ impl Client {
 impl Peer {
     /// Returns the current connection unless it has closed.
     fn live_connection(&self) -> Option<Connection> {
-        let connection = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
+        let connection = self.connection.lock();
         connection.as_ref().filter(|connection| !connection.is_closed()).cloned()
     }
 }

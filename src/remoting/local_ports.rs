@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::listener::Port;
 use super::transport::Transport;
@@ -38,13 +40,13 @@ impl PortAlias {
 
     /// Sets the port's alias to `advertised` (`host:port`), replacing any earlier one.
     pub(crate) fn set(&self, advertised: String) {
-        self.transport.local_ports.aliases().insert(self.target, advertised);
+        self.transport.local_ports.aliases.lock().insert(self.target, advertised);
     }
 }
 
 impl Drop for PortAlias {
     fn drop(&mut self) {
-        self.transport.local_ports.aliases().remove(&self.target);
+        self.transport.local_ports.aliases.lock().remove(&self.target);
     }
 }
 
@@ -57,14 +59,14 @@ pub(super) struct PortRegistration {
 impl PortRegistration {
     pub(super) fn new(port: &Port) -> PortRegistration {
         let registration = PortRegistration { transport: Arc::clone(&port.transport), address: port.local };
-        registration.transport.local_ports.open_ports().insert(port.local, port.clone());
+        registration.transport.local_ports.open.lock().insert(port.local, port.clone());
         registration
     }
 }
 
 impl Drop for PortRegistration {
     fn drop(&mut self) {
-        let port = self.transport.local_ports.open_ports().remove(&self.address);
+        let port = self.transport.local_ports.open.lock().remove(&self.address);
         // Drop the port after unlocking, because dropping it may drop its service, which may use the registry.
         drop(port);
     }
@@ -74,7 +76,7 @@ impl LocalPorts {
     /// Calls `connect` with the port that a socket would reach at `address`, if it belongs to this process. The port
     /// cannot close during the call.
     pub(super) fn with_port<T>(&self, address: SocketAddr, connect: impl FnOnce(&Port) -> T) -> Option<T> {
-        let open = self.open_ports();
+        let open = self.open.lock();
         let wildcard_port = || {
             let port = open.get(&SocketAddr::new(wildcard_address(address.ip()), address.port()));
             port.filter(|_| is_local_address(address.ip()))
@@ -84,21 +86,13 @@ impl LocalPorts {
 
     /// Returns the address of the port whose [`PortAlias`] is `advertised`.
     pub(super) fn resolve_alias(&self, advertised: &str) -> Option<SocketAddr> {
-        self.aliases().iter().find(|(_, alias)| *alias == advertised).map(|(target, _)| *target)
-    }
-
-    fn aliases(&self) -> MutexGuard<'_, HashMap<SocketAddr, String>> {
-        self.aliases.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn open_ports(&self) -> MutexGuard<'_, HashMap<SocketAddr, Port>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.aliases.lock().iter().find(|(_, alias)| *alias == advertised).map(|(target, _)| *target)
     }
 }
 
 impl fmt::Debug for LocalPorts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.open_ports().keys()).finish()
+        f.debug_set().entries(self.open.lock().keys()).finish()
     }
 }
 

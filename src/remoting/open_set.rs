@@ -5,10 +5,11 @@
 //! received, and one for outbound bytes that are not written yet.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Interval, MissedTickBehavior};
 
@@ -125,11 +126,11 @@ fn sweep_count(time: Duration, interval: Duration) -> u32 {
 impl OpenConnections {
     pub(super) fn insert(&self, connection: Connection) {
         let entry = Entry { connection, history: SweepHistory::default() };
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner).insert(entry.connection.id(), entry);
+        self.entries.lock().insert(entry.connection.id(), entry);
     }
 
     pub(super) fn remove(&self, connection: ConnectionId) {
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         entries.remove(&connection);
         if entries.is_empty() {
             // Free the capacity left over from a peak in connections.
@@ -150,7 +151,7 @@ impl OpenConnections {
     pub(super) fn sweep(&self, transport: &Transport) {
         let rules = SweepRules::new(transport.limits(), transport);
         let mut closing = Vec::new();
-        for entry in self.entries.lock().unwrap_or_else(PoisonError::into_inner).values_mut() {
+        for entry in self.entries.lock().values_mut() {
             let activity = entry.connection.activity();
             let sample = ActivitySample {
                 io_count: activity.io_count.load(Ordering::Relaxed),
@@ -212,7 +213,7 @@ impl OpenConnections {
     async fn wait_until_empty(&self) {
         loop {
             let emptied = self.emptied.notified();
-            if self.entries.lock().unwrap_or_else(PoisonError::into_inner).is_empty() {
+            if self.entries.lock().is_empty() {
                 return;
             }
             emptied.await;
@@ -220,7 +221,7 @@ impl OpenConnections {
     }
 
     fn connections(&self) -> Vec<Connection> {
-        let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.entries.lock();
         entries.values().map(|entry| entry.connection.clone()).collect()
     }
 }

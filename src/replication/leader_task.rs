@@ -6,11 +6,12 @@
 //! or mqcontainer's (`Ours`, also called native). `auto_switch` is Java's protocol in Controller mode (AutoSwitchHA).
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 
@@ -48,11 +49,11 @@ impl Traffic {
     /// Returns the bytes sent in the last complete second.
     #[must_use]
     pub fn bytes_per_second(&self, now: Moment) -> u64 {
-        self.rate.lock().unwrap_or_else(PoisonError::into_inner).per_second(now)
+        self.rate.lock().per_second(now)
     }
 
     fn record(&self, now: Moment, bytes: usize) {
-        self.rate.lock().unwrap_or_else(PoisonError::into_inner).add(now, bytes);
+        self.rate.lock().add(now, bytes);
     }
 
     /// Returns the offset at which the next frame starts.
@@ -314,18 +315,10 @@ impl LeaderTask {
     /// Returns the response to the hello of a follower on `host`, or the reason why it is refused.
     async fn respond_to_hello(&self, hello: Hello, host: IpAddr) -> Result<Welcome, LinkCloseReason> {
         if let Some(slave) = configured_slave(hello, host) {
-            self.slave_ids().check(slave)?;
+            self.sessions.slave_ids.lock().check(slave)?;
         }
         self.forward_hello_to_broker(hello, host).await;
         self.build_welcome(hello)
-    }
-
-    fn slave_ids(&self) -> MutexGuard<'_, SlaveIds> {
-        self.sessions.slave_ids.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn failing_followers(&self) -> MutexGuard<'_, FailingFollowers> {
-        self.sessions.failing_followers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Passes a slave's hello to the broker in plain master-slave mode, where hellos carry no term. A starting master
@@ -380,7 +373,7 @@ impl LeaderTask {
         let id = SessionId(self.sessions.next_id.fetch_add(1, Ordering::Relaxed));
         let SessionPeer { replica, remote, term, slave } = peer;
         if let Some(slave) = slave {
-            self.slave_ids().on_opened(id, slave, self.now());
+            self.sessions.slave_ids.lock().on_opened(id, slave, self.now());
         }
         let mut options = self.options;
         if let FrameSink::AutoSwitch(_) = frames {
@@ -399,15 +392,15 @@ impl LeaderTask {
             Ok(never) => match never {},
             Err(reason) => reason,
         };
-        self.slave_ids().on_closed(id);
+        self.sessions.slave_ids.lock().on_closed(id);
         let was_announced = session.is_announced_to_broker;
         let is_unexpected = match &reason {
             // A change of leader is normal.
             DisconnectReason::Closed(closed) => !matches!(closed, LinkCloseReason::TermMismatch { .. }),
             other => matches!(other, DisconnectReason::Link(LinkError::Frame(_))),
         };
-        let is_news =
-            session.has_acknowledged || self.failing_followers().on_failure(self.now(), replica, is_unexpected);
+        let is_news = session.has_acknowledged
+            || self.sessions.failing_followers.lock().on_failure(self.now(), replica, is_unexpected);
         let replica = self.name_in_log(replica, term);
         let remote = remote.map(tracing::field::display);
         if !is_news {
@@ -535,13 +528,13 @@ impl ActiveSession<'_> {
     async fn on_report(&mut self, report: Report, log: &LogState) -> Result<(), DisconnectReason> {
         let now = self.leader.now();
         if self.peer.slave.is_some() {
-            self.leader.slave_ids().on_report(self.id, now)?;
+            self.leader.sessions.slave_ids.lock().on_report(self.id, now)?;
         }
         let end = self.sender.on_report(now, report, log)?;
         self.publish_next_offset();
         let event = if self.is_announced_to_broker {
             if !std::mem::replace(&mut self.has_acknowledged, true)
-                && self.leader.failing_followers().remove(self.peer.replica)
+                && self.leader.sessions.failing_followers.lock().remove(self.peer.replica)
             {
                 self.log_start();
             }
@@ -549,7 +542,7 @@ impl ActiveSession<'_> {
         } else {
             self.is_announced_to_broker = true;
             let SessionPeer { replica, remote, term, .. } = self.peer;
-            if !self.leader.failing_followers().contains(replica) {
+            if !self.leader.sessions.failing_followers.lock().contains(replica) {
                 self.log_start();
             }
             let session = Session { replica, remote, opened_at: now, start_offset: end, acknowledged: end, term };

@@ -5,11 +5,12 @@
 
 use std::fmt;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use lru::LruCache;
 use memmap2::MmapMut;
+use parking_lot::Mutex;
 
 use crate::protocol::ids::{Moment, millis};
 
@@ -80,7 +81,7 @@ impl ArchiveCache {
 
     /// Appends a part of a block to `out`. Returns whether the cache has it.
     pub(super) fn copy_to(&self, id: &BlockId, part: Range<usize>, out: &mut Vec<u8>) -> bool {
-        let Blocks { ring, ring_bytes_max, by_age, .. } = &mut *self.lock();
+        let Blocks { ring, ring_bytes_max, by_age, .. } = &mut *self.0.lock();
         let Some(ring) = ring else { return false };
         let Some(block) = by_age.peek_mut(id).filter(|block| part.end <= block.len) else { return false };
         block.is_used = true;
@@ -89,7 +90,7 @@ impl ArchiveCache {
     }
 
     pub(super) fn insert(&self, id: BlockId, bytes: &[u8]) {
-        let Blocks { ring, ring_bytes_max, end, by_age, blocks_max, .. } = &mut *self.lock();
+        let Blocks { ring, ring_bytes_max, end, by_age, blocks_max, .. } = &mut *self.0.lock();
         if !(1..=*ring_bytes_max).contains(&bytes.len()) {
             return;
         }
@@ -109,13 +110,13 @@ impl ArchiveCache {
     }
 
     pub(super) fn remove(&self, id: &BlockId) {
-        self.lock().by_age.pop(id);
+        self.0.lock().by_age.pop(id);
     }
 
     /// Frees all memory if most of it has not been used for a while. It does not wait for all reads to end, because
     /// retention keeps reading a few blocks.
     pub(super) fn free_if_idle(&self, now: Moment, clean_interval: Duration) {
-        let mut blocks = self.lock();
+        let mut blocks = self.0.lock();
         if now.since(*blocks.judged_at.get_or_insert(now)) < millis(clean_interval).saturating_mul(IDLE_INTERVALS) {
             return;
         }
@@ -133,15 +134,11 @@ impl ArchiveCache {
             drop(blocks);
         }
     }
-
-    fn lock(&self) -> MutexGuard<'_, Blocks> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl fmt::Debug for ArchiveCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ArchiveCache").field("bytes", &self.lock().written_bytes()).finish_non_exhaustive()
+        f.debug_struct("ArchiveCache").field("bytes", &self.0.lock().written_bytes()).finish_non_exhaustive()
     }
 }
 
@@ -174,7 +171,7 @@ mod tests {
                     let found = get(&cache, other, content(other).len());
                     prop_assert!(found.map_or(other != number, |bytes| bytes == content(other)));
                 }
-                let blocks = cache.lock();
+                let blocks = cache.0.lock();
                 prop_assert!(blocks.ring.as_ref().unwrap().len() + blocks.by_age.len() * BLOCK_OVERHEAD_BYTES <= 20_000);
             }
         }
@@ -185,7 +182,7 @@ mod tests {
         let cache = ArchiveCache::new(1 << 20);
         let capacity_at = |second: i64| {
             cache.free_if_idle(Moment(second * 1_000), Duration::from_secs(10));
-            cache.lock().ring.as_ref().map_or(0, |ring| ring.len())
+            cache.0.lock().ring.as_ref().map_or(0, |ring| ring.len())
         };
         assert_eq!(capacity_at(0), 0);
         (0..10).for_each(|number| cache.insert(id(number), &[number; 1_000]));

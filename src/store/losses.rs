@@ -6,8 +6,8 @@
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::error::Error;
@@ -54,16 +54,16 @@ impl Losses {
     }
 
     pub(super) fn counts(&self) -> LossCounts {
-        lock(&self.current).clone()
+        self.current.lock().clone()
     }
 
     /// Resets the counts, and returns what they were.
     pub(super) fn clear(&self) -> LossCounts {
-        std::mem::take(&mut *lock(&self.current))
+        std::mem::take(&mut *self.current.lock())
     }
 
     pub(super) fn add_quarantined(&self, dir_name: String, messages: u64) {
-        let mut counts = lock(&self.current);
+        let mut counts = self.current.lock();
         counts.quarantined_messages = counts.quarantined_messages.saturating_add(messages);
         if counts.quarantine_dirs.len() >= QUARANTINE_DIRS_MAX {
             counts.quarantine_dirs.remove(0);
@@ -73,17 +73,17 @@ impl Losses {
 
     /// Stops naming a directory that was deleted. Its messages stay counted.
     pub(super) fn forget_quarantine_dir(&self, dir_name: &str) {
-        lock(&self.current).quarantine_dirs.retain(|name| name != dir_name);
+        self.current.lock().quarantine_dirs.retain(|name| name != dir_name);
     }
 
     pub(super) fn add_unexpired_files(&self, files: usize) {
-        let mut counts = lock(&self.current);
+        let mut counts = self.current.lock();
         counts.unexpired_files_deleted = counts.unexpired_files_deleted.saturating_add(files as u64);
     }
 
     /// Writes the file if the counts have changed. Blocks on I/O.
     pub(super) fn save_if_changed(&self, disk: &dyn Disk) {
-        let mut saved = lock(&self.saved);
+        let mut saved = self.saved.lock();
         let counts = self.counts();
         if counts == *saved {
             return;
@@ -98,8 +98,4 @@ impl Losses {
             }
         }
     }
-}
-
-fn lock(counts: &Mutex<LossCounts>) -> MutexGuard<'_, LossCounts> {
-    counts.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,7 +1,9 @@
 //! The options with which a store is opened, and those that change while it is open.
 
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use super::archive_cache::ArchiveCache;
 use super::files::owner::StoreOwner;
@@ -150,10 +152,10 @@ impl LiveSettings {
     }
 
     pub(super) fn get(&self) -> Arc<StoreOptions> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.read())
     }
 
     pub(super) fn set(&self, settings: StoreOptions) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(settings);
+        *self.0.write() = Arc::new(settings);
     }
 }

@@ -2,8 +2,10 @@
 //! operation the ones that it needs.
 
 use std::cell::OnceCell;
+use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
-use std::sync::{Arc, Mutex};
+
+use parking_lot::Mutex;
 
 use super::archive::Archive;
 use super::archive::read::ArchiveReader;

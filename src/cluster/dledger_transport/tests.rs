@@ -5,9 +5,9 @@
 //! `zero` and `one` are the members with those ids.
 
 use std::net::SocketAddr;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -24,14 +24,14 @@ struct RecordingSink(Mutex<Vec<String>>);
 
 impl MemberSink for RecordingSink {
     fn deliver(&self, from: MemberId, content: Content) {
-        self.0.lock().unwrap().push(match content {
+        self.0.lock().push(match content {
             Content::Message { message, .. } => format!("{from} {}", message.term()),
             Content::Refusal => format!("{from} refuses"),
         });
     }
 
     fn on_peer_stopped(&self, member: MemberId) {
-        self.0.lock().unwrap().push(format!("{member} gone"));
+        self.0.lock().push(format!("{member} gone"));
     }
 }
 
@@ -109,7 +109,7 @@ impl TestMember {
     }
 
     fn received(&self) -> Vec<String> {
-        self.sink.0.lock().unwrap().clone()
+        self.sink.0.lock().clone()
     }
 
     /// Resends a message until `other` has received it.

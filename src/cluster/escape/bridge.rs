@@ -3,10 +3,11 @@
 //! candidate is a master that may accept the message.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::candidates::{self, Candidate, SendOutcome};
@@ -149,7 +150,7 @@ impl Bridge {
                 return Ok(());
             }
             // All candidates failed, so the cached route may be stale.
-            self.routes().remove(&message.topic);
+            self.routes.lock().remove(&message.topic);
         }
         Err(self.no_master_error(message, &attempts))
     }
@@ -201,7 +202,7 @@ impl Bridge {
     /// Returns the masters that have the topic or, if there are none, those that would auto-create it.
     async fn route_candidates(&self, topic: &str, attempts: &mut Attempts) -> Vec<Candidate> {
         let now = self.context.env.clock.monotonic();
-        if let Some(route) = self.routes().get(topic)
+        if let Some(route) = self.routes.lock().get(topic)
             && now < route.fetched_at + ROUTE_AGE_MAX
         {
             return route.candidates.clone();
@@ -214,7 +215,7 @@ impl Bridge {
         }
         match found {
             Ok(candidates) => {
-                let mut routes = self.routes();
+                let mut routes = self.routes.lock();
                 if routes.len() >= ROUTES_MAX {
                     routes.clear();
                 }
@@ -271,10 +272,6 @@ impl Bridge {
                  to use those elsewhere"
             ),
         }
-    }
-
-    fn routes(&self) -> MutexGuard<'_, HashMap<String, CachedRoute>> {
-        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,9 +3,10 @@
 //! when each request (a `Call`) is due.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::calls::{self, EncodedBody};
@@ -304,7 +305,7 @@ impl Service for ClosedConnections {
     }
 
     fn closed(&self, connection: &Connection) {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner).push(connection.id());
+        self.connections.lock().push(connection.id());
         self.added.notify_one();
     }
 }
@@ -461,7 +462,7 @@ impl RegistrarActor {
     }
 
     fn handle_closed_connections(&mut self) {
-        let closed = std::mem::take(&mut *self.closed.connections.lock().unwrap_or_else(PoisonError::into_inner));
+        let closed = std::mem::take(&mut *self.closed.connections.lock());
         let now = now(&*self.clock);
         for connection in closed {
             // Ignore the close of a connection that has already been replaced.

@@ -1,7 +1,9 @@
 //! The state of the whole process that each broker reports to admin tools (GET_PROCESS_STATUS).
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::cluster::registration::Registrar;
 use crate::config;
@@ -42,15 +44,15 @@ impl ProcessStatusSource {
 
     /// Sets the certificates to report. They are known only once the Proxy has started.
     pub(crate) fn set_tls_files(&self, files: Vec<Arc<TlsFiles>>) {
-        *self.tls_files.lock().unwrap_or_else(PoisonError::into_inner) = files;
+        *self.tls_files.lock() = files;
     }
 
     pub(crate) fn set_pending_changes(&self, description: Option<String>) {
-        *self.pending_changes.lock().unwrap_or_else(PoisonError::into_inner) = description;
+        *self.pending_changes.lock() = description;
     }
 
     pub(crate) fn response(&self, registrar: &Registrar) -> Command {
-        let tls_files = self.tls_files.lock().unwrap_or_else(PoisonError::into_inner);
+        let tls_files = self.tls_files.lock();
         let expiry_times = tls_files.iter().flat_map(|files| files.expiry_times());
         let status = ProcessStatus {
             connections: self.transport.open_connections().try_into().unwrap_or(i64::MAX),
@@ -62,7 +64,7 @@ impl ProcessStatusSource {
         let mut response = Command::default();
         status.encode(&mut response.ext);
         self.container.encode(&mut response.ext);
-        if let Some(description) = &*self.pending_changes.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(description) = &*self.pending_changes.lock() {
             response.ext.set(PENDING_CHANGES_FIELD, description);
         }
         response

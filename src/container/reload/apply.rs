@@ -92,7 +92,7 @@ impl Run {
         }
         match &step.work {
             Work::UpdateProcess(section) => self.update_process(*section, file).await,
-            Work::UpdateDefaults => Arc::make_mut(&mut self.reloader.current_config().config).adopt_defaults(file),
+            Work::UpdateDefaults => Arc::make_mut(&mut self.reloader.current_config.lock().config).adopt_defaults(file),
             Work::Update(new) => self.update(new, step.voters()).await?,
             Work::Add(new) => drop(supervisor.add(Broker::clone(new)).await.map_err(|error| error.to_string())?),
             Work::Restart(new) => self.restart(new, step).await?,
@@ -111,7 +111,7 @@ impl Run {
             return controller.apply_live_values(settings);
         }
         let process = {
-            let mut current = self.reloader.current_config();
+            let mut current = self.reloader.current_config.lock();
             Arc::make_mut(&mut current.config).adopt_live_values(file, section);
             current.next_version(Millis(shared.env.clock.now_millis()));
             Arc::clone(&current.config)
@@ -156,7 +156,7 @@ impl Run {
         let status = self.status(&old.identity)?;
         self.stop(&old.identity).await?;
         supervisor.remove(&old.identity).await.map_err(|error| error.to_string())?;
-        self.reloader.history().unproven.remove(&old.identity);
+        self.reloader.history.lock().unproven.remove(&old.identity);
         let replica_id = status.controller_mode_status().and_then(|replica| replica.id);
         Ok(departure::announce(shared, old, replica_id).await.err().or(voter_note))
     }
@@ -178,13 +178,13 @@ impl Run {
             self.wait_for_successor(identity).await?;
         }
         let is_ready = self.status(identity)?.is_ready(supervisor.now());
-        let was_ready = is_ready || self.reloader.history().unproven.get(identity) == Some(&true);
-        self.reloader.history().unproven.insert(identity.clone(), was_ready);
+        let was_ready = is_ready || self.reloader.history.lock().unproven.get(identity) == Some(&true);
+        self.reloader.history.lock().unproven.insert(identity.clone(), was_ready);
         self.stop(identity).await?;
         supervisor.start_again(new.clone()).await.map_err(|error| error.to_string())?;
         match self.wait_until_ready(identity, if was_ready { READY_TIMEOUT } else { UNREADY_TIMEOUT }).await {
             Ok(()) => {
-                self.reloader.history().unproven.remove(identity);
+                self.reloader.history.lock().unproven.remove(identity);
                 Ok(())
             }
             Err(_) if !was_ready && matches!(self.status(identity)?.state, State::Serving(_)) => Ok(()),
@@ -195,10 +195,10 @@ impl Run {
     /// Waits until the replicas that were restarted have been ready, which shows that their settings work.
     async fn wait_for_unproven_replicas(&self, identity: &BrokerIdentity) -> Result<(), String> {
         for other in self.replicas_of(identity) {
-            let is_unproven = self.reloader.history().unproven.contains_key(&other);
+            let is_unproven = self.reloader.history.lock().unproven.contains_key(&other);
             if is_unproven {
                 self.wait_for_replica(&other).await?;
-                self.reloader.history().unproven.remove(&other);
+                self.reloader.history.lock().unproven.remove(&other);
             }
         }
         Ok(())
@@ -292,7 +292,7 @@ impl Run {
     }
 
     fn record(&self, state: wire::State, note: Option<String>) {
-        let mut history = self.reloader.history();
+        let mut history = self.reloader.history.lock();
         if let Some(step) = history.reloads.back_mut().and_then(|reload| reload.steps.get_mut(self.index)) {
             step.state = state;
             step.note = note;
@@ -312,7 +312,7 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        let mut history = self.reloader.history();
+        let mut history = self.reloader.history.lock();
         // Whoever sees that this reload has finished must be able to start the next one.
         drop(self.turn.take());
         if let Some(reload) = history.reloads.back_mut() {

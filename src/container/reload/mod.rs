@@ -25,10 +25,11 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher, RandomState};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::sync::{RwLock, RwLockReadGuard};
 
 use super::admin::CurrentConfig;
@@ -175,7 +176,7 @@ impl Reloader {
 
     /// Returns what a reload would do now.
     pub(super) async fn plan(&self, caller: &Caller) -> Result<Reload, Refusal> {
-        let is_running = self.history().reloads.back().is_some_and(|reload| !reload.is_finished);
+        let is_running = self.history.lock().reloads.back().is_some_and(|reload| !reload.is_finished);
         let prepared = if is_running { Err(Refusal::Running) } else { self.prepare().await };
         prepared.map(|prepared| prepared.description).inspect_err(|refusal| self.audit_refusal(caller, refusal))
     }
@@ -211,7 +212,7 @@ impl Reloader {
         if !request.is_confirmed && description.steps.iter().any(|step| !step.risks.is_empty()) {
             return Err(Refusal::Unconfirmed);
         }
-        let mut history = self.history();
+        let mut history = self.history.lock();
         description.number = history.reloads.back().map_or(0, |last| last.number) + 1;
         if history.reloads.len() == RELOADS_KEPT_MAX {
             history.reloads.pop_front();
@@ -226,12 +227,18 @@ impl Reloader {
 
     /// Returns the state of a reload that has been started.
     pub(super) fn progress(&self, number: i64) -> Result<Reload, Refusal> {
-        self.history().reloads.iter().find(|reload| reload.number == number).cloned().ok_or(Refusal::Unknown(number))
+        self.history
+            .lock()
+            .reloads
+            .iter()
+            .find(|reload| reload.number == number)
+            .cloned()
+            .ok_or(Refusal::Unknown(number))
     }
 
     async fn prepare(&self) -> Result<Prepared, Refusal> {
         let components = self.components.get().ok_or(Refusal::Starting)?;
-        let mut process = Config::clone(&self.current_config().config);
+        let mut process = Config::clone(&self.current_config.lock().config);
         process.controller = components.controller.as_ref().map(controller::Handle::config);
         let process = Arc::new(process);
         let (file, Warnings(warnings)) = self.read_file(Arc::clone(&process)).await?;
@@ -272,12 +279,12 @@ impl Reloader {
         let last_config = self.supervisor.last_config(&status.identity)?;
         let is_ready = status.is_ready(self.supervisor.now());
         if is_ready {
-            self.history().unproven.remove(&status.identity);
+            self.history.lock().unproven.remove(&status.identity);
         }
         // A broker that runs, and was not ready before either, would only lose time by a further restart.
         let is_running = matches!(status.state, State::Serving(_));
         let is_unproven =
-            self.history().unproven.get(&status.identity).is_some_and(|was_ready| *was_ready || !is_running);
+            self.history.lock().unproven.get(&status.identity).is_some_and(|was_ready| *was_ready || !is_running);
         let replicas_elsewhere = Vec::new();
         let broker = match live_state(status).await {
             // A master that serves clients keeps its duty, so that its restart still needs a handover.
@@ -372,14 +379,6 @@ impl Reloader {
         };
         let digests: BTreeSet<u64> = plan.steps.iter().map(digest).collect();
         format!("{:016x}", self.hasher.hash_one((digests, &plan.pending)))
-    }
-
-    fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn current_config(&self) -> MutexGuard<'_, CurrentConfig> {
-        self.current_config.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -28,8 +28,10 @@ pub(super) mod store_dirs;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::config::{self, Config};
 use crate::env::Env;
@@ -83,7 +85,7 @@ impl Supervisor {
     pub(super) fn start_all(&self) {
         // A process without brokers, such as a NameServer, needs its connection and memory limits too.
         self.allocate_resources(self.config.brokers.len());
-        let mut table = self.table();
+        let mut table = self.table.lock();
         for broker in &self.config.brokers {
             let others = self.config.brokers.iter().filter(|other| other.identity != broker.identity);
             self.spawn_broker(&mut table, broker.clone(), FirstFailurePolicy::Retry, store_roots(others));
@@ -94,7 +96,7 @@ impl Supervisor {
     /// brokers.
     pub(super) async fn wait_first_start(&self) {
         let lifecycles: Vec<LifecycleHandle> =
-            self.table().brokers.values().map(|entry| entry.lifecycle.clone()).collect();
+            self.table.lock().brokers.values().map(|entry| entry.lifecycle.clone()).collect();
         for lifecycle in &lifecycles {
             lifecycle.wait_first_start().await;
         }
@@ -115,7 +117,7 @@ impl Supervisor {
     pub async fn add(&self, broker: config::Broker) -> Result<BrokerIdentity, Error> {
         let identity = broker.identity.clone();
         let lifecycle = {
-            let mut table = self.table();
+            let mut table = self.table.lock();
             if table.is_stopping {
                 return Err(Error::Stopping);
             }
@@ -140,7 +142,7 @@ impl Supervisor {
 
     /// Stops a broker gracefully, but keeps it in the table, so that it keeps its ports and directories.
     pub(super) async fn stop(&self, identity: &BrokerIdentity) {
-        let lifecycle = self.table().brokers.get(identity).map(|entry| entry.lifecycle.clone());
+        let lifecycle = self.table.lock().brokers.get(identity).map(|entry| entry.lifecycle.clone());
         if let Some(lifecycle) = lifecycle {
             lifecycle.stop().await;
         }
@@ -151,7 +153,7 @@ impl Supervisor {
     pub(super) async fn start_again(&self, broker: config::Broker) -> Result<(), Error> {
         let identity = broker.identity.clone();
         let lifecycle = {
-            let mut table = self.table();
+            let mut table = self.table.lock();
             if table.is_stopping {
                 return Err(Error::Stopping);
             }
@@ -179,14 +181,14 @@ impl Supervisor {
         if let Some(policy) = guard.as_ref().and_then(|guard| guard.broker_policy()) {
             policy.quotas().set_limits(&config.access.quotas);
         }
-        if let Some(entry) = self.table().brokers.get_mut(&config.identity) {
+        if let Some(entry) = self.table.lock().brokers.get_mut(&config.identity) {
             entry.config = config;
         }
     }
 
     /// Returns whether the container's shutdown has begun.
     pub(super) fn is_stopping(&self) -> bool {
-        self.table().is_stopping
+        self.table.lock().is_stopping
     }
 
     /// Stops a broker gracefully and returns when all its resources are released.
@@ -208,7 +210,7 @@ impl Supervisor {
 
     async fn stop_and_remove(&self, identity: &BrokerIdentity) -> Result<(), Error> {
         let lifecycle =
-            self.table().brokers.get(identity).map(|entry| entry.lifecycle.clone()).ok_or(Error::NotExist)?;
+            self.table.lock().brokers.get(identity).map(|entry| entry.lifecycle.clone()).ok_or(Error::NotExist)?;
         lifecycle.stop().await;
         self.remove_entry(identity, &lifecycle);
         Ok(())
@@ -216,7 +218,7 @@ impl Supervisor {
 
     /// Removes the entry of an ended lifecycle task, unless a new broker with the same identity has replaced it.
     fn remove_entry(&self, identity: &BrokerIdentity, lifecycle: &LifecycleHandle) {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         if table.brokers.get(identity).is_some_and(|entry| entry.lifecycle.is_same(lifecycle)) {
             table.brokers.remove(identity);
         }
@@ -229,7 +231,7 @@ impl Supervisor {
     /// like any crash.
     pub(super) async fn stop_all(&self) -> Vec<String> {
         let lifecycles: Vec<LifecycleHandle> = {
-            let mut table = self.table();
+            let mut table = self.table.lock();
             table.is_stopping = true;
             table.brokers.values().map(|entry| entry.lifecycle.clone()).collect()
         };
@@ -302,17 +304,17 @@ impl Supervisor {
             // `standing` is a DLedger member's role, term and leader.
             standing: entry.lifecycle.raft_status(),
         };
-        self.table().brokers.values().map(status).collect()
+        self.table.lock().brokers.values().map(status).collect()
     }
 
     /// Returns the configuration that a broker got when it was added, or from the last reload.
     pub(super) fn initial_config(&self, identity: &BrokerIdentity) -> Option<Arc<config::Broker>> {
-        self.table().brokers.get(identity).map(|entry| Arc::clone(&entry.config))
+        self.table.lock().brokers.get(identity).map(|entry| Arc::clone(&entry.config))
     }
 
     /// Returns the settings that a broker had last, including the changes at run time, even if it has failed.
     pub(super) fn last_config(&self, identity: &BrokerIdentity) -> Option<Arc<config::Broker>> {
-        self.table().brokers.get(identity).map(|entry| entry.lifecycle.last_config())
+        self.table.lock().brokers.get(identity).map(|entry| entry.lifecycle.last_config())
     }
 
     /// Adds a broker to `table` and spawns its lifecycle task. `other_store_roots` are the store directories of the
@@ -349,9 +351,5 @@ impl Supervisor {
         transport.set_reserved_server_connections(descriptors.server_connections);
         transport.set_lane_count((broker_count + NON_BROKER_SERVICES) * Lane::ALL.len());
         descriptors.store_files
-    }
-
-    fn table(&self) -> MutexGuard<'_, BrokerTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,8 +2,10 @@
 //! pulls), and releases it when their connections close.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::escape::Fixture;
 use crate::container::supervisor::status::State;
@@ -22,7 +24,7 @@ struct Notifications(Mutex<Vec<i32>>);
 
 impl Service for Notifications {
     fn request(&self, request: Request) {
-        self.0.lock().unwrap().push(request.command.code);
+        self.0.lock().push(request.command.code);
     }
 
     fn closed(&self, _connection: &Connection) {}
@@ -30,7 +32,7 @@ impl Service for Notifications {
 
 impl Notifications {
     fn count(&self) -> usize {
-        let notifications = self.0.lock().unwrap();
+        let notifications = self.0.lock();
         assert!(notifications.iter().all(|code| *code == request::NOTIFY_CONSUMER_IDS_CHANGED), "{notifications:?}");
         notifications.len()
     }

@@ -1,8 +1,9 @@
 //! Limit on the number of concurrent connections.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::AcceptError;
@@ -45,19 +46,19 @@ impl ConnectionLimit {
 
     /// Changes the limit. Existing connections keep their permits.
     pub fn set_limit(&self, limit: u64) {
-        self.state().limit = limit;
+        self.state.lock().limit = limit;
     }
 
     /// Returns the number of permits in use.
     #[must_use]
     pub fn in_use(&self) -> u64 {
-        self.state().in_use
+        self.state.lock().in_use
     }
 
     /// Returns the current limit.
     #[must_use]
     pub fn limit(&self) -> u64 {
-        self.state().limit
+        self.state.lock().limit
     }
 
     /// Takes a permit if one is free.
@@ -69,7 +70,7 @@ impl ConnectionLimit {
     /// Like `try_acquire`, but allows up to `excess` permits beyond the limit.
     #[must_use]
     pub fn try_acquire_with_excess(self: &Arc<Self>, excess: u64) -> Option<Permit> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.in_use >= state.limit.saturating_add(excess) {
             return None;
         }
@@ -95,7 +96,7 @@ impl ConnectionLimit {
         if let Some(permit) = self.try_acquire() {
             return Ok(permit);
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let (limit, is_first_refusal) = (state.limit, state.refusal_streak.record(self.clock.monotonic()));
         drop(state);
         if let WhenFull::Close(why) = self.when_full
@@ -119,10 +120,6 @@ impl ConnectionLimit {
             self.permit_released.notified().await;
         }
     }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// One connection's slot in a `ConnectionLimit`, released on drop.
@@ -139,7 +136,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.0.state().in_use -= 1;
+        self.0.state.lock().in_use -= 1;
         // `notify_one` stores the notification, so a task that is just about to wait does not miss it.
         self.0.permit_released.notify_one();
     }

@@ -2,11 +2,12 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, AwsCredentialProvider};
 use object_store::{CredentialProvider, StaticCredentialProvider};
+use parking_lot::Mutex;
 
 use super::failure::Failure;
 use super::options::{AccessKey, BucketCredentials, InstanceCredentials};
@@ -60,7 +61,7 @@ impl CredentialProvider for KeyFile {
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
         let current = read_key(&self.path);
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let was_unusable = std::mem::replace(&mut state.is_unusable, current.is_err());
         match current {
             Ok(key) => state.key = key,

@@ -13,8 +13,8 @@ mod retry;
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use base64::Engine;
@@ -24,6 +24,7 @@ use crossbeam_channel::{Receiver, Sender, bounded, select};
 use object_store::aws::AmazonS3Builder;
 use object_store::client::HttpConnector;
 use object_store::{Certificate, ClientOptions, RetryConfig};
+use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::runtime::{Builder, Handle, Runtime};
 
@@ -190,7 +191,7 @@ impl Objects {
         T: Send + 'static,
         F: Future<Output = Result<T, Failure>> + Send + 'static,
     {
-        if self.keep_running.lock().unwrap_or_else(PoisonError::into_inner).is_none() {
+        if self.keep_running.lock().is_none() {
             return Err(Failure::Cancelled);
         }
         let deadline = crossbeam_channel::after(limit);
@@ -341,7 +342,7 @@ impl ObjectStore for Objects {
     }
 
     fn cancel(&self) {
-        self.keep_running.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.keep_running.lock().take();
     }
 }
 

@@ -20,7 +20,9 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 use super::Job;
 use crate::env::{DeviceId, Disk, Volume};
@@ -45,7 +47,7 @@ impl Devices {
     /// everything that is written after this call.
     pub(super) fn open(&self, disk: &dyn Disk, path: &Path) -> io::Result<Arc<Device>> {
         let id = disk.device(path)?;
-        let mut by_id = self.by_id.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_id = self.by_id.lock();
         if let Some(device) = by_id.get(&id).and_then(Weak::upgrade) {
             return Ok(device);
         }
@@ -99,7 +101,7 @@ impl SyncQueue {
 impl Device {
     /// Queues an fsync request and returns a pool job that serves it, unless another job has done so first.
     pub fn queue_sync(self: &Arc<Device>, callback: SyncCallback) -> Job {
-        let mut queue = self.lock_queue();
+        let mut queue = self.queue.lock();
         queue.last_id += 1;
         let id = queue.last_id;
         queue.waiting.insert(id, callback);
@@ -109,7 +111,7 @@ impl Device {
 
     /// Serves request `id`, together with the other waiting requests if one `syncfs` can cover them all.
     fn run_sync(&self, id: u64) {
-        let callbacks = self.lock_queue().take(id);
+        let callbacks = self.queue.lock().take(id);
         self.sync_count.fetch_add(u64::from(!callbacks.is_empty()), Ordering::Relaxed);
         let mut is_durable = false;
         if callbacks.len() > 1 {
@@ -120,7 +122,7 @@ impl Device {
                     |error| tracing::warn!(%error, "syncfs failed; files on this device will be fsynced individually"),
                 )
                 .is_ok();
-            self.lock_queue().may_start_syncfs = is_durable;
+            self.queue.lock().may_start_syncfs = is_durable;
         }
         // A panic in one callback must not keep the other brokers' callbacks from running.
         let panics =
@@ -128,10 +130,6 @@ impl Device {
         if let Some(panic) = panics.collect::<Vec<_>>().pop() {
             resume_unwind(panic);
         }
-    }
-
-    fn lock_queue(&self) -> MutexGuard<'_, SyncQueue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -143,7 +141,7 @@ struct SyncTicket {
 
 impl Drop for SyncTicket {
     fn drop(&mut self) {
-        let callback = self.device.lock_queue().waiting.remove(&self.id);
+        let callback = self.device.queue.lock().waiting.remove(&self.id);
         drop(callback);
     }
 }
@@ -178,11 +176,11 @@ mod tests {
         let results: Arc<Mutex<Vec<(usize, bool)>>> = Arc::default();
         let job = |number: usize| {
             let results = Arc::clone(&results);
-            device.queue_sync(Box::new(move |is_durable| results.lock().unwrap().push((number, is_durable))))
+            device.queue_sync(Box::new(move |is_durable| results.lock().push((number, is_durable))))
         };
         let jobs: Vec<Job> = (0..syncs).map(job).collect();
         jobs.into_iter().for_each(|job| job());
-        assert_eq!(*results.lock().unwrap(), expected, "{syncs} syncs");
+        assert_eq!(*results.lock(), expected, "{syncs} syncs");
     }
 
     #[test]
@@ -209,7 +207,7 @@ mod tests {
     fn dropped_job_leaves_the_queue_and_a_panic_affects_only_its_job() {
         let (_, device) = device_with_counting_volume();
         drop(device.queue_sync(Box::new(|_| panic!("a dropped job must not run"))));
-        assert!(device.lock_queue().waiting.is_empty());
+        assert!(device.queue.lock().waiting.is_empty());
         let (sender, results) = crossbeam_channel::bounded(2);
         let panicking_job = device.queue_sync(Box::new(|_| panic!("deliberate test panic")));
         let others = [1, 2].map(|number| {

@@ -18,12 +18,13 @@ mod scheduler;
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Instant;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use parking_lot::Mutex;
 
 use device::Devices;
 use scheduler::{FairScheduler, ShareId};
@@ -58,10 +59,6 @@ struct Queue {
 }
 
 impl Queue {
-    fn scheduler(&self) -> MutexGuard<'_, FairScheduler<QueuedJob>> {
-        self.scheduler.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Runs a job on the calling thread and charges its share for the time.
     fn run(&self, (share, length, work): (ShareId, JobLength, QueuedJob)) {
         let started_at = now();
@@ -75,7 +72,7 @@ impl Queue {
             tracing::error!("a job of the i/o pool panicked");
         }
         let nanos = u64::try_from(started_at.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        self.scheduler().finish_job(share, length, nanos);
+        self.scheduler.lock().finish_job(share, length, nanos);
         drop(work.permit);
     }
 }
@@ -139,7 +136,7 @@ struct ShareRegistration {
 
 impl Drop for ShareRegistration {
     fn drop(&mut self) {
-        self.queue.scheduler().close_share(self.id);
+        self.queue.scheduler.lock().close_share(self.id);
     }
 }
 
@@ -164,7 +161,7 @@ impl IoPool {
     /// Creates a share with the given weight that may have at most `limit` jobs queued or running.
     #[must_use]
     pub fn create_share(&self, weight: usize, limit: usize) -> PoolShare {
-        let id = self.queue.scheduler().add_share(weight);
+        let id = self.queue.scheduler.lock().add_share(weight);
         let limit = AtomicUsize::new(limit.max(1));
         PoolShare {
             registration: Arc::new(ShareRegistration { queue: Arc::clone(&self.queue), id, limit }),
@@ -202,7 +199,7 @@ impl IoPool {
     /// Returns the number of jobs that wait for a thread.
     #[must_use]
     pub fn waiting_jobs(&self) -> usize {
-        self.queue.scheduler().waiting_jobs()
+        self.queue.scheduler.lock().waiting_jobs()
     }
 }
 
@@ -213,7 +210,7 @@ fn run_worker(queue: &std::sync::Weak<Queue>, wakeups: &Receiver<()>) {
         let Some(queue) = queue.upgrade() else { return };
         // Drain the queue. This also runs jobs that were skipped earlier because they were at a thread limit.
         loop {
-            let next = queue.scheduler().pop();
+            let next = queue.scheduler.lock().pop();
             let Some(next) = next else { break };
             queue.run(next);
         }
@@ -250,14 +247,14 @@ impl PoolShare {
 
     /// Changes the share's weight and job limit. Jobs that exceed a lower limit still run.
     pub fn resize(&self, weight: usize, limit: usize) {
-        self.registration.queue.scheduler().set_weight(self.registration.id, weight);
+        self.registration.queue.scheduler.lock().set_weight(self.registration.id, weight);
         self.registration.limit.store(limit.max(1), Ordering::Relaxed);
     }
 
     fn enqueue(&self, length: JobLength, work: QueuedJob) -> Result<(), RejectedJob> {
         let queue = &self.registration.queue;
         {
-            let mut scheduler = queue.scheduler();
+            let mut scheduler = queue.scheduler.lock();
             if scheduler.waiting_jobs() >= queue.limit {
                 let full = PoolFull { in_flight: self.in_flight(), limit: self.limit() };
                 return Err(RejectedJob { full, job: work.job });
@@ -299,7 +296,7 @@ impl PoolShare {
     /// Tells the scheduler which device the share's jobs use. The scheduler limits the threads per device, so that a
     /// hung device cannot block all threads.
     pub fn set_device(&self, device: &Device) {
-        self.registration.queue.scheduler().set_device(self.registration.id, device.id);
+        self.registration.queue.scheduler.lock().set_device(self.registration.id, device.id);
     }
 
     /// Returns the number of this share's jobs that are queued or running.

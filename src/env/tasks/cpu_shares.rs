@@ -7,7 +7,9 @@
 //! with waiting tasks, its own tasks are deferred to the end of the run queue.
 
 use std::sync::atomic::{AtomicIsize, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::RwLock;
 
 use super::saturation::Saturation;
 
@@ -61,7 +63,7 @@ impl CpuShares {
         });
         share.set_weight(weight);
         self.count.fetch_add(1, Relaxed);
-        let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.all.write();
         all.retain(|share| share.strong_count() > 0);
         all.push(Arc::downgrade(&share));
         share
@@ -70,7 +72,7 @@ impl CpuShares {
     /// Returns whether the tasks of any share belong on the second runtime, or false while a share is being added.
     /// The caller rescues starved threads, so it must not wait for a lock that one of them may hold.
     pub(super) fn has_saturated(&self) -> bool {
-        let Ok(all) = self.all.try_read() else { return false };
+        let Some(all) = self.all.try_read() else { return false };
         all.iter().filter_map(Weak::upgrade).any(|share| share.is_saturated())
     }
 
@@ -79,7 +81,7 @@ impl CpuShares {
         if self.waiting_shares.load(Relaxed) <= isize::from(share.has_waiting()) {
             return None;
         }
-        let all = self.all.read().unwrap_or_else(PoisonError::into_inner);
+        let all = self.all.read();
         let others = all.iter().filter_map(Weak::upgrade).filter(|other| !std::ptr::eq(&raw const **other, share));
         others.filter(|other| other.has_waiting()).map(|other| other.virtual_time.load(Relaxed)).min()
     }

@@ -14,8 +14,9 @@
 //! last. The tests in this file fail if a tokio upgrade changes that behaviour.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::fair_task::{is_lifo_slot_occupied, mark_lifo_slot_empty, monotonic_nanos, wake_out_of_budget_tasks};
 
@@ -45,7 +46,7 @@ impl DiskWatchdog {
     /// in this thread's LIFO slot.
     pub(super) fn run<T>(&self, always_wake_worker: bool, work: impl FnOnce() -> T) -> T {
         let started_at = monotonic_nanos();
-        self.start_times().push(started_at);
+        self.start_times.lock().push(started_at);
         let _guard = InFlightGuard { watchdog: self, started_at };
         if self.needs_block_in_place.load(Ordering::Relaxed) {
             return tokio::task::block_in_place(work);
@@ -99,11 +100,7 @@ impl DiskWatchdog {
 
     fn is_any_operation_hung(&self) -> bool {
         let now = monotonic_nanos();
-        self.start_times().iter().any(|started_at| now.saturating_sub(*started_at) > HANG_THRESHOLD_NANOS)
-    }
-
-    fn start_times(&self) -> MutexGuard<'_, Vec<u64>> {
-        self.start_times.lock().unwrap_or_else(PoisonError::into_inner)
+        self.start_times.lock().iter().any(|started_at| now.saturating_sub(*started_at) > HANG_THRESHOLD_NANOS)
     }
 }
 
@@ -124,7 +121,7 @@ struct InFlightGuard<'a> {
 
 impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
-        let mut start_times = self.watchdog.start_times();
+        let mut start_times = self.watchdog.start_times.lock();
         // Entries with the same start time are interchangeable.
         if let Some(index) = start_times.iter().position(|started_at| *started_at == self.started_at) {
             start_times.swap_remove(index);
@@ -170,7 +167,7 @@ mod tests {
         release.wait();
         tasks.cancel();
         tasks.ended().await;
-        assert!(tasks.disk_watchdog.start_times().is_empty());
+        assert!(tasks.disk_watchdog.start_times.lock().is_empty());
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 3)]

@@ -10,9 +10,10 @@
 #![expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustix::process::{Pid, getpriority_process, setpriority_process};
 use thread_priority::{
     NormalThreadSchedulePolicy as Policy, ThreadId, ThreadPriority, ThreadPriorityOsValue, ThreadSchedulePolicy,
@@ -46,12 +47,12 @@ impl WatchedThreads {
     pub(super) fn join(&self) {
         let handle = thread_priority::thread_native_id() as usize;
         let kernel_id = rustix::thread::gettid();
-        self.lock().push(WatchedThread { handle, kernel_id, priority: None, last_sample: None });
+        self.0.lock().push(WatchedThread { handle, kernel_id, priority: None, last_sample: None });
     }
 
     pub(super) fn leave(&self) {
         let kernel_id = rustix::thread::gettid();
-        self.lock().retain(|thread| thread.kernel_id != kernel_id);
+        self.0.lock().retain(|thread| thread.kernel_id != kernel_id);
     }
 
     /// Starts the watcher, which ends when `self` has been dropped.
@@ -76,7 +77,7 @@ impl WatchedThreads {
     /// Returns what the threads did since the previous call.
     fn sample(&self) -> io::Result<Interval> {
         let mut interval = Interval::default();
-        for thread in self.lock().iter_mut() {
+        for thread in self.0.lock().iter_mut() {
             let times = read_times(thread.kernel_id)?;
             if let Some(before) = thread.last_sample.replace(times) {
                 interval.add_thread(before, times);
@@ -86,14 +87,10 @@ impl WatchedThreads {
     }
 
     fn apply(&self, priority: Priority) {
-        for thread in self.lock().iter_mut().filter(|thread| thread.priority != Some(priority)) {
+        for thread in self.0.lock().iter_mut().filter(|thread| thread.priority != Some(priority)) {
             // After a failure, the next check tries again.
             thread.priority = set_priority(thread.handle as ThreadId, priority).ok().map(|()| priority);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<WatchedThread>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

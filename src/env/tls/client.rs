@@ -1,15 +1,16 @@
 //! The connecting side of TLS.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::{fmt, io};
 
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
 use tokio_rustls::TlsConnector;
 
-use super::files::{TlsFileContents, lock_mutex};
+use super::files::TlsFileContents;
 use super::verifier::Verifier;
 use super::{TlsClientOptions, TlsError, TlsFiles, pem};
 use crate::env::{Disk, Stream, SystemDisk};
@@ -39,9 +40,7 @@ impl TlsClient {
         let config = Arc::new(Mutex::new(None));
         let rebuild_config = {
             let (options, config) = (options.clone(), Arc::clone(&config));
-            move |contents: &TlsFileContents| {
-                build_config(&options, contents).map(|built| *lock_mutex(&config) = Some(built))
-            }
+            move |contents: &TlsFileContents| build_config(&options, contents).map(|built| *config.lock() = Some(built))
         };
         let files =
             TlsFiles::load((options.identity.as_ref(), options.trusted.as_ref()), disk, Box::new(rebuild_config))?;
@@ -56,7 +55,7 @@ impl TlsClient {
     pub(crate) async fn connect(&self, address: &str, stream: Stream) -> io::Result<Stream> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).unwrap_or_else(|_| stream.remote().ip().into());
-        let config = lock_mutex(&self.config).clone().ok_or_else(|| io::Error::other("TLS is not configured"))?;
+        let config = self.config.lock().clone().ok_or_else(|| io::Error::other("TLS is not configured"))?;
         match Box::pin(TlsConnector::from(config).connect(name, stream)).await {
             Ok(session) => Ok(Stream::encrypted(session.into())),
             Err(error) => Err(io::Error::new(error.kind(), format!("the TLS handshake failed: {error}"))),

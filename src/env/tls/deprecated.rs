@@ -2,9 +2,10 @@
 #![expect(deprecated, reason = "these types refer to each other")]
 
 use std::io;
-use std::sync::Mutex;
 
-use super::files::{TlsFileContents, lock_mutex};
+use parking_lot::Mutex;
+
+use super::files::TlsFileContents;
 use super::{HandshakeLimiter, TlsError, TlsIdentity, TlsMode, TlsServer, TlsServerOptions};
 use crate::env::{Stream, SystemDisk};
 
@@ -36,8 +37,7 @@ impl Certificate {
         let contents = [(identity.certificate.clone(), chain.to_vec()), (identity.key.clone(), key.to_vec())];
         let options = TlsServerOptions { identity: Some(identity), offers_http2: true, ..TlsServerOptions::default() };
         let certificate = Certificate::self_signed()?;
-        *lock_mutex(&certificate.0.config) =
-            Some(super::server::build_config(&options, &TlsFileContents(contents.into()))?);
+        *certificate.0.config.lock() = Some(super::server::build_config(&options, &TlsFileContents(contents.into()))?);
         Ok(certificate)
     }
 }
@@ -59,7 +59,7 @@ impl Tls {
 
     /// Replaces the certificate for new connections.
     pub fn replace(&self, certificate: Certificate) {
-        *lock_mutex(&self.certificate) = certificate;
+        *self.certificate.lock() = certificate;
     }
 
     /// See [`TlsServer::negotiate`].
@@ -72,6 +72,6 @@ impl Tls {
     }
 
     pub(crate) fn mode_and_server(&self) -> (TlsMode, TlsServer) {
-        (self.mode, lock_mutex(&self.certificate).0.clone())
+        (self.mode, self.certificate.lock().0.clone())
     }
 }

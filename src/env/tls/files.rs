@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::{TlsError, TlsIdentity, pem};
 use crate::env::{Disk, Env, TaskKind};
@@ -100,7 +102,7 @@ impl TlsFiles {
     /// Returns each certificate file in use, with the earliest expiry time of its certificates in Unix seconds.
     #[must_use]
     pub fn expiry_times(&self) -> Vec<(PathBuf, i64)> {
-        lock_mutex(&self.expiry_times).clone()
+        self.expiry_times.lock().clone()
     }
 
     /// Returns whether the files have changed but cannot be used, so that their earlier contents are still in use.
@@ -138,14 +140,14 @@ impl TlsFiles {
     /// this check saw a new change, which is not loaded yet.
     fn reload_if_settled(&self, disk: &dyn Disk) -> bool {
         let current = TlsFileContents::read(&self.paths, disk);
-        if !lock_mutex(&self.change_detector).observe(&current) {
-            return !lock_mutex(&self.change_detector).is_load_attempted;
+        if !self.change_detector.lock().observe(&current) {
+            return !self.change_detector.lock().is_load_attempted;
         }
         let loaded = current.and_then(|contents| (self.apply)(&contents).map(|()| contents));
         self.has_reload_failed.store(loaded.is_err(), Ordering::Relaxed);
         match loaded {
             Ok(contents) => {
-                *lock_mutex(&self.expiry_times) = contents.expiry_times();
+                *self.expiry_times.lock() = contents.expiry_times();
                 tracing::info!(files = ?self.paths, "reloaded the TLS files; new connections use them");
             }
             Err(error) => tracing::warn!(%error, "cannot reload the TLS files; the previous ones stay in use"),
@@ -158,11 +160,6 @@ impl fmt::Debug for TlsFiles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("TlsFiles").field(&self.paths).finish()
     }
-}
-
-/// Locks `mutex`, ignoring poisoning.
-pub(super) fn lock_mutex<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

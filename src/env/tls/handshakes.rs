@@ -7,13 +7,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::files::lock_mutex;
 use crate::env::{Clock, SystemClock};
 
 /// Maximum number of TLS handshakes in progress on the ports that share the limits.
@@ -85,7 +85,7 @@ struct PendingGuard<'a>(&'a HandshakeLimiter, IpAddr, u64);
 
 impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
-        lock_mutex(&self.0.pending).remove(self.1, self.2);
+        self.0.pending.lock().remove(self.1, self.2);
     }
 }
 
@@ -120,7 +120,7 @@ impl HandshakeLimiter {
     /// # Errors
     /// Returns the handshake's error, or [`io::ErrorKind::TimedOut`] if it is too slow or is evicted.
     pub async fn run<T>(&self, source: IpAddr, handshake: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-        let (id, evicted) = lock_mutex(&self.pending).insert(source);
+        let (id, evicted) = self.pending.lock().insert(source);
         let _guard = PendingGuard(self, source, id);
         let [completed, failed, timeouts, evictions] = &self.outcomes;
         let timed_out = |reason| Err(io::Error::new(io::ErrorKind::TimedOut, reason));
@@ -170,6 +170,6 @@ mod tests {
         let stalled = handshakes.run([10, 0, 0, 1].into(), std::future::pending::<io::Result<()>>()).await;
         assert_eq!(stalled.unwrap_err().kind(), io::ErrorKind::TimedOut);
         assert_eq!(handshakes.outcomes()[2], ("timeout", 1));
-        assert!(lock_mutex(&handshakes.pending).by_source.is_empty());
+        assert!(handshakes.pending.lock().by_source.is_empty());
     }
 }

@@ -1,8 +1,9 @@
 //! The accepting side of TLS.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::{fmt, io};
 
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::PrivateKeyDer;
@@ -10,7 +11,7 @@ use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::LazyConfigAcceptor;
 
-use super::files::{TlsFileContents, lock_mutex};
+use super::files::TlsFileContents;
 use super::verifier::Verifier;
 use super::{ClientAuth, HandshakeLimiter, TLS_FIRST_BYTE, TlsError, TlsFiles, TlsMode, TlsServerOptions, pem};
 use crate::env::{Disk, Stream};
@@ -45,7 +46,7 @@ impl TlsServer {
             move |contents: &TlsFileContents| {
                 if options.identity.is_some() || options.trusted.is_some() || options.algorithms != Default::default() {
                     let built = build_config(&options, contents)?;
-                    *lock_mutex(&config) = Some(built);
+                    *config.lock() = Some(built);
                 }
                 Ok(())
             }
@@ -104,7 +105,7 @@ impl TlsServer {
 
     /// Returns the current configuration, building it on first use.
     fn config(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        let mut config = lock_mutex(&self.config);
+        let mut config = self.config.lock();
         match &*config {
             Some(config) => Ok(Arc::clone(config)),
             None => Ok(Arc::clone(config.insert(build_config(&self.options, &TlsFileContents::default())?))),

@@ -3,8 +3,10 @@
 //! A record that repeats a recent one is only counted. The counts are written periodically as summary lines.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::auth::audit::{AuditDeduplicator, AuditRecord};
 use crate::env::{Clock, Env, Output, RotatedFile, TaskKind};
@@ -51,7 +53,7 @@ impl AuditLog {
 
     /// Writes a record, or counts it if it repeats a recent one.
     pub fn record(&self, record: AuditRecord) {
-        let line = self.lock_deduplicator().record(self.0.clock.now_millis(), record);
+        let line = self.0.deduplicator.lock().record(self.0.clock.now_millis(), record);
         if let Some(line) = line {
             self.write(&line);
         }
@@ -71,7 +73,7 @@ impl AuditLog {
     }
 
     fn write_summaries(&self) {
-        let lines = self.lock_deduplicator().take_summaries(self.0.clock.now_millis());
+        let lines = self.0.deduplicator.lock().take_summaries(self.0.clock.now_millis());
         lines.iter().for_each(|line| self.write(line));
     }
 
@@ -80,9 +82,5 @@ impl AuditLog {
             Some(file) => file.write(line.as_bytes()),
             None => tracing::info!(target: "mqcontainer::audit", "{}", line.trim_end()),
         }
-    }
-
-    fn lock_deduplicator(&self) -> MutexGuard<'_, AuditDeduplicator> {
-        self.0.deduplicator.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

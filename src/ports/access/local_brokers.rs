@@ -1,9 +1,10 @@
 //! The registry of this container's running brokers. The container's Proxy uses it to authenticate and authorize a
 //! client against the users of the broker that the client wants to reach.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::BrokerPolicy;
@@ -23,12 +24,8 @@ pub struct LocalBroker {
 }
 
 impl LocalBroker {
-    fn lock_changed_address(&self) -> MutexGuard<'_, Option<String>> {
-        self.changed_address.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn has_address(&self, address: &str) -> bool {
-        self.address == address || self.lock_changed_address().as_deref() == Some(address)
+        self.address == address || self.changed_address.lock().as_deref() == Some(address)
     }
 
     /// Returns the broker's access rules and quotas if the broker requires credentials.
@@ -115,7 +112,7 @@ impl LocalBrokers {
 impl LocalBrokerRegistration {
     /// Records the address that the broker registers with the NameServers from now on.
     pub fn set_address(&self, address: String) {
-        *self.broker.lock_changed_address() = Some(address);
+        *self.broker.changed_address.lock() = Some(address);
     }
 }
 

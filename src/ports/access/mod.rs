@@ -19,8 +19,10 @@
 //!   polls that began earlier, and requests that the broker sends to the client.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::auth::SharedAccessTable;
 use crate::config::{self, LogFile, PortAccess, Security};
@@ -68,12 +70,8 @@ pub struct Access {
 struct GuardRegistry(Arc<Mutex<Vec<Arc<Guard>>>>);
 
 impl GuardRegistry {
-    fn lock(&self) -> MutexGuard<'_, Vec<Arc<Guard>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn snapshot(&self) -> Vec<Arc<Guard>> {
-        self.lock().clone()
+        self.0.lock().clone()
     }
 }
 
@@ -96,7 +94,7 @@ impl RegisteredGuard {
 impl Drop for RegisteredGuard {
     fn drop(&mut self) {
         self.tasks.cancel();
-        self.registry.lock().retain(|guard| !Arc::ptr_eq(guard, &self.guard));
+        self.registry.0.lock().retain(|guard| !Arc::ptr_eq(guard, &self.guard));
     }
 }
 
@@ -150,7 +148,7 @@ impl Access {
     #[must_use]
     pub fn broker_guard(&self, identity: &BrokerIdentity) -> Option<Arc<Guard>> {
         let is_match = |guard: &&Arc<Guard>| guard.broker_policy().is_some_and(|broker| broker.identity() == identity);
-        self.guards.lock().iter().rfind(is_match).cloned()
+        self.guards.0.lock().iter().rfind(is_match).cloned()
     }
 
     /// Creates the guard of the NameServer, the Controller or the container's admin ports, if the port requires
@@ -217,7 +215,7 @@ impl Access {
     ) -> LocalBrokerRegistration {
         let policy = guard.guard.broker_policy().filter(|_| config.access.is_enabled()).cloned();
         let (name, address) = (config.identity.name.to_string(), config.client_endpoint());
-        let changed_address = std::sync::Mutex::default();
+        let changed_address = Mutex::default();
         self.local_brokers.register(LocalBroker { name, address, changed_address, users: users.clone(), policy })
     }
 
@@ -230,7 +228,7 @@ impl Access {
 
     fn register(&self, guard: Guard, tasks: &Tasks) -> RegisteredGuard {
         let guard = Arc::new(guard);
-        self.guards.lock().push(Arc::clone(&guard));
+        self.guards.0.lock().push(Arc::clone(&guard));
         RegisteredGuard { guard, registry: self.guards.clone(), tasks: tasks.child() }
     }
 }

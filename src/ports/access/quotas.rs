@@ -10,9 +10,11 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::auth::quota::{Amount, Direction, DirectionLimits, QuotaBuckets, QuotaExceeded, QuotaLimits, Scope, Usage};
 use crate::env::Clock;
@@ -54,7 +56,7 @@ impl DirectionQuotas {
     }
 
     fn replace(&self, direction: Direction, limits: &DirectionLimits) {
-        *locked(&self.buckets) = QuotaBuckets::new(direction, limits);
+        *self.buckets.lock() = QuotaBuckets::new(direction, limits);
         self.is_limited.store(!limits.is_unlimited(), Ordering::Relaxed);
     }
 
@@ -111,7 +113,7 @@ impl Quotas {
 
     /// Changes the limits. A direction whose limits change begins with full buckets, and counts its usage from zero.
     pub fn set_limits(&self, new: &QuotaLimits) {
-        let mut limits = locked(&self.limits);
+        let mut limits = self.limits.lock();
         if limits.send != new.send {
             self.send.replace(Direction::Send, &new.send);
             self.send_back.replace(Direction::SendBack, &new.send);
@@ -204,7 +206,7 @@ impl Quotas {
         };
         // The key has only what selects the message and its copy's topic, so that no other field hides a repetition.
         let key = self.hasher.hash_one((destination, header.offset.0, &topic));
-        let is_repeated = locked(&self.recent_send_backs).contains(self.clock.monotonic(), key);
+        let is_repeated = self.recent_send_backs.lock().contains(self.clock.monotonic(), key);
         if is_repeated {
             self.check(Direction::SendBack, user, &topic)?;
         }
@@ -238,12 +240,8 @@ impl Quotas {
             Direction::Receive => &self.receive,
             Direction::SendBack => &self.send_back,
         };
-        quotas.is_limited().then(|| locked(&quotas.buckets))
+        quotas.is_limited().then(|| quotas.buckets.lock())
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The user and topic to which an admitted request is charged, once its response shows its size.
@@ -273,7 +271,7 @@ impl PendingCharge {
                 Amount { messages: count_records(&response.body), bytes: response.body.len() as u64 },
             ),
             ChargedRequest::SendBack { key } => {
-                locked(&self.quotas.recent_send_backs).insert(now, key);
+                self.quotas.recent_send_backs.lock().insert(now, key);
                 let bytes = SendBackResponse::decode(&response.ext).map_or(0, |header| header.stored_bytes);
                 (Direction::SendBack, Amount { messages: 1, bytes: bytes.unsigned_abs() })
             }

@@ -8,10 +8,11 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use hashbrown::HashMap;
+use parking_lot::{Mutex, RwLock};
 
 use super::AuditLog;
 use super::broker_policy::{BrokerPolicy, Rules};
@@ -66,24 +67,24 @@ impl Sessions {
 
     /// Returns the connection's session, creating it at the first request.
     pub(super) fn get(&self, connection: &Connection) -> Arc<Session> {
-        if let Some((_, session)) = self.open.read().unwrap_or_else(PoisonError::into_inner).get(&connection.id()) {
+        if let Some((_, session)) = self.open.read().get(&connection.id()) {
             return Arc::clone(session);
         }
         let (context, wrong_signatures) = (Arc::clone(&self.context), AtomicU32::new(0));
         let session = Arc::new(Session { context, wrong_signatures, grants: Mutex::default() });
         connection.set_push_filter(Arc::clone(&session) as Arc<dyn PushFilter>);
         let entry = (connection.clone(), Arc::clone(&session));
-        self.open.write().unwrap_or_else(PoisonError::into_inner).insert(connection.id(), entry);
+        self.open.write().insert(connection.id(), entry);
         session
     }
 
     pub(super) fn remove(&self, connection: &Connection) {
-        self.open.write().unwrap_or_else(PoisonError::into_inner).remove(&connection.id());
+        self.open.write().remove(&connection.id());
     }
 
     /// Closes every connection that relies on a right which the current rules do not grant.
     pub(super) async fn close_revoked(&self) {
-        let open: Vec<_> = self.open.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect();
+        let open: Vec<_> = self.open.read().values().cloned().collect();
         for (connection, session) in open {
             session.revalidate(&connection);
             let_others_run().await;
@@ -205,13 +206,13 @@ impl Session {
     /// Remembers what `rules` have just granted. Call [`Session::revalidate`] afterwards, because the rules may have
     /// changed meanwhile.
     pub(super) fn add_grant(&self, rules: &Rules, caller: &Caller, rights: &[Right<'_>]) {
-        self.grants().add(rules, caller, rights);
+        self.grants.lock().add(rules, caller, rights);
     }
 
     /// Returns whether the connection's grants hold under the current rules, and closes it if they do not.
     pub(super) fn revalidate(&self, connection: &Connection) -> bool {
         let Some(policy) = &self.context.broker_policy else { return true };
-        let mut grants = self.grants();
+        let mut grants = self.grants.lock();
         // Reading the rules under the lock ensures that they are no older than those of any grant.
         let rules = policy.rules();
         if grants.is_revoked || grants.valid_under.as_ref().is_some_and(|valid_under| valid_under.is_same(&rules)) {
@@ -238,10 +239,6 @@ impl Session {
     fn disconnection_record(&self, connection: &Connection) -> AuditRecord {
         AuditRecord::new(&self.context.owner, connection.remote().ip(), AuditVerdict::Disconnected)
     }
-
-    fn grants(&self) -> MutexGuard<'_, Grants> {
-        self.grants.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl PushFilter for Session {
@@ -259,7 +256,7 @@ impl PushFilter for Session {
         };
         let (rules, client_ip) = (policy.rules(), connection.remote().ip());
         let topic = command.ext.get("topic").unwrap_or_default();
-        self.grants().by_caller.iter().any(|(caller, _)| policy.may_publish(&rules, caller, topic, client_ip))
+        self.grants.lock().by_caller.iter().any(|(caller, _)| policy.may_publish(&rules, caller, topic, client_ip))
     }
 }
 

@@ -7,11 +7,12 @@
 //! An *account* is what one broker has stored for a user name: the password and the policies.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use hashbrown::HashMap;
+use parking_lot::Mutex;
 
 use super::decision::Users;
 use crate::auth::{AccessTable, OldPassword};
@@ -22,9 +23,9 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::access::{AclRequest, UserLookup, UserRequest};
 use crate::protocol::ids::Millis;
 use crate::protocol::json;
+use crate::proxy::Error;
 use crate::proxy::brokers::{SHORT_TIMEOUT, command};
 use crate::proxy::routes::Master;
-use crate::proxy::{Error, locked};
 use crate::remoting::Client;
 
 /// The pause between two refreshes of all known names.
@@ -98,21 +99,21 @@ impl RemoteUser {
 
     /// Returns the cached account at `broker` as a user table, or `None` if it is missing or has expired.
     pub fn cached_account(&self, broker: &str, now: Duration) -> Option<Users> {
-        locked(&self.accounts).get(broker)?.users(now)
+        self.accounts.lock().get(broker)?.users(now)
     }
 
     /// Returns each unexpired cached account as a user table.
     pub fn cached_accounts(&self, now: Duration) -> Vec<Users> {
-        locked(&self.accounts).values().filter_map(|account| account.users(now)).collect()
+        self.accounts.lock().values().filter_map(|account| account.users(now)).collect()
     }
 
     pub fn needs_lookup(&self, broker: &str, now: Duration) -> bool {
-        locked(&self.accounts).get(broker).is_none_or(|account| account.valid_until <= now)
+        self.accounts.lock().get(broker).is_none_or(|account| account.valid_until <= now)
     }
 
     /// Returns whether any broker has reported a user with this name.
     fn exists(&self) -> bool {
-        locked(&self.accounts).values().any(|account| account.table.as_ref().is_some_and(|table| !table.is_empty()))
+        self.accounts.lock().values().any(|account| account.table.as_ref().is_some_and(|table| !table.is_empty()))
     }
 }
 
@@ -214,19 +215,19 @@ impl RemoteUsers {
 
     /// Returns the entry of a known name, and records the use so that the name does not expire.
     pub fn find(&self, name: &str) -> Option<Arc<RemoteUser>> {
-        locked(&self.names).touch_known(name, self.clock.monotonic())
+        self.names.lock().touch_known(name, self.clock.monotonic())
     }
 
     /// Adds a known name without a lookup, after a broker in this process has authenticated the user.
     pub fn add(&self, name: &str) -> Result<Arc<RemoteUser>, Error> {
-        locked(&self.names).add_known(RemoteUser::new(name), self.clock.monotonic())
+        self.names.lock().add_known(RemoteUser::new(name), self.clock.monotonic())
     }
 
     /// Asks `masters` for the user `name`, after a request from `source` could not be authenticated under that name.
     pub async fn discover(&self, name: &str, source: IpAddr, masters: &[Master]) -> Result<Arc<RemoteUser>, Error> {
-        let user = locked(&self.names).find_or_add_candidate(name, source, self.clock.monotonic())?;
+        let user = self.names.lock().find_or_add_candidate(name, source, self.clock.monotonic())?;
         self.load(&user, masters).await;
-        if user.exists() { locked(&self.names).add_known(user, self.clock.monotonic()) } else { Ok(user) }
+        if user.exists() { self.names.lock().add_known(user, self.clock.monotonic()) } else { Ok(user) }
     }
 
     /// Fetches those accounts of `user` that are not cached.
@@ -241,7 +242,7 @@ impl RemoteUsers {
 
     /// Forgets the names that are no longer used, and returns the others.
     pub fn retain_used(&self) -> Vec<Arc<RemoteUser>> {
-        locked(&self.names).retain_used(self.clock.monotonic())
+        self.names.lock().retain_used(self.clock.monotonic())
     }
 
     /// Fetches the cached accounts again, and drops those of brokers that are not among `masters`. Returns whether an
@@ -249,7 +250,7 @@ impl RemoteUsers {
     pub async fn refresh(&self, users: &[Arc<RemoteUser>], masters: &[Master]) -> bool {
         let mut has_changed = false;
         for user in users {
-            let mut accounts = locked(&user.accounts);
+            let mut accounts = user.accounts.lock();
             let count_before = accounts.len();
             accounts.retain(|broker, _| masters.iter().any(|master| master.name == *broker));
             has_changed |= accounts.len() < count_before;
@@ -261,7 +262,7 @@ impl RemoteUsers {
     /// Fetches the accounts that are cached for one broker again. Returns whether an account has changed.
     async fn refresh_broker(&self, users: &[Arc<RemoteUser>], master: &Master) -> bool {
         let mut has_changed = false;
-        let users: Vec<_> = users.iter().filter(|user| locked(&user.accounts).contains_key(&master.name)).collect();
+        let users: Vec<_> = users.iter().filter(|user| user.accounts.lock().contains_key(&master.name)).collect();
         for batch in users.chunks(CONCURRENT_REFRESHES_MAX) {
             let outcomes = join_all(batch.iter().map(|user| self.update_account(user, master, SHORT_TIMEOUT))).await;
             has_changed |= outcomes.contains(&Some(true));
@@ -289,7 +290,7 @@ impl RemoteUsers {
         let valid_until = now + if table.is_some() { ACCOUNT_MAX_AGE } else { RETRY_DELAY };
         let successor = table.as_ref().and_then(|table| Successor::of(table, &user.name, &*self.clock));
         let account = Account { table: table.clone(), valid_until, successor };
-        let previous = locked(&user.accounts).insert(Arc::clone(&master.name), account);
+        let previous = user.accounts.lock().insert(Arc::clone(&master.name), account);
         is_available.then(|| previous.is_none_or(|previous| previous.table != table))
     }
 
@@ -338,7 +339,7 @@ impl RemoteUsers {
     }
 
     fn warn_rate_limited(&self, master: &Master, reason: &str, now: Duration) {
-        let mut next_warning_at = locked(&self.next_warning_at);
+        let mut next_warning_at = self.next_warning_at.lock();
         if *next_warning_at <= now {
             *next_warning_at = now + WARNING_INTERVAL;
             tracing::warn!(

@@ -12,16 +12,16 @@ use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::authority::HeaderRewriter;
 use super::metadata::{CallMetadata, PendingMetadata};
 use crate::env::Stream;
-use crate::proxy::locked;
 
 /// The size of one read. Buffered output that reaches this size is written without waiting for more.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -70,15 +70,15 @@ impl BufferedSocket {
 
     /// Removes and returns the header values that the filter has extracted for a new HTTP/2 stream.
     pub(super) fn take_metadata(&self, stream: h2::StreamId) -> CallMetadata {
-        locked(&self.0).pending_metadata.take(stream.as_u32())
+        self.0.lock().pending_metadata.take(stream.as_u32())
     }
 
     /// Runs `future` with flushes deferred during each poll, so that the output of a poll becomes a single write.
     pub(super) fn corked<F: Future + Unpin>(&self, mut future: F) -> impl Future<Output = io::Result<F::Output>> {
         poll_fn(move |context| {
-            locked(&self.0).is_corked = true;
+            self.0.lock().is_corked = true;
             let polled = Pin::new(&mut future).poll(context);
-            let mut state = locked(&self.0);
+            let mut state = self.0.lock();
             state.is_corked = false;
             // Do not resume an unfinished write here: `h2` may be waiting for the socket to become writable, and could
             // miss that wake-up. `h2` flushes by itself whenever the socket wakes the task.
@@ -112,7 +112,7 @@ impl SocketState {
 
 impl AsyncRead for BufferedSocket {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let state = &mut *locked(&self.0);
+        let state = &mut *self.0.lock();
         if !state.unread.is_empty() {
             let delivered = state.unread.len().min(buffer.remaining());
             buffer.put_slice(&state.unread.split_to(delivered));
@@ -132,7 +132,7 @@ impl AsyncRead for BufferedSocket {
 
 impl AsyncWrite for BufferedSocket {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let mut state = locked(&self.0);
+        let mut state = self.0.lock();
         if state.has_unfinished_write || state.unwritten.len() >= BUFFER_BYTES {
             ready!(state.poll_send(context))?;
         }
@@ -152,12 +152,12 @@ impl AsyncWrite for BufferedSocket {
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut state = locked(&self.0);
+        let mut state = self.0.lock();
         if state.is_corked && !state.has_unfinished_write { Poll::Ready(Ok(())) } else { state.poll_send(context) }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut state = locked(&self.0);
+        let mut state = self.0.lock();
         ready!(state.poll_send(context))?;
         Pin::new(&mut state.stream).poll_shutdown(context)
     }

@@ -14,10 +14,11 @@
 
 mod layout;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashSet;
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::access::Requester;
@@ -25,7 +26,7 @@ use super::api::Code;
 use super::brokers::{SHORT_TIMEOUT, command, ensure_success};
 use super::cache::Cache;
 use super::routes::{CACHE_MAX_AGE, Master, Route};
-use super::{Error, Shared, locked, metadata};
+use super::{Error, Shared, metadata};
 use crate::env::TaskKind;
 use crate::protocol::codes::{request, response};
 use crate::protocol::headers::namesrv::{KvRequest, KvResponse, PutKvRequest, QUEUE_LAYOUT_NAMESPACE};
@@ -97,7 +98,7 @@ pub(super) async fn watch_absent_brokers(shared: Arc<Shared>) {
 }
 
 async fn update_watched_layouts(shared: &Arc<Shared>) {
-    let topics: Vec<String> = locked(&shared.queue_layouts.watched).iter().cloned().collect();
+    let topics: Vec<String> = shared.queue_layouts.watched.lock().iter().cloned().collect();
     if topics.is_empty() {
         return;
     }
@@ -111,7 +112,7 @@ async fn update_watched_layouts(shared: &Arc<Shared>) {
                 // An error is ignored, because the next periodic update tries again.
                 let _update_result = cached_layout(shared, &topic, &route, Duration::ZERO, &brokers_to_remove).await;
             }
-            Err(error) if error.is_not_found() => _ = locked(&shared.queue_layouts.watched).remove(&topic),
+            Err(error) if error.is_not_found() => _ = shared.queue_layouts.watched.lock().remove(&topic),
             Err(_) => return,
         }
     }
@@ -218,7 +219,7 @@ async fn update_layout(
         }
     }
     log_changes(topic, &cached, &layout);
-    let mut watched = locked(watched);
+    let mut watched = watched.lock();
     if layout.absent_brokers().next().is_none() {
         watched.remove(topic);
     } else if watched.len() < WATCHED_TOPICS_MAX {

@@ -28,9 +28,11 @@ use std::collections::HashMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use super::{Shared, grpc, locked};
+use parking_lot::Mutex;
+
+use super::{Shared, grpc};
 use crate::env::AcceptedConnection;
 use crate::ports::{self, Admission, AdmissionLimits, OpenPort, PortTable};
 use crate::protocol::command::Command;
@@ -64,7 +66,7 @@ struct RemotingService {
 
 impl Service for RemotingService {
     fn request(&self, Request { command, reply, connection }: Request) {
-        let mut relays = locked(&self.relays);
+        let mut relays = self.relays.lock();
         let relay = relays.entry(connection.id());
         let relay = Arc::clone(relay.or_insert_with(|| Relay::new(&self.shared, &self.link_client, connection)));
         drop(relays);
@@ -72,7 +74,7 @@ impl Service for RemotingService {
     }
 
     fn closed(&self, connection: &Connection) {
-        let relay = locked(&self.relays).remove(&connection.id());
+        let relay = self.relays.lock().remove(&connection.id());
         if let Some(relay) = relay {
             relay.close();
         }

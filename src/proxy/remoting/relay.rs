@@ -7,11 +7,12 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::convert::identity;
 use std::hash::BuildHasher;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::destination::{self, Destination};
 use super::heartbeat::Heartbeat;
@@ -25,7 +26,7 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::client::HeartbeatResponse;
 use crate::protocol::{json, topic_name};
 use crate::proxy::access::Requester;
-use crate::proxy::{Error, Shared, locked};
+use crate::proxy::{Error, Shared};
 use crate::remoting::{Client, Connection, ReplySlot};
 
 /// The maximum number of links of one client. There is one link per broker name.
@@ -100,7 +101,7 @@ impl Relay {
         // requires no credentials, it leaves the access check to the broker.
         let may_wait = self.shared.access.requires_credentials()
             || matches!(command.code, request::HEART_BEAT | request::UNREGISTER_CLIENT);
-        match &mut *locked(&self.backlog) {
+        match &mut *self.backlog.lock() {
             Some(backlog) => return backlog.requests.push_back((command, reply)),
             no_backlog => *no_backlog = may_wait.then(Backlog::default),
         }
@@ -126,7 +127,7 @@ impl Relay {
 
     /// Returns the next waiting request. If there is none, ends the backlog and handles a deferred disconnection.
     fn next_from_backlog(&self) -> Option<(Command, ReplySlot)> {
-        let mut backlog = locked(&self.backlog);
+        let mut backlog = self.backlog.lock();
         let next = backlog.as_mut()?.requests.pop_front();
         let drained_backlog = backlog.take_if(|_| next.is_none());
         drop(backlog);
@@ -151,7 +152,7 @@ impl Relay {
             let heartbeat =
                 Heartbeat::decode(shared, command, frame_bytes, &requester, last_heartbeat.as_deref()).await?;
             if !last_heartbeat.is_some_and(|last| heartbeat.is_duplicate_of(&last)) {
-                let mut state = self.state();
+                let mut state = self.state.lock();
                 state.heartbeat = Some(Arc::new(heartbeat));
                 state.is_heartbeat_new = true;
             }
@@ -161,7 +162,7 @@ impl Relay {
             // Remove the unregistered groups from the stored heartbeat, because each new link replays it and would
             // register them again. If the memory budget has no room for the edited heartbeat, none is kept.
             let edited = last_heartbeat.without_groups(shared, command).await;
-            self.state().heartbeat = edited.map(Arc::new);
+            self.state.lock().heartbeat = edited.map(Arc::new);
         }
         Ok(requester)
     }
@@ -178,21 +179,21 @@ impl Relay {
     pub(super) fn close(&self) {
         // Defer closing until the backlog is empty. Its requests must use the existing links, because on new links they
         // could overtake earlier requests.
-        if let Some(backlog) = &mut *locked(&self.backlog) {
+        if let Some(backlog) = &mut *self.backlog.lock() {
             backlog.has_disconnected = true;
             return;
         }
-        *self.state() = State { is_closed: true, ..State::default() };
+        *self.state.lock() = State { is_closed: true, ..State::default() };
     }
 
     pub(super) fn heartbeat(&self) -> Option<Arc<Heartbeat>> {
-        self.state().heartbeat.clone()
+        self.state.lock().heartbeat.clone()
     }
 
     /// Removes the link to `broker` if `is_idle` returns true. The lock is held throughout, so no request can be queued
     /// between the check and the removal.
     pub(super) fn forget_link_if(&self, broker: &str, is_idle: impl FnOnce() -> bool) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if is_idle() {
             state.links.remove(broker);
         }
@@ -211,16 +212,12 @@ impl Relay {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        locked(&self.state)
-    }
-
     /// Queues the request on the link to `broker`, and starts that link if the client has none yet.
     fn forward(self: &Arc<Self>, broker: &str, forward_request: ForwardRequest) {
         let respond_busy = |forward_request: ForwardRequest, reason: String| {
             forward_request.reply.respond(error_response(response::SYSTEM_BUSY, reason))
         };
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.links.contains_key(broker) && state.links.len() < LINKS_MAX {
             let (link, queued_requests) = mailbox::bounded(QUEUED_MAX);
             self.spawn(Link::new(self, broker).run(queued_requests));
@@ -325,7 +322,7 @@ impl Relay {
     /// Returns the brokers of the topics that the client consumes in `group`. If the client is not a member, returns
     /// the brokers of the group's retry topic.
     async fn brokers_of_group(&self, group: &str) -> Vec<String> {
-        if let Some((brokers, expires_at)) = self.state().group_brokers.get(group)
+        if let Some((brokers, expires_at)) = self.state.lock().group_brokers.get(group)
             && self.shared.monotonic_now() < *expires_at
         {
             return brokers.clone();
@@ -340,7 +337,7 @@ impl Relay {
         }
         if subscribed_topics.is_some() && !brokers.is_empty() {
             let expires_at = self.shared.monotonic_now() + GROUP_BROKERS_MAX_AGE;
-            self.state().group_brokers.insert(group.to_owned(), (brokers.clone(), expires_at));
+            self.state.lock().group_brokers.insert(group.to_owned(), (brokers.clone(), expires_at));
         }
         brokers
     }
@@ -348,7 +345,7 @@ impl Relay {
     /// Selects the broker for a query by key. A client sends the same query once for each broker of the topic, without
     /// naming the broker. The Proxy therefore sends each repetition to the next broker.
     fn next_broker_for_query(&self, brokers: Vec<String>, query: &Command) -> Option<String> {
-        let queries = &mut self.state().queries;
+        let queries = &mut self.state.lock().queries;
         let key = queries.hasher().hash_one((query.ext.get("topic"), query.ext.get("key")));
         let queried_count = queries.remove(&key).unwrap_or(0);
         if queries.len() >= QUERIES_MAX {
@@ -377,7 +374,7 @@ impl Relay {
         let address = advertised_address(configured_address, self.client_connection.local());
         for broker in &mut route.broker_datas {
             broker.broker_addrs.values_mut().for_each(|broker_address| broker_address.clone_from(&address));
-            self.state().routed_brokers.insert(broker.broker_name.clone());
+            self.state.lock().routed_brokers.insert(broker.broker_name.clone());
         }
         Ok(Command { body: Bytes::from(json::to_java(&route)).into(), ..Command::default() })
     }
@@ -385,12 +382,12 @@ impl Relay {
     /// Forwards the stored heartbeat to the client's brokers, if it is new or the client has received routes since its
     /// last heartbeat.
     async fn broadcast_heartbeat(self: &Arc<Self>, requester: &Requester) -> Command {
-        let mut brokers = std::mem::take(&mut self.state().routed_brokers);
-        let is_new = std::mem::take(&mut self.state().is_heartbeat_new);
+        let mut brokers = std::mem::take(&mut self.state.lock().routed_brokers);
+        let is_new = std::mem::take(&mut self.state.lock().is_heartbeat_new);
         let Some(heartbeat) = self.heartbeat().filter(|_| is_new || !brokers.is_empty()) else {
             return Command::default();
         };
-        self.state().group_brokers.clear();
+        self.state.lock().group_brokers.clear();
         // Add the brokers of the client's groups, because it may have fetched its routes over another connection.
         for group in heartbeat.topics_by_group().keys() {
             brokers.extend(self.brokers_of_group(group).await);
@@ -400,7 +397,7 @@ impl Relay {
     }
 
     async fn unregister(self: &Arc<Self>, command: &Command, requester: &Requester) -> Command {
-        self.state().group_brokers.clear();
+        self.state.lock().group_brokers.clear();
         self.broadcast(HashSet::new(), command, requester).await
     }
 
@@ -412,7 +409,7 @@ impl Relay {
         command: &Command,
         requester: &Requester,
     ) -> Command {
-        brokers.extend(self.state().links.keys().cloned());
+        brokers.extend(self.state.lock().links.keys().cloned());
         let responses: Vec<_> =
             brokers.iter().map(|broker| self.call_broker(broker, command.clone(), requester)).collect();
         let all_responses = async {

@@ -83,7 +83,7 @@ impl Session {
         shared: &Shared,
         master: &Master,
     ) -> Result<Connection, Error> {
-        let existing = find_open_link(&mut self.state().broker_links, master);
+        let existing = find_open_link(&mut self.state.lock().broker_links, master);
         match existing {
             Some(connection) => Ok(connection),
             None => Box::pin(self.connect(shared, master)).await,
@@ -91,13 +91,13 @@ impl Session {
     }
 
     pub(in crate::proxy) fn profile(&self) -> ClientProfile {
-        self.state().profile.clone()
+        self.state.lock().profile.clone()
     }
 
     /// Applies the profile from the client's settings. A consumer's topics are replaced, while a producer keeps the
     /// topics that it has used without declaring them.
     pub(in crate::proxy) fn set_profile(&self, profile: ClientProfile) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if profile.group.is_some() {
             state.profile.topics.clear();
             state.filter_bytes = 0;
@@ -121,7 +121,7 @@ impl Session {
         is_lite: bool,
         subscription: &SubscriptionData,
     ) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let has_capacity = state.profile.topics.len() < TOPICS_MAX && state.filter_bytes < FILTER_BYTES_MAX;
         let profile = &mut state.profile;
         if has_capacity
@@ -138,7 +138,7 @@ impl Session {
     /// Records the group seen in a push consumer's heartbeat. This Proxy may have no other way to learn the group,
     /// because all of the consumer's other calls may go to other Proxies.
     pub(in crate::proxy) fn set_group_if_unknown(&self, group: &str, is_lite: bool) {
-        let profile = &mut self.state().profile;
+        let profile = &mut self.state.lock().profile;
         if profile.group.is_none() && profile.topics.is_empty() {
             (profile.group, profile.is_lite) = (Some(group.to_owned()), is_lite);
         }
@@ -146,7 +146,7 @@ impl Session {
 
     /// Starts sending the client's heartbeat to its brokers, if one is due.
     pub(in crate::proxy) fn heartbeat_if_due(self: &Arc<Self>, shared: &Arc<Shared>, now: Duration) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         // The session has an outbox (a queue of commands for the client) only while the client has a telemetry stream.
         // A producer without that stream is not registered: it cannot receive transaction check-backs, and brokers
         // would send them to it instead of to a producer that can.
@@ -181,7 +181,7 @@ impl Session {
         for master in &masters {
             has_failed |= !self.send_heartbeat(&shared, master, profile.clone()).await;
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.is_sending_heartbeat = false;
         if state.is_unregistered && state.outbox().is_none() {
             // The client was unregistered meanwhile, and these heartbeats may have registered it again over new links.
@@ -226,7 +226,7 @@ impl Session {
         };
         let connection = shared.brokers.open_link(master, self.remote, Arc::new(relay)).await?;
         let link = Link { address: Arc::clone(&master.address), connection: connection.clone() };
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(existing) = find_open_link(&mut state.broker_links, master) {
             return Ok(existing);
         }

@@ -22,7 +22,7 @@ use crate::proxy::access::Requester;
 use crate::proxy::api::Code;
 use crate::proxy::brokers::{SHORT_TIMEOUT, command, decode_body};
 use crate::proxy::receipts::VisibilityChange;
-use crate::proxy::{Error, Shared, locked, metadata};
+use crate::proxy::{Error, Shared, metadata};
 
 /// How often sessions are checked. A quarter of the lease time is used instead if that is shorter.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
@@ -53,7 +53,7 @@ pub(in crate::proxy) async fn run_maintenance(shared: Arc<Shared>) {
 
 /// Ends the session if its client is gone. Otherwise renews its leases and sends heartbeats to brokers when due.
 fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration) {
-    let (options, mut state) = (&shared.options, session.state());
+    let (options, mut state) = (&shared.options, session.state.lock());
     if state.open_streams > 0 {
         state.last_stream_seen = now;
     }
@@ -93,11 +93,11 @@ fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration)
 /// Checks whether another Proxy has registered the consumer, by asking the brokers whose messages the consumer
 /// holds. If no broker gives a definite response, the consumer counts as possibly alive.
 async fn check_liveness(shared: Arc<Shared>, session: Arc<Session>) {
-    let (group, brokers) = (session.profile().group.unwrap_or_default(), session.state().leases.brokers());
+    let (group, brokers) = (session.profile().group.unwrap_or_default(), session.state.lock().leases.brokers());
     let results =
         join_all(brokers.iter().map(|broker| is_registered(&shared, broker, &group, &session.broker_client_id))).await;
     let may_be_alive = results.contains(&Some(true)) || !results.contains(&Some(false));
-    if let Some(liveness) = &mut session.state().liveness_check {
+    if let Some(liveness) = &mut session.state.lock().liveness_check {
         liveness.on_check_result(may_be_alive, shared.monotonic_now());
     }
 }
@@ -127,7 +127,7 @@ async fn is_registered(shared: &Shared, broker: &str, group: &str, client: &str)
 pub(in crate::proxy) async fn drop_finished_leases(shared: &Arc<Shared>, session: &Arc<Session>) {
     let (options, now, leases_before) = (&shared.options, shared.monotonic_now(), session.lease_count());
     let leases_by_broker = {
-        let mut state = session.state();
+        let mut state = session.state.lock();
         if now < state.next_lease_check {
             return;
         }
@@ -145,7 +145,7 @@ pub(in crate::proxy) async fn drop_finished_leases(shared: &Arc<Shared>, session
     });
     let _timeout_result = tokio::time::timeout(LEASE_CHECK_TIMEOUT, join_all(renewals)).await;
     if session.lease_count() < leases_before {
-        session.state().next_lease_check = Duration::ZERO;
+        session.state.lock().next_lease_check = Duration::ZERO;
     }
 }
 
@@ -160,7 +160,7 @@ pub(in crate::proxy) async fn renew_before_shutdown(shared: &Arc<Shared>) {
         spawn_visibility_changes(
             shared,
             &session,
-            session.state().leases.begin_visibility_changes(&Lease::is_renewable),
+            session.state.lock().leases.begin_visibility_changes(&Lease::is_renewable),
             change,
         );
     }
@@ -168,7 +168,7 @@ pub(in crate::proxy) async fn renew_before_shutdown(shared: &Arc<Shared>) {
 
 /// Removes a client's session, and applies `change` to the messages that the client still holds.
 pub(in crate::proxy) fn end_session(shared: &Arc<Shared>, session: &Arc<Session>, change: VisibilityChange) {
-    let (mut table, mut state) = (locked(&shared.sessions.table), session.state());
+    let (mut table, mut state) = (shared.sessions.table.lock(), session.state.lock());
     if std::mem::replace(&mut state.has_ended, true) {
         return;
     }
@@ -217,17 +217,17 @@ async fn apply_visibility_changes(
 /// Applies a visibility change to one lease. If the receipt handle is invalid or access is denied, the lease is
 /// dropped. After any other failure, the lease keeps its old expiry time, and a renewal can be retried until then.
 async fn apply_visibility_change(shared: Arc<Shared>, session: Arc<Session>, lease: Lease, change: VisibilityChange) {
-    let is_held = || session.state().leases.contains(&lease);
+    let is_held = || session.state.lock().leases.contains(&lease);
     let (true, Ok(delivery)) = (is_held(), lease.delivery()) else { return };
     let expires_at = shared.monotonic_now() + Duration::from_millis(change.invisible_millis.unsigned_abs());
     match delivery.change_visibility(&shared, change).await {
-        Ok(receipt) => session.state().leases.finish_visibility_change(&lease, &receipt, Some(expires_at)),
+        Ok(receipt) => session.state.lock().leases.finish_visibility_change(&lease, &receipt, Some(expires_at)),
         Err(Error::Refused(Code::InvalidReceiptHandle | Code::Unauthorized, _)) if is_held() => {
             session.remove_lease(&delivery)
         }
         Err(error) => {
             tracing::debug!(client = %session.broker_client_id, %error, "cannot change the invisible time of a message");
-            session.state().leases.finish_visibility_change(&lease, &delivery.receipt, None);
+            session.state.lock().leases.finish_visibility_change(&lease, &delivery.receipt, None);
         }
     }
 }

@@ -29,15 +29,16 @@ mod relay;
 use std::borrow::Cow;
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use hashbrown::HashMap;
+use parking_lot::Mutex;
 
+use super::Error;
 use super::access::Requester;
 use super::budget::MemoryAccount;
 use super::receipts::Delivery;
-use super::{Error, locked};
 use outbox::TelemetryOutbox;
 
 pub(super) use links::ClientProfile;
@@ -119,9 +120,9 @@ impl Sessions {
         now: Duration,
     ) -> Result<Arc<Session>, Error> {
         let key = self.key(id, requester);
-        let mut table = locked(&self.table);
+        let mut table = self.table.lock();
         if let Some(session) = table.get(&*key) {
-            session.state().on_contact(now);
+            session.state.lock().on_contact(now);
             return Ok(Arc::clone(session));
         }
         if table.len() >= self.limit {
@@ -144,7 +145,7 @@ impl Sessions {
     }
 
     pub(super) fn find(&self, id: &str, requester: &Requester) -> Option<Arc<Session>> {
-        locked(&self.table).get(&*self.key(id, requester)).cloned()
+        self.table.lock().get(&*self.key(id, requester)).cloned()
     }
 
     /// Returns the key of a session: the client id, the user name and a hash of the secret, separated by line breaks.
@@ -159,7 +160,7 @@ impl Sessions {
     }
 
     pub(super) fn all(&self) -> Vec<Arc<Session>> {
-        locked(&self.table).values().cloned().collect()
+        self.table.lock().values().cloned().collect()
     }
 }
 
@@ -174,34 +175,30 @@ fn qualified_client_id(user: Option<&str>, id: &str) -> Arc<str> {
 }
 
 impl Session {
-    fn state(&self) -> MutexGuard<'_, State> {
-        locked(&self.state)
-    }
-
     pub(super) fn broker_client_id(&self) -> &str {
         &self.broker_client_id
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        self.state().has_ended
+        self.state.lock().has_ended
     }
 
     /// Increments the session's round-robin counter and returns it.
     pub(super) fn next_round_robin(&self) -> usize {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.round_robin = state.round_robin.wrapping_add(1);
         state.round_robin
     }
 
     pub(super) fn open_stream(&self) -> StreamGuard<'_> {
-        self.state().open_streams += 1;
+        self.state.lock().open_streams += 1;
         StreamGuard(self)
     }
 
     /// Creates the outbox of a new telemetry stream. Commands for the client go to this outbox from now on. `account`
     /// tracks the memory use of the stream's connection.
     pub(super) fn open_outbox(&self, account: &Arc<MemoryAccount>) -> Arc<TelemetryOutbox> {
-        let (outbox, mut state) = (Arc::new(TelemetryOutbox::new(account)), self.state());
+        let (outbox, mut state) = (Arc::new(TelemetryOutbox::new(account)), self.state.lock());
         state.telemetry_outboxes.retain(|outbox| outbox.strong_count() > 0);
         if !state.has_ended {
             state.telemetry_outboxes.push(Arc::downgrade(&outbox));
@@ -210,13 +207,13 @@ impl Session {
     }
 
     pub(super) fn has_telemetry_stream(&self) -> bool {
-        self.state().outbox().is_some()
+        self.state.lock().outbox().is_some()
     }
 
     /// Starts a lease, which tracks a delivered message until the client reports its outcome. `delivered_via` is the
     /// peer address of the connection that carries the message. Returns `false` if the session has ended.
     pub(super) fn add_lease(&self, delivery: &Delivery<'_>, delivered_via: SocketAddr, now: Duration) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.leases.add(delivery, delivered_via, now);
         !state.has_ended
     }
@@ -226,15 +223,15 @@ impl Session {
     /// aborted, because behind a load balancer the abort is how it learns that the client's connection to the balancer
     /// broke.
     pub(super) fn on_connection_lost(&self, peer: SocketAddr, last_call: Duration, now: Duration) {
-        self.state().leases.on_connection_lost(peer, last_call, now);
+        self.state.lock().leases.on_connection_lost(peer, last_call, now);
     }
 
     pub(super) fn remove_lease(&self, delivery: &Delivery<'_>) {
-        self.state().leases.remove(delivery);
+        self.state.lock().leases.remove(delivery);
     }
 
     pub(super) fn lease_count(&self) -> usize {
-        self.state().leases.len()
+        self.state.lock().leases.len()
     }
 }
 
@@ -259,13 +256,13 @@ impl StreamGuard<'_> {
     /// Ends this stream, and closes the session's links as soon as it has no other open stream, so that brokers hold no
     /// polls for a departed client.
     pub(super) fn close_and_unregister_when_idle(self) {
-        self.0.state().unregisters_when_idle = true;
+        self.0.state.lock().unregisters_when_idle = true;
     }
 }
 
 impl Drop for StreamGuard<'_> {
     fn drop(&mut self) {
-        let mut state = self.0.state();
+        let mut state = self.0.state.lock();
         state.open_streams -= 1;
         if state.open_streams == 0 && std::mem::take(&mut state.unregisters_when_idle) {
             state.unregister();

@@ -5,14 +5,14 @@
 //! its part of the Proxy's memory budget.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Session;
 use crate::proxy::budget::MemoryAccount;
-use crate::proxy::locked;
 
 /// The maximum number of commands queued for one client.
 const QUEUED_COMMANDS_MAX: usize = 4_096;
@@ -33,7 +33,7 @@ impl TelemetryOutbox {
 
     /// Queues a frame. Returns `false` if the queue is full or the memory budget is exhausted.
     pub(super) fn push(&self, frame: Vec<u8>) -> bool {
-        let mut frames = locked(&self.frames);
+        let mut frames = self.frames.lock();
         let (true, Ok(frame)) = (frames.len() < QUEUED_COMMANDS_MAX, self.account.charge_buffer(frame)) else {
             return false;
         };
@@ -45,7 +45,7 @@ impl TelemetryOutbox {
     /// Waits for the next frame, or returns `None` once the session has ended. This method is cancel safe.
     pub(in crate::proxy) async fn next(&self, session: &Session) -> Option<Bytes> {
         while !session.has_ended() {
-            if let Some(frame) = locked(&self.frames).pop_front() {
+            if let Some(frame) = self.frames.lock().pop_front() {
                 return Some(frame);
             }
             self.notify.notified().await;

@@ -87,7 +87,7 @@ impl Service for TelemetryRelay {
     fn closed(&self, _connection: &Connection) {
         if let Some(session) = self.session.upgrade() {
             // Send the next heartbeat on the client's behalf at once, so that the broker registers the client again.
-            session.state().next_heartbeat = Duration::ZERO;
+            session.state.lock().next_heartbeat = Duration::ZERO;
         }
     }
 }
@@ -166,7 +166,7 @@ impl Session {
             }
             _ => return,
         };
-        let pending = self.state().pending_requests.extract_if(.., |pending| pending.nonce == *nonce).next();
+        let pending = self.state.lock().pending_requests.extract_if(.., |pending| pending.nonce == *nonce).next();
         if let Some(pending) = pending {
             pending.reply.respond(response);
         }
@@ -177,7 +177,7 @@ impl Session {
     /// await a response, the command is sent but `pending` is dropped, so the broker receives an error.
     fn send_command(&self, client_command: ClientCommand, pending: Option<PendingRequest>) {
         let frame = encode_frame(&TelemetryCommand { status: Some(Code::Ok.into()), command: Some(client_command) });
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let is_queued = state.outbox().is_some_and(|outbox| outbox.push(frame));
         if is_queued && state.pending_requests.len() < PENDING_REQUESTS_MAX {
             state.pending_requests.extend(pending);

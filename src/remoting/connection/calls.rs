@@ -44,7 +44,7 @@ impl Connection {
         }
         command.flag = FLAG_ONEWAY;
         self.set_version_and_language(&mut command);
-        let mut outbox = self.outbox();
+        let mut outbox = self.shared.outbox.lock();
         self.check_can_enqueue(&outbox, &command)?;
         command.opaque = outbox.next_opaque();
         let is_throttled = false;
@@ -114,7 +114,7 @@ impl Connection {
         mut command: Command,
         sender: oneshot::Sender<Result<Command, CallError>>,
     ) -> Result<i32, CallError> {
-        let mut outbox = self.outbox();
+        let mut outbox = self.shared.outbox.lock();
         self.check_can_enqueue(&outbox, &command)?;
         let limit = self.shared.transport.limits().calls_per_connection;
         if outbox.calls.len() >= limit && !self.has_unlimited_calls() {
@@ -163,6 +163,6 @@ struct CallGuard<'c> {
 
 impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
-        self.connection.outbox().calls.remove(&self.opaque);
+        self.connection.shared.outbox.lock().calls.remove(&self.opaque);
     }
 }

@@ -20,7 +20,7 @@ impl Connection {
 
     /// Passes the queued responses to the calls of `client`, or wakes the connection's task if that has more to do.
     pub(super) fn respond_directly(&self, client: &Connection) {
-        let mut outbox = self.outbox();
+        let mut outbox = self.shared.outbox.lock();
         if !self.may_bypass_task(&outbox) {
             return wake_to_write(outbox);
         }

@@ -17,10 +17,11 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::Waker;
 
 use hashbrown::HashMap;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::activity::Activity;
 use super::backpressure::{ReadLimits, ReadPermission, ReadThrottle};
@@ -184,7 +185,7 @@ impl Connection {
     /// Returns whether the connection has ended or is closing. It may end right after this method returns `false`.
     #[must_use]
     pub fn is_closed(&self) -> bool {
-        let outbox = self.outbox();
+        let outbox = self.shared.outbox.lock();
         outbox.closed || outbox.closing.is_some()
     }
 
@@ -212,10 +213,6 @@ impl Connection {
         tracing::info!(remote = %self.remote(), local = %self.local(), reason, "connection closed by its owner");
         // `Asked` means that this process, not the peer, requested the close.
         self.close_with_reason(CloseReason::Asked);
-    }
-
-    fn outbox(&self) -> MutexGuard<'_, Outbox> {
-        self.shared.outbox.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn enqueue(&self, outbox: &mut Outbox, command: Outgoing, is_throttled: bool) {
@@ -284,7 +281,7 @@ impl Connection {
     /// says whether the request began a throttled store read, which ends here too.
     pub(super) fn end_request(&self, bytes: usize, response: Option<Outgoing>, is_throttled: bool, writer: Writer) {
         self.shared.transport.request_budget.release(bytes);
-        let mut outbox = self.outbox();
+        let mut outbox = self.shared.outbox.lock();
         let in_flight_before = self.shared.inflight.fetch_sub(1, Ordering::SeqCst);
         assert!(in_flight_before > 0, "a request ended that had not begun");
         if is_throttled {
@@ -315,7 +312,7 @@ impl Connection {
         if let Some(client) = self.local_client() {
             return self.respond_directly(&client);
         }
-        let mut outbox = self.outbox();
+        let mut outbox = self.shared.outbox.lock();
         let Outbox { commands, parked, socket, closing, throttle, .. } = &mut *outbox;
         let is_idle = parked.as_ref().is_some_and(|parked| parked.wake_on_commands && !parked.wake_on_capacity);
         if let Some(socket) = socket
@@ -332,7 +329,7 @@ impl Connection {
 
     /// Wakes the connection's task to write the queued commands.
     pub(super) fn wake_writer(&self) {
-        wake_to_write(self.outbox());
+        wake_to_write(self.shared.outbox.lock());
     }
 
     /// Returns whether the connection must be closed because the peer does not read its responses. A push can be
@@ -348,7 +345,7 @@ impl Connection {
 
     /// Begins a store read for the peer if the throttle allows it without waiting. Returns whether it did.
     pub(super) fn try_begin_store_read(&self) -> bool {
-        let mut outbox = self.outbox();
+        let mut outbox = self.shared.outbox.lock();
         let (queued, limits) = (outbox.bytes, self.read_limits());
         !outbox.closed && outbox.throttle.try_begin(queued, limits)
     }
@@ -356,7 +353,7 @@ impl Connection {
     /// Waits until the throttle allows another store read for the peer. Returns `false` if the peer has disconnected.
     pub(super) async fn begin_store_read(&self) -> bool {
         let grant = {
-            let mut outbox = self.outbox();
+            let mut outbox = self.shared.outbox.lock();
             if outbox.closed {
                 return false;
             }
@@ -378,13 +375,13 @@ impl Connection {
 
     /// Passes a response to its waiting call. Returns `false` if the call has already ended.
     pub(super) fn complete_call(&self, response: Command) -> bool {
-        let waiting = self.outbox().calls.remove(&response.opaque);
+        let waiting = self.shared.outbox.lock().calls.remove(&response.opaque);
         waiting.is_some_and(|sender| sender.send(Ok(response)).is_ok())
     }
 
     /// Tells the connection's task to close the connection. If it is already closing, the first reason is kept.
     pub(super) fn close_with_reason(&self, reason: CloseReason) {
-        let mut outbox = self.outbox();
+        let mut outbox = self.shared.outbox.lock();
         outbox.closing.get_or_insert(reason);
         let waker = outbox.take_waker_if(|_| true);
         drop(outbox);
@@ -393,7 +390,7 @@ impl Connection {
 
     /// Stops reading requests, and closes the connection once its responses are written.
     pub(crate) fn drain(&self) {
-        let mut outbox = self.outbox();
+        let mut outbox = self.shared.outbox.lock();
         outbox.draining = true;
         let waker = outbox.take_waker_if(|_| true);
         drop(outbox);
@@ -403,7 +400,7 @@ impl Connection {
     /// Called by the task on each iteration. Releases the `written` bytes from the outbound budget, takes the socket
     /// back if `park` left it in the outbox, and takes the queued commands if all earlier ones have been written.
     pub(super) fn take_work(&self, written: usize, socket: &mut Option<Box<BufferedSocket>>) -> OutboxWork {
-        let mut outbox = self.outbox();
+        let mut outbox = self.shared.outbox.lock();
         self.release_written(&mut outbox, written);
         outbox.parked = None;
         *socket = outbox.socket.take().or(socket.take());
@@ -426,7 +423,7 @@ impl Connection {
     /// Parks the task and stores the socket in the outbox. Returns `false` without parking if a wakeup condition
     /// already holds.
     pub(super) fn park(&self, waker: &Waker, park: ParkRequest, socket: &mut Option<Box<BufferedSocket>>) -> bool {
-        let mut outbox = self.outbox();
+        let mut outbox = self.shared.outbox.lock();
         self.release_written(&mut outbox, park.written);
         let has_work = outbox.closing.is_some()
             || outbox.draining != park.draining
@@ -465,7 +462,7 @@ impl Connection {
     /// Combines `take_work` and `park` for a local connection. The waker is registered before the work is collected, so
     /// no wakeup is missed.
     pub(super) fn poll_local(&self, delivered_bytes: usize, take_commands: bool, waker: &Waker) -> OutboxWork {
-        let mut outbox = self.outbox();
+        let mut outbox = self.shared.outbox.lock();
         self.release_written(&mut outbox, delivered_bytes);
         outbox.parked = Some(ParkedTask { waker: waker.clone(), wake_on_commands: true, wake_on_capacity: true });
         if outbox.throttle.has_waiters() {
@@ -490,7 +487,7 @@ impl Connection {
     /// first recorded close reason.
     pub(super) fn finish(&self, reason: CloseReason) -> CloseReason {
         let (reason, calls, commands, bytes, socket) = {
-            let mut outbox = self.outbox();
+            let mut outbox = self.shared.outbox.lock();
             outbox.closed = true;
             outbox.parked = None;
             outbox.throttle.close();

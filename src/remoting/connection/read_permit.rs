@@ -41,7 +41,7 @@ impl Connection {
     /// Charges bytes that are already in memory to this peer. The charge always succeeds, even if it exceeds the
     /// limits.
     pub(crate) fn charge(&self, bytes: usize) -> OutboundCharge {
-        self.outbox().throttle.charge(bytes, &self.shared.transport.outbound_budget);
+        self.shared.outbox.lock().throttle.charge(bytes, &self.shared.transport.outbound_budget);
         OutboundCharge { connection: self.clone(), bytes }
     }
 
@@ -60,17 +60,17 @@ impl Connection {
     /// Returns whether there is memory for the response of `bytes` that the holder of a permit has read. If not, the
     /// caller must discard the response, and read it again with a new permit.
     pub(crate) fn admit_response(&self, bytes: usize) -> bool {
-        self.outbox().throttle.admit(bytes, &self.shared.transport.outbound_budget)
+        self.shared.outbox.lock().throttle.admit(bytes, &self.shared.transport.outbound_budget)
     }
 
     /// Ends a store read. `bytes_read` is the size of its response, if it has one.
     pub(in crate::remoting) fn end_store_read(&self, bytes_read: Option<usize>) {
-        self.outbox().throttle.end(bytes_read, &self.shared.transport.outbound_budget);
+        self.shared.outbox.lock().throttle.end(bytes_read, &self.shared.transport.outbound_budget);
         self.wake_waiting_reads();
     }
 
     fn wake_waiting_reads(&self) {
-        let mut outbox = self.outbox();
+        let mut outbox = self.shared.outbox.lock();
         let has_waiters = outbox.throttle.has_waiters();
         let waker = outbox.take_waker_if(|_| has_waiters);
         drop(outbox);
@@ -99,7 +99,7 @@ impl Drop for ReadPermit {
 impl Drop for OutboundCharge {
     fn drop(&mut self) {
         let connection = &self.connection;
-        connection.outbox().throttle.refund(self.bytes, &connection.shared.transport.outbound_budget);
+        connection.shared.outbox.lock().throttle.refund(self.bytes, &connection.shared.transport.outbound_budget);
         connection.wake_waiting_reads();
     }
 }

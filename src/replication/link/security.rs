@@ -10,9 +10,10 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::challenge::{self, CHALLENGE_START_BYTE, denied};
@@ -172,7 +173,7 @@ impl LinkSecurity {
         }
         // Remove the address from `protected_peers` now and add it again only after a successful challenge, because the
         // server there may have been replaced by one that does not support the challenge.
-        let peer_requires_credentials = locked(&self.0.protected_peers).remove(address);
+        let peer_requires_credentials = self.0.protected_peers.lock().remove(address);
         if let Some(credentials) = &self.0.security.credentials
             && (peer_requires_credentials || self.needs_credentials(kind, stream.remote().ip()))
         {
@@ -217,7 +218,7 @@ impl LinkSecurity {
     /// Logs why a link could not be established. Only refusals are warnings, and those are rate limited.
     pub fn log_failure(&self, peer: SocketAddr, error: &io::Error) {
         let is_refusal = matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidData);
-        let (now, mut next_warning_at) = (self.0.env.clock.monotonic(), locked(&self.0.next_warning_at));
+        let (now, mut next_warning_at) = (self.0.env.clock.monotonic(), self.0.next_warning_at.lock());
         if is_refusal && now >= *next_warning_at {
             *next_warning_at = now + WARNING_INTERVAL;
             tracing::warn!(%peer, %error, "a replication or Raft link was refused");
@@ -238,14 +239,10 @@ impl LinkSecurity {
     }
 
     fn remember_protected_peer(&self, address: &str) {
-        let mut peers = locked(&self.0.protected_peers);
+        let mut peers = self.0.protected_peers.lock();
         if peers.len() >= PROTECTED_PEERS_MAX {
             peers.clear();
         }
         peers.insert(address.to_owned());
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

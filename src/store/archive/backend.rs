@@ -5,10 +5,11 @@
 
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::format::manifest::{MANIFEST_BYTES_MAX, Manifest};
 use super::format::names::{DATA_DIR, UploadName};
@@ -44,7 +45,7 @@ impl Backend {
     }
 
     pub(super) fn counters(&self) -> MutexGuard<'_, ArchiveStatus> {
-        self.counters.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counters.lock()
     }
 
     pub(super) fn check_not_cancelled(&self) -> io::Result<()> {

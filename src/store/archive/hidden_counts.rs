@@ -1,7 +1,9 @@
 //! A cache of how many messages of a run its topic's floor hides.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::catalog::{Catalog, RunRef};
 use super::format::names::UploadName;
@@ -32,20 +34,16 @@ impl HiddenCounts {
     }
 
     pub(super) fn insert(&self, run: &RunRef, floor: PhysicalOffset, count: u32) {
-        self.lock().insert(key_of(run), HiddenCount { upload: run.manifest.name, run: run.number, floor, count });
+        self.0.lock().insert(key_of(run), HiddenCount { upload: run.manifest.name, run: run.number, floor, count });
     }
 
     pub(super) fn retain_topics_of(&self, catalog: &Catalog) {
-        self.lock().retain(|(topic, _), _| catalog.topics.contains_key(topic));
+        self.0.lock().retain(|(topic, _), _| catalog.topics.contains_key(topic));
     }
 
     fn get(&self, run: &RunRef) -> Option<HiddenCount> {
-        let hidden = self.lock().get(&key_of(run)).copied();
+        let hidden = self.0.lock().get(&key_of(run)).copied();
         hidden.filter(|hidden| hidden.upload == run.manifest.name && hidden.run == run.number)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(Arc<str>, QueueId), HiddenCount>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -47,8 +47,10 @@ pub(super) mod work;
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 pub use format::exercise_archive_decoders;
 pub use format::names::ArchiveId;
@@ -226,14 +228,14 @@ impl Archive {
         if !self.is_used() || self.backend.has_bucket() {
             return None;
         }
-        let reported = self.knowledge().status.bytes;
+        let reported = self.knowledge.lock().status.bytes;
         // The size is needed before the first step has reported it.
         Some(if reported > 0 { reported } else { self.catalog().listed_bytes() })
     }
 
     /// Returns the file system of the directory, once a step has measured it.
     pub(super) fn directory_disk(&self) -> Option<(PoolId, DiskSpace)> {
-        self.knowledge().directory_disk
+        self.knowledge.lock().directory_disk
     }
 
     /// Measures the file system of `dir`. Only a step may call this, because the directory may be a mount that hangs.
@@ -242,12 +244,12 @@ impl Archive {
             && !self.backend.has_bucket()
             && let (Ok(pool), Ok(space)) = (disk.pool(dir), disk.space(dir))
         {
-            self.knowledge().directory_disk = Some((pool.id, space));
+            self.knowledge.lock().directory_disk = Some((pool.id, space));
         }
     }
 
     pub(super) fn set_room(&self, room: ArchiveRoom) {
-        self.knowledge().room = room;
+        self.knowledge.lock().room = room;
     }
 
     /// Drops the floors that hide nothing in the log. Those that the archive may need stay until a step has saved them.
@@ -256,20 +258,12 @@ impl Archive {
         floors.forget(|_, position| !is_archived && position <= log_start);
     }
 
-    fn knowledge(&self) -> MutexGuard<'_, Knowledge> {
-        self.knowledge.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn incomplete_file(&self) -> MutexGuard<'_, bool> {
-        self.incomplete_file.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn catalog(&self) -> Arc<Catalog> {
-        Arc::clone(&self.knowledge().catalog)
+        Arc::clone(&self.knowledge.lock().catalog)
     }
 
     fn report_damage(&self, name: String, error: &std::io::Error) {
-        if self.knowledge().damaged_objects.insert(name) {
+        if self.knowledge.lock().damaged_objects.insert(name) {
             tracing::error!(%error, "an object of the archive is missing or corrupt, so its messages cannot be read; \
                 restore the object, or move the consumers past it. mqcontainer archive verify lists all such objects");
         }

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::backend::{Backend, read_manifest};
 use super::catalog::Catalog;
@@ -98,8 +100,8 @@ pub(in crate::store) fn load(
     let marker = marker.unwrap_or_default();
     let has_local_data = archive.backend.has_data_to_move && !marker.is_in_bucket;
     let waits = knowledge.state.waits.clone();
-    *archive.incomplete_file() = knowledge.awaited_end.is_some();
-    *archive.knowledge() = knowledge;
+    *archive.incomplete_file.lock() = knowledge.awaited_end.is_some();
+    *archive.knowledge.lock() = knowledge;
     Ok(WorkerStart { copy_id: copy_id.unwrap_or(0), seed, marker, waits, has_local_data })
 }
 
@@ -224,9 +226,9 @@ pub(super) fn read_manifests(
             false => read_manifest(objects, &entries[index]),
         };
         has_failed.fetch_or(result.as_ref().is_err_and(|error| !is_damage(error)), Ordering::Relaxed);
-        results.lock().unwrap_or_else(PoisonError::into_inner).insert(index, result);
+        results.lock().insert(index, result);
     });
-    results.into_inner().unwrap_or_else(PoisonError::into_inner).into_values().collect()
+    results.into_inner().into_values().collect()
 }
 
 /// Returns how far a log must reach before it can be compared with an upload.

@@ -4,9 +4,9 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::format::is_damage;
 use super::format::names::{Part, UploadName};
@@ -109,38 +109,38 @@ impl State {
 impl Outage {
     /// Returns the latest error of the reads that still fail.
     pub(super) fn reason(&self) -> Option<String> {
-        self.lock().reason()
+        self.state.lock().reason()
     }
 
     /// Returns whether further reads would probably also wait for their time limits.
     pub(super) fn is_unreachable(&self) -> bool {
-        self.lock().is_unreachable()
+        self.state.lock().is_unreachable()
     }
 
     /// Returns the objects in which reads have found corruption that is still there.
     pub(super) fn corrupt_objects(&self) -> BTreeSet<String> {
-        self.lock().reads.iter().filter(|read| read.error().is_none()).map(|read| read.extent.object()).collect()
+        self.state.lock().reads.iter().filter(|read| read.error().is_none()).map(|read| read.extent.object()).collect()
     }
 
     pub(super) fn note_corruption(&self, extent: Extent, bytes: &[u8]) {
         let checksum = crc32fast::hash(bytes);
-        self.lock().add(extent, Cause::Corrupt { checksum });
+        self.state.lock().add(extent, Cause::Corrupt { checksum });
     }
 
     /// Runs `read`, which reads `extent`, unless it would probably fail and another such read is running.
     pub(super) fn attempt(&self, extent: &Extent, read: impl FnOnce() -> io::Result<Bytes>) -> io::Result<Bytes> {
-        let state = self.lock();
+        let state = self.state.lock();
         let own_error = state.reads.iter().filter(|read| read.extent == *extent).find_map(FailedRead::error);
         let _permit = if let Some(error) = own_error {
-            Some(self.retry_permit.try_lock().map_err(|_| io::Error::other(error.clone()))?)
+            Some(self.retry_permit.try_lock().ok_or_else(|| io::Error::other(error.clone()))?)
         } else if let Some(reason) = state.reason().filter(|_| state.is_unreachable()) {
-            Some(self.probe_permit.try_lock().map_err(|_| io::Error::other(reason))?)
+            Some(self.probe_permit.try_lock().ok_or_else(|| io::Error::other(reason))?)
         } else {
             None
         };
         drop(state);
         let result = read();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let had_failed = state.reason().is_some();
         state.note(extent, &result);
         let new_reason = state.reason().filter(|_| !had_failed);
@@ -158,7 +158,7 @@ impl Outage {
 
     /// Returns whether the last repetition is at least `pause_millis` ago, and if so notes that the next one starts now.
     pub(super) fn start_repeat_if_due(&self, now: Moment, pause_millis: i64) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let is_due = state.repeated_at.is_none_or(|at| now.since(at) >= pause_millis);
         if is_due {
             state.repeated_at = Some(now);
@@ -169,12 +169,12 @@ impl Outage {
     /// Forgets the reads that are not needed or now succeed. It stops at the first that fails again, because each could
     /// take its whole time limit. That one becomes the last in line.
     pub(super) fn repeat(&self, is_needed: impl Fn(&Extent) -> bool, read: impl Fn(&Extent) -> io::Result<Bytes>) {
-        let reads = self.lock().reads.clone();
+        let reads = self.state.lock().reads.clone();
         let (needed, needless): (Vec<_>, Vec<_>) = reads.into_iter().partition(|failed| is_needed(&failed.extent));
-        self.lock().reads.retain(|failed| needless.iter().all(|other| other.extent != failed.extent));
+        self.state.lock().reads.retain(|failed| needless.iter().all(|other| other.extent != failed.extent));
         for FailedRead { extent, cause } in needed {
             let result = read(&extent);
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             match (&cause, &result) {
                 (Cause::Corrupt { checksum }, Ok(bytes)) if crc32fast::hash(bytes) == *checksum => {}
                 (Cause::Corrupt { .. }, Err(_)) => {}
@@ -187,11 +187,7 @@ impl Outage {
             }
             return state.add(extent, cause);
         }
-        self.lock().unanswered_objects = 0;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unanswered_objects = 0;
     }
 }
 
@@ -252,7 +248,7 @@ mod tests {
         for _ in 0..2 {
             outage.repeat(|it| *it != extent(2), |it| if *it == extent(1) { succeed() } else { time_out() });
         }
-        assert_eq!(outage.lock().reads.iter().map(|read| read.extent.clone()).collect::<Vec<_>>(), [extent(0)]);
+        assert_eq!(outage.state.lock().reads.iter().map(|read| read.extent.clone()).collect::<Vec<_>>(), [extent(0)]);
     }
 
     #[test]
@@ -271,6 +267,6 @@ mod tests {
     fn the_number_of_remembered_reads_is_limited() {
         let outage = Outage::default();
         (0..2 * FAILED_READS_MAX as u32).for_each(|object| drop(outage.attempt(&extent(object), time_out)));
-        assert_eq!(outage.lock().reads.len(), FAILED_READS_MAX);
+        assert_eq!(outage.state.lock().reads.len(), FAILED_READS_MAX);
     }
 }

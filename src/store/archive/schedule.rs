@@ -43,7 +43,7 @@ pub(in crate::store) struct ArchiveSchedule {
 impl ArchiveSchedule {
     pub(in crate::store) fn set_policy(&mut self, archive: &Archive, policy: Arc<dyn ArchivePolicy>) {
         let archives_any = policy.archives_any();
-        archive.knowledge().policy = Some(policy);
+        archive.knowledge.lock().policy = Some(policy);
         self.policy_version += 1;
         if archives_any && !archive.is_used.swap(true, Ordering::AcqRel) {
             self.peer_sync_at = Some(Moment(0));
@@ -93,10 +93,10 @@ impl ArchiveSchedule {
         start: PhysicalOffset,
     ) -> Result<(), Error> {
         let path = root.join(ARCHIVE_DIR).join(INCOMPLETE_FILE);
-        let mut file_exists = archive.incomplete_file();
+        let mut file_exists = archive.incomplete_file.lock();
         *file_exists = true;
         archive.backend.directory.put(INCOMPLETE_FILE, start.to_string().into()).map_err(Error::io("write", &path))?;
-        let mut knowledge = archive.knowledge();
+        let mut knowledge = archive.knowledge.lock();
         knowledge.awaited_end = Some(start);
         knowledge.is_asking_master = true;
         self.has_asked = false;
@@ -143,7 +143,7 @@ impl ArchiveSchedule {
             return None;
         }
         let peers = self.peers_to_ask(archive, log, now.steady);
-        let mut knowledge = archive.knowledge();
+        let mut knowledge = archive.knowledge.lock();
         let is_unanswered = knowledge.awaited_end.is_some() && !self.has_asked;
         knowledge.is_asking_master = is_unanswered && peers.is_some();
         drop(knowledge);
@@ -183,7 +183,7 @@ impl ArchiveSchedule {
             ArchiveRole::Following if archive.is_used() || log.start().0 > 0 => {
                 peers.upstream().map(PeersToAsk::Upstream)
             }
-            ArchiveRole::Master if archive.knowledge().awaited_end.is_some() => {
+            ArchiveRole::Master if archive.knowledge.lock().awaited_end.is_some() => {
                 Some(PeersToAsk::Others(Arc::clone(peers)))
             }
             _ => None,
@@ -193,7 +193,7 @@ impl ArchiveSchedule {
     /// Returns whether the step has released further files, so that retention should run again.
     pub(in crate::store) fn on_step_done(&mut self, archive: &Archive, log: &CommitLog, result: StepResult) -> bool {
         self.is_running = false;
-        archive.knowledge().is_asking_master &= !self.has_asked;
+        archive.knowledge.lock().is_asking_master &= !self.has_asked;
         self.is_due |= result.has_more;
         self.checked_truncations = result.checked_truncations;
         if let Some(asked_at) = result.peer_sync_unfinished_since {

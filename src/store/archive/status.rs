@@ -72,7 +72,7 @@ impl Archive {
         let ArchiveStatus { requests, errors, read_bytes, written_bytes, .. } = *self.backend.counters();
         let read_failure = self.outage.reason();
         let corrupt = self.outage.corrupt_objects();
-        let knowledge = self.knowledge();
+        let knowledge = self.knowledge.lock();
         let damaged = knowledge.damaged_objects.len() + corrupt.difference(&knowledge.damaged_objects).count();
         Some(ArchiveStatus {
             damaged_objects: (damaged + knowledge.corrupt_manifests) as u64,
@@ -90,7 +90,7 @@ impl Archive {
 
     /// Returns whether this replica still has to get the archive from another, or has lost it. Does not block.
     pub(in crate::store) fn is_awaited(&self) -> bool {
-        let knowledge = self.knowledge();
+        let knowledge = self.knowledge.lock();
         knowledge.missing.is_some() || knowledge.awaited_end.is_some() && (self.is_used() || knowledge.is_asking_master)
     }
 }

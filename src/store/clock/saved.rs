@@ -5,7 +5,8 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::Clock;
 use crate::env::Disk;
@@ -36,7 +37,7 @@ struct State {
 impl SavedClock {
     /// Returns the clock as of its last observation.
     pub(in crate::store) fn get(&self) -> Clock {
-        self.lock().clock.clone()
+        self.0.lock().clock.clone()
     }
 
     /// Returns the clock as of `now`, including a step that the store has not observed yet.
@@ -68,7 +69,7 @@ impl SavedClock {
             clock.observe_master(Millis(0));
         }
         step_millis.into_iter().for_each(|millis| report_step(&clock, millis));
-        *self.lock() = State { clock, saved_wall, newest_record, holds_back_files: false };
+        *self.0.lock() = State { clock, saved_wall, newest_record, holds_back_files: false };
         // The first new record would replace the evidence of the step.
         if step_millis.is_some() || is_undated {
             self.save_if_due(disk, root);
@@ -84,7 +85,7 @@ impl SavedClock {
         newest_record: Millis,
         is_following: bool,
     ) -> bool {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let step_millis = state.clock.observe(now, log_end);
         step_millis.into_iter().for_each(|millis| report_step(&state.clock, millis));
         if std::mem::replace(&mut state.newest_record, newest_record) != newest_record && is_following {
@@ -96,7 +97,7 @@ impl SavedClock {
     /// Writes the file if the wall clock has moved far enough, which includes every large step. Blocks on I/O.
     pub(in crate::store) fn save_if_due(&self, disk: &dyn Disk, root: &Path) {
         let clock = {
-            let mut state = self.lock();
+            let mut state = self.0.lock();
             let interval = if state.clock.is_counting() { COUNTING_SAVE_INTERVAL_MILLIS } else { SAVE_INTERVAL_MILLIS };
             if state.clock.wall().since(state.saved_wall).abs() < interval {
                 return;
@@ -114,19 +115,15 @@ impl SavedClock {
     }
 
     pub(in crate::store) fn truncate(&self, end: PhysicalOffset) {
-        self.lock().clock.truncate(end);
+        self.0.lock().clock.truncate(end);
     }
 
     pub(in crate::store) fn holds_back_files(&self) -> bool {
-        self.lock().holds_back_files
+        self.0.lock().holds_back_files
     }
 
     pub(in crate::store) fn set_holds_back_files(&self, holds_back_files: bool) {
-        self.lock().holds_back_files = holds_back_files;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().holds_back_files = holds_back_files;
     }
 }
 

@@ -1,7 +1,8 @@
 //! The ranges of the commit log in which a broker is known to have written a checksum into every record.
 
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::checksummed_tail::ChecksummedTail;
 use crate::protocol::ids::PhysicalOffset;
@@ -20,7 +21,7 @@ pub(crate) struct ChecksummedRanges {
 impl ChecksummedRanges {
     /// Returns whether a broker is known to have written a checksum into the record that holds the byte at `position`.
     pub(crate) fn covers(&self, position: PhysicalOffset) -> bool {
-        let ranges = self.lock();
+        let ranges = self.ranges.lock();
         ranges.get(ranges.partition_point(|range| range.end <= position)).is_some_and(|range| range.start <= position)
     }
 
@@ -29,7 +30,7 @@ impl ChecksummedRanges {
         if added.is_empty() {
             return;
         }
-        let mut ranges = self.lock();
+        let mut ranges = self.ranges.lock();
         let first = ranges.partition_point(|range| range.end < added.start);
         let end = ranges.partition_point(|range| range.start <= added.end);
         if first < end {
@@ -46,24 +47,25 @@ impl ChecksummedRanges {
     }
 
     pub(in crate::store) fn is_empty(&self) -> bool {
-        self.lock().is_empty()
+        self.ranges.lock().is_empty()
     }
 
     /// Returns the parts of the ranges that lie below `end`.
     pub(super) fn below(&self, end: PhysicalOffset) -> Vec<Range<PhysicalOffset>> {
-        self.lock().iter().map(|range| range.start..range.end.min(end)).filter(|range| !range.is_empty()).collect()
+        self.ranges
+            .lock()
+            .iter()
+            .map(|range| range.start..range.end.min(end))
+            .filter(|range| !range.is_empty())
+            .collect()
     }
 
     /// Forgets everything outside `kept`.
     pub(super) fn retain(&self, kept: Range<PhysicalOffset>) {
-        self.lock().retain_mut(|range| {
+        self.ranges.lock().retain_mut(|range| {
             *range = range.start.max(kept.start)..range.end.min(kept.end);
             range.start < range.end
         });
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Range<PhysicalOffset>>> {
-        self.ranges.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -81,10 +83,10 @@ mod tests {
         for added in [range(50, 60), range(10, 20), range(30, 40), range(20, 30), range(12, 14), range(45, 45)] {
             ranges.add(added);
         }
-        assert_eq!(*ranges.lock(), [range(10, 40), range(50, 60)]);
+        assert_eq!(*ranges.ranges.lock(), [range(10, 40), range(50, 60)]);
         assert_eq!([9, 10, 39, 40].map(|at| ranges.covers(PhysicalOffset(at))), [false, true, true, false]);
         ranges.retain(range(15, 55));
-        assert_eq!(*ranges.lock(), [range(15, 40), range(50, 55)]);
+        assert_eq!(*ranges.ranges.lock(), [range(15, 40), range(50, 55)]);
     }
 
     #[test]
@@ -93,7 +95,7 @@ mod tests {
         ranges.add(range(0, 5));
         (1..1_000).for_each(|index| ranges.add(range(index * 10, index * 10 + 2)));
         ranges.add(range(10_000, 10_001));
-        assert_eq!(ranges.lock().len(), RANGES_MAX);
+        assert_eq!(ranges.ranges.lock().len(), RANGES_MAX);
         assert!(ranges.covers(PhysicalOffset(0)) && ranges.covers(PhysicalOffset(10_000)));
     }
 }

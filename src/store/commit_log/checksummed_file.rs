@@ -12,8 +12,8 @@
 
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::checksummed_tail::Note;
@@ -104,7 +104,7 @@ impl ChecksummedFile {
     ) -> Result<(), Error> {
         let saved = self.read(disk)?;
         saved.ranges.iter().for_each(|range| log.checksummed.add(range.clone()));
-        *self.saved.lock().unwrap_or_else(PoisonError::into_inner) = saved.clone();
+        *self.saved.lock() = saved.clone();
         if has_crashed && let Some(note) = Note::read(disk, &self.abort_path)? {
             if note.is_from_this_boot {
                 log.checksummed.add(note.range);
@@ -141,7 +141,7 @@ impl ChecksummedFile {
     /// Like `save`, between two checkpoints. Call this before findings are saved: after a power failure, a record that is
     /// no longer known to have a checksum would pass its recheck.
     pub(in crate::store) fn save_ranges(&self, log: &CommitLog, disk: &dyn Disk) -> Result<(), Error> {
-        let saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let saved = self.saved.lock().clone();
         let checkpoint = Checkpoint {
             queues_flushed_up_to: saved.checkpoint_position,
             log_time: Millis(saved.checkpoint_time),
@@ -157,7 +157,7 @@ impl ChecksummedFile {
         disk: &dyn Disk,
         checkpoint: &Checkpoint,
     ) -> Result<(), Error> {
-        let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut saved = self.saved.lock();
         // Drop what retention has deleted.
         log.checksummed.retain(log.start()..PhysicalOffset(i64::MAX));
         let ranges = log.checksummed.below(log.flushed().max(checkpoint.queues_flushed_up_to));

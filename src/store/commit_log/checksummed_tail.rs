@@ -9,7 +9,9 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
 
 use crate::env::{Disk, File, OpenMode};
 use crate::protocol::ids::PhysicalOffset;
@@ -75,7 +77,7 @@ impl ChecksummedTail {
     /// Must succeed before any records are appended at `start`.
     pub(in crate::store) fn before_append(&self, start: PhysicalOffset, has_checksums: bool) -> Result<(), Error> {
         let Some(note) = self.0.get() else { return Ok(()) };
-        let mut noted = note.range.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noted = note.range.lock();
         let old = noted.clone().unwrap_or_default();
         let new = match has_checksums {
             true if old.end >= start => old.start.min(start)..NO_END,

@@ -13,10 +13,11 @@
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::checksummed::ChecksummedRanges;
 use super::damage::DamageList;
@@ -227,7 +228,7 @@ impl CommitLog {
     /// next fsync. An fsync here could consume that error, so that the regular flush would succeed and acknowledge lost
     /// messages.
     pub(crate) fn create_segment(&self, base: i64) -> Result<Arc<dyn File>, Error> {
-        let mut newest_created_base = self.newest_created_base.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut newest_created_base = self.newest_created_base.lock();
         if *newest_created_base >= Some(base) {
             return self.open_segment(base);
         }
@@ -250,7 +251,7 @@ impl CommitLog {
     /// The flush and the timer wheel may both call this at once, and the kernel reports lost pages to only one of them.
     /// The calls therefore take turns, and all fail after the first failure.
     pub(crate) fn sync(&self, from: PhysicalOffset, to: PhysicalOffset) -> Result<(), Error> {
-        let mut has_failed = self.has_sync_failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut has_failed = self.has_sync_failed.lock();
         let mut base = self.file_start(from);
         while base < to.0 {
             let file = self.open_segment(base)?;
@@ -265,10 +266,7 @@ impl CommitLog {
     /// Deletes the file that starts at `base` and fsyncs the directory, so that a power loss during several deletions
     /// cannot leave a gap. A missing file is not an error.
     pub(crate) fn remove_segment(&self, base: i64) -> Result<(), Error> {
-        self.newest_created_base
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take_if(|newest_created_base| *newest_created_base == base);
+        self.newest_created_base.lock().take_if(|newest_created_base| *newest_created_base == base);
         self.files.remove(FileId::Segment(base), &self.path_of(base))?;
         self.files.sync_dir(&self.dir)
     }

@@ -2,9 +2,9 @@
 //! written.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::protocol::ids::PhysicalOffset;
 
@@ -32,14 +32,14 @@ impl TailCache {
         if bytes.len() > BYTES_MAX {
             return self.clear();
         }
-        *self.lock_last_write() = (start, bytes.clone());
+        *self.last_write.lock() = (start, bytes.clone());
         self.start.store(start.0, Ordering::Relaxed);
     }
 
     /// Empties the cache. Called on truncation, and before each write so that the writer can reuse the cached buffer.
     pub(crate) fn clear(&self) {
         self.start.store(i64::MAX, Ordering::Relaxed);
-        *self.lock_last_write() = Default::default();
+        *self.last_write.lock() = Default::default();
     }
 
     /// Appends the `len` bytes at `position` to `buffer` if they are cached, and returns whether they were.
@@ -47,14 +47,10 @@ impl TailCache {
         if position.0 < self.start.load(Ordering::Relaxed) {
             return false;
         }
-        let last_write = self.lock_last_write();
+        let last_write = self.last_write.lock();
         let (start, bytes) = &*last_write;
         let found = usize::try_from(position - *start).ok().and_then(|at| bytes.get(at..)?.get(..len));
         found.inspect(|found| buffer.extend_from_slice(found)).is_some()
-    }
-
-    fn lock_last_write(&self) -> MutexGuard<'_, (PhysicalOffset, Bytes)> {
-        self.last_write.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

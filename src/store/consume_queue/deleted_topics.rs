@@ -10,9 +10,10 @@
 
 use std::fmt::Write;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use hashbrown::HashMap;
+use parking_lot::Mutex;
 
 use crate::env::Disk;
 use crate::protocol::ids::{Millis, PhysicalOffset};
@@ -59,7 +60,7 @@ impl DeletedTopics {
 
     /// Records the deletion of a topic, which covers its messages before `end` that were stored no later than `time`.
     pub(crate) fn add(&self, topic: &str, end: PhysicalOffset, time: Millis) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.topics.insert(topic.to_owned(), DeletionPoint { end, newest_store_time: time });
         state.is_dirty = true;
         if state.topics.len() > TOPICS_MAX {
@@ -70,30 +71,30 @@ impl DeletedTopics {
 
     /// Returns whether the topic's message with this position and store time was deleted with the topic.
     pub(crate) fn covers(&self, topic: &str, position: PhysicalOffset, store_time: Millis) -> bool {
-        let deletion = self.lock().topics.get(topic).copied();
+        let deletion = self.state.lock().topics.get(topic).copied();
         deletion.is_some_and(|deletion| position < deletion.end && store_time <= deletion.newest_store_time)
     }
 
     /// Returns the end of the log at a topic's deletion, or 0 if it is not listed.
     pub(crate) fn end_of(&self, topic: &str) -> PhysicalOffset {
-        self.lock().topics.get(topic).map(|deletion| deletion.end).unwrap_or_default()
+        self.state.lock().topics.get(topic).map(|deletion| deletion.end).unwrap_or_default()
     }
 
     /// Returns the end of the log at each topic's deletion.
     pub(crate) fn all(&self) -> Vec<(Arc<str>, PhysicalOffset)> {
-        self.lock().topics.iter().map(|(topic, deletion)| (topic.as_str().into(), deletion.end)).collect()
+        self.state.lock().topics.iter().map(|(topic, deletion)| (topic.as_str().into(), deletion.end)).collect()
     }
 
     /// Returns the topics whose deletion point is at or after `position`.
     pub(crate) fn deleted_since(&self, position: PhysicalOffset) -> Vec<String> {
-        let state = self.lock();
+        let state = self.state.lock();
         let later_deletions = state.topics.iter().filter(|(_, deletion)| deletion.end >= position);
         later_deletions.map(|(topic, _)| topic.clone()).collect()
     }
 
     /// Lowers deletion points to `end` after a truncation, so that they do not cover messages written afterwards.
     pub(crate) fn truncate(&self, end: PhysicalOffset) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let State { topics, is_dirty } = &mut *state;
         for deletion in topics.values_mut().filter(|deletion| deletion.end > end) {
             deletion.end = end;
@@ -103,9 +104,9 @@ impl DeletedTopics {
 
     /// Saves the list if it has changed, dropping topics that have no messages at or after `log_start`.
     pub(crate) fn save(&self, disk: &dyn Disk, log_start: PhysicalOffset) -> Result<(), Error> {
-        let _write_guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _write_guard = self.write_lock.lock();
         let content = {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             if !std::mem::take(&mut state.is_dirty) {
                 return Ok(());
             }
@@ -113,13 +114,9 @@ impl DeletedTopics {
             state.to_text()
         };
         disk.replace(&self.path, content.as_bytes(), None).map_err(|error| {
-            self.lock().is_dirty = true;
+            self.state.lock().is_dirty = true;
             Error::io("write", &self.path)(error)
         })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -15,8 +15,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::queue::Queue;
 use super::table::QueueTable;
@@ -72,7 +74,7 @@ impl QueueEndsFile {
     pub(crate) fn mark_expired_for_save(&self, queues: &[Arc<Queue>]) {
         if queues.iter().any(|queue| queue.has_expired_end_to_save()) {
             self.is_used.store(true, Ordering::Release);
-            *self.has_unsaved_expired_ends.lock().unwrap_or_else(PoisonError::into_inner) = true;
+            *self.has_unsaved_expired_ends.lock() = true;
         }
     }
 
@@ -84,7 +86,7 @@ impl QueueEndsFile {
         queues: &QueueTable,
         reserve: Option<&Path>,
     ) -> Result<(), Error> {
-        let mut has_unsaved = self.has_unsaved_expired_ends.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut has_unsaved = self.has_unsaved_expired_ends.lock();
         if !*has_unsaved {
             return Ok(());
         }
@@ -119,7 +121,7 @@ impl QueueEndsFile {
 
     /// Saves the file if it has changed.
     pub(crate) fn save(&self, disk: &dyn Disk, queues: &QueueTable) -> Result<(), Error> {
-        let _write_guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _write_guard = self.write_lock.lock();
         if !self.is_dirty.swap(false, Ordering::AcqRel) {
             return Ok(());
         }

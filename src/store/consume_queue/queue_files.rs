@@ -7,7 +7,7 @@
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use super::lmq::LMQ_QUEUE_ID;
 use super::queue::{ConsumeQueueEntry, LoadedQueue, QUEUE_ENTRY_BYTES, Queue};
@@ -182,7 +182,7 @@ impl QueueTable {
         disk.read_in_parallel(topics.len(), &|index| {
             results[index].get_or_init(|| self.load_topic(disk, &topics[index], log_range, search).map_err(Box::new));
         });
-        let (mut table, mut stale) = (self.table.write().unwrap_or_else(PoisonError::into_inner), Vec::new());
+        let (mut table, mut stale) = (self.table.write(), Vec::new());
         table.reserve(topics.len());
         for result in results.into_iter().filter_map(OnceLock::into_inner) {
             for (queue, stale_end) in result.map_err(|error| *error)? {

@@ -12,10 +12,11 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use hashbrown::HashMap;
+use parking_lot::{Mutex, RwLock};
 
 use super::end_offsets::QueueEndsFile;
 use super::queue::{ConsumeQueueEntry, OffsetSource, QUEUE_ENTRY_BYTES, Queue, QueueWrite, TailSelection, WriteLists};
@@ -133,18 +134,18 @@ impl QueueTable {
     }
 
     pub(crate) fn get(&self, topic: &str, queue: QueueId) -> Option<Arc<Queue>> {
-        let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+        let table = self.table.read();
         table.get(topic)?.get(queue).cloned()
     }
 
     /// Whether a topic has queues.
     pub(super) fn has_topic(&self, topic: &str) -> bool {
-        self.table.read().unwrap_or_else(PoisonError::into_inner).contains_key(topic)
+        self.table.read().contains_key(topic)
     }
 
     /// The queues of a topic.
     pub(in crate::store) fn queues_for_topic(&self, topic: &str) -> Vec<Arc<Queue>> {
-        let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+        let table = self.table.read();
         table.get(topic).into_iter().flat_map(TopicQueues::iter).cloned().collect()
     }
 
@@ -152,7 +153,7 @@ impl QueueTable {
     pub(in crate::store) fn of_topics_and_their_lite_topics(&self, topics: &BTreeSet<Arc<str>>) -> Vec<Arc<Queue>> {
         let mut queues: Vec<_> = topics.iter().flat_map(|topic| self.queues_for_topic(topic)).collect();
         if self.lmq_count.load(Ordering::Relaxed) > 0 {
-            let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+            let table = self.table.read();
             let is_child = |name: &str| lite::split(name).is_some_and(|(parent, _)| topics.contains(parent));
             queues.extend(table.iter().filter(|(name, _)| is_child(name)).flat_map(|(_, lite)| lite.iter().cloned()));
         }
@@ -162,7 +163,7 @@ impl QueueTable {
 
     /// Returns the sorted names of the topics that have queues.
     pub(crate) fn topics(&self) -> Vec<Arc<str>> {
-        let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+        let table = self.table.read();
         let mut topics: Vec<_> = table.keys().cloned().collect();
         topics.sort();
         topics
@@ -174,7 +175,7 @@ impl QueueTable {
         if let Some(found) = self.get(topic, queue) {
             return found;
         }
-        let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table.write();
         let name = table.get_key_value(topic).map_or_else(name, |(name, _)| Arc::clone(name));
         let queues = table.entry(Arc::clone(&name)).or_default();
         if let Some(found) = queues.get(queue) {
@@ -191,10 +192,10 @@ impl QueueTable {
     /// Removes and returns a topic's queues, including its lite queues. The caller must then run
     /// [`QueueTable::delete_files`].
     pub(crate) fn remove(&self, topic: &str) -> Vec<Arc<Queue>> {
-        self.pending_deletion.lock().unwrap_or_else(PoisonError::into_inner).insert(topic.to_owned());
-        let removed = self.table.write().unwrap_or_else(PoisonError::into_inner).remove(topic);
+        self.pending_deletion.lock().insert(topic.to_owned());
+        let removed = self.table.write().remove(topic);
         let serials = removed.iter().flat_map(TopicQueues::iter).map(|queue| queue.serial);
-        self.removed_serials.lock().unwrap_or_else(PoisonError::into_inner).extend(serials);
+        self.removed_serials.lock().extend(serials);
         self.ends_file.mark_dirty();
         self.removal_count.fetch_add(1, Ordering::Relaxed);
         self.lmq_count.fetch_sub(usize::from(removed.is_some() && topic_name::is_lmq(topic)), Ordering::Relaxed);
@@ -240,15 +241,14 @@ impl QueueTable {
         let matches_parent = |name: &&Arc<str>| {
             lite::split(name).is_some_and(|(owner_topic, _)| parent.is_none_or(|parent| parent == owner_topic))
         };
-        let mut names: Vec<_> =
-            self.table.read().unwrap_or_else(PoisonError::into_inner).keys().filter(matches_parent).cloned().collect();
+        let mut names: Vec<_> = self.table.read().keys().filter(matches_parent).cloned().collect();
         names.sort();
         names
     }
 
     /// Returns, in order, the first `count` topic names that are greater than `after`.
     pub(super) fn topics_after(&self, after: &str, count: usize) -> Vec<Arc<str>> {
-        let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+        let table = self.table.read();
         let mut names: Vec<&Arc<str>> = table.keys().filter(|name| &***name > after).collect();
         // There may be a million names, so only those that are returned are sorted.
         if names.len() > count {
@@ -266,8 +266,7 @@ impl QueueTable {
         // Clear the pending state even after a failure. Queues are not written while their topic is pending deletion,
         // so those of a recreated topic would otherwise never reach the disk.
         let lite_queues: Vec<String> = {
-            let (mut pending_deletion, prefix) =
-                (self.pending_deletion.lock().unwrap_or_else(PoisonError::into_inner), lite::queue_name(topic, ""));
+            let (mut pending_deletion, prefix) = (self.pending_deletion.lock(), lite::queue_name(topic, ""));
             pending_deletion.remove(topic);
             pending_deletion.range(prefix.clone()..).take_while(|name| name.starts_with(&prefix)).cloned().collect()
         };
@@ -276,22 +275,22 @@ impl QueueTable {
 
     /// Closes the files of the queues that were removed since the last call, so that their disk space is freed.
     pub(crate) fn close_removed_files(&self) {
-        let serials = std::mem::take(&mut *self.removed_serials.lock().unwrap_or_else(PoisonError::into_inner));
+        let serials = std::mem::take(&mut *self.removed_serials.lock());
         self.files.close(|id| matches!(id, FileId::Queue(serial, _) if serials.contains(&serial)));
     }
 
     /// Whether a topic's files are still to be deleted.
     pub(crate) fn is_pending_deletion(&self, topic: &str) -> bool {
-        self.pending_deletion.lock().unwrap_or_else(PoisonError::into_inner).contains(topic)
+        self.pending_deletion.lock().contains(topic)
     }
 
     /// Adds a queue to the given write lists.
     pub(crate) fn add_to_write_lists(&self, queue: &Arc<Queue>, lists: WriteLists) {
         if lists.dirty {
-            self.dirty_queues.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(queue));
+            self.dirty_queues.lock().push(Arc::clone(queue));
         }
         if lists.long {
-            self.long_tail_queues.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(queue));
+            self.long_tail_queues.lock().push(Arc::clone(queue));
         }
     }
 
@@ -304,23 +303,23 @@ impl QueueTable {
             }
             TailSelection::Long => &self.long_tail_queues,
         };
-        std::mem::take(&mut *list.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *list.lock())
     }
 
     /// Returns an upper bound on the number of queues with entries in memory.
     pub(crate) fn dirty_queues_upper_bound(&self) -> i64 {
-        let dirty_queues = self.dirty_queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let dirty_queues = self.dirty_queues.lock();
         i64::try_from(dirty_queues.len()).unwrap_or(i64::MAX)
     }
 
     /// Returns whether any queue is on the `long_tail_queues` write list.
     pub(crate) fn has_long_tails(&self) -> bool {
-        !self.long_tail_queues.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+        !self.long_tail_queues.lock().is_empty()
     }
 
     /// Returns the total number of entries that are not yet in files.
     pub(crate) fn entries_in_memory(&self) -> usize {
-        let dirty_queues = self.dirty_queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let dirty_queues = self.dirty_queues.lock();
         dirty_queues.iter().map(|queue| queue.tail_len()).sum()
     }
 
@@ -337,7 +336,7 @@ impl QueueTable {
     /// Returns the sum of `Queue::local_max_offset` over all queues, which is the number of messages that they have
     /// ever held.
     pub(crate) fn max_offset_sum(&self) -> i64 {
-        let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+        let table = self.table.read();
         table.values().flat_map(TopicQueues::iter).map(|queue| queue.local_max_offset()).sum()
     }
 
@@ -349,13 +348,13 @@ impl QueueTable {
             let entries = u64::try_from(queue.local_max_offset() - first).unwrap_or(0);
             (entries * QUEUE_ENTRY_BYTES as u64).next_multiple_of(PAGE_BYTES)
         };
-        let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+        let table = self.table.read();
         table.values().flat_map(TopicQueues::iter).map(bytes).sum()
     }
 
     /// Returns the number of unexpired messages in the topics that `includes_topic` selects.
     pub(crate) fn retained_messages(&self, includes_topic: impl Fn(&str) -> bool) -> i64 {
-        let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+        let table = self.table.read();
         let topics = table.iter().filter(|(topic, _)| includes_topic(topic));
         let ranges = topics.flat_map(|(_, queues)| queues.iter()).map(|queue| queue.readable_range());
         ranges.map(|range| range.max - range.min).sum()
@@ -363,15 +362,15 @@ impl QueueTable {
 
     /// Removes all queues from memory. Their files are not deleted.
     pub(crate) fn clear(&self) {
-        self.dirty_queues.lock().unwrap_or_else(PoisonError::into_inner).clear();
-        self.long_tail_queues.lock().unwrap_or_else(PoisonError::into_inner).clear();
-        self.table.write().unwrap_or_else(PoisonError::into_inner).clear();
+        self.dirty_queues.lock().clear();
+        self.long_tail_queues.lock().clear();
+        self.table.write().clear();
         self.lmq_count.store(0, Ordering::Relaxed);
     }
 
     /// Returns all queues, sorted by topic and id.
     pub(crate) fn all(&self) -> Vec<Arc<Queue>> {
-        let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+        let table = self.table.read();
         let mut topics: Vec<_> = table.iter().collect();
         topics.sort_by(|a, b| a.0.cmp(b.0));
         topics.into_iter().flat_map(|(_, queues)| queues.iter().cloned()).collect()

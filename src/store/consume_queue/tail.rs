@@ -13,9 +13,8 @@
 //! tails on the heap, glibc's `_int_malloc` took 10% of the time of a send. With slabs it takes 6%, compared with 3%
 //! for a single topic.
 
-use std::sync::{Mutex, PoisonError};
-
 use bytes::{Buf, BytesMut};
+use parking_lot::Mutex;
 
 use super::queue::{ConsumeQueueEntry, QUEUE_ENTRY_BYTES};
 
@@ -36,7 +35,7 @@ pub(crate) struct Slabs {
 impl Slabs {
     fn allocate(&self, entry_count: usize) -> BytesMut {
         let len = entry_count * QUEUE_ENTRY_BYTES;
-        let mut slab = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slab = self.current.lock();
         if slab.capacity() < len {
             *slab = BytesMut::with_capacity(SLAB_BYTES);
         }
@@ -47,7 +46,7 @@ impl Slabs {
     /// Drops the allocator's reference to the current slab. The store calls this when it is about to write all tails to
     /// their files, so that tails created afterwards use a new slab and this one can be freed.
     pub(super) fn release_current(&self) {
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = BytesMut::new();
+        *self.current.lock() = BytesMut::new();
     }
 }
 

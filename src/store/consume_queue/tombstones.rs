@@ -11,9 +11,10 @@
 //! between two metadata syncs never disappears from that table. In Controller mode, the master does the same.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use hashbrown::HashMap;
+use parking_lot::Mutex;
 
 use super::queue::OffsetSource;
 use super::table::QueueTable;
@@ -66,37 +67,33 @@ impl Tombstones {
     /// Adds a dispatched tombstone and drops those before `log_start`.
     pub(crate) fn add(&self, record: &RecordView<'_>, log_start: PhysicalOffset) {
         if let Some(topic) = deleted_topic(record) {
-            self.lock().add(record.physical_offset, topic.into(), log_start);
+            self.0.lock().add(record.physical_offset, topic.into(), log_start);
         }
     }
 
     /// Returns the position of a topic's newest tombstone, or 0 if it has none.
     pub(crate) fn newest(&self, topic: &str) -> PhysicalOffset {
-        self.lock().newest.get(topic).copied().unwrap_or_default()
+        self.0.lock().newest.get(topic).copied().unwrap_or_default()
     }
 
     /// Returns the position of each topic's newest tombstone.
     pub(crate) fn all(&self) -> Vec<(Arc<str>, PhysicalOffset)> {
-        self.lock().newest.iter().map(|(topic, position)| (Arc::clone(topic), *position)).collect()
+        self.0.lock().newest.iter().map(|(topic, position)| (Arc::clone(topic), *position)).collect()
     }
 
     /// Returns whether `topic` was deleted after `position`, or `None` if an undispatched record may say so.
     pub(crate) fn is_deleted_after(&self, log: &CommitLog, topic: &str, position: PhysicalOffset) -> Option<bool> {
-        self.lock().is_deleted_after(topic, position, log.dispatched())
+        self.0.lock().is_deleted_after(topic, position, log.dispatched())
     }
 
     /// Records that this store became leader when the log ended at `end`.
     pub(crate) fn set_previous_leader_log_end(&self, end: PhysicalOffset) {
-        self.lock().previous_leader_log_end = end;
+        self.0.lock().previous_leader_log_end = end;
     }
 
     /// Forgets the tombstones at or after `end`, after the log was truncated there.
     pub(crate) fn truncate(&self, end: PhysicalOffset) {
-        self.lock().truncate(end);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().truncate(end);
     }
 }
 

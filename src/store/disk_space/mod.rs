@@ -12,7 +12,8 @@ pub(super) mod reserve;
 pub(super) mod shares;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::config::StoreOptions;
 use crate::env::DiskSpace;
@@ -79,19 +80,19 @@ impl Default for DiskStatus {
 
 impl DiskStatus {
     pub(super) fn disks(&self) -> Disks {
-        *self.disks.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.disks.lock()
     }
 
     pub(super) fn set_disks(&self, disks: Disks) {
-        *self.disks.lock().unwrap_or_else(PoisonError::into_inner) = disks;
+        *self.disks.lock() = disks;
     }
 
     pub(super) fn share(&self) -> DiskShare {
-        *self.share.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.share.lock()
     }
 
     pub(super) fn set_share(&self, share: DiskShare) {
-        *self.share.lock().unwrap_or_else(PoisonError::into_inner) = share;
+        *self.share.lock() = share;
     }
 
     pub(super) fn is_at_max_size(&self) -> bool {

@@ -7,7 +7,9 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::shares::Occupant;
 use crate::env::{Disk, PoolId};
@@ -59,7 +61,7 @@ impl DiskShares {
     /// Returns all stores but the one in `own_log_dir`, after forgetting the closed ones whose commit log has been
     /// removed from `log_pool`. Blocks on disk I/O.
     pub(crate) fn neighbors(&self, disk: &dyn Disk, own_log_dir: &Path, log_pool: PoolId) -> Neighbors {
-        let mut entries = self.lock().clone();
+        let mut entries = self.0.lock().clone();
         let own = entries.remove(own_log_dir).and_then(|entry| entry.footprint);
         entries.retain(|dir, entry| {
             let is_here = entry.footprint.as_ref().is_some_and(|other| {
@@ -68,15 +70,11 @@ impl DiskShares {
             });
             let is_gone = entry.is_closed && is_here && !disk.exists(dir);
             if is_gone {
-                self.lock().retain(|other_dir, other| other_dir != dir || !other.is_closed);
+                self.0.lock().retain(|other_dir, other| other_dir != dir || !other.is_closed);
             }
             !is_gone
         });
         Neighbors(entries.into_values().map(|entry| entry.footprint).collect())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -105,18 +103,18 @@ pub(crate) struct Membership {
 
 impl Membership {
     pub(crate) fn new(table: DiskShares, log_dir: PathBuf) -> Membership {
-        table.lock().entry(log_dir.clone()).or_default().is_closed = false;
+        table.0.lock().entry(log_dir.clone()).or_default().is_closed = false;
         Membership { table, log_dir }
     }
 
     pub(crate) fn publish(&self, footprint: Footprint) {
-        self.table.lock().insert(self.log_dir.clone(), Entry { footprint: Some(footprint), is_closed: false });
+        self.table.0.lock().insert(self.log_dir.clone(), Entry { footprint: Some(footprint), is_closed: false });
     }
 }
 
 impl Drop for Membership {
     fn drop(&mut self) {
-        let mut entries = self.table.lock();
+        let mut entries = self.table.0.lock();
         if entries.values().filter(|entry| entry.is_closed).count() >= CLOSED_STORES_MAX {
             entries.remove(&self.log_dir);
         } else if let Some(entry) = entries.get_mut(&self.log_dir) {

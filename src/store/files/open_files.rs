@@ -2,7 +2,9 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::env::{Disk, File, OpenMode};
 use crate::store::error::Error;
@@ -61,7 +63,7 @@ impl OpenFiles {
 
     /// Returns the file if it is already open.
     pub(crate) fn cached(&self, id: FileId) -> Option<Arc<dyn File>> {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         table.lru_clock += 1;
         let lru_clock = table.lru_clock;
         let cached = table.files.get_mut(&id)?;
@@ -74,11 +76,11 @@ impl OpenFiles {
         if let Some(file) = self.cached(id) {
             return Ok(file);
         }
-        let close_count = self.lock().close_count;
+        let close_count = self.table.lock().close_count;
         // Open the file outside the lock. If two tasks open the same file, both handles work, and the cache keeps the
         // later one.
         let file = self.disk.open(path, mode).map_err(Error::io("open", path))?;
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         if table.close_count != close_count {
             // The file may have been deleted in the meantime. Do not cache the handle, or the cache would return it for
             // a new file of the same name.
@@ -97,13 +99,9 @@ impl OpenFiles {
     /// a reader could reopen such a file before its deletion, and the cache would return that stale handle for a new
     /// file with the same id. Readers keep the handles that they already hold.
     pub(crate) fn close(&self, should_close: impl Fn(FileId) -> bool) {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         table.close_count += 1;
         table.files.retain(|id, _| !should_close(*id));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -99,7 +99,7 @@ impl NewTable {
 
     /// Replaces the table of `floors`, and resets the queues whose floor is now lower.
     pub(in crate::store) fn install(self, floors: &Floors, queues: &QueueTable) {
-        let former = std::mem::replace(&mut *floors.lock(), self.0);
+        let former = std::mem::replace(&mut *floors.table.lock(), self.0);
         floors.is_used.store(true, Ordering::Release);
         let lowered = former.by_topic.into_iter().filter(|(topic, position)| floors.of(topic) < *position);
         for queue in queues.of_topics_and_their_lite_topics(&lowered.map(|(topic, _)| topic).collect()) {
@@ -111,7 +111,7 @@ impl NewTable {
 /// Saves a snapshot if enough records have arrived since the last one. Blocks on I/O.
 pub(in crate::store) fn save_snapshot_if_due(floors: &Floors, disk: &dyn Disk, root: &Path) {
     let snapshot = {
-        let mut table = floors.lock();
+        let mut table = floors.table.lock();
         let is_due = table.records_since_snapshot >= RECORDS_PER_SNAPSHOT.max(table.by_topic.len());
         let Some(newest_record) = table.newest_record.filter(|_| is_due) else { return };
         table.records_since_snapshot = 0;

@@ -18,8 +18,10 @@ pub(super) mod sizes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::consume_queue::queue::{ConsumeQueueEntry, Queue, QueueFloor};
 use super::consume_queue::search::{EntryReader, Search};
@@ -107,7 +109,7 @@ impl Floors {
     /// Raises a floor if the record is one of `TOPIC_FLOORS`. Records must arrive in log order, but may be repeated.
     pub(super) fn on_record(&self, record: &RecordView<'_>) {
         if record.topic == TOPIC_FLOORS {
-            self.lock().add(record);
+            self.table.lock().add(record);
             self.is_used.store(true, Ordering::Release);
         }
     }
@@ -130,28 +132,28 @@ impl Floors {
 
     /// Returns whether the table reflects a record at or after `position`, so that a truncation there outdates it.
     pub(super) fn has_record_from(&self, position: PhysicalOffset) -> bool {
-        self.lock().newest_record.is_some_and(|record| record.position >= position.0)
+        self.table.lock().newest_record.is_some_and(|record| record.position >= position.0)
     }
 
     /// Returns whether the table has space for this topic's floor.
     pub(super) fn has_space_for(&self, topic: &str) -> bool {
-        let table = self.lock();
+        let table = self.table.lock();
         table.by_topic.len() < FLOORS_MAX || table.by_topic.contains_key(topic)
     }
 
     pub(super) fn all(&self) -> Vec<(Arc<str>, PhysicalOffset)> {
-        self.lock().by_topic.iter().map(|(topic, position)| (Arc::clone(topic), *position)).collect()
+        self.table.lock().by_topic.iter().map(|(topic, position)| (Arc::clone(topic), *position)).collect()
     }
 
     /// Drops the floors that are no longer needed.
     pub(super) fn forget(&self, is_needless: impl Fn(&str, PhysicalOffset) -> bool) {
-        self.lock().by_topic.retain(|topic, position| !is_needless(topic, *position));
+        self.table.lock().by_topic.retain(|topic, position| !is_needless(topic, *position));
         self.sizes.forget_unreadable();
     }
 
     /// Raises the min offsets of the queues whose floor has risen. Blocks on I/O.
     pub(super) fn apply(&self, queues: &QueueTable) {
-        let topics = std::mem::take(&mut self.lock().unapplied);
+        let topics = std::mem::take(&mut self.table.lock().unapplied);
         if topics.is_empty() {
             return;
         }
@@ -180,10 +182,6 @@ impl Floors {
     }
 
     fn lock_if_used(&self) -> Option<MutexGuard<'_, Table>> {
-        self.is_used().then(|| self.lock())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.is_used().then(|| self.table.lock())
     }
 }

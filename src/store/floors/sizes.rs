@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::store::consume_queue::queue::Queue;
 use crate::store::consume_queue::table::QueueTable;
@@ -63,29 +65,25 @@ impl QueueSizes {
 
     /// Drops the sums of deleted queues and of expired messages.
     pub(super) fn forget_unreadable(&self) {
-        self.lock().retain(|_, sums| {
+        self.0.lock().retain(|_, sums| {
             sums.by_first_offset = sums.by_first_offset.split_off(&sums.queue.readable_range().min.0);
             !sums.queue.is_deleted() && !sums.by_first_offset.is_empty()
         });
     }
 
     fn get(&self, queue: &Queue, truncations: u32, first_offset: i64) -> Option<i64> {
-        let all_sums = self.lock();
+        let all_sums = self.0.lock();
         let sums = all_sums.get(&queue.serial).filter(|sums| sums.truncations == truncations)?;
         sums.by_first_offset.get(&first_offset).copied()
     }
 
     fn insert(&self, queue: &Arc<Queue>, truncations: u32, first_offset: i64, sum: i64) {
         let empty = || ChunkSums { queue: Arc::clone(queue), truncations, by_first_offset: BTreeMap::new() };
-        let mut all_sums = self.lock();
+        let mut all_sums = self.0.lock();
         let sums = all_sums.entry(queue.serial).or_insert_with(empty);
         if sums.truncations != truncations {
             *sums = empty();
         }
         sums.by_first_offset.insert(first_offset, sum);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, ChunkSums>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

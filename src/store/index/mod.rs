@@ -17,9 +17,10 @@ mod write;
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use chrono::{Local, TimeZone};
+use parking_lot::Mutex;
 
 use super::error::Error;
 use super::files::open_files::{FileId, OpenFiles};
@@ -149,17 +150,17 @@ impl Index {
     /// Replaces the file list and discards all pending keys. Each file must hold at least one item.
     pub(super) fn set_files(&self, files: Vec<IndexFile>) {
         let newest = files.last().map_or(-1, |file| file.header.end_physical_offset);
-        *self.lock() = State { files, pending: Vec::new(), newest_physical_offset: newest };
+        *self.state.lock() = State { files, pending: Vec::new(), newest_physical_offset: newest };
     }
 
     /// Returns the files with their headers, oldest first.
     pub(super) fn files(&self) -> Vec<IndexFile> {
-        self.lock().files.clone()
+        self.state.lock().files.clone()
     }
 
     /// Replaces the file list and drops the pending keys that point at or after `end`.
     pub(super) fn truncate(&self, files: Vec<IndexFile>, end: PhysicalOffset) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.pending.retain(|key| key.physical_offset < end);
         let newest_in_files = files.last().map_or(-1, |file| file.header.end_physical_offset);
         state.newest_physical_offset = state.pending.last().map_or(newest_in_files, |key| key.physical_offset.0);
@@ -172,7 +173,7 @@ impl Index {
 
     /// Adds the keys of one record, unless the record is already indexed.
     pub(super) fn push(&self, keys: impl Iterator<Item = Key>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let newest = state.newest_physical_offset;
         let before = state.pending.len();
         state.pending.extend(keys.filter(|key| key.physical_offset.0 > newest));
@@ -184,7 +185,7 @@ impl Index {
     }
 
     pub(super) fn pending_count(&self) -> usize {
-        self.lock().pending.len()
+        self.state.lock().pending.len()
     }
 
     /// Returns whether the buffer can take the keys of one more record.
@@ -194,17 +195,17 @@ impl Index {
 
     /// Returns the store time in milliseconds of the newest key that is in a file, or 0 if there is no file.
     pub(super) fn newest_written_time(&self) -> i64 {
-        self.lock().files.last().map_or(0, |file| file.header.end_time)
+        self.state.lock().files.last().map_or(0, |file| file.header.end_time)
     }
 
     /// Returns the total length of the index files, including the parts that are not written yet.
     pub(super) fn total_file_bytes(&self) -> u64 {
-        self.lock().files.len() as u64 * self.file_bytes()
+        self.state.lock().files.len() as u64 * self.file_bytes()
     }
 
     /// Applies the result of a finished write and drops the written keys from memory.
     pub(super) fn complete_write(&self, written: IndexWriteResult) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.pending.drain(..written.key_count);
         if state.pending.is_empty() {
             // Free the buffer's memory.
@@ -221,7 +222,7 @@ impl Index {
     /// Deletes the files whose items all refer to records before `log_start`. The newest file is always kept.
     pub(super) fn delete_before(&self, disk: &dyn Disk, log_start: PhysicalOffset) -> Result<(), Error> {
         let expired: Vec<u64> = {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             let older_file_count = state.files.len().saturating_sub(1);
             let count = state.files[..older_file_count]
                 .iter()
@@ -246,7 +247,7 @@ impl Index {
         end: Millis,
     ) -> Result<IndexLookup, Error> {
         let (files, mut lookup) = {
-            let state = self.lock();
+            let state = self.state.lock();
             (state.files.clone(), state.query_pending(hash, max_positions, begin, end))
         };
         for file in files.iter().rev() {
@@ -306,10 +307,6 @@ impl Index {
             item_number = item.previous;
         }
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -124,7 +124,7 @@ impl Index {
     fn pending_chunks(&self, keys: Range<usize>) -> impl Iterator<Item = Vec<Key>> {
         let end = keys.end;
         keys.step_by(KEYS_PER_CHUNK)
-            .map(move |start| self.lock().pending[start..end.min(start + KEYS_PER_CHUNK)].to_vec())
+            .map(move |start| self.state.lock().pending[start..end.min(start + KEYS_PER_CHUNK)].to_vec())
     }
 
     fn sort_by_slot(&self, keys: Range<usize>) -> Vec<SlottedKey> {

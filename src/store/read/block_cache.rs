@@ -12,8 +12,10 @@
 //! Only blocks that lie entirely within the log are cached, and a truncation invalidates them. The reader must check
 //! that retention has not deleted the range. The cache is only an optimization: a miss falls back to the file.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::protocol::ids::PhysicalOffset;
 
@@ -118,7 +120,7 @@ impl BlockCache {
     /// current generation; a block cached under another one is evicted. The caller will need `upcoming_records`
     /// more records from the block right afterwards.
     pub(crate) fn lookup(&self, start: PhysicalOffset, generation: u64, upcoming_records: usize) -> BlockLookup {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         table.was_used_since_idle_check = true;
         let slot = table.slot(start);
         let mut evicted = None;
@@ -137,20 +139,16 @@ impl BlockCache {
     /// Caches a block that was read while the log's generation was `generation`.
     pub(crate) fn insert(&self, block: Block, generation: u64) -> Arc<Block> {
         let (start, block) = (block.start, Arc::new(block));
-        *self.lock().slot(start) = CacheSlot { start, generation, misses: 0, block: Some(Arc::clone(&block)) };
+        *self.table.lock().slot(start) = CacheSlot { start, generation, misses: 0, block: Some(Arc::clone(&block)) };
         block
     }
 
     /// Drops all blocks if there was no lookup since the last call.
     pub(crate) fn clear_if_idle(&self) {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         if !std::mem::take(&mut table.was_used_since_idle_check) {
             (table.slots, table.spare) = (Vec::new(), None);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -222,7 +220,7 @@ mod tests {
         assert_eq!(lookup(&cache, START, 0, 0), HIT, "a cache that is in use is not cleared");
         cache.clear_if_idle();
         cache.clear_if_idle();
-        assert!(cache.lock().slots.is_empty());
+        assert!(cache.table.lock().slots.is_empty());
         assert_eq!(lookup(&cache, START, 0, 0), BYPASS);
     }
 

@@ -1,7 +1,7 @@
 //! Opening a store: the order of the steps of `recovery/`, and the state that the store starts with.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use super::Store;
 use super::disk_shares::ShareState;
@@ -189,7 +189,7 @@ impl Store {
         shared.clock.start(disk, root, now, self.reput.newest_time(), self.reput.dispatched(), self.written());
         load_tombstones(&shared.tombstones, shared.log_reader())?;
         let worker = Worker::new(archive::load(&shared.archive, &shared.options, &shared.log, disk, now.wall)?);
-        *shared.archive_worker.lock().unwrap_or_else(PoisonError::into_inner) = worker;
+        *shared.archive_worker.lock() = worker;
         load_floors(shared.log_reader(), &shared.archive, disk, root)
     }
 }

@@ -2,8 +2,10 @@
 //! groups the timers that are due in the same interval, and a recall is a record that cancels a timer.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::slots::Slots;
 use super::unit::TimerUnit;
@@ -142,7 +144,7 @@ impl WheelMetrics {
                 self.congested_slots.push(*time);
             }
         }
-        *published.metrics.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(self.clone()));
+        *published.metrics.lock() = Some(Arc::new(self.clone()));
     }
 }
 
@@ -169,6 +171,6 @@ impl PublishedTimerState {
     }
 
     pub(in crate::store) fn metrics(&self) -> Option<Arc<WheelMetrics>> {
-        self.metrics.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.metrics.lock().clone()
     }
 }

@@ -6,10 +6,10 @@
 //! ([`IntervalStats::finalize`]). Otherwise a server that stalls at the end would appear fast.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use parking_lot::Mutex;
 
 use super::schedule::Overdue;
 
@@ -226,7 +226,7 @@ impl Recorders {
     pub(super) fn record(&self, (broker, connection): (usize, usize), update: impl FnOnce(&mut IntervalStats)) {
         let per_broker = self.intervals.len() / self.broker_count;
         let index = broker.min(self.broker_count - 1) * per_broker + connection % per_broker;
-        update(&mut self.intervals[index].lock().unwrap_or_else(PoisonError::into_inner));
+        update(&mut self.intervals[index].lock());
     }
 
     /// Returns the statistics of each broker since the previous call, and resets them.
@@ -234,7 +234,7 @@ impl Recorders {
         let sum = |recorders: &[Mutex<IntervalStats>]| {
             let mut sum = IntervalStats::new();
             for recorder in recorders {
-                let mut interval = recorder.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut interval = recorder.lock();
                 sum.merge(&interval);
                 interval.clear();
             }

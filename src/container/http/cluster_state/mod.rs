@@ -16,8 +16,10 @@ mod refresh;
 mod rights;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::api::CollectionCost;
 use crate::admin::definitions::{Drift, Kind};
@@ -239,13 +241,13 @@ impl ClusterState {
         };
         let brokers =
             health.brokers.iter().map(|state| &state.broker).chain(&health.missing_brokers).cloned().collect();
-        *self.last_seen.lock().unwrap_or_else(PoisonError::into_inner) = brokers;
+        *self.last_seen.lock() = brokers;
         Ok(health)
     }
 
     /// Returns the brokers of the last check, this container's brokers and their masters, sorted by name and id.
     fn known_brokers(&self) -> Vec<Broker> {
-        let mut brokers = self.last_seen.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut brokers = self.last_seen.lock().clone();
         for local in self.supervisor.brokers().into_iter().filter(|broker| broker.state.is_ready()) {
             let master = local.upstream.address.clone().map(|address| (BrokerId::MASTER, address));
             for (id, address) in master.into_iter().chain([(local.id_for_clients(), local.endpoint.clone())]) {

@@ -122,7 +122,7 @@ impl<'a> ArchiveReader<'a> {
             let catalog = archive.catalog();
             let ids = catalog.topics.get(name).into_iter().flat_map(BTreeMap::keys);
             topic.queues.extend(ids.filter_map(|id| self.queue(name, *id)));
-            let may_lack_messages = archive.knowledge().may_lack_messages_of(name);
+            let may_lack_messages = archive.knowledge.lock().may_lack_messages_of(name);
             topic.is_uncertain = may_lack_messages && self.floor(name) < self.log.start();
         }
         topic

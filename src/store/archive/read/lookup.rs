@@ -77,7 +77,7 @@ impl ArchiveReader<'_> {
                 }
             }
         }
-        if self.archive.knowledge().may_lack_uploads() { Err(incomplete()) } else { Ok(lookup) }
+        if self.archive.knowledge.lock().may_lack_uploads() { Err(incomplete()) } else { Ok(lookup) }
     }
 
     /// Returns the oldest records that have the queried key.

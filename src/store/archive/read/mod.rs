@@ -42,7 +42,7 @@ impl ArchiveReader<'_> {
     pub(super) fn floor(&self, topic: &str) -> PhysicalOffset {
         // The log's tables are read first, because an entry leaves them only after it has been saved.
         let in_log = self.floors.of(topic).max(self.tombstones.newest(topic)).max(self.deleted_topics.end_of(topic));
-        let saved = self.archive.knowledge().state.floors.get(topic).copied().unwrap_or(0);
+        let saved = self.archive.knowledge.lock().state.floors.get(topic).copied().unwrap_or(0);
         in_log.max(PhysicalOffset(saved))
     }
 

@@ -39,11 +39,11 @@ impl ArchiveReader<'_> {
         match &request.0 {
             Request::Summary { after, below, ids, wants_topics } => {
                 if self.archive.is_used() && archive.is_master.load(Ordering::Acquire) {
-                    let mut knowledge = archive.knowledge();
+                    let mut knowledge = archive.knowledge.lock();
                     let current = knowledge.state.id.filter(|_| !knowledge.is_copy);
                     knowledge.state.add_aliases(ids.iter().copied().filter(|id| Some(*id) != current));
                 }
-                let topics = if *wants_topics { archive.knowledge().archived_topics() } else { BTreeSet::new() };
+                let topics = if *wants_topics { archive.knowledge.lock().archived_topics() } else { BTreeSet::new() };
                 let topics = topics.into_iter().take(TOPICS_MAX).collect();
                 to_json(&Summary { topics, ..self.summary(*after, *below) })
             }
@@ -75,7 +75,7 @@ impl ArchiveReader<'_> {
     fn summary(&self, after: Option<UploadName>, below: i64) -> Summary {
         // Every file below this offset was released before the catalog is read.
         let log_start = self.log.start();
-        let knowledge = self.archive.knowledge();
+        let knowledge = self.archive.knowledge.lock();
         let catalog = Arc::clone(&knowledge.catalog);
         let is_used = self.archive.is_used();
         let is_incomplete = knowledge.awaited_end.is_some() || is_used && knowledge.is_incomplete();

@@ -49,7 +49,7 @@ impl ArchiveReader<'_> {
         let local = self.queues.get(topic, id);
         let local_range = local.as_ref().map(|queue| queue.readable_range()).unwrap_or_default();
         let log_start = self.log.start();
-        let knowledge = self.archive.knowledge();
+        let knowledge = self.archive.knowledge.lock();
         let chain = knowledge.catalog.topics.get(topic).and_then(|queues| queues.get(&id)).cloned();
         // A follower has no offsets for a queue without a message in its log.
         let has_history = local_range.min.0 > 0 || local_range.max.0 == 0 && chain.is_some();

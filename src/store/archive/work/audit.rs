@@ -128,13 +128,13 @@ impl Work<'_> {
     /// The check that follows reports them again if they are still damaged.
     fn forget_damaged_objects_of(&self, uploads: &[UploadName]) {
         let is_among = |name: UploadName| uploads.binary_search(&name).is_ok();
-        self.archive.knowledge().damaged_objects.retain(|path| !UploadName::from_path(path).is_some_and(is_among));
+        self.archive.knowledge.lock().damaged_objects.retain(|path| !UploadName::from_path(path).is_some_and(is_among));
     }
 
     /// Only the writer counts, because others would see its running upload.
     fn count_unknown_objects(&self, entries: &[ObjectEntry], audit: &mut Audit) {
         let has_bucket = self.archive.backend.has_bucket();
-        let knowledge = self.archive.knowledge();
+        let knowledge = self.archive.knowledge.lock();
         if !self.is_writer() || knowledge.awaited_end.is_some() {
             return;
         }
@@ -163,7 +163,7 @@ impl Work<'_> {
     }
 
     fn finish_audit(&mut self, audit: &Audit) -> io::Result<()> {
-        let mut knowledge = self.archive.knowledge();
+        let mut knowledge = self.archive.knowledge.lock();
         let catalog = knowledge.catalog.clone();
         let is_in_catalog =
             |path: &String| UploadName::from_path(path).is_some_and(|it| catalog.uploads.contains_key(&it));

@@ -57,7 +57,7 @@ impl Work<'_> {
         if from >= due_end {
             return Ok(None);
         }
-        let policy = self.archive.knowledge().policy.clone();
+        let policy = self.archive.knowledge.lock().policy.clone();
         let policy = policy.ok_or_else(|| io::Error::other("the topics are not loaded yet"))?;
         let catalog = self.archive.catalog();
         let mut queues = Vec::new();
@@ -116,7 +116,7 @@ impl Work<'_> {
     }
 
     pub(super) fn publish_backlog(&self, backlog: Option<&Backlog>) {
-        let status = &mut self.archive.knowledge().status;
+        let status = &mut self.archive.knowledge.lock().status;
         status.backlog_bytes = backlog.map_or(0, |backlog| (self.due_end() - backlog.oldest_position).unsigned_abs());
         status.oldest_unarchived_time = backlog.and_then(|backlog| backlog.oldest_time);
     }

@@ -55,7 +55,7 @@ impl Work<'_> {
             }
             self.result.peer_sync_unfinished_since = Some(self.step.now);
         }
-        let is_waiting = self.archive.knowledge().awaited_end.is_some();
+        let is_waiting = self.archive.knowledge.lock().awaited_end.is_some();
         failure.filter(|_| is_waiting).map_or(Ok(()), Err)
     }
 
@@ -78,7 +78,7 @@ impl Work<'_> {
             return Ok(is_final);
         }
         self.archive.is_used.store(true, Ordering::Release);
-        let mut knowledge = self.archive.knowledge();
+        let mut knowledge = self.archive.knowledge.lock();
         let awaited_end = knowledge.awaited_end;
         knowledge.expected_topics.extend(summary.topics);
         drop(knowledge);
@@ -103,7 +103,7 @@ impl Work<'_> {
 
     /// Takes the id of a replica that has the same log. A copy that does so has rejoined its group.
     fn join_installation(&mut self, id: ArchiveId) {
-        let mut knowledge = self.archive.knowledge();
+        let mut knowledge = self.archive.knowledge.lock();
         let was_copy = std::mem::take(&mut knowledge.is_copy);
         let former = knowledge.state.id.replace(id);
         knowledge.state.add_aliases(former.filter(|former| !was_copy && *former != id));
@@ -117,7 +117,7 @@ impl Work<'_> {
 
     fn fetch_summary(&self, peer: &dyn ArchivePeer) -> io::Result<Summary> {
         let below = if self.archive.backend.has_bucket() { 0 } else { self.log_start.0 };
-        let knowledge = self.archive.knowledge();
+        let knowledge = self.archive.knowledge.lock();
         let mut ids = BTreeSet::new();
         if self.step.role == ArchiveRole::Following && !knowledge.is_copy {
             ids.extend(knowledge.state.aliases.iter().copied().chain(knowledge.state.id));
@@ -142,7 +142,7 @@ impl Work<'_> {
     /// Such a master uploads nothing, so this follower's files can become the last copy. Each step notes them anew.
     fn note_older_master(&mut self) {
         if self.step.role == ArchiveRole::Following && self.archive.backend.has_bucket() && self.archive.is_used() {
-            let state = &mut self.archive.knowledge().state;
+            let state = &mut self.archive.knowledge.lock().state;
             state.older_master_end = state.older_master_end.max(self.step.closed_end.0);
             self.result.peer_sync_unfinished_since = Some(self.step.now);
         }

@@ -22,11 +22,11 @@ impl Work<'_> {
             self.archive_reader.tombstones.all(),
             self.archive_reader.deleted_topics.all(),
         ];
-        let mut floors = self.archive.knowledge().state.floors.clone();
+        let mut floors = self.archive.knowledge.lock().state.floors.clone();
         for (topic, position) in in_log.iter().flatten() {
             state::raise(&mut floors, topic, end.min(*position).0);
         }
-        self.archive.knowledge().state.floors = floors.clone();
+        self.archive.knowledge.lock().state.floors = floors.clone();
         self.save_state()?;
         let is_saved = |topic: &str, position: PhysicalOffset| floors.get(topic).is_some_and(|it| *it >= position.0);
         self.archive_reader.floors.forget(|topic, position| position <= self.log_start && is_saved(topic, position));
@@ -36,7 +36,7 @@ impl Work<'_> {
     /// Drops the saved floors that hide nothing and are not published. The catalog must have all uploads of the backend.
     pub(super) fn forget_needless_floors(&self) {
         let catalog = self.archive.catalog();
-        self.archive.knowledge().state.floors.retain(|topic, floor| {
+        self.archive.knowledge.lock().state.floors.retain(|topic, floor| {
             *floor > self.log_start.0
                 || self.worker.ownership.spent_floors.contains_key(topic)
                 || catalog.spans.get(topic.as_str()).is_some_and(|span| span.start.0 < *floor)
@@ -46,7 +46,7 @@ impl Work<'_> {
     /// Raises the saved floors to those of another replica. The log decides on higher ones, because that replica may
     /// have had another log from here on.
     pub(super) fn merge_floors(&self, floors: &state::SavedFloors) {
-        let mut knowledge = self.archive.knowledge();
+        let mut knowledge = self.archive.knowledge.lock();
         for (topic, position) in floors {
             state::raise(&mut knowledge.state.floors, topic, self.log_start.0.min(*position));
         }
@@ -96,7 +96,7 @@ impl Work<'_> {
             return Ok(());
         }
         let known = catalog.uploads.keys().chain(&self.worker.audit.unreadable).copied();
-        let knowledge = self.archive.knowledge();
+        let knowledge = self.archive.knowledge.lock();
         let mut current = PublishedState {
             floors: self.worker.ownership.spent_floors.clone(),
             excluded: knowledge.state.excluded.clone(),

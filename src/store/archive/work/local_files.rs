@@ -29,7 +29,7 @@ impl Work<'_> {
     /// is away.
     pub(super) fn check_directory(&mut self) -> io::Result<()> {
         let root = &self.options.store.root;
-        let missing_at_start = self.archive.knowledge().missing;
+        let missing_at_start = self.archive.knowledge.lock().missing;
         if let Some(missing) = missing_at_start {
             return Err(missing.to_error(root));
         }
@@ -37,13 +37,13 @@ impl Work<'_> {
         let is_lost = self.worker.saved.state.is_some() && !exists(REPLICA_FILE);
         let can_rebuild = self.worker.saved.marker.can_rebuild(self.archive.backend.has_bucket());
         let is_missing = is_lost && !can_rebuild && !exists(MANIFESTS_DIR);
-        self.archive.knowledge().status.is_missing = is_missing;
+        self.archive.knowledge.lock().status.is_missing = is_missing;
         if is_missing {
             return Err(Missing::Empty.to_error(root));
         }
         if is_lost {
             self.archive.catalog().uploads.values().try_for_each(|manifest| self.keep_manifest(manifest))?;
-            let awaited_end = self.archive.knowledge().awaited_end;
+            let awaited_end = self.archive.knowledge.lock().awaited_end;
             awaited_end.iter().try_for_each(|end| self.write_in_directory(INCOMPLETE_FILE, end.to_string().into()))?;
             self.worker.saved.state = None;
         }
@@ -60,7 +60,7 @@ impl Work<'_> {
 
     /// Writes the files that have changed.
     pub(super) fn save_state(&mut self) -> io::Result<()> {
-        let mut knowledge = self.archive.knowledge();
+        let mut knowledge = self.archive.knowledge.lock();
         let is_awaiting = knowledge.awaited_end.is_some();
         if !knowledge.may_lack_uploads() {
             knowledge.expected_topics.clear();
@@ -90,8 +90,8 @@ impl Work<'_> {
 
     /// Removes the file `incomplete` once the history has arrived.
     pub(super) fn remove_incomplete_file(&self) -> io::Result<()> {
-        let mut exists = self.archive.incomplete_file();
-        if *exists && self.archive.knowledge().awaited_end.is_none() {
+        let mut exists = self.archive.incomplete_file.lock();
+        if *exists && self.archive.knowledge.lock().awaited_end.is_none() {
             self.archive.backend.directory.delete(INCOMPLETE_FILE)?;
             *exists = false;
         }

@@ -28,7 +28,9 @@ mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::catalog::Catalog;
 use super::format::manifest::Manifest;
@@ -182,7 +184,7 @@ impl Step {
             archive_reader,
             archive,
             disk,
-            worker: &mut worker.lock().unwrap_or_else(PoisonError::into_inner),
+            worker: &mut worker.lock(),
             log_start: log_reader.log.start(),
             first_damaged_file: log_reader
                 .log
@@ -239,7 +241,7 @@ impl Work<'_> {
         let backlog = self.update_backlog(backlog)?;
 
         // The release needs no backend, so it happens during an outage too.
-        let is_archive_failing = reconciled.is_err() || self.archive.knowledge().status.failure.is_some();
+        let is_archive_failing = reconciled.is_err() || self.archive.knowledge.lock().status.failure.is_some();
         let has_released_more = self.release(backlog.as_ref(), is_archive_failing)?;
         reconciled?;
 
@@ -260,7 +262,7 @@ impl Work<'_> {
         let missing = MissingUpload {
             file: due_file,
             master_log_start: self.master_log_start,
-            older_master_end: PhysicalOffset(self.archive.knowledge().state.older_master_end),
+            older_master_end: PhysicalOffset(self.archive.knowledge.lock().state.older_master_end),
             closed_end: self.step.closed_end,
         };
         if let Some(end) = missing.stop_waiting_before() {
@@ -309,7 +311,7 @@ impl Work<'_> {
             }
         }
         self.drop_diverged(stale);
-        let mut knowledge = self.archive.knowledge();
+        let mut knowledge = self.archive.knowledge.lock();
         knowledge.state.floors.values_mut().for_each(|floor| *floor = self.log_start.0.min(*floor));
         self.worker.mismatched.clear();
         self.worker.waits.forget_floors();
@@ -338,7 +340,7 @@ impl Work<'_> {
             // The previous master may have stopped before the deletions that this replica left to it.
             self.worker.deleted.clear();
         }
-        let knowledge = self.archive.knowledge();
+        let knowledge = self.archive.knowledge.lock();
         let is_troubled = knowledge.status.unknown_objects > 0
             || !knowledge.damaged_objects.is_empty()
             || knowledge.corrupt_manifests > 0;
@@ -382,7 +384,7 @@ impl Work<'_> {
                 end
             }
         };
-        let mut knowledge = self.archive.knowledge();
+        let mut knowledge = self.archive.knowledge.lock();
         knowledge.state.released_end = knowledge.state.released_end.max(Some(end.0));
         drop(knowledge);
         self.save_floors(end)?;
@@ -395,7 +397,7 @@ impl Work<'_> {
     /// need no backend, so that a lower retention frees the disk during an outage too.
     fn first_unverified_file(&self) -> Option<PhysicalOffset> {
         let is_audited = self.worker.audit.adopted_at.is_some();
-        let knowledge = self.archive.knowledge();
+        let knowledge = self.archive.knowledge.lock();
         // A copy adopts its original's uploads up to the start of its log, which must not pass the point of the copy.
         let needs_anchors =
             knowledge.is_incomplete() && (!is_audited || knowledge.is_copy && self.archive.backend.has_bucket());
@@ -413,12 +415,12 @@ impl Work<'_> {
 
     /// Notes that the catalog has the history from before the log, unless the log has started only during this step.
     fn stop_awaiting_history(&self) {
-        self.archive.knowledge().awaited_end.take_if(|end| *end <= self.log_start);
+        self.archive.knowledge.lock().awaited_end.take_if(|end| *end <= self.log_start);
     }
 
     /// Returns whether the archive is empty and will stay so.
     fn is_idle(&self) -> bool {
-        let knowledge = self.archive.knowledge();
+        let knowledge = self.archive.knowledge.lock();
         knowledge.catalog.uploads.is_empty() && knowledge.policy.as_ref().is_some_and(|policy| !policy.archives_any())
     }
 
@@ -428,7 +430,8 @@ impl Work<'_> {
         if from < to {
             tracing::error!(%from, %to, "the disk is full and the archive is behind, so commit log files are deleted \
                 with messages that may not be archived, as on_full_disk = \"drop\" permits");
-            self.archive.knowledge().status.dropped_files += ((to - from) / self.log.segment_bytes()).unsigned_abs();
+            self.archive.knowledge.lock().status.dropped_files +=
+                ((to - from) / self.log.segment_bytes()).unsigned_abs();
             self.worker.dropped_end = to;
         }
     }
@@ -449,7 +452,7 @@ impl Work<'_> {
         self.worker.upload.unlisted.retain(|name| uploads.contains_key(name));
         let catalog = Arc::new(Catalog::new(uploads));
         self.archive.hidden_counts.retain_topics_of(&catalog);
-        let mut knowledge = self.archive.knowledge();
+        let mut knowledge = self.archive.knowledge.lock();
         knowledge.state.excluded.retain(|name| !catalog.uploads.contains_key(name));
         // The old catalog is freed after the lock, which readers need.
         let _old = std::mem::replace(&mut knowledge.catalog, catalog);
@@ -473,7 +476,7 @@ impl Work<'_> {
         let failure = outcome.err().filter(|_| self.archive.backend.check_not_cancelled().is_ok());
         let failure = failure.map(|error| error.to_string());
 
-        let mut knowledge = self.archive.knowledge();
+        let mut knowledge = self.archive.knowledge.lock();
         knowledge.status.objects = objects;
         knowledge.status.bytes = bytes;
         knowledge.status.hidden_bytes = hidden_bytes;

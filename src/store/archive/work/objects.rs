@@ -91,7 +91,7 @@ impl Work<'_> {
     /// Returns whether this replica may write a manifest that the backend lacks. The owner of an inherited upload may be
     /// deleting it.
     fn may_publish(&self, name: UploadName) -> bool {
-        let is_own = !self.archive.backend.has_bucket() || self.archive.knowledge().state.is_own(name.archive);
+        let is_own = !self.archive.backend.has_bucket() || self.archive.knowledge.lock().state.is_own(name.archive);
         is_own && (self.is_writer() || name.writer == self.worker.copy_id && name.base >= self.log_start.0)
     }
 
@@ -101,7 +101,7 @@ impl Work<'_> {
             tracing::warn!(upload = %name, "an upload has lost objects, but its file is still in the commit log; the \
                 master archives the file again");
             if self.is_writer() {
-                self.archive.knowledge().state.excluded.insert(*name);
+                self.archive.knowledge.lock().state.excluded.insert(*name);
                 self.result.has_more = true;
             }
             if self.archive.backend.has_bucket() {
@@ -149,7 +149,7 @@ impl Work<'_> {
     /// Returns the upload of an object if this replica wrote it and has provably given it up.
     pub(super) fn abandoned_upload(&self, path: &str, listed: &BTreeSet<UploadName>) -> Option<UploadName> {
         let name = UploadName::from_data_path(path).filter(|name| name.writer == self.worker.copy_id)?;
-        let knowledge = self.archive.knowledge();
+        let knowledge = self.archive.knowledge.lock();
         let is_abandoned = (name.base >= self.log_start.0 || knowledge.state.unfinished.contains(&name))
             && !listed.contains(&name)
             && !knowledge.catalog.uploads.contains_key(&name)

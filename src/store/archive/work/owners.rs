@@ -67,14 +67,14 @@ impl Work<'_> {
 
     /// Returns whether the id may be the original's, so that nothing may be written under it.
     pub(super) fn is_copy_on_bucket(&self) -> bool {
-        self.archive.backend.has_bucket() && self.archive.knowledge().is_copy
+        self.archive.backend.has_bucket() && self.archive.knowledge.lock().is_copy
     }
 
     /// Gives a copy that has become master an id of its own. Its first state lists the uploads that it inherits, and is
     /// written before the id is used or told to anyone.
     pub(super) fn start_installation(&mut self) -> io::Result<()> {
         let id = ArchiveId(self.worker.next_random());
-        let mut knowledge = self.archive.knowledge();
+        let mut knowledge = self.archive.knowledge.lock();
         let original = knowledge.state.id;
         knowledge.origin.ancestors.extend(original);
         knowledge.origin.started_at = self.step.wall_time.0;
@@ -82,7 +82,7 @@ impl Work<'_> {
         self.worker.ownership.switch_state(Some(StateName { generation: 0, archive: id }));
         self.publish_state(true).inspect_err(|_| self.worker.ownership.own_state = None)?;
 
-        let mut knowledge = self.archive.knowledge();
+        let mut knowledge = self.archive.knowledge.lock();
         knowledge.state.id = Some(id);
         knowledge.is_copy = false;
         drop(knowledge);
@@ -110,7 +110,7 @@ impl Work<'_> {
         self.archive.backend.put(&name.path(), state::encode(&sign)?.into())?;
         self.worker.ownership.signed_at = Some(self.step.now);
         // The warning about a second master ends only with another look.
-        let has_second_master = self.archive.knowledge().status.has_second_master;
+        let has_second_master = self.archive.knowledge.lock().status.has_second_master;
         if has_second_master && !self.may_be_replaced() { self.observe_other_writers() } else { Ok(()) }
     }
 
@@ -118,7 +118,7 @@ impl Work<'_> {
     pub(super) fn owners(&self) -> Owners {
         let waits = &self.worker.waits;
         let may_be_replaced = self.is_writer() && self.may_be_replaced();
-        let state = &self.archive.knowledge().state;
+        let state = &self.archive.knowledge.lock().state;
         Owners {
             own_ids: state.aliases.iter().copied().chain(state.id).collect(),
             may_be_replaced,
@@ -134,7 +134,7 @@ impl Work<'_> {
 
     /// Looks whether other replicas or other installations have written to the bucket since the last look.
     pub(super) fn observe_other_writers(&mut self) -> io::Result<()> {
-        let id = self.archive.knowledge().state.id;
+        let id = self.archive.knowledge.lock().state.id;
         let Some(id) = id.filter(|_| self.archive.backend.has_bucket()) else { return Ok(()) };
         let own_ids = self.owners().own_ids;
         let has_inherited = self.archive.catalog().uploads.keys().any(|name| !own_ids.contains(&name.archive));
@@ -200,7 +200,7 @@ impl Work<'_> {
         let was_master = self.worker.ownership.observed_as_master_of.as_ref() == Some(&own_ids);
         self.worker.ownership.observed_as_master_of = is_master.then_some(own_ids);
         let is_possible = is_master && self.may_be_replaced();
-        let status = &mut self.archive.knowledge().status;
+        let status = &mut self.archive.knowledge.lock().status;
         let was_reported = status.has_second_master;
         status.has_second_master = is_possible && (was_reported || was_master && has_changed);
         if status.has_second_master && !was_reported {

@@ -64,7 +64,7 @@ impl Work<'_> {
             self.stop_awaiting_history();
         }
         self.forget_needless_exclusions(&listing);
-        let mut knowledge = self.archive.knowledge();
+        let mut knowledge = self.archive.knowledge.lock();
         knowledge.state.is_listed |= listing.has_id || knowledge.state.id.is_none();
         knowledge.state.has_corrupt_manifests = knowledge.corrupt_manifests > 0;
         let is_complete = !knowledge.may_lack_uploads();
@@ -85,9 +85,9 @@ impl Work<'_> {
     /// An exclusion stays while the directory has the manifest, which the next start would otherwise load.
     fn forget_needless_exclusions(&self, listing: &Listing) {
         let dir = self.options.store.root.join(ARCHIVE_DIR);
-        let mut excluded = self.archive.knowledge().state.excluded.clone();
+        let mut excluded = self.archive.knowledge.lock().state.excluded.clone();
         excluded.retain(|name| listing.manifests.contains(name) || self.disk.exists(&dir.join(name.manifest_path())));
-        self.archive.knowledge().state.excluded = excluded;
+        self.archive.knowledge.lock().state.excluded = excluded;
     }
 
     /// Checks the objects of the files that retention wants, and of those that have a new or unfinished upload.
@@ -96,7 +96,7 @@ impl Work<'_> {
         let wanted = catalog.uploads_from(self.log_start.0).take_while(|manifest| manifest.end <= self.step.wanted_end);
         let mut files: BTreeSet<i64> = wanted.chain(&listing.matching).map(|manifest| manifest.name.base).collect();
         files.extend(
-            self.archive.knowledge().state.unfinished.union(&self.worker.upload.unlisted).map(|name| name.base),
+            self.archive.knowledge.lock().state.unfinished.union(&self.worker.upload.unlisted).map(|name| name.base),
         );
         let mut objects = Objects::default();
         for base in &files {
@@ -111,7 +111,7 @@ impl Work<'_> {
                 self.keep_manifest(manifest)?;
                 added.push(Arc::clone(manifest));
             } else if self.is_writer() {
-                self.archive.knowledge().state.excluded.insert(manifest.name);
+                self.archive.knowledge.lock().state.excluded.insert(manifest.name);
             }
         }
         self.change_catalog(added, &[]);
@@ -119,7 +119,7 @@ impl Work<'_> {
         self.delete_abandoned_in_directory(&objects)?;
         self.delete_abandoned(objects.names_in_backend(), &listing.manifests)?;
         let interrupted = self.worker.upload.interrupted.as_ref().map(|upload| upload.name);
-        self.archive.knowledge().state.unfinished.retain(|name| Some(*name) == interrupted);
+        self.archive.knowledge.lock().state.unfinished.retain(|name| Some(*name) == interrupted);
         self.save_state()
     }
 
@@ -137,7 +137,7 @@ impl Work<'_> {
         listing.has_id = true;
         // A log that has started anew may have replaced a diverged one. What that log said about the uploads before the
         // new start is void, and the published state decides instead.
-        let mut knowledge = self.archive.knowledge();
+        let mut knowledge = self.archive.knowledge.lock();
         let restarted_at = knowledge.awaited_end.filter(|_| backend.has_bucket()).map_or(0, |end| end.0);
         knowledge.state.excluded.retain(|name| name.base >= restarted_at);
         let state = knowledge.state.clone();
@@ -176,7 +176,7 @@ impl Work<'_> {
     /// Removes uploads from the catalog that come from a log which no longer exists, and keeps them from returning.
     pub(super) fn drop_diverged(&mut self, names: Vec<UploadName>) {
         self.change_catalog(Vec::new(), &names);
-        self.archive.knowledge().state.excluded.extend(names);
+        self.archive.knowledge.lock().state.excluded.extend(names);
     }
 
     /// Returns the claimed uploads that the catalog lacks and whose anchor is in the log. A copy has the same anchors as
@@ -215,7 +215,7 @@ impl Work<'_> {
                 refused.push(*name);
             }
         }
-        self.archive.knowledge().state.excluded.extend(refused);
+        self.archive.knowledge.lock().state.excluded.extend(refused);
         Ok(matching)
     }
 
@@ -233,15 +233,15 @@ impl Work<'_> {
     /// Returns the id whose uploads this replica may adopt, if it is certain of one.
     fn settle_id(&mut self, manifests: &Manifests, states: &States) -> io::Result<Option<ArchiveId>> {
         let has_bucket = self.archive.backend.has_bucket();
-        let expects_uploads = !self.archive.knowledge().expected_topics.is_empty();
+        let expects_uploads = !self.archive.knowledge.lock().expected_topics.is_empty();
         if has_bucket && manifests.is_empty() && states.is_empty() && !expects_uploads {
             self.stop_awaiting_history();
         }
-        let has_id = self.archive.knowledge().state.id.is_some();
+        let has_id = self.archive.knowledge.lock().state.id.is_some();
         if !has_id && self.is_writer() {
             self.choose_id(manifests)?;
         }
-        let mut knowledge = self.archive.knowledge();
+        let mut knowledge = self.archive.knowledge.lock();
         // The master may have started a new installation, which the log of a follower does not show.
         let is_unconfirmed = knowledge.is_copy
             || knowledge.awaited_end.is_some_and(|end| Some(end) != self.worker.ownership.id_confirmed_for);
@@ -271,7 +271,7 @@ impl Work<'_> {
         let new_id = ArchiveId(self.worker.next_random());
         let has_older =
             |id: &ArchiveId| manifests.keys().any(|name| name.archive == *id && name.base < self.log_start.0);
-        let mut knowledge = self.archive.knowledge();
+        let mut knowledge = self.archive.knowledge.lock();
         // An archive in the bucket may be this group's. Only another replica can tell.
         let is_awaiting = knowledge.awaited_end.is_some() && has_bucket;
         let found = found.filter(|id| !has_bucket || is_awaiting || has_older(id));
@@ -305,7 +305,7 @@ impl Work<'_> {
                 .try_for_each(|(_, older)| backend.delete(&older.name))?;
             return Ok(None);
         }
-        let is_complete = !self.archive.knowledge().is_incomplete();
+        let is_complete = !self.archive.knowledge.lock().is_incomplete();
         let published = match newest.map(|(_, entry)| read_state(backend, entry)) {
             // A writer that has followed the archive knows enough to replace it.
             Some(Err(error)) if error.kind() == io::ErrorKind::InvalidData && self.is_writer() && is_complete => {
@@ -328,7 +328,7 @@ impl Work<'_> {
         if takes_floors && self.is_writer() {
             self.keep_published(published.floors.iter().map(|(topic, position)| (topic.as_str(), *position)));
         }
-        let mut knowledge = self.archive.knowledge();
+        let mut knowledge = self.archive.knowledge.lock();
         if !published.origin.ancestors.is_empty() {
             knowledge.origin = published.origin.clone();
         }
@@ -368,7 +368,7 @@ impl Work<'_> {
         self.change_catalog(adopted, &[]);
         self.result.has_more |= !entries.is_empty();
         if is_audit && entries.is_empty() {
-            self.archive.knowledge().corrupt_manifests = corrupt.len();
+            self.archive.knowledge.lock().corrupt_manifests = corrupt.len();
             self.worker.audit.unreadable = corrupt.keys().copied().collect();
             for error in corrupt.into_values() {
                 tracing::error!(%error, "a manifest of the archive cannot be read, so consumers wait where its messages \
@@ -380,7 +380,7 @@ impl Work<'_> {
 
     /// A follower's file may be the last copy of the messages of an upload that it cannot adopt.
     fn keep_files_of_damaged_uploads(&mut self, listing: &Listing) {
-        let knowledge = self.archive.knowledge();
+        let knowledge = self.archive.knowledge.lock();
         let is_unadopted = |name: &&UploadName| {
             !knowledge.catalog.uploads.contains_key(name)
                 && !self.worker.mismatched.contains(name)

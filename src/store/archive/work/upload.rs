@@ -81,7 +81,7 @@ impl Attempt {
 impl Work<'_> {
     /// The objects of an upload that is given up are deleted by the next listing.
     pub(super) fn give_up_interrupted_upload_unless_for(&mut self, backlog: Option<&Backlog>) {
-        let id = self.archive.knowledge().state.id.filter(|_| self.is_writer());
+        let id = self.archive.knowledge.lock().state.id.filter(|_| self.is_writer());
         let base = backlog.map(|backlog| backlog.base);
         self.worker
             .upload
@@ -116,15 +116,15 @@ impl Work<'_> {
         if let Some(manifest) = manifest {
             self.write_manifest(manifest)?;
         }
-        self.archive.knowledge().state.unfinished.remove(&name);
+        self.archive.knowledge.lock().state.unfinished.remove(&name);
         Ok(has_uploaded)
     }
 
     fn begin_attempt(&mut self, base: i64) -> io::Result<Attempt> {
-        let id = self.archive.knowledge().state.id;
+        let id = self.archive.knowledge.lock().state.id;
         let archive = id.ok_or_else(|| io::Error::other("no other replica has reported the id of the archive yet"))?;
         let name = UploadName { base, archive, writer: self.worker.copy_id, random: self.worker.next_random() };
-        self.archive.knowledge().state.unfinished.insert(name);
+        self.archive.knowledge.lock().state.unfinished.insert(name);
         self.save_state()?;
         let messages_end = self.log.file_end(PhysicalOffset(base)).min(self.step.confirmed_end);
         Ok(Attempt { name, messages_end, sent: BTreeMap::new(), is_outdated: false })
@@ -167,7 +167,7 @@ impl Work<'_> {
         if self.archive.catalog().run_count >= CATALOG_RUNS_MAX {
             return Err(io::Error::other("the catalog is full; archive fewer queues, or keep them for a shorter time"));
         }
-        let room = self.archive.knowledge().room;
+        let room = self.archive.knowledge.lock().room;
         let full = |reason| Err(io::Error::new(io::ErrorKind::StorageFull, reason));
         if room == ArchiveRoom::AboveShareOfFullDisk {
             return full("the archive's disk is nearly full, and this broker uses more than its share");

@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::ids::PhysicalOffset;
@@ -258,7 +258,7 @@ impl DamageList {
 
     /// Returns how many findings have been resolved in this run. Their records are readable through their queues.
     pub(crate) fn repair_count(&self) -> u64 {
-        self.lock().resolved_total
+        self.state.lock().resolved_total
     }
 
     /// Returns the position of damage that awaits a repair which may fill blank queue entries.
@@ -301,7 +301,8 @@ impl DamageList {
 
     /// Returns whether the list must be saved, or a finding must be checked.
     pub(crate) fn has_work(&self) -> bool {
-        self.query(|findings| findings.iter().any(Finding::needs_check)) || !self.is_idle() && self.lock().is_dirty
+        self.query(|findings| findings.iter().any(Finding::needs_check))
+            || !self.is_idle() && self.state.lock().is_dirty
     }
 
     /// Returns the findings to check. Those that depend on others come last.
@@ -379,7 +380,7 @@ impl DamageList {
     }
 
     pub(crate) fn status(&self) -> DamageStatus {
-        let state = self.lock();
+        let state = self.state.lock();
         let mut status =
             DamageStatus { repaired: state.repaired, repaired_total: state.repaired_total, ..DamageStatus::default() };
         let is_reported = |it: &&Finding| it.kind.is_loss() || it.kind == FindingKind::Conflict && !it.is_acknowledged;
@@ -399,20 +400,16 @@ impl DamageList {
     }
 
     fn query<T>(&self, query: impl FnOnce(&[Finding]) -> T) -> T {
-        if self.is_idle() { query(&[]) } else { query(&self.lock().findings) }
+        if self.is_idle() { query(&[]) } else { query(&self.state.lock().findings) }
     }
 
     fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let had_findings = !state.findings.is_empty();
         let result = change(&mut state);
         self.revision.fetch_add(u64::from(had_findings || !state.findings.is_empty()), Ordering::AcqRel);
         self.is_idle.store(state.findings.is_empty() && !state.is_dirty, Ordering::Release);
         result
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

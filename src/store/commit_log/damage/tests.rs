@@ -55,7 +55,7 @@ fn the_file_is_shared_with_earlier_releases() {
     assert!(list.has_recovery_loss());
     assert_eq!(list.status().inherited, 1, "an upgrade reveals no new damage");
     list.add(finding(FindingKind::Gap, 0));
-    let text = list.lock().to_text();
+    let text = list.state.lock().to_text();
     assert_eq!(text.lines().filter_map(|line| line.parse().ok()).collect::<Vec<i64>>(), [500]);
     let mut loaded = State::default();
     loaded.parse(&text);

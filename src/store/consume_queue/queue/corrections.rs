@@ -21,13 +21,13 @@ pub(crate) enum Replacement {
 impl Queue {
     /// Drops the entries from `offset` on during dispatch, and returns how many of them were in memory.
     pub(crate) fn drop_entries_from(&self, offset: i64) -> isize {
-        self.lock().drop_entries_from(offset)
+        self.state.lock().drop_entries_from(offset)
     }
 
     /// Undoes the dispatch of the record at `position`, if it is the queue's newest and its offset was out of sequence
     /// or `may_reuse_offset` is set. If that drops entries, returns how many of them were in memory.
     pub(crate) fn withdraw(&self, position: PhysicalOffset, may_reuse_offset: bool) -> Option<isize> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let jump = state.jump.take_if(|jump| jump.position == position);
         if state.last_position != Some(position) || state.next_offset != state.max() {
             return None;
@@ -40,7 +40,7 @@ impl Queue {
 
     /// Sets the entry at any offset, extending the queue with blanks if needed. No other job may be writing the queue.
     pub(crate) fn replace_entry(self: &Arc<Self>, offset: i64, entry: ConsumeQueueEntry, slabs: &Slabs) -> Replacement {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.has_no_data() && offset > state.max() && state.next_offset == state.max() {
             state.restart(offset);
             state.next_offset = offset;
@@ -77,7 +77,7 @@ impl Queue {
 
     /// Lowers the min offset to a blank that a repair may fill. The next retention run looks it up again.
     pub(crate) fn lower_min_to_blank(&self, offset: i64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.min = state.min.min(offset);
         state.min_physical = 0;
         if offset < state.floor.offset {
@@ -87,7 +87,7 @@ impl Queue {
 
     /// Records that `write` has put `entry` into the file that starts at queue offset `file_start`.
     pub(crate) fn complete_replacement(&self, write: &QueueWrite, entry: ConsumeQueueEntry, file_start: i64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !state.deleted && state.truncations == write.truncations {
             state.first_file_start = Some(state.first_file_start.map_or(file_start, |first| first.min(file_start)));
             state.make_readable(write.from, entry);

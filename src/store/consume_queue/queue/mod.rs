@@ -18,7 +18,9 @@
 
 mod corrections;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::sequence::{Jump, Sequence};
 use super::tail::{Slabs, Tail};
@@ -286,19 +288,19 @@ impl Queue {
 
     /// Returns the offsets that readers see.
     pub(crate) fn readable_range(&self) -> QueueRange {
-        let state = self.lock();
+        let state = self.state.lock();
         let max = state.max();
         QueueRange { min: QueueOffset(state.min.max(state.floor.offset)), max: QueueOffset(max) }
     }
 
     pub(crate) fn floor(&self) -> QueueFloor {
-        self.lock().floor
+        self.state.lock().floor
     }
 
     /// Sets the floor, unless the truncation count is no longer `truncations`. A queue without local data has nothing
     /// to hide, and its offsets may still move back.
     pub(crate) fn set_floor(&self, floor: QueueFloor, truncations: u32) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.truncations == truncations && !state.has_no_data() && floor.offset <= state.max() {
             state.floor = floor;
         }
@@ -306,7 +308,7 @@ impl Queue {
 
     /// Returns the offsets of the messages that are in the log, including those that a floor hides.
     pub(crate) fn range(&self) -> QueueRange {
-        let state = self.lock();
+        let state = self.state.lock();
         QueueRange { min: QueueOffset(state.min), max: QueueOffset(state.max()) }
     }
 
@@ -317,7 +319,7 @@ impl Queue {
 
     /// Assigns `count` consecutive offsets and returns the first.
     pub(crate) fn assign_offsets(&self, count: usize) -> QueueOffset {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let first = state.next_offset;
         state.next_offset += i64::try_from(count).unwrap_or(0);
         QueueOffset(first)
@@ -325,7 +327,7 @@ impl Queue {
 
     /// Returns the next offset without assigning it.
     pub(crate) fn next_offset(&self) -> QueueOffset {
-        QueueOffset(self.lock().next_offset)
+        QueueOffset(self.state.lock().next_offset)
     }
 
     /// Returns the next offset for the queue that replaces this one after a topic deletion, or `None` if that queue
@@ -335,7 +337,7 @@ impl Queue {
     /// Messages later in the log may already have their queue offsets. The new queue must then continue after them, so
     /// that no offset is assigned twice.
     pub(super) fn next_offset_for_replacement(&self, offset_source: OffsetSource) -> Option<QueueOffset> {
-        let state = self.lock();
+        let state = self.state.lock();
         let may_have_later_messages = match offset_source {
             OffsetSource::Replicated | OffsetSource::Recovered => false,
             OffsetSource::Local => state.next_offset != state.max(),
@@ -348,14 +350,14 @@ impl Queue {
 
     /// Releases the most recently assigned offset because its message was not written.
     pub(crate) fn unassign_offset(&self, offset: QueueOffset) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         assert_eq!(state.next_offset, offset.0 + 1, "offsets are released newest first");
         state.next_offset = offset.0;
     }
 
     /// Returns what the queue expects of its next record.
     pub(crate) fn sequence(&self) -> Sequence {
-        let state = self.lock();
+        let state = self.state.lock();
         let expected = state.max();
         Sequence {
             expected,
@@ -366,7 +368,7 @@ impl Queue {
     }
 
     pub(crate) fn set_jump(&self, jump: Option<Jump>) {
-        self.lock().jump = jump.map(Box::new);
+        self.state.lock().jump = jump.map(Box::new);
     }
 
     /// Adds the entry for the message at queue offset `offset`. Unless this store assigned the offset, the queue
@@ -378,7 +380,7 @@ impl Queue {
         offset_source: OffsetSource,
         slabs: &Slabs,
     ) -> PushResult {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let tail_len_before = state.tail.len();
         let entries_before = state.min..state.max();
         let outcome = state.seek_to(offset.0, offset_source, slabs);
@@ -415,30 +417,30 @@ impl Queue {
     /// Makes `offset` the next queue offset to assign. The records with lower offsets are in the log, but may not all
     /// be dispatched.
     pub(crate) fn preset_next_offset(&self, offset: QueueOffset) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         (state.next_offset, state.is_next_offset_preset) = (offset.0, true);
     }
 
     /// Makes the max offset the next queue offset to assign, for a queue whose records are all dispatched.
     pub(crate) fn reset_next_offset_to_max(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         (state.next_offset, state.is_next_offset_preset) = (state.max(), false);
     }
 
     /// Sets the max offset that another broker reported or that was loaded from `queueEnds`. 0 means there is none.
     pub(super) fn set_reported_end(&self, end: i64) {
-        self.lock().reported_end = end;
+        self.state.lock().reported_end = end;
     }
 
     /// Returns the reported max offset, as long as the queue has no file of its own.
     pub(super) fn reported_end(&self) -> Option<i64> {
-        let state = self.lock();
+        let state = self.state.lock();
         (state.reported_end > 0 && state.first_file_start.is_none()).then_some(state.reported_end)
     }
 
     /// Returns the max offset if all of the queue's messages have expired.
     pub(super) fn max_offset_if_all_expired(&self) -> Option<i64> {
-        let state = self.lock();
+        let state = self.state.lock();
         (state.min == state.max() && state.min > 0).then_some(state.min)
     }
 
@@ -453,7 +455,7 @@ impl Queue {
     /// continues at the max offset that another broker reported. On a follower, it goes back to 0, because the messages
     /// below that offset may still arrive through replication and must not appear expired.
     pub(crate) fn apply_or_revert_reported_end(&self, is_leader: bool) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !state.has_no_data() || state.is_next_offset_preset {
             return;
         }
@@ -468,20 +470,20 @@ impl Queue {
 
     /// Returns the max offset, using the reported one for a queue without local data.
     pub(crate) fn known_max_offset(&self) -> i64 {
-        let state = self.lock();
+        let state = self.state.lock();
         if state.has_no_data() { state.max().max(state.reported_end) } else { state.max() }
     }
 
     /// Returns the max offset, which is the number of messages that the queue has ever held, including expired ones.
     /// Returns 0 if the queue has no local data.
     pub(crate) fn local_max_offset(&self) -> i64 {
-        let state = self.lock();
+        let state = self.state.lock();
         if state.has_no_data() { 0 } else { state.max() }
     }
 
     /// Drops the entries from `offset` on after a log truncation, and returns how many of them were in memory.
     pub(crate) fn truncate(&self, offset: i64) -> usize {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let tail_len_before = state.tail.len();
         state.truncate(offset);
         state.next_offset = state.max();
@@ -490,19 +492,19 @@ impl Queue {
 
     /// Returns how often the queue was truncated or restarted.
     pub(crate) fn truncations(&self) -> u32 {
-        self.lock().truncations
+        self.state.lock().truncations
     }
 
     /// Returns whether the file that starts at queue offset `file_start` holds entries of this queue.
     pub(crate) fn uses_file(&self, file_start: i64) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         state.first_file_start.is_some_and(|first| first <= file_start) && file_start < state.written_end
     }
 
     /// Records that the queue was taken off a write list but not written. Returns the write lists to which the caller
     /// must add it again.
     pub(crate) fn mark_write_skipped(&self, taken_from: TailSelection) -> WriteLists {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         match taken_from {
             TailSelection::All => state.is_on_dirty_list = false,
             TailSelection::Long => state.is_on_long_list = false,
@@ -513,7 +515,7 @@ impl Queue {
     /// Returns the tail's entries for writing, if there are enough for `selection`. Marks the queue as taken off that
     /// write list, so that a later push adds it again.
     pub(crate) fn prepare_write(self: &Arc<Self>, selection: TailSelection) -> Option<QueueWrite> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let min_entries = match selection {
             TailSelection::All => {
                 state.is_on_dirty_list = false;
@@ -540,7 +542,7 @@ impl Queue {
     /// Records that `write` is in the files, the first of which starts at queue offset `first_file_start`. Returns how
     /// many entries left memory, which is 0 if the queue was deleted or truncated in the meantime.
     pub(crate) fn complete_write(&self, write: &QueueWrite, first_file_start: i64) -> usize {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.deleted || state.truncations != write.truncations {
             return 0;
         }
@@ -554,7 +556,7 @@ impl Queue {
 
     /// Marks the queue as deleted and returns the number of entries that it held in memory.
     pub(crate) fn delete(&self) -> usize {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.deleted = true;
         let entry_count = state.tail.len();
         state.written_end += i64::try_from(entry_count).unwrap_or(0);
@@ -563,18 +565,18 @@ impl Queue {
     }
 
     pub(crate) fn is_deleted(&self) -> bool {
-        self.lock().deleted
+        self.state.lock().deleted
     }
 
     /// Returns the number of entries in memory.
     pub(super) fn tail_len(&self) -> usize {
-        self.lock().tail.len()
+        self.state.lock().tail.len()
     }
 
     /// Locates up to `count` entries starting at `from`: how many must be read from files, and the in-memory entries
     /// that follow them.
     pub(crate) fn locate_entries(&self, from: i64, count: usize) -> EntryLocations {
-        let state = self.lock();
+        let state = self.state.lock();
         let in_files = usize::try_from(state.written_end - from).unwrap_or(0).min(count);
         let entries_to_skip = usize::try_from(from - state.written_end).unwrap_or(0);
         let tail = state.tail.entries(entries_to_skip, count - in_files);
@@ -586,14 +588,14 @@ impl Queue {
     /// Returns whether the record at the min offset may lie before `log_start`, so that retention must advance the min
     /// offset.
     pub(crate) fn needs_new_min(&self, log_start: PhysicalOffset) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         state.min < state.max() && state.min_physical < log_start.0
     }
 
     /// Advances the min offset after retention. Never moves it back, and does nothing if the truncation count is no
     /// longer `truncations`.
     pub(super) fn set_min(&self, min: i64, min_physical: i64, truncations: u32) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.truncations != truncations {
             return;
         }
@@ -609,25 +611,21 @@ impl Queue {
 
     /// Returns the queue offset after the last entry that is in a file.
     pub(crate) fn written_end(&self) -> i64 {
-        self.lock().written_end
+        self.state.lock().written_end
     }
 
     pub(crate) fn first_file_start(&self) -> Option<i64> {
-        self.lock().first_file_start
+        self.state.lock().first_file_start
     }
 
     /// Records the queue offset at which the oldest remaining file starts, before retention deletes the earlier files.
     /// Returns `false` and does nothing if the truncation count is no longer `truncations`.
     pub(super) fn set_first_file_start(&self, file_start: i64, truncations: u32) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.truncations == truncations {
             state.first_file_start = Some(file_start);
         }
         state.truncations == truncations
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
