@@ -1,10 +1,11 @@
 //! What the brokers of a container share for their archives, and the requests that one replica's archive sends to another.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -53,7 +54,7 @@ impl ArchiveResources {
     /// The first call creates the bucket's client, which reads files. It makes no request, so an outage of the bucket
     /// cannot prevent a start.
     pub(super) fn access_for(&self, config: &Broker) -> io::Result<ArchiveAccess> {
-        let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bucket = self.bucket.lock();
         if bucket.is_none() {
             *bucket = config.archive.bucket.as_ref().map(Bucket::connect).transpose()?;
         }

@@ -10,9 +10,10 @@
 //! POP, defines for its own use. A *slot* is the handle through which the response to one request is sent. A *read
 //! permit* reserves part of a connection's *outbound capacity*, the memory for responses that it has not sent yet.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::auth::Selection;
@@ -142,14 +143,14 @@ impl Readers {
 
     /// Moves the pulls completed since the last call into `completed`, which must be empty.
     pub(super) fn take_completed_pulls(&self, completed: &mut Vec<PullCompleted>) {
-        std::mem::swap(&mut *self.completed_pulls.lock().unwrap_or_else(PoisonError::into_inner), completed);
+        std::mem::swap(&mut *self.completed_pulls.lock(), completed);
     }
 
     /// Buffers a completed pull until the actor next runs, which happens with the consumer's next request or within a
     /// second.
     async fn record_completed_pull(&self, completed: PullCompleted) {
         let excess = {
-            let mut buffered = self.completed_pulls.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut buffered = self.completed_pulls.lock();
             if buffered.len() < COMPLETED_PULLS_MAX {
                 buffered.push(completed);
                 return;
@@ -587,10 +588,10 @@ mod tests {
         let (lock, was_locked) = (Arc::clone(&readers.large_response_lock), Arc::new(Mutex::new(Vec::new())));
         let recorded = Arc::clone(&was_locked);
         let read = readers.read_many_queues(INLINE_ITEMS_MAX + 1, move |_, read_mode| {
-            recorded.lock().unwrap().push(lock.try_lock().is_err());
+            recorded.lock().push(lock.try_lock().is_err());
             if matches!(read_mode, ReadMode::CacheOnly) { Err(ReadError::WouldBlock) } else { Ok(Command::default()) }
         });
         read.await.unwrap();
-        assert_eq!(*was_locked.lock().unwrap(), [true, false], "only the attempt on the compute pool holds the lock");
+        assert_eq!(*was_locked.lock(), [true, false], "only the attempt on the compute pool holds the lock");
     }
 }
