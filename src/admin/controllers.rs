@@ -99,7 +99,9 @@ impl AdminClient {
             return Ok(Controller { admin: self.clone(), address: address.clone() });
         }
         if views.iter().any(Result::is_ok) {
-            return Err(Error::invalid("the Controllers have no leader; a majority of them must be running"));
+            return Err(Error::Unavailable(
+                "the Controllers have no leader; a majority of them must be running".to_owned(),
+            ));
         }
         // A refusal says more than a failed connection.
         let error = views.into_iter().filter_map(Result::err).max_by_key(Error::response_code);

@@ -461,7 +461,8 @@ impl Resender {
         if config.is_none() && self.admin.route(topic).await?.is_some() {
             let brokers = self.admin.brokers_to_query_for(topic, &Scope::default()).await?.value;
             let master = brokers.into_iter().find(Broker::is_master);
-            destination = master.ok_or_else(|| Error::Invalid(format!("no broker of topic {topic} has a master")))?;
+            destination =
+                master.ok_or_else(|| Error::Unavailable(format!("no broker of topic {topic} has a master")))?;
         }
         self.destinations.insert(entry, destination.clone());
         Ok(destination)
@@ -514,7 +515,9 @@ impl Resender {
         let receipt = self.admin.send_to(broker, &header, dead_letter.stored_body.clone()).await?;
         match receipt.is_confirmed() {
             true => Ok(()),
-            false => Err(Error::Invalid(format!("{broker} stored message {} with {}", dead_letter.id, receipt.status))),
+            false => {
+                Err(Error::Unavailable(format!("{broker} stored message {} with {}", dead_letter.id, receipt.status)))
+            }
         }
     }
 

@@ -2,9 +2,25 @@
 
 use crate::protocol::codes::{request_name, response, response_name};
 use crate::protocol::topic_name;
-use crate::remoting::CallError;
+use crate::remoting::{CallError, PushError};
+
+/// The response codes of temporary conditions, apart from those after which a producer repeats a send by itself.
+const OTHER_RETRYABLE_CODES: [i32; 7] = [
+    response::FLUSH_DISK_TIMEOUT,
+    response::FLUSH_SLAVE_TIMEOUT,
+    response::BROKER_DISPATCH_NOT_COMPLETE,
+    response::FLOW_CONTROL,
+    response::NOT_LEADER_FOR_QUEUE,
+    response::CONTROLLER_MASTER_NOT_AVAILABLE,
+    response::CONTROLLER_NOT_LEADER,
+];
+
+/// Part of a master's remark about a change that it has applied but could not replicate.
+const UNREPLICATED: &str = "too few slaves have confirmed";
 
 /// The reason why an admin operation failed, as a whole or on one broker.
+///
+/// [`Error::is_retryable`] tells a temporary failure from a refusal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -83,12 +99,60 @@ pub enum Error {
         /// Its name.
         name: String,
     },
-    /// The request is invalid, or the state of the cluster does not allow it.
+    /// The request is invalid, or the state of the cluster does not allow it. Repeating it does not help.
     #[error("{0}")]
     Invalid(String),
+    /// The cluster cannot complete the operation at the moment, for example during an election.
+    #[error("{0}")]
+    Unavailable(String),
 }
 
 impl Error {
+    /// Returns whether the same operation may succeed later, because a server was unreachable, busy or changing its
+    /// role. Otherwise, the request, the credentials or the cluster's settings must change first.
+    ///
+    /// The failed attempt may have taken effect, so a repeated send can store a duplicate. Limit the attempts, because a
+    /// wrong address or TLS setting looks like a server that is down.
+    ///
+    /// RocketMQ uses `SYSTEM_ERROR` for both refusals and failures. It is retryable only if it reports a lack of in-sync
+    /// replicas.
+    #[must_use]
+    pub fn is_retryable(&self) -> bool {
+        match self {
+            Error::NoNameServer { .. }
+            | Error::Unconfirmed { .. }
+            | Error::NoMaster { .. }
+            | Error::BrokerMissing { .. }
+            | Error::Unavailable(_) => true,
+            Error::Rejected { code: response::SYSTEM_ERROR, remark, .. } if remark.contains(UNREPLICATED) => true,
+            Error::Rejected { code, .. } if OTHER_RETRYABLE_CODES.contains(code) => true,
+            Error::Rejected { .. } | Error::Unreachable { .. } => self.is_retryable_send(),
+            Error::Malformed { .. } | Error::NoController { .. } | Error::NotFound { .. } | Error::Invalid(_) => false,
+        }
+    }
+
+    /// Returns whether a send that failed like this may succeed later or on another broker.
+    pub(super) fn is_retryable_send(&self) -> bool {
+        match self {
+            Error::Unreachable { source: CallError::Push(PushError::TooLong { .. }), .. } => false,
+            Error::Unreachable { .. } | Error::NoMaster { .. } => true,
+            // A new master responds like this until its slaves have connected. RocketMQ has no code of its own for it.
+            Error::Rejected { code: response::SYSTEM_ERROR, remark, .. } => {
+                remark.starts_with("in-sync replicas not enough")
+            }
+            Error::Rejected { code, .. } => {
+                matches!(
+                    *code,
+                    response::SYSTEM_BUSY
+                        | response::SERVICE_NOT_AVAILABLE
+                        | response::SLAVE_NOT_AVAILABLE
+                        | response::GO_AWAY
+                )
+            }
+            _ => false,
+        }
+    }
+
     /// Returns the response code if a server rejected the request.
     #[must_use]
     pub fn response_code(&self) -> Option<i32> {
@@ -105,6 +169,11 @@ impl Error {
 
     pub(super) fn not_found(kind: &'static str, name: &str) -> Error {
         Error::NotFound { kind, name: name.to_owned() }
+    }
+
+    /// Describes a consequence of other errors. It is retryable if all of them are.
+    pub(super) fn caused_by<'a>(causes: impl IntoIterator<Item = &'a Error>, message: String) -> Error {
+        if causes.into_iter().all(Error::is_retryable) { Error::Unavailable(message) } else { Error::Invalid(message) }
     }
 
     pub(super) fn invalid(reason: impl ToString) -> Error {
@@ -188,4 +257,58 @@ pub(super) fn split_off_errors<T>(results: Vec<Result<T, Error>>, errors: &mut V
         }
     }
     values
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::codes::request;
+    use crate::replication::ack::NotEnoughReplicas;
+
+    fn rejected(code: i32, remark: &str) -> Error {
+        Error::Rejected {
+            server: "broker-a".to_owned(),
+            request: request::SEND_MESSAGE,
+            code,
+            remark: remark.to_owned(),
+        }
+    }
+
+    #[test]
+    fn a_lack_of_replicas_is_the_only_retryable_system_error() {
+        let lack = rejected(response::SYSTEM_ERROR, &NotEnoughReplicas { in_sync: 1, needed: 2 }.to_string());
+        assert!(lack.is_retryable() && lack.is_retryable_send());
+        let unreplicated = "the change is in effect on this broker, but too few slaves have confirmed it";
+        assert!(rejected(response::SYSTEM_ERROR, unreplicated).is_retryable());
+        let refusal = rejected(response::SYSTEM_ERROR, "the queue does not exist");
+        assert!(!refusal.is_retryable() && !refusal.is_retryable_send());
+    }
+
+    #[test]
+    fn overload_and_elections_are_retryable_but_refusals_are_not() {
+        for code in [response::SYSTEM_BUSY, response::FLOW_CONTROL, response::CONTROLLER_NOT_LEADER] {
+            assert!(rejected(code, "").is_retryable(), "{code}");
+        }
+        for code in [response::NO_PERMISSION, response::INVALID_PARAMETER, response::REQUEST_CODE_NOT_SUPPORTED] {
+            assert!(!rejected(code, "").is_retryable(), "{code}");
+        }
+    }
+
+    #[test]
+    fn an_unsent_request_is_retryable_unless_it_is_too_long() {
+        let unsent = |source| Error::Unreachable { server: "broker-a".to_owned(), source };
+        assert!(unsent(CallError::Connect { address: String::new(), reason: String::new() }).is_retryable());
+        assert!(!unsent(PushError::TooLong { length: usize::MAX }.into()).is_retryable());
+    }
+
+    #[test]
+    fn a_consequence_is_retryable_only_if_all_its_causes_are() {
+        let busy = rejected(response::SYSTEM_BUSY, "");
+        let denied = rejected(response::NO_PERMISSION, "");
+        let temporary = Error::caused_by([&busy], "nothing was deleted".to_owned());
+        let permanent = Error::caused_by([&busy, &denied], "nothing was deleted".to_owned());
+        assert!(temporary.is_retryable());
+        assert!(!permanent.is_retryable());
+        assert_eq!(temporary.to_string(), permanent.to_string());
+    }
 }

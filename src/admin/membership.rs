@@ -118,7 +118,7 @@ impl AdminClient {
         let mut membership = self.membership(topic).await?;
         if membership.groups.is_empty() {
             let addresses = self.namesrvs().join(";");
-            return Err(membership.missing_or(Error::Invalid(format!("no broker is registered at {addresses}"))));
+            return Err(membership.missing_or(Error::Unavailable(format!("no broker is registered at {addresses}"))));
         }
         if let Some(cluster) = &scope.cluster {
             membership.retain(|broker| broker.cluster == *cluster);
@@ -131,7 +131,9 @@ impl AdminClient {
         }
         membership.retain(|broker| scope.brokers.is_empty() || scope.brokers.contains(&broker.name));
         if membership.groups.is_empty() {
-            return Err(membership.missing_or(Error::invalid("none of the selected brokers is registered")));
+            return Err(
+                membership.missing_or(Error::Unavailable("none of the selected brokers is registered".to_owned()))
+            );
         }
         Ok(membership)
     }

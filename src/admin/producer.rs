@@ -17,7 +17,7 @@ use crate::protocol::java_hash::{consistent_hash, string_hash};
 use crate::protocol::properties::{self, key};
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
-use crate::remoting::{CallError, PushError};
+use crate::remoting::CallError;
 
 /// The producer group named in send requests. Brokers keep no state for it.
 pub(super) const PRODUCER_GROUP: &str = crate::protocol::lite::TOOLS_PRODUCER_GROUP;
@@ -153,28 +153,6 @@ fn millis_of_month(now: Millis) -> u32 {
     let local = Local.timestamp_millis_opt(now.0).single().map(|time| time.naive_local()).unwrap_or_default();
     let since_midnight = (local.time() - NaiveTime::MIN).num_milliseconds();
     local.day0() * 86_400_000 + u32::try_from(since_midnight).unwrap_or(0)
-}
-
-/// Returns whether a send that failed like this may succeed later or on another broker.
-fn is_transient(error: &Error) -> bool {
-    match error {
-        Error::Unreachable { source: CallError::Push(PushError::TooLong { .. }), .. } => false,
-        Error::Unreachable { .. } | Error::NoMaster { .. } => true,
-        // A new master responds like this until its slaves have connected. RocketMQ has no code of its own for it.
-        Error::Rejected { code: response::SYSTEM_ERROR, remark, .. } => {
-            remark.starts_with("in-sync replicas not enough")
-        }
-        Error::Rejected { code, .. } => {
-            matches!(
-                *code,
-                response::SYSTEM_BUSY
-                    | response::SERVICE_NOT_AVAILABLE
-                    | response::SLAVE_NOT_AVAILABLE
-                    | response::GO_AWAY
-            )
-        }
-        _ => false,
-    }
 }
 
 impl AdminClient {
@@ -359,10 +337,10 @@ impl Producer {
                 Err(error) => error,
             };
             let is_unsent = matches!(error, Error::Unreachable { source: CallError::Connect { .. }, .. });
-            self.may_have_stored |= broker.is_master() && is_transient(&error) && !is_unsent;
+            self.may_have_stored |= broker.is_master() && error.is_retryable_send() && !is_unsent;
             // The first failure is retried even if that attempt took until after `give_up_at`.
             let may_retry =
-                is_transient(&error) && (failed_broker.is_none() || self.admin.clock.monotonic() < give_up_at);
+                error.is_retryable_send() && (failed_broker.is_none() || self.admin.clock.monotonic() < give_up_at);
             let Some(delay) = delays.next().filter(|_| may_retry) else { return Err(error) };
             tokio::time::sleep(Duration::from_millis(delay)).await;
             self.refresh_addresses().await;
@@ -411,23 +389,5 @@ impl Producer {
             let _ignored_wait_result =
                 self.admin.wait_for_route(&self.topic, |route| !route.queue_datas.is_empty()).await;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::replication::ack::NotEnoughReplicas;
-
-    #[test]
-    fn a_lack_of_replicas_is_the_only_transient_system_error() {
-        let system_error = |remark| Error::Rejected {
-            server: "broker-a".to_owned(),
-            request: request::SEND_MESSAGE,
-            code: response::SYSTEM_ERROR,
-            remark,
-        };
-        assert!(is_transient(&system_error(NotEnoughReplicas { in_sync: 1, needed: 2 }.to_string())));
-        assert!(!is_transient(&system_error("the queue does not exist".to_owned())));
     }
 }

@@ -124,6 +124,6 @@ impl AdminClient {
                 return Ok(Purged { broker: broker.name.clone(), messages });
             }
         }
-        Err(Error::Invalid(format!("{broker} has not finished measuring topic {}; try again", header.topic)))
+        Err(Error::Unavailable(format!("{broker} has not finished measuring topic {}; try again", header.topic)))
     }
 }

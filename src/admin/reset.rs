@@ -64,8 +64,9 @@ impl ResetPlan {
     fn missed_consumers(&self, broker: &Broker, reported: Option<usize>) -> Option<Error> {
         let connected = self.broadcast_consumers.get(broker).copied().unwrap_or(0);
         let expected = self.broadcast_consumers.values().copied().max().unwrap_or(0);
+        let lacks_support = reported.is_none() && connected > 1;
         let problem = match reported {
-            None if connected > 1 => {
+            None if lacks_support => {
                 "it runs Java or a release before 0.1.2, and may give each new offset to only one of them".to_owned()
             }
             Some(0) => "none is connected to it; repeat the reset while all are".to_owned(),
@@ -75,10 +76,11 @@ impl ResetPlan {
             _ => return None,
         };
         let group = &self.group;
-        Some(Error::Invalid(format!(
+        let message = format!(
             "the broadcasting consumers of group {group} can miss the reset on {}, because {problem}",
             broker.name
-        )))
+        );
+        Some(if lacks_support { Error::Invalid(message) } else { Error::Unavailable(message) })
     }
 }
 

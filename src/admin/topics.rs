@@ -484,7 +484,7 @@ impl AdminClient {
         let deadline = self.clock.monotonic() + ROUTE_TIMEOUT;
         while !is_visible(&self.route(topic).await?.unwrap_or_default()) {
             if self.clock.monotonic() >= deadline {
-                return Err(Error::Invalid(format!("the NameServers do not show the change of topic {topic} yet")));
+                return Err(Error::Unavailable(format!("the NameServers do not show the change of topic {topic} yet")));
             }
             tokio::time::sleep(ROUTE_POLL_INTERVAL).await;
         }
@@ -537,9 +537,10 @@ impl AdminClient {
             split_off_errors(concurrently(calls.collect()).await, &mut errors);
         } else if !applied.is_empty() {
             // The route stays, because a second deletion needs it to find the remaining brokers.
-            errors.push(Error::Invalid(format!(
+            let message = format!(
                 "{topic} remains on some brokers, and a send can create it again on the others; repeat the deletion"
-            )));
+            );
+            errors.push(Error::caused_by(&errors, message));
         }
         Partial { value: applied, errors }
     }

@@ -110,7 +110,7 @@ impl AdminClient {
             errors = self.delete_topics_and_groups(topics_and_groups, on_progress).await;
             errors.extend(self.apply_on_each_broker(others, on_progress).await);
         } else if !deletions.is_empty() {
-            errors.push(Error::invalid("nothing was deleted, because other changes failed"));
+            errors.push(Error::caused_by(&errors, "nothing was deleted, because other changes failed".to_owned()));
         }
         errors.extend(self.wait_for_routes(&plan.steps).await.err());
         errors
@@ -166,7 +166,7 @@ impl AdminClient {
                     errors.push(error);
                 }
                 if must_stop {
-                    errors.push(Error::Invalid(format!("no further change was tried on {broker}")));
+                    errors.push(Error::caused_by(&errors, format!("no further change was tried on {broker}")));
                     return errors;
                 }
             }
@@ -336,5 +336,5 @@ fn subject(policy: &Policy) -> String {
 }
 
 fn failure(key: &Key, error: &Error) -> Error {
-    Error::Invalid(format!("{key}: {error}"))
+    Error::caused_by([error], format!("{key}: {error}"))
 }

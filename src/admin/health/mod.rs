@@ -81,7 +81,9 @@ impl Health {
         for replicas in self.brokers.chunk_by(|a, b| a.broker.name == b.broker.name) {
             let broker = replicas.iter().find(|state| state.is_reachable).map(|state| &state.broker);
             if !broker.is_some_and(Broker::is_master) {
-                selected.errors.push(Error::Invalid(format!("no master of {} has reported", replicas[0].broker.name)));
+                selected
+                    .errors
+                    .push(Error::Unavailable(format!("no master of {} has reported", replicas[0].broker.name)));
             }
             selected.value.extend(broker);
         }
@@ -264,7 +266,7 @@ impl AdminClient {
         let primary = self.fetch_report(&group.primary).await;
         let expected = primary.required_replicas().max(primary.known_replicas()).unwrap_or(0);
         let error = if expected > registered {
-            Some(Error::Invalid(format!("only {registered} of the {expected} replicas of {name} are registered")))
+            Some(Error::Unavailable(format!("only {registered} of the {expected} replicas of {name} are registered")))
         } else {
             group.master().err().or(primary.runtime.err())
         };

@@ -98,7 +98,9 @@ impl Cursor {
                 }
                 PullOutcome::Idle => {
                     let Cursor { broker, queue, next, .. } = &*self;
-                    return Err(Error::Invalid(format!("{broker} does not deliver queue {queue} from offset {next}")));
+                    return Err(Error::Unavailable(format!(
+                        "{broker} does not deliver queue {queue} from offset {next}"
+                    )));
                 }
             }
             // Messages that arrived after the cursor was opened are left to a later pull.

@@ -96,3 +96,16 @@ async fn only_the_complete_registration_of_a_master_removes_routes() {
     assert_eq!(topics_after(registration("b", "0", 1, &["U", "W"], &COMPLETE)).await, "TUVW");
     assert_eq!(topics_after(registration("a", "0", 4, &["T", "X"], &COMPLETE)).await, "TUWX");
 }
+
+#[tokio::test]
+async fn a_lack_of_brokers_is_retryable_but_an_invalid_name_is_not() {
+    let harness = Harness::new();
+    let home = tempfile::tempdir().unwrap();
+    let server = harness.start_name_server(home.path(), 0, Settings::default()).await;
+    let admin = AdminClient::new(&server.address.to_string());
+
+    let failure = admin.delete_group("billing").await.err().unwrap();
+    assert!(failure.is_retryable(), "{failure}");
+    let refusal = admin.producer("no spaces").await.err().unwrap();
+    assert!(!refusal.is_retryable(), "{refusal}");
+}
