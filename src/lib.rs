@@ -1,40 +1,32 @@
 //! `mqcontainer`: many RocketMQ brokers in one process.
 //!
-//! The binary's entry point is [`cli::main`]. To embed a container in your own program, use [`Container::launch`]:
+//! To embed a container in your own program, use [`Container::launch`]:
 //!
 //! ```no_run
 #![doc = include_str!("../examples/embed.rs")]
 //! ```
 //!
-//! Use the items at the crate root and [`admin`] in new code. The released paths in `config`, `container`, `protocol`,
-//! `namesrv`, `remoting` and `bench` keep compiling, but they expose the server's internals. The other modules are
-//! public only for tests and benchmarks. They are hidden from this documentation and may change at any time.
+//! [`admin::AdminClient`] administers a cluster of mqcontainer or Java brokers.
 //!
-//! The modules on the path of one message:
-//!
-//! ```text
-//! socket -> remoting (bytes -> frames, many per read)
-//!        -> ports (local port -> broker; admission control; exactly one response)
-//!        -> broker (mailbox -> one actor task -> pure core)
-//!        -> store (one write for a whole batch) -> flush (releases the responses that waited for it)
-//!        -> remoting (one vectored write for all responses of a batch)
-//! afterwards: store::dispatch::reput (commit log -> consume queue, index; wakes long polls)
-//! ```
-//!
-//! Each broker is an actor: one task owns its state and takes requests from a queue, its mailbox. The "pure core" is
-//! the broker's logic, which does no I/O.
-//!
-//! ARCHITECTURE.md lists the dependencies that are allowed between modules.
+//! The server's internals are hidden from this documentation. Paths that an earlier release documented keep compiling,
+//! and all others may change at any time. ARCHITECTURE.md is the map of the code.
 
 // On systems other than Linux, the library is empty, so that a build fails only with the explanation in main.rs.
 #![cfg(target_os = "linux")]
 #![warn(clippy::too_many_lines)]
 
+pub mod admin;
+
+// Released internals are hidden only without `semver_checks`. `.ci/release` sets it, because cargo-semver-checks skips
+// hidden items. Modules that are always hidden are public only for tests and benchmarks.
+
+#[cfg_attr(not(semver_checks), doc(hidden))]
 pub mod cli;
 
 #[doc(hidden)]
 pub mod java_commands;
 
+#[cfg_attr(not(semver_checks), doc(hidden))]
 pub mod container;
 
 #[doc(hidden)]
@@ -43,6 +35,7 @@ pub mod proxy;
 #[doc(hidden)]
 pub mod cluster;
 
+#[cfg_attr(not(semver_checks), doc(hidden))]
 pub mod remoting;
 
 #[doc(hidden)]
@@ -66,10 +59,13 @@ pub mod replication;
 #[doc(hidden)]
 pub mod raft;
 
+#[cfg_attr(not(semver_checks), doc(hidden))]
 pub mod namesrv;
 
+#[cfg_attr(not(semver_checks), doc(hidden))]
 pub mod protocol;
 
+#[cfg_attr(not(semver_checks), doc(hidden))]
 pub mod config;
 
 #[doc(hidden)]
@@ -81,12 +77,43 @@ pub mod env;
 #[doc(hidden)]
 pub mod observe;
 
-pub mod admin;
-
 #[doc(hidden)]
 pub mod tools;
 
+#[doc(inline)]
 pub use auth::{Credentials, Secret};
+#[doc(inline)]
 pub use config::{Errors, Warning};
+#[doc(inline)]
 pub use container::{Addresses, BrokerStatus, Configuration, Container, NotReady, StartError, State};
+#[cfg_attr(not(semver_checks), doc(hidden))]
 pub use tools::bench;
+
+/// Types that appear in the signatures of [`Container`] and [`admin`].
+pub mod types {
+    #[doc(inline)]
+    pub use crate::{
+        config::{Error as ConfigError, PathCollision, Role, SourceLocation},
+        container::Serving,
+        namesrv::StartError as NameServerStartError,
+        protocol::body::MessageQueue,
+        protocol::body::access::{PolicyEntryInfo, PolicyInfo, UserInfo},
+        protocol::body::connection::{Connection, ConsumerConnection},
+        protocol::body::controller::{ReplicaIdentity, ReplicasInfo},
+        protocol::body::group::{
+            CustomizedRetryPolicy, ExponentialRetryPolicy, GroupRetryPolicy, GroupRetryPolicyType,
+        },
+        protocol::body::group::{SimpleSubscriptionData, SubscriptionGroupConfig},
+        protocol::body::heartbeat::{ConsumeFromWhere, ConsumeType, MessageModel, SubscriptionData},
+        protocol::body::progress::{ConsumeStats, OffsetWrapper},
+        protocol::body::route::{BrokerData, QueueData, TopicRouteData},
+        protocol::body::static_topic::TopicQueueMappingInfo,
+        protocol::body::stats::{HaClientRuntimeInfo, HaConnectionRuntimeInfo, HaRuntimeInfo},
+        protocol::body::topic::{TopicConfig, TopicFilterType, TopicOffset, TopicStatsTable},
+        protocol::command::{Body, Command, ExtFields, Serialization},
+        protocol::ids::{BrokerId, BrokerIdentity, Millis},
+        protocol::raft::MemberId,
+        remoting::{CallError, CloseReason, Limits, PushError, Transport},
+        remoting::{KeyPassword, TlsAlgorithms, TlsClient, TlsClientOptions, TlsError, TlsIdentity},
+    };
+}

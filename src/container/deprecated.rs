@@ -24,6 +24,7 @@ pub fn check_folders(config: &Config, disk: &dyn Disk) -> Vec<StoreDirError> {
     check_store_dirs(config, disk)
 }
 
+#[cfg_attr(not(semver_checks), doc(hidden))]
 impl BrokerStatus {
     /// Former name of [`Self::display_name`].
     #[deprecated(note = "renamed to `display_name`")]
@@ -54,6 +55,7 @@ impl BrokerStatus {
     }
 }
 
+#[cfg_attr(not(semver_checks), doc(hidden))]
 impl State {
     /// Former name of [`Self::NAMES`].
     #[deprecated(note = "renamed to `NAMES`")]

@@ -138,6 +138,7 @@ impl Container {
     /// # Errors
     /// Returns [`StartError`] if the container itself cannot run; everything already started is then stopped. The
     /// failure of a broker is not an error.
+    #[cfg_attr(not(semver_checks), doc(hidden))]
     pub async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container, StartError> {
         let env = Env { tasks: env.tasks.child(), ..env.clone() };
         let started = start(config, host_env, &env).await;
@@ -155,6 +156,7 @@ impl Container {
 
     /// Returns the supervisor, which manages the brokers.
     #[must_use]
+    #[cfg_attr(not(semver_checks), doc(hidden))]
     pub fn supervisor(&self) -> &Supervisor {
         &self.supervisor
     }

@@ -48,6 +48,7 @@ pub struct BrokerStatus {
     /// The broker's member id in its DLedger group.
     pub member: Option<MemberId>,
     /// The Raft status of a DLedger member: its role, term and leader. Set only while it is serving.
+    #[cfg_attr(not(semver_checks), doc(hidden))]
     pub standing: Option<RaftStatus>,
 }
 
@@ -78,12 +79,16 @@ pub enum State {
 #[derive(Clone)]
 pub struct Serving {
     /// Handle for sending requests to the broker.
+    #[cfg_attr(not(semver_checks), doc(hidden))]
     pub handle: broker::Handle,
     /// Admission control, which counts the broker's requests in flight.
+    #[cfg_attr(not(semver_checks), doc(hidden))]
     pub admission: Arc<Admission>,
     /// Traffic counters of `listenPort` and of the VIP channel port (`listenPort` - 2).
+    #[cfg_attr(not(semver_checks), doc(hidden))]
     pub ports: [Arc<Counters>; 2],
     /// Duration of the broker's startup.
+    #[cfg_attr(not(semver_checks), doc(hidden))]
     pub took: Duration,
     /// Number of messages that recovery had to re-read because the previous shutdown was not clean.
     pub recovered: u64,
@@ -96,6 +101,7 @@ pub struct Serving {
     /// A divergence warning for operators, which describes the problem and how to resolve it. Set if the commit log
     /// has, or may have, diverged from that of the master or a slave. Also set while a master that started with an
     /// empty store checks whether other brokers of its group have data.
+    #[cfg_attr(not(semver_checks), doc(hidden))]
     pub apart: Option<Arc<str>>,
 }
 
