@@ -1,6 +1,6 @@
 //! The local calendar: "today" and file names follow the machine's time zone, as in Java.
 
-use chrono::{DateTime, Datelike, Local, TimeZone, Timelike};
+use chrono::{DateTime, Datelike, Local, TimeZone};
 
 fn local_time(millis: i64) -> Option<DateTime<Local>> {
     Local.timestamp_millis_opt(millis).single()
@@ -11,12 +11,6 @@ fn local_time(millis: i64) -> Option<DateTime<Local>> {
 #[must_use]
 pub fn local_day(millis: i64) -> i64 {
     local_time(millis).map_or(0, |time| i64::from(time.num_days_from_ce()))
-}
-
-/// Returns the local hour of the day, 0 to 23, at `millis` since the Unix epoch.
-#[must_use]
-pub fn local_hour(millis: i64) -> u32 {
-    local_time(millis).map_or(0, |time| time.hour())
 }
 
 /// Formats `millis` since the Unix epoch as local time, in Java's pattern `yyyyMMddHHmmssSSS`.

@@ -49,7 +49,7 @@ pub use acceptor::{
 };
 pub(crate) use bucket::is_plain_name;
 pub use bucket::{AccessKey, Bucket, BucketCredentials, BucketOptions, InstanceCredentials, probe_bucket};
-pub use calendar::{local_day, local_hour, local_timestamp};
+pub use calendar::{local_day, local_timestamp};
 pub use child_process::{ChildPriority, ChildProcess, TemporaryDir, claim_port, raise_file_limit};
 pub(crate) use clock::sleep_or_pending;
 pub use clock::{Clock, SystemClock};
