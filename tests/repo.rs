@@ -2,12 +2,11 @@
 
 mod repo {
     pub mod benchmark_suite;
-    pub mod broker_features;
     pub mod config_keys;
     pub mod documentation;
     pub mod generated_docs;
     pub mod imports;
+    pub mod layers;
     pub mod other_systems;
     pub mod source_rules;
-    pub mod store_layers;
 }

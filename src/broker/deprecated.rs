@@ -2,23 +2,23 @@
 
 use std::sync::Arc;
 
-use super::metrics::stages::StageMetrics;
 use super::{CatchUpStatus, Handle, ReplicaStatus, Snapshot};
+use crate::broker::tables::metrics::stages::StageMetrics;
 use crate::env::Env;
 use crate::raft::{MemberId, Message};
 
 pub use super::{
-    engine::{action, change_counter as changes, consumption, context as turn, core, event, machine, scan},
-    ha::{
-        self as leadership, acting_master::escape, controller_mode as controlled, dledger as raft,
-        member_group as group, replication::handler::slave as copying, replication::links as replicas,
+    basics::{change_counter as changes, context as turn, error, scan},
+    engine::{core, ha::replication::slave as copying, machine},
+    features::ha::{
+        self, self as leadership, acting_master::escape, controller_mode as controlled, dledger as raft,
+        member_group as group, replication::links as replicas,
     },
-    metadata as catalogue,
-    metrics::{snapshot, stages, stats},
-    responses as answers,
+    features::{pull::consumer_state as consumption, responses as answers, scheduled as schedule, send::unique_ids},
+    messages::{action, event},
     runtime::handle,
-    scheduled as schedule,
-    send::unique_ids,
+    tables::metrics::{self, snapshot, stages, stats},
+    tables::{metadata, metadata as catalogue},
 };
 
 impl Handle {

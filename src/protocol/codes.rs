@@ -41,7 +41,7 @@ pub mod own {
     /// commit log, and so cannot derive those offsets from the records (body/queue_ends.rs).
     pub const QUEUE_ENDS: i32 = 990_102;
     /// A master that returns after an outage asks a slave to stop being acting master, and receives the slave's
-    /// in-flight (popped but unacknowledged) messages (broker/ha/acting_master/handler/step_down.rs).
+    /// in-flight (popped but unacknowledged) messages (broker/handlers/ha/acting_master/step_down.rs).
     pub const STEP_DOWN: i32 = 990_103;
     /// Long poll in which a slave and its master exchange their users and policies (headers/access.rs).
     pub const SYNC_USERS: i32 = 990_104;
@@ -50,7 +50,7 @@ pub mod own {
     /// A replica asks another for a part of the commit log, to repair or verify its own (body/log_copy.rs).
     pub const READ_LOG: i32 = 990_106;
     /// A replica returns to its master the topics and groups that the master has lost
-    /// (broker/ha/slave_sync/handler/restore.rs).
+    /// (broker/handlers/ha/slave_sync/restore.rs).
     pub const RESTORE_ENTRIES: i32 = 990_110;
 
     /// Removes a topic's oldest messages, or all of them (headers/topic_admin.rs).

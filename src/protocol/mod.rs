@@ -31,6 +31,7 @@ pub mod json;
 pub mod lite;
 pub mod lmq;
 pub mod message_id;
+pub(crate) mod metadata_rules;
 pub mod networks;
 pub mod pop;
 pub mod properties;

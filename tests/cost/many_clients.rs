@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::broker::engine::action::{Action, MetadataFile, RequestId};
+use mqcontainer::broker::basics::scan::Scan;
 use mqcontainer::broker::engine::core::{Client, Core};
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
-use mqcontainer::broker::engine::scan::Scan;
+use mqcontainer::broker::messages::action::{Action, MetadataFile, RequestId};
+use mqcontainer::broker::messages::event::Event;
 use mqcontainer::env::{Computation, Disk, SystemDisk};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
@@ -241,7 +241,7 @@ struct RecordingHost {
     /// The connections that were notified of a change of their group.
     notified: Vec<u64>,
     saved: Vec<MetadataFile>,
-    scans: Vec<Arc<dyn Scan>>,
+    scans: Vec<Arc<dyn Scan<Event>>>,
     computations: Vec<Computation<Event>>,
     jobs: Vec<Job>,
 }

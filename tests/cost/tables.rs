@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer::broker::FetchedTable;
-use mqcontainer::broker::engine::action::{Action, MetadataFile, RequestId};
 use mqcontainer::broker::engine::core::{Client, Core};
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
-use mqcontainer::broker::metadata::topics::TopicsFile;
-use mqcontainer::broker::offsets::ConsumerOffsets;
+use mqcontainer::broker::messages::action::{Action, MetadataFile, RequestId};
+use mqcontainer::broker::messages::event::Event;
+use mqcontainer::broker::tables::metadata::topics::TopicsFile;
+use mqcontainer::broker::tables::offsets::ConsumerOffsets;
 use mqcontainer::env::{Computation, Disk, SystemDisk};
 use mqcontainer::protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupList};
 use mqcontainer::protocol::body::topic::{TopicConfig, TopicConfigList};

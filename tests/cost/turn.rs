@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use mqcontainer::broker::engine::action::{Action, MetadataFile, RequestId};
 use mqcontainer::broker::engine::core::{Client, Core};
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
+use mqcontainer::broker::messages::action::{Action, MetadataFile, RequestId};
+use mqcontainer::broker::messages::event::Event;
 use mqcontainer::env::{Computation, Disk, SystemDisk};
 use mqcontainer::protocol::batch::{self, BatchMessage};
 use mqcontainer::protocol::command::Command;

@@ -19,7 +19,7 @@ pub(crate) struct Module {
 }
 
 /// Splits code into names, `::` and single characters. Comments and string literals are dropped.
-pub(crate) fn tokens(code: &str) -> Vec<&str> {
+fn tokens(code: &str) -> Vec<&str> {
     let is_name = |character: char| character.is_alphanumeric() || character == '_';
     let (mut tokens, mut rest) = (Vec::new(), code.trim_start());
     while let Some(first) = rest.chars().next() {
@@ -97,15 +97,15 @@ impl Module {
     }
 }
 
-/// The modules of one directory of `src/`, by their path from the crate root.
+/// The modules of `src/`, by their path from the crate root.
 pub(crate) struct Modules(pub(crate) BTreeMap<Path, Module>);
 
 impl Modules {
-    /// Parses files given as pairs of a path relative to `src/<root>/` and the file's code.
-    pub(crate) fn parse<'a>(root: &'a str, files: impl IntoIterator<Item = (&'a str, &'a str)>) -> Modules {
+    /// Parses files given as pairs of a path relative to `src/` and the file's code.
+    pub(crate) fn parse<'a>(files: impl IntoIterator<Item = (&'a str, &'a str)>) -> Modules {
         let modules = files.into_iter().map(|(file, code)| {
             let segments = file.trim_end_matches(".rs").split('/').filter(|segment| *segment != "mod");
-            ([root].into_iter().chain(segments).map(str::to_owned).collect(), Module::parse(code))
+            (segments.map(str::to_owned).collect(), Module::parse(code))
         });
         Modules(modules.collect())
     }

@@ -14,7 +14,6 @@ use crate::auth::{
     ADDRESSES_PER_ENTRY_MAX, Action, AddressList, ENTRIES_PER_USER_MAX, Effect, NAME_BYTES_MAX, PolicyType,
     ResourcePattern, SECRET_BYTES_MAX, Secret,
 };
-use crate::broker::metadata::attributes::apply_topic_attribute_changes;
 use crate::protocol::body::access::{PolicyEntryInfo, PolicyInfo};
 use crate::protocol::body::assignment::MessageRequestMode;
 use crate::protocol::body::group::{
@@ -23,6 +22,7 @@ use crate::protocol::body::group::{
 };
 use crate::protocol::body::topic::{TopicConfig, TopicFilterType};
 use crate::protocol::delivery_limit::{self, DeliveryLimit, RATE_MAX};
+use crate::protocol::metadata_rules::apply_topic_attribute_changes;
 use crate::protocol::retention::{FORMER_RETENTION, RETENTION_BYTES, RETENTION_MILLIS};
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;

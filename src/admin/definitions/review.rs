@@ -10,11 +10,9 @@ use crate::admin::client::concurrently;
 use crate::admin::group_limits::CANNOT_LIMIT;
 use crate::admin::retention::RetentionRules;
 use crate::admin::{AdminClient, Broker, RuntimeInfo, lite_retention_warning};
-use crate::broker::metadata::attributes::{
-    apply_group_attribute_changes, apply_topic_attribute_changes, parse_changes,
-};
-use crate::broker::metadata::handler::groups::check_group;
-use crate::broker::metadata::handler::topics::QUEUES_MAX;
+use crate::protocol::metadata_rules::QUEUES_MAX;
+use crate::protocol::metadata_rules::check_group;
+use crate::protocol::metadata_rules::{apply_group_attribute_changes, apply_topic_attribute_changes, parse_changes};
 use crate::protocol::retention::TopicRetention;
 
 /// What is wrong with a document or a plan.

@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-use super::action::{Action, AfterAppend};
 use super::core::Core;
-use crate::broker::error::Error;
-use crate::broker::ha::dledger::handler::metadata::{append_metadata_changes, on_metadata_change_appended};
-use crate::broker::ha::dledger::handler::offsets::retry_offsets_append;
-use crate::broker::metadata::handler::tombstone;
-use crate::broker::responses::GatedReply;
-use crate::broker::retry::handler::send_back::{self, AppendedSendBack};
-use crate::broker::scheduled::delay::handler::count_delivery;
-use crate::broker::scheduled::timer::handler::dequeue::on_timer_appended;
-use crate::broker::scheduled::timer::handler::recall;
-use crate::broker::send::handler::fast_path::{self, AcceptedSend};
-use crate::broker::send::handler::on_send_appended;
-use crate::broker::send::handler::reply::on_reply_stored;
-use crate::broker::{lite, retention, transactions};
+use crate::broker::basics::error::Error;
+use crate::broker::features::responses::GatedReply;
+use crate::broker::features::send::fast_path::AcceptedSend;
+use crate::broker::handlers::ha::dledger::metadata::{append_metadata_changes, on_metadata_change_appended};
+use crate::broker::handlers::ha::dledger::offsets::retry_offsets_append;
+use crate::broker::handlers::metadata::tombstone;
+use crate::broker::handlers::retry::send_back::{self, AppendedSendBack};
+use crate::broker::handlers::scheduled::delay::count_delivery;
+use crate::broker::handlers::scheduled::timer::dequeue::on_timer_appended;
+use crate::broker::handlers::scheduled::timer::recall;
+use crate::broker::handlers::send::reply::on_reply_stored;
+use crate::broker::handlers::send::{fast_path, on_send_appended};
+use crate::broker::handlers::{lite, retention, transactions};
+use crate::broker::messages::action::{Action, AfterAppend};
 use crate::protocol::ids::Now;
 use crate::store::{AppendError, Appended};
 
@@ -79,9 +79,9 @@ impl Core {
                     self.respond_all(responses.into_replies(), actions);
                 }
             }
-            AfterAppend::LiteJournal => lite::handler::on_journal_appended(context, result),
+            AfterAppend::LiteJournal => lite::on_journal_appended(context, result),
             AfterAppend::Floor(purge) => {
-                let reply = retention::handler::on_appended(ha, context, purge, result, actions);
+                let reply = retention::on_appended(ha, context, purge, result, actions);
                 self.respond_all(reply, actions);
             }
             AfterAppend::Offsets { table } => match result {
@@ -94,8 +94,7 @@ impl Core {
                 }
             }
             AfterAppend::Transaction(write) => {
-                let reply =
-                    transactions::handler::on_write_done(transactions, metadata, stats, ha, context, *write, result);
+                let reply = transactions::on_write_done(transactions, metadata, stats, ha, context, *write, result);
                 self.respond_all(reply, actions);
             }
             AfterAppend::ReplyMessage { reply, push_result, durability } => {

@@ -4,23 +4,23 @@
 //! which is built here. This file therefore shows what each of those handlers may read (`&`) and change (`&mut`).
 
 use super::core::Core;
-use crate::broker::admin::handler::pending_work::PendingWork;
-use crate::broker::admin::handler::trace::Tracer;
-use crate::broker::ha::acting_master::handler::PreOnlineSync;
-use crate::broker::ha::acting_master::handler::step_down::StepDown;
-use crate::broker::lite::handler::LiteHandler;
-use crate::broker::metadata::handler::save::MetadataFiles;
-use crate::broker::metrics::handler::ChunkCollector;
-use crate::broker::offsets::handler::progress::ConsumerView;
-use crate::broker::offsets::handler::reset::OffsetResets;
-use crate::broker::pop::handler::PopHandler;
-use crate::broker::pop::handler::admin::HeldAdminResponses;
-use crate::broker::pull::handler::PullHandler;
-use crate::broker::responses::handler::{Responder, TableStatus};
-use crate::broker::retention::handler::RetentionHandler;
-use crate::broker::retry::handler::admin::RetryTopics;
-use crate::broker::retry::handler::send_back::SendBackHandler;
-use crate::broker::send::handler::SendHandler;
+use crate::broker::handlers::admin::pending_work::PendingWork;
+use crate::broker::handlers::admin::trace::Tracer;
+use crate::broker::handlers::ha::acting_master::PreOnlineSync;
+use crate::broker::handlers::ha::acting_master::step_down::StepDown;
+use crate::broker::handlers::lite::LiteHandler;
+use crate::broker::handlers::metadata::save::MetadataFiles;
+use crate::broker::handlers::metrics::ChunkCollector;
+use crate::broker::handlers::offsets::progress::ConsumerView;
+use crate::broker::handlers::offsets::reset::OffsetResets;
+use crate::broker::handlers::pop::PopHandler;
+use crate::broker::handlers::pop::admin::HeldAdminResponses;
+use crate::broker::handlers::pull::PullHandler;
+use crate::broker::handlers::responses::{Responder, TableStatus};
+use crate::broker::handlers::retention::RetentionHandler;
+use crate::broker::handlers::retry::admin::RetryTopics;
+use crate::broker::handlers::retry::send_back::SendBackHandler;
+use crate::broker::handlers::send::SendHandler;
 
 impl Core {
     pub(in crate::broker) fn send_handler(&mut self) -> SendHandler<'_> {

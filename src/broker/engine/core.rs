@@ -9,13 +9,70 @@
 
 use std::sync::Arc;
 
-use crate::broker::ha::repair::handler::Repair;
+use super::housekeeping::HOUSEKEEPING_INTERVAL_MILLIS;
+use crate::broker::basics::context::BrokerContext;
+use crate::broker::basics::error::Error;
+use crate::broker::basics::request::{RequestId, ok};
+use crate::broker::engine::ha::acting_master::on_live_members_reported;
+use crate::broker::features::ha::HaState;
+use crate::broker::features::ha::acting_master::GroupState;
+use crate::broker::features::ha::acting_master::known_slaves::SlavesFile;
+use crate::broker::features::ha::dledger::deferred_queries::DeferredQueries;
+use crate::broker::features::ha::repair::Repair;
+use crate::broker::features::ha::replication::catch_up::CatchUp;
+use crate::broker::features::ha::replication::links::ReplicationLinks;
+use crate::broker::features::ha::replication::queue_ends::QueueEndsFetcher;
+use crate::broker::features::ha::replication::slaves_ahead::SlavesAhead;
+use crate::broker::features::lite::Lite;
+use crate::broker::features::pop::PopState;
+use crate::broker::features::pull::consumer_state::ConsumerState;
+use crate::broker::features::responses::slave_sync_waiters::{Revisions, SlaveSyncWaiters};
+use crate::broker::features::responses::waiters::DurabilityWaiters;
+use crate::broker::features::responses::{GatedReply, GatedResponse, PendingResponses};
+use crate::broker::features::retention;
+use crate::broker::features::scheduled::delay::levels::Delays;
+use crate::broker::features::scheduled::{ScheduledMessages, on_checkpoint_response};
+use crate::broker::features::send::SendState;
+use crate::broker::features::send::unique_ids::UniqueKeyGenerator;
+use crate::broker::features::transactions::Transactions;
+use crate::broker::handlers::clients::{heartbeat, lock, notify_changed_groups};
+use crate::broker::handlers::ha::acting_master::advance_pre_online;
+use crate::broker::handlers::ha::dledger::metadata::{
+    append_metadata_changes, finish_dispatched_deletions, is_recreating_topics, recreate_topic,
+};
+use crate::broker::handlers::ha::replication::new_divergence_detector;
+use crate::broker::handlers::ha::slave_sync::master::notify_table_watchers;
+use crate::broker::handlers::ha::slave_sync::restore::offer_lost_entries;
+use crate::broker::handlers::metadata::record_creation_latency;
+use crate::broker::handlers::offsets::added_queues;
+use crate::broker::handlers::offsets::deferred_queries::deferred_queries_deadline;
+use crate::broker::handlers::pull::credit::serve_granted_pulls;
+use crate::broker::handlers::pull::{on_empty_pull, read_again};
+use crate::broker::handlers::responses::DurabilityAdvanced;
+use crate::broker::handlers::scheduled::delay::{DelayLevelScan, on_delay_level_read, on_escaped};
+use crate::broker::handlers::scheduled::timer::dequeue::maintain_timers;
+use crate::broker::handlers::scheduled::timer::recall;
+use crate::broker::handlers::send::reply::on_reply_pushed;
+use crate::broker::handlers::{lite, transactions};
+use crate::broker::messages::action::{Action, AfterCall, RegistrationInfo};
+use crate::broker::messages::event::{Event, PullCompleted};
+use crate::broker::messages::turn_budget::TurnBudget;
+use crate::broker::tables::clients::Clients;
+use crate::broker::tables::metadata::Metadata;
+use crate::broker::tables::metadata::broker_config_file::BrokerConfWrites;
+use crate::broker::tables::metadata::groups::Groups;
+use crate::broker::tables::metadata::persistence::{MetadataFile, MetadataWrites};
+use crate::broker::tables::metadata::request_modes::RequestModes;
+use crate::broker::tables::metadata::topics::Topics;
+use crate::broker::tables::metrics::stats::Stats;
+use crate::broker::tables::offsets::reset_lookup::OffsetsFound;
+use crate::broker::tables::offsets::{ConsumerOffsets, TopicGroup};
+use crate::broker::tables::rate::{Claimant, Grant};
 use crate::config::Broker;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
-use crate::protocol::json;
-use crate::protocol::topic_name;
+use crate::protocol::{json, topic_name};
 use crate::quorum::ReplicatedLog;
 use crate::quorum::epoch_log::EpochLog;
 use crate::raft;
@@ -23,67 +80,7 @@ use crate::remoting::ConnectionId;
 use crate::replication::epochs::Epochs;
 use crate::store::{AppendError, Arrival, View};
 
-use super::action::{Action, AfterCall};
-use super::consumption::ConsumerState;
-use super::context::BrokerContext;
-use super::event::{Event, PullCompleted};
-use super::housekeeping::HOUSEKEEPING_INTERVAL_MILLIS;
-use super::request::RequestId;
-use super::turn_budget::TurnBudget;
-use crate::broker::clients::Clients;
-use crate::broker::clients::handler::lock;
-use crate::broker::clients::handler::{heartbeat, notify_changed_groups};
-use crate::broker::engine::request::ok;
-use crate::broker::error::Error;
-use crate::broker::ha::HaState;
-use crate::broker::ha::acting_master::GroupState;
-use crate::broker::ha::acting_master::handler::{advance_pre_online, on_live_members_reported};
-use crate::broker::ha::acting_master::known_slaves::SlavesFile;
-use crate::broker::ha::dledger::deferred_queries::DeferredQueries;
-use crate::broker::ha::dledger::handler::deferred_offset_queries::deferred_queries_deadline;
-use crate::broker::ha::dledger::handler::metadata::{
-    append_metadata_changes, finish_dispatched_deletions, is_recreating_topics, recreate_topic,
-};
-use crate::broker::ha::replication::catch_up::CatchUp;
-use crate::broker::ha::replication::handler::new_divergence_detector;
-use crate::broker::ha::replication::links::ReplicationLinks;
-use crate::broker::ha::replication::queue_ends::QueueEndsFetcher;
-use crate::broker::ha::replication::slaves_ahead::SlavesAhead;
-use crate::broker::ha::slave_sync::handler::master::notify_table_watchers;
-use crate::broker::ha::slave_sync::handler::restore::offer_lost_entries;
-use crate::broker::lite::Lite;
-use crate::broker::metadata::Metadata;
-use crate::broker::metadata::broker_config_file::BrokerConfWrites;
-use crate::broker::metadata::groups::Groups;
-use crate::broker::metadata::handler::record_creation_latency;
-use crate::broker::metadata::persistence::{MetadataFile, MetadataWrites};
-use crate::broker::metadata::request_modes::RequestModes;
-use crate::broker::metadata::topics::Topics;
-use crate::broker::metrics::stats::Stats;
-use crate::broker::offsets::handler::added_queues;
-use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
-use crate::broker::pop::PopState;
-use crate::broker::pull::handler::credit::serve_granted_pulls;
-use crate::broker::pull::handler::{on_empty_pull, read_again};
-use crate::broker::rate::{Claimant, Grant};
-use crate::broker::responses::handler::DurabilityAdvanced;
-use crate::broker::responses::slave_sync_waiters::{Revisions, SlaveSyncWaiters};
-use crate::broker::responses::waiters::DurabilityWaiters;
-use crate::broker::responses::{GatedReply, GatedResponse, PendingResponses};
-use crate::broker::retention;
-use crate::broker::scheduled::ScheduledMessages;
-use crate::broker::scheduled::delay::handler::{on_delay_level_read, on_escaped};
-use crate::broker::scheduled::delay::levels::Delays;
-use crate::broker::scheduled::delay::reader::DelayLevelScan;
-use crate::broker::scheduled::timer::handler::dequeue::{maintain_timers, on_checkpoint_response};
-use crate::broker::scheduled::timer::handler::recall;
-use crate::broker::send::SendState;
-use crate::broker::send::handler::reply::on_reply_pushed;
-use crate::broker::send::unique_ids::UniqueKeyGenerator;
-use crate::broker::transactions::Transactions;
-use crate::broker::{lite, transactions};
-
-pub use super::request::Client;
+pub use crate::broker::basics::request::Client;
 
 /// The contents of a broker's metadata files at startup (see [`MetadataFile`]).
 #[derive(Debug, Default)]
@@ -257,8 +254,7 @@ impl Core {
             }
             Event::DirectMessageRead { consumption, record } => consumption.forward(record, actions),
             Event::TransactionsRead(read) => {
-                let reply =
-                    transactions::handler::on_read_done(transactions, metadata, responses, ha, context, *read, actions);
+                let reply = transactions::on_read_done(transactions, metadata, responses, ha, context, *read, actions);
                 self.respond_all(reply, actions);
             }
             Event::RecallLookedUp { recall, status } => {
@@ -272,7 +268,7 @@ impl Core {
             Event::DelayQueueRead { level, from, entries } => {
                 on_delay_level_read(metadata, schedule, ha, context, level, from, entries, actions)
             }
-            Event::OffsetsFound { lookup, offsets } => {
+            Event::OffsetsFound(OffsetsFound { lookup, offsets }) => {
                 let response = self.offset_resets().on_offsets_found(now, &lookup, offsets, actions);
                 self.respond(lookup.request_id, response, actions);
             }
@@ -331,7 +327,7 @@ impl Core {
         self.process_deferred_queries(now, actions);
         let Core { context, metadata, clients, transactions, consumer_state, ha, .. } = self;
         added_queues::start_groups(metadata, consumer_state, context, actions);
-        transactions::handler::maintain(transactions, &mut consumer_state.offsets, clients, ha, context, actions);
+        transactions::maintain(transactions, &mut consumer_state.offsets, clients, ha, context, actions);
         self.maintain_pop(actions);
         self.lite_handler().tick(actions);
         self.consumer_state.throttles.refund_unused_grants();
@@ -411,9 +407,9 @@ impl Core {
 
     /// Returns the identity, configuration and topics to register with the NameServers.
     #[must_use]
-    pub fn registration_info(&self) -> super::action::RegistrationInfo {
+    pub fn registration_info(&self) -> RegistrationInfo {
         let permission = i32::from(self.context.config.requests.permission);
-        super::action::RegistrationInfo {
+        RegistrationInfo {
             identity: self.context.identity.clone(),
             role: self.context.role,
             config: Arc::clone(&self.context.config),
@@ -520,7 +516,7 @@ impl Core {
 
     fn on_messages_arrived(&mut self, now: Millis, arrivals: Vec<Arrival>, actions: &mut Vec<Action>) {
         for arrival in arrivals {
-            if lite::handler::is_lite_or_journal(&arrival.topic) {
+            if lite::is_lite_or_journal(&arrival.topic) {
                 self.lite_handler().on_arrival(&arrival);
                 continue;
             }

@@ -1,21 +1,21 @@
 //! The deletion of a topic or group, which every feature must follow. The requests are validated in
-//! `broker/metadata/handler/`.
+//! `broker/handlers/metadata/`.
 //!
-//! A tombstone is the commit log record that marks the deletion of a topic (`broker/metadata/handler/tombstone.rs`). In
-//! a DLedger group, the tombstone is not appended here, but by the code that writes topic table changes to the commit
-//! log (`broker/ha/dledger/handler/metadata.rs`).
+//! A tombstone is the commit log record that marks the deletion of a topic (`broker/handlers/metadata/tombstone.rs`).
+//! In a DLedger group, the tombstone is not appended here, but by the code that writes topic table changes to the
+//! commit log (`broker/handlers/ha/dledger/metadata.rs`).
 
 use std::sync::Arc;
 
-use super::action::Action;
 use super::core::Core;
-use super::request::{RequestId, ok};
-use crate::broker::metadata::handler::groups;
-use crate::broker::metadata::handler::tombstone::Tombstones;
-use crate::broker::metadata::persistence::MetadataFile;
-use crate::broker::pull::handler::not_found_response;
-use crate::broker::requests::Outcome;
-use crate::broker::responses::GatedResponse;
+use crate::broker::basics::request::{RequestId, ok};
+use crate::broker::features::responses::GatedResponse;
+use crate::broker::handlers::metadata::groups;
+use crate::broker::handlers::metadata::tombstone::Tombstones;
+use crate::broker::handlers::pull::not_found_response;
+use crate::broker::messages::action::Action;
+use crate::broker::messages::outcome::Outcome;
+use crate::broker::tables::metadata::persistence::MetadataFile;
 use crate::protocol::body::group::GroupDeletions;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 

@@ -1,7 +1,7 @@
 //! The periodic removal of inactive clients and expired state (Java: `ClientHousekeepingService`).
 
-use super::action::Action;
 use super::core::Core;
+use crate::broker::messages::action::Action;
 
 pub(super) const HOUSEKEEPING_INTERVAL_MILLIS: i64 = 10_000;
 

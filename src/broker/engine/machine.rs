@@ -18,7 +18,23 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::broker::ha::repair::scans::Completed;
+use super::core::Core;
+use super::retention_pins::oldest_pending_messages;
+use crate::broker::basics::request::RequestId;
+use crate::broker::engine::ha::replication::slave::{ReplicationError, apply_replication};
+use crate::broker::features::ha::repair::scans::Completed;
+use crate::broker::features::pull::consumer_state::ConsumerState;
+use crate::broker::features::send::SendState;
+use crate::broker::features::send::fast_path::{AcceptedSend, FastPathSend};
+use crate::broker::handlers::pop;
+use crate::broker::handlers::responses::DurabilityAdvanced;
+use crate::broker::handlers::retention::update_archive;
+use crate::broker::handlers::scheduled::timer::dequeue::{on_timers_due, update_delivery_mode};
+use crate::broker::handlers::send::fast_path;
+use crate::broker::messages::action::{Action, AfterAppend, CleanupTarget};
+use crate::broker::messages::event::Event;
+use crate::broker::messages::turn_budget::TurnBudget;
+use crate::broker::tables::metadata::persistence::MetadataFile;
 use crate::env::{Computation, Disk};
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, Now};
@@ -27,22 +43,6 @@ use crate::remoting::LazyResponse;
 use crate::replication::LinkEvent;
 use crate::replication::sender::LogState;
 use crate::store::{self, Append, AppendItem, Job, JobDone, Priority, Store};
-
-use super::action::{Action, AfterAppend, CleanupTarget};
-use super::consumption::ConsumerState;
-use super::core::Core;
-use super::event::Event;
-use super::retention_pins::oldest_pending_messages;
-use super::turn_budget::TurnBudget;
-use crate::broker::engine::request::RequestId;
-use crate::broker::ha::replication::handler::slave::{ReplicationError, apply_replication};
-use crate::broker::metadata::persistence::MetadataFile;
-use crate::broker::pop;
-use crate::broker::responses::handler::DurabilityAdvanced;
-use crate::broker::retention::handler::update_archive;
-use crate::broker::scheduled::timer::handler::dequeue::{on_timers_due, update_delivery_mode};
-use crate::broker::send::SendState;
-use crate::broker::send::handler::fast_path::{self, AcceptedSend, FastPathSend};
 
 /// A disk write that must complete before a metadata file is written.
 pub type PrePersistHook = Box<dyn FnOnce(&dyn Disk) -> Result<(), store::Error> + Send>;
@@ -287,8 +287,8 @@ impl Machine {
                     self.update_archive();
                     // Tell retention which part of the log POP still needs.
                     let Core { pop, consumer_state: ConsumerState { offsets, .. }, ha, context, .. } = &self.core;
-                    self.store.pin_pending_work_from(pop::handler::retention_pin(pop, offsets, ha, context));
-                    self.store.set_pin_search(pop::handler::retention_pin_search(offsets, ha, context));
+                    self.store.pin_pending_work_from(pop::retention_pin(pop, offsets, ha, context));
+                    self.store.set_pin_search(pop::retention_pin_search(offsets, ha, context));
                 }
                 for event in self.store.complete(done, now.wall) {
                     self.on_store_event(now, event, actions);

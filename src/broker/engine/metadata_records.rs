@@ -1,12 +1,14 @@
-//! Connects the store to the metadata records in the log of a DLedger group. `broker/ha/dledger/handler/metadata.rs`
+//! Connects the store to the metadata records in the log of a DLedger group. `broker/handlers/ha/dledger/metadata.rs`
 //! describes the protocol.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::action::Action;
 use super::core::Core;
-use crate::broker::ha::dledger::handler::{metadata, offsets};
-use crate::broker::ha::dledger::replay::ReplayChunk;
+use crate::broker::features::ha::dledger::replay::ReplayChunk;
+use crate::broker::handlers::ha::dledger::{metadata, offsets};
+use crate::broker::messages::action::Action;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
 impl Core {
@@ -34,7 +36,8 @@ impl Core {
 
     pub(super) fn continue_metadata_replay(&mut self, actions: &mut Vec<Action>) {
         if let Some(replay) = &mut self.ha.metadata_replay {
-            actions.extend(replay.start_read_if_due(self.context.time.steady).map(Action::Scan));
+            let cursor = replay.start_read_if_due(self.context.time.steady);
+            actions.extend(cursor.map(|cursor| Action::Scan(Arc::new(cursor))));
         }
     }
 

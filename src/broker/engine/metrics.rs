@@ -1,12 +1,12 @@
-//! Collects the broker-wide metrics from all features. `broker/metrics/handler.rs` builds the rest of a snapshot.
+//! Collects the broker-wide metrics from all features. `broker/handlers/metrics.rs` builds the rest of a snapshot.
 
 use std::sync::Arc;
 
 use super::core::Core;
-use crate::broker::metrics::handler::{
+use crate::broker::handlers::metrics::{
     first_cursor, incoming_of_other_topics, outgoing_of_other_pairs, producer_connections,
 };
-use crate::broker::metrics::snapshot::{Snapshot, SnapshotChunk, SnapshotCursor, TOPIC_GROUP_SERIES_MAX};
+use crate::broker::tables::metrics::snapshot::{Snapshot, SnapshotChunk, SnapshotCursor, TOPIC_GROUP_SERIES_MAX};
 use crate::protocol::ids::Now;
 use crate::protocol::sys_flag::perm;
 

@@ -7,39 +7,29 @@
 //! test simulators run the same code as the broker's actor task.
 //!
 //! The core decides little itself. It lends each handler the state that the handler needs, and passes the responses
-//! that handlers return to `broker/responses/`. Its methods are grouped by what they coordinate:
+//! that handlers return to `handlers/responses.rs`. Its methods are grouped by what they coordinate:
 //!
 //! ```text
 //! core.rs               events and due work          borrows.rs       the state that each handler may use
 //! appends.rs            the results of appends       deletions.rs     deleting a topic or group in every feature
 //! roles.rs              the results of elections     shutdown.rs      stopping every feature
 //! metadata_records.rs   DLedger's metadata records   metrics.rs       the broker-wide metrics
-//! housekeeping.rs       expiry of inactive clients
+//! housekeeping.rs       expiry of inactive clients   requests/        routing requests to handlers
+//! ha/                   elections and replication
 //! ```
-//!
-//! The state modules of a feature may use `context`, `effects`, `event`, `request`, `scan`, `change_counter` and
-//! `internal_messages`. Handlers may also use the other modules, except `core` and `machine`.
 //!
 //! Invariant: actions are carried out in the order in which they were produced.
 
-pub mod action;
 mod appends;
 mod borrows;
-pub mod change_counter;
-pub mod consumption;
-pub mod context;
 pub mod core;
 mod deletions;
-pub mod effects;
-pub mod event;
+pub mod ha;
 mod housekeeping;
-pub(crate) mod internal_messages;
 pub mod machine;
 mod metadata_records;
 mod metrics;
-pub mod request;
+pub mod requests;
 pub(crate) mod retention_pins;
 mod roles;
-pub mod scan;
 mod shutdown;
-pub(crate) mod turn_budget;

@@ -5,12 +5,12 @@
 //!
 //! Each append carries an `AfterAppend`, the operation that continues once it is done, which determines its priority.
 
-use super::action::AfterAppend;
-use super::consumption::ConsumerState;
-use super::context::BrokerContext;
-use crate::broker::ha::HaState;
-use crate::broker::scheduled::ScheduledMessages;
-use crate::broker::transactions::CHECKPOINT_GROUP;
+use crate::broker::basics::context::BrokerContext;
+use crate::broker::features::ha::HaState;
+use crate::broker::features::pull::consumer_state::ConsumerState;
+use crate::broker::features::scheduled::ScheduledMessages;
+use crate::broker::features::transactions::CHECKPOINT_GROUP;
+use crate::broker::messages::action::AfterAppend;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::topic_name::{TRANSACTION_HALF, WHEEL_TIMER};
 use crate::store::{OldestPendingMessages, Priority};

@@ -1,13 +1,13 @@
 //! The changes that an election causes in every feature, in both DLedger and Controller mode: becoming the master,
 //! stepping down, and the commit of records. The handlers of the two modes decide when these happen.
 
-use super::action::Action;
-use super::context::initial_role;
 use super::core::Core;
-use crate::broker::ha::acting_master::handler::resume_delays;
-use crate::broker::ha::dledger::handler::metadata::{discard_pending_changes, recreate_topics_from_queues};
-use crate::broker::pull::handler::release_pulls;
-use crate::broker::responses::handler::DurabilityAdvanced;
+use crate::broker::basics::context::initial_role;
+use crate::broker::handlers::ha::acting_master::resume_delays;
+use crate::broker::handlers::ha::dledger::metadata::{discard_pending_changes, recreate_topics_from_queues};
+use crate::broker::handlers::pull::release_pulls;
+use crate::broker::handlers::responses::DurabilityAdvanced;
+use crate::broker::messages::action::Action;
 use crate::config::Role;
 use crate::protocol::ids::{BrokerId, Millis, PhysicalOffset};
 use crate::protocol::raft::Term;

@@ -1,11 +1,11 @@
 //! The steps in which the actor stops a broker's features, and the conditions that it waits for between them.
 
-use super::action::Action;
 use super::core::Core;
-use crate::broker::ha::dledger::handler::shutdown;
-use crate::broker::metadata::handler::save;
-use crate::broker::metadata::persistence::MetadataFile;
-use crate::broker::pull::handler::release_pulls;
+use crate::broker::handlers::ha::dledger::shutdown;
+use crate::broker::handlers::metadata::save;
+use crate::broker::handlers::pull::release_pulls;
+use crate::broker::messages::action::Action;
+use crate::broker::tables::metadata::persistence::MetadataFile;
 use crate::env::Computation;
 use crate::protocol::ids::{Millis, Now};
 use crate::raft;

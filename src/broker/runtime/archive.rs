@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::replicas::registered_replicas;
 use super::startup::NameServers;
-use crate::broker::ha::upstream::MasterAddresses;
+use crate::broker::features::ha::upstream::MasterAddresses;
 use crate::config::{ArchiveOptions, Broker};
 use crate::env::{Bucket, WaitingThreads};
 use crate::protocol::codes::{own, response};

@@ -9,6 +9,21 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::actor::{ActorResources, is_send};
+use super::live_settings::LiveUpdate;
+use crate::broker::basics::error::Error;
+use crate::broker::engine::core::Core;
+use crate::broker::features::access::ReplicaGroupView;
+use crate::broker::features::ha::controller_mode::ReplicaStatus;
+use crate::broker::features::ha::dledger::RaftStatus;
+use crate::broker::features::ha::member_group::OnlineStatus;
+use crate::broker::features::ha::replication::catch_up::CatchUpStatus;
+use crate::broker::features::send::fast_path::FastPathSend;
+use crate::broker::messages::action::RegistrationInfo;
+use crate::broker::runtime::access::UserService;
+use crate::broker::runtime::metrics_collector::{MetricsCollector, SnapshotStart};
+use crate::broker::tables::metrics::snapshot::{SnapshotChunk, SnapshotCursor};
+use crate::broker::tables::metrics::stages::StageMetrics;
 use crate::env::mailbox::{Sender, TrySendError, oneshot};
 use crate::env::{Panicked, Tasks};
 use crate::protocol::ids::BrokerIdentity;
@@ -16,22 +31,6 @@ use crate::protocol::raft::{Content, MemberId};
 use crate::raft;
 use crate::remoting::{Connection, Request, Service};
 use crate::replication::link::local::LocalLink;
-
-use super::actor::{ActorResources, is_send};
-use super::live_settings::LiveUpdate;
-use crate::broker::access::ReplicaGroupView;
-use crate::broker::access::handler::UserService;
-use crate::broker::engine::action::RegistrationInfo;
-use crate::broker::engine::core::Core;
-use crate::broker::error::Error;
-use crate::broker::ha::controller_mode::ReplicaStatus;
-use crate::broker::ha::dledger::RaftStatus;
-use crate::broker::ha::member_group::OnlineStatus;
-use crate::broker::ha::replication::catch_up::CatchUpStatus;
-use crate::broker::metrics::collector::{MetricsCollector, SnapshotStart};
-use crate::broker::metrics::snapshot::{SnapshotChunk, SnapshotCursor};
-use crate::broker::metrics::stages::StageMetrics;
-use crate::broker::send::handler::fast_path::FastPathSend;
 
 /// The longest that a stopping master without elections waits for its slaves to fetch its tables.
 const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(2);

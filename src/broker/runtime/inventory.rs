@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::handle::{Control, Handle};
-use crate::broker::clients::registry::{ClientsByConnection, Member};
 use crate::broker::engine::core::Core;
-use crate::broker::metrics::collector::STALLED_AFTER;
-use crate::broker::metrics::handler::{CHUNK_SIZE_MAX, MESSAGE_TYPE_ATTRIBUTE};
+use crate::broker::handlers::metrics::{CHUNK_SIZE_MAX, MESSAGE_TYPE_ATTRIBUTE};
+use crate::broker::runtime::metrics_collector::STALLED_AFTER;
+use crate::broker::tables::clients::registry::{ClientsByConnection, Member};
 use crate::env::Env;
 use crate::env::mailbox::oneshot;
 use crate::protocol::body::topic::TopicConfig;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::handle::{Control, Handle};
 use crate::broker::engine::core::Core;
-use crate::broker::ha::controller_mode::ReplicaRole;
+use crate::broker::features::ha::controller_mode::ReplicaRole;
 use crate::config::Broker;
 use crate::env::mailbox::oneshot;
 use crate::protocol::raft::MemberId;

@@ -16,25 +16,24 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use super::actor::TaskResult;
 use crate::auth::Selection;
+use crate::broker::basics::error::Error;
+use crate::broker::basics::scan::Scan;
+use crate::broker::features::admin::query_message::Query;
+use crate::broker::features::pull::long_poll::Pull;
+use crate::broker::handlers::pull;
+use crate::broker::messages::event::{Event, PullCompleted};
+use crate::broker::tables::filter::retry::filter_batch;
 use crate::env::mailbox::Sender;
 use crate::env::{
     Computation, ComputeQueue, INLINE_ITEMS_MAX, PoolShare, TaskKind, Tasks, WaitingThreads, let_sockets_be_polled,
 };
 use crate::protocol::command::Command;
 use crate::protocol::filter::TagFilter;
+use crate::protocol::ids::PhysicalOffset;
 use crate::remoting::{Connection, ReadPermit, ReplySlot};
 use crate::store::{self, GetStatus, ReadBatch, ReadError, ReadMode, ReadRequest, View};
-
-use super::actor::TaskResult;
-use crate::broker::admin::handler::query_message::Query;
-use crate::broker::engine::event::{Event, PullCompleted};
-use crate::broker::engine::scan::Scan;
-use crate::broker::error::Error;
-use crate::broker::filter::retry::filter_batch;
-use crate::broker::pull::handler;
-use crate::broker::pull::long_poll::Pull;
-use crate::protocol::ids::PhysicalOffset;
 
 /// The maximum number of concurrent disk reads of one broker, per unit of the setting `io_weight`, which is the
 /// broker's share of the I/O pool.
@@ -304,7 +303,7 @@ impl Readers {
     }
 
     /// Runs a feature's scan and reports its event.
-    pub(crate) fn scan(&self, scan: Arc<dyn Scan>) {
+    pub(crate) fn scan(&self, scan: Arc<dyn Scan<Event>>) {
         let readers = self.clone();
         self.spawn(async move {
             let event = readers.run_scan(scan).await;
@@ -316,7 +315,7 @@ impl Readers {
     /// capacity for it.
     pub(super) fn try_scan_inline<'a>(
         &self,
-        scan: &dyn Scan,
+        scan: &dyn Scan<Event>,
         recipients: impl Iterator<Item = &'a Connection>,
     ) -> Option<TaskResult> {
         let permits: Vec<ReadPermit> = recipients.map(Connection::try_acquire_read_permit).collect::<Option<_>>()?;
@@ -332,7 +331,11 @@ impl Readers {
     /// Runs a scan if all connections that will receive its data have outbound capacity. `recipients` lists those
     /// connections, each with its read permit if it already has one. If a connection is congested, the reader reports
     /// the scan as postponed, or waits for capacity if the scan has no `postponed_event`.
-    pub(super) fn scan_for_recipients(&self, scan: Arc<dyn Scan>, recipients: Vec<(Connection, Option<ReadPermit>)>) {
+    pub(super) fn scan_for_recipients(
+        &self,
+        scan: Arc<dyn Scan<Event>>,
+        recipients: Vec<(Connection, Option<ReadPermit>)>,
+    ) {
         let readers = self.clone();
         self.spawn(async move {
             let (mut permits, mut congested) = (Vec::with_capacity(recipients.len()), Vec::new());
@@ -373,7 +376,7 @@ impl Readers {
         });
     }
 
-    async fn run_scan(&self, scan: Arc<dyn Scan>) -> Event {
+    async fn run_scan(&self, scan: Arc<dyn Scan<Event>>) -> Event {
         if let Some(at) = scan.message_to_await() {
             self.wait_for_dispatch(at).await;
         }
@@ -512,7 +515,7 @@ fn build_pull_response(pull: &Pull, batch: ReadBatch) -> (PullCompleted, Command
     let (next, messages, bytes) = (batch.result.next, batch.lengths.len(), batch.result.bytes);
     let credit = pull.credit.messages();
     let completed = PullCompleted { topic, group, queue: pull.queue, next, messages, bytes, credit };
-    (completed, handler::pull_response(pull, &batch.result, batch.records))
+    (completed, pull::pull_response(pull, &batch.result, batch.records))
 }
 
 /// Reads the messages that pass the pull's subscription, its filter for retry topics and its access scope.

@@ -8,12 +8,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::actor::ActorResources;
-use crate::broker::access::handler::UserService;
-use crate::broker::engine::context::initial_role;
-use crate::broker::ha::member_group::OnlineStatus;
-use crate::broker::ha::replication::catch_up::MasterOffsetPoller;
-use crate::broker::ha::slave_sync::SlaveSyncTask;
-use crate::broker::ha::upstream::MasterAddresses;
+use super::master_offset_poller::MasterOffsetPoller;
+use super::slave_sync::SlaveSyncTask;
+use crate::broker::basics::context::initial_role;
+use crate::broker::features::ha::member_group::OnlineStatus;
+use crate::broker::features::ha::upstream::MasterAddresses;
+use crate::broker::runtime::access::UserService;
 use crate::config::{Broker, Role};
 use crate::env::mailbox::Sender;
 use crate::env::{Env, TaskKind};

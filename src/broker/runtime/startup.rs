@@ -13,22 +13,6 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::broker::ha::repair::handler::java_history_end;
-use crate::config::{Broker, Dledger, Role};
-use crate::env::{Device, Disk, Env, JobLength, Panicked, PoolShare, TaskKind, is_disk_full, mailbox};
-use crate::protocol::ha::Epoch;
-use crate::protocol::ids::{Moment, Now, PhysicalOffset, QueueId};
-use crate::protocol::raft::{MemberId, Parcel};
-use crate::protocol::topic_name;
-use crate::protocol::topic_name::WHEEL_TIMER;
-use crate::raft::{self, HardState, Raft, SuspectedLogLoss};
-use crate::remoting::Client;
-use crate::replication::epochs::{EpochSeed, Epochs};
-use crate::replication::link::security::LinkSecurity;
-use crate::replication::link::tcp::Listener;
-use crate::store::owner::StoreOwner;
-use crate::store::{self, ArchiveAccess, CommitOffsetSource, DiskShares, Progress, SpaceLimits, Store};
-
 use super::actor::{
     Actor, ActorResources, LocalLinks, PeerResources, RaftResources, ReplicationResources, StatusSenders,
 };
@@ -36,28 +20,41 @@ use super::archive::{ArchiveResources, Caller, RemotePeers};
 use super::handle::{ActorSenders, Exit, Handle, StartedBroker};
 use super::readers::{ReaderThreads, Readers};
 use super::replication_tasks::ReplicationTaskSpawner;
-use crate::broker::access::handler::{self as access, UserService};
-use crate::broker::access::{AccessContext, LoadError};
-use crate::broker::engine::context::initial_role;
+use crate::broker::basics::context::initial_role;
 use crate::broker::engine::core::{Core, LoadedMetadata};
 use crate::broker::engine::machine::Machine;
-use crate::broker::ha::acting_master::always_starts_pre_online;
-use crate::broker::ha::acting_master::escape::EscapeRequest;
-use crate::broker::ha::acting_master::handler::clamp_offsets_after_power_loss;
-use crate::broker::ha::acting_master::known_slaves::{Restore, SlavesFile};
-use crate::broker::ha::controller_mode::{self, Replica};
-use crate::broker::ha::dledger::handler::metadata::replay_metadata;
-use crate::broker::ha::dledger::{
+use crate::broker::engine::requests::unsupported::unsupported_data_warnings;
+use crate::broker::features::access::{AccessContext, LoadError};
+use crate::broker::features::ha::acting_master::always_starts_pre_online;
+use crate::broker::features::ha::acting_master::escape::EscapeRequest;
+use crate::broker::features::ha::acting_master::known_slaves::{Restore, SlavesFile};
+use crate::broker::features::ha::controller_mode::{self, Replica};
+use crate::broker::features::ha::dledger::{
     BootMarker, Member, discard_log_if_pending, is_log_discard_pending, open_raft_state, suspect_loss_if_copied,
 };
-use crate::broker::ha::member_group::Members;
-use crate::broker::ha::state_error::StateFileError;
-use crate::broker::ha::upstream::MasterAddresses;
-use crate::broker::metadata::handler::load;
-use crate::broker::metadata::handler::load::{restore_lost_tables, unreadable_error};
-use crate::broker::metadata::persistence::MetadataFile;
-use crate::broker::metrics::stages::StageMetrics;
-use crate::broker::requests::unsupported::unsupported_data_warnings;
+use crate::broker::features::ha::member_group::Members;
+use crate::broker::features::ha::state_error::StateFileError;
+use crate::broker::features::ha::upstream::MasterAddresses;
+use crate::broker::handlers::ha::acting_master::clamp_offsets_after_power_loss;
+use crate::broker::handlers::ha::dledger::metadata::replay_metadata;
+use crate::broker::handlers::ha::repair::java_history_end;
+use crate::broker::runtime::access::{self, UserService};
+use crate::broker::runtime::metadata_files::{restore_lost_tables, unreadable_error};
+use crate::broker::tables::metadata::persistence::MetadataFile;
+use crate::broker::tables::metrics::stages::StageMetrics;
+use crate::config::{Broker, Dledger, Role};
+use crate::env::{Device, Disk, Env, JobLength, Panicked, PoolShare, TaskKind, is_disk_full, mailbox};
+use crate::protocol::ha::Epoch;
+use crate::protocol::ids::{Moment, Now, PhysicalOffset, QueueId};
+use crate::protocol::raft::{MemberId, Parcel};
+use crate::protocol::topic_name::{self, WHEEL_TIMER};
+use crate::raft::{self, HardState, Raft, SuspectedLogLoss};
+use crate::remoting::Client;
+use crate::replication::epochs::{EpochSeed, Epochs};
+use crate::replication::link::security::LinkSecurity;
+use crate::replication::link::tcp::Listener;
+use crate::store::owner::StoreOwner;
+use crate::store::{self, ArchiveAccess, CommitOffsetSource, DiskShares, Progress, SpaceLimits, Store};
 
 /// The capacity of the control queue, which carries requests for metrics, stop requests and notifications of closed
 /// connections. If close notifications overflow it, the actor checks all connections to find those that have closed.
@@ -364,7 +361,7 @@ pub fn open_with_archive(
     }
     let config_dir = config.store.config_dir();
     disk.create_dir(&config_dir).map_err(|error| unreadable_error(&config_dir, MetadataFile::Topics, &error))?;
-    let (tables, lost_tables) = load::load(&**disk, &config.store)?;
+    let (tables, lost_tables) = crate::broker::runtime::metadata_files::load(&**disk, &config.store)?;
     let (epochs, is_epoch_unsaved) =
         load_epochs(config, &**disk, &store, starts_as_master.then(|| slaves.epoch_seed(now.wall, seed)))?;
     let loaded = LoadedMetadata { epochs, slaves, awaited_slaves, ..tables };

@@ -15,9 +15,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::engine::core::{Core, LoadedMetadata};
+use super::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
+use super::runtime::{readers, startup};
+use crate::broker::basics::request::{Client, RequestId};
+use crate::broker::handlers::metrics::topic_group_count;
+use crate::broker::handlers::pull;
+use crate::broker::messages::action::Action;
+use crate::broker::messages::event::{Event, PullCompleted};
+use crate::broker::runtime::metrics_collector::SnapshotBuilder;
+use crate::broker::tables::metadata::persistence::MetadataFile;
+use crate::broker::tables::metadata::table::Table as _;
+use crate::broker::tables::metrics::lag::SeriesSlots;
+use crate::broker::tables::metrics::snapshot::Snapshot;
 use crate::config::{Broker, Config, HostEnv};
-use crate::env::Computation;
-use crate::env::{Disk, SystemDisk};
+use crate::env::{Computation, Disk, SystemDisk};
 use crate::protocol::body::heartbeat::{ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -26,20 +38,6 @@ use crate::protocol::json;
 use crate::remoting::ConnectionId;
 use crate::replication::LinkEvent;
 use crate::store::{Append, GetStatus, Job, NewMessage, Options, Progress, ReadMode, Store, View};
-
-use super::engine::action::Action;
-use super::engine::core::{Core, LoadedMetadata};
-use super::engine::event::{Event, PullCompleted};
-use super::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
-use super::metadata::table::Table as _;
-use super::metrics::collector::SnapshotBuilder;
-use super::metrics::lag::SeriesSlots;
-use super::metrics::snapshot::Snapshot;
-use super::pull::handler;
-use super::runtime::{readers, startup};
-use crate::broker::engine::request::{Client, RequestId};
-use crate::broker::metadata::persistence::MetadataFile;
-use crate::broker::metrics::handler::topic_group_count;
 
 /// An arbitrary wall-clock time at which tests start.
 pub(super) const START: Millis = Millis(1_700_000_000_000);
@@ -455,7 +453,7 @@ impl TestHost<'_> {
                     return Ok(Event::PullEmpty { pull, read: batch.result });
                 }
                 let (next, messages, bytes) = (batch.result.next, batch.lengths.len(), batch.result.bytes);
-                self.replies.push((pull.request_id, handler::pull_response(&pull, &batch.result, batch.records)));
+                self.replies.push((pull.request_id, pull::pull_response(&pull, &batch.result, batch.records)));
                 Event::PullCompleted(PullCompleted {
                     topic: pull.topic,
                     group: pull.group,

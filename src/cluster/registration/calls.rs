@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::plan::{CallKind, Outcome};
 use super::{ActingMasterOptions, DuplicateMaster, Registration};
-use crate::broker::metadata::snapshot::RegisteredTopics;
+use crate::broker::tables::metadata::snapshot::RegisteredTopics;
 use crate::broker::{MasterAddresses, Members};
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::oversized::BODY_BYTES_MAX;

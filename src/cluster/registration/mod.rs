@@ -26,7 +26,7 @@ mod tests;
 use std::time::Duration;
 
 use crate::auth::Credentials;
-use crate::broker::metadata::snapshot::RegisteredTopics;
+use crate::broker::tables::metadata::snapshot::RegisteredTopics;
 use crate::protocol::body::register::RegisterBrokerBody;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis};
 use crate::protocol::networks::NetworkAddresses;

@@ -13,11 +13,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::broker::Snapshot;
-use crate::broker::metrics::snapshot::{
+use crate::broker::features::transactions::COMMIT_MILLIS_BOUNDS;
+use crate::broker::tables::metrics::snapshot::{
     CREATION_MILLIS_BOUNDS, CreationKind, GroupCounts, GroupLag, OVERFLOW_LABEL, SIZE_BOUNDS, TOPIC_GROUP_SERIES_MAX,
     TopicCounts,
 };
-use crate::broker::transactions::COMMIT_MILLIS_BOUNDS;
 use crate::observe::catalogue::{self as series, Family};
 use crate::observe::exposition::{Buckets, Exposition, MetricsSource, OwnerLabels, to_sample};
 use crate::protocol::body::heartbeat::ConsumeType;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::broker::metrics::stages::{BATCH_BOUNDS, NANOS_BOUNDS, StageMetrics};
+use crate::broker::tables::metrics::stages::{BATCH_BOUNDS, NANOS_BOUNDS, StageMetrics};
 use crate::broker::{RaftStatus, ReplicaRole, ReplicaStatus, Snapshot};
 use crate::config::Config;
 use crate::env::{Env, ProcessInfo, ProcessUsage, TaskKind};

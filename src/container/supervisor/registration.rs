@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::broker::engine::action::RegistrationInfo;
+use crate::broker::messages::action::RegistrationInfo;
 use crate::broker::{Members, StartedBroker};
 use crate::config;
 use crate::container::shared::Shared;

@@ -1,5 +1,5 @@
 //! Repair of damaged ranges from another replica's log. Where two replicas share their history, a record has the same
-//! position and bytes on both. The broker proves that history and carries the bytes (`broker/ha/repair`).
+//! position and bytes on both. The broker proves that history and carries the bytes (`broker/features/ha/repair`).
 //!
 //! ```text
 //! other replica                 this replica

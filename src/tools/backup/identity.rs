@@ -5,7 +5,7 @@
 
 use super::manifest::SavedStore;
 use super::state_files::StateFiles;
-use crate::broker::ha::acting_master::known_slaves::SlavesFile;
+use crate::broker::features::ha::acting_master::known_slaves::SlavesFile;
 use crate::config::Broker;
 use crate::protocol::ids::BrokerId;
 use crate::store::file_names::{RAFT_PEERS, RAFT_STATE, REPLICA_HISTORY, REPLICA_ID, SLAVES};

@@ -14,7 +14,7 @@ use super::identity::{OwnIdentity, adapt};
 use super::install::Target;
 use super::manifest::SavedStore;
 use super::state_files::{StateFiles, StorePaths};
-use crate::broker::ha::controller_mode::ReplicaFile;
+use crate::broker::features::ha::controller_mode::ReplicaFile;
 use crate::config::{Broker, Config, HostEnv};
 use crate::env::{Disk, SystemDisk};
 use crate::protocol::dledger_entry::testing::{Message, record};

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex};
 
 use mqcontainer::broker::ReplicaRole;
-use mqcontainer::broker::transactions::CHECKPOINT_GROUP;
+use mqcontainer::broker::features::transactions::CHECKPOINT_GROUP;
 use mqcontainer::env::{SystemClock, Tasks};
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;

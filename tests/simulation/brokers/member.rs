@@ -7,10 +7,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mqcontainer::broker::engine::action::RequestId;
 use mqcontainer::broker::engine::core::Client;
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Input, Inputs, Machine};
+use mqcontainer::broker::messages::action::RequestId;
+use mqcontainer::broker::messages::event::Event;
 use mqcontainer::broker::{CatchUpStatus, MasterAddresses, Members};
 use mqcontainer::config::{Broker, Config, HostEnv};
 use mqcontainer::env::Disk;

@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer::broker::MasterAddresses;
-use mqcontainer::broker::engine::action::{Action, AfterCall, AfterEscape, MetadataFile, RequestId};
+use mqcontainer::broker::basics::scan::Scan;
 use mqcontainer::broker::engine::core::Core;
 use mqcontainer::broker::engine::machine::{Host, LogWrite, PrePersistHook};
-use mqcontainer::broker::engine::scan::Scan;
+use mqcontainer::broker::messages::action::{Action, AfterCall, AfterEscape, MetadataFile, RequestId};
 use mqcontainer::protocol::codes::response;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::PhysicalOffset;
 use mqcontainer::store::{Job, View};
 
 use crate::brokers::member::member_at;
+use mqcontainer::broker::messages::event::Event;
 use mqcontainer::env::Computation;
 
 /// The kind of metadata file to write.
@@ -58,7 +59,7 @@ pub struct TurnEffects {
     /// Whether the broker has asked for the addresses of the other replicas.
     pub finds_replicas: bool,
     /// Store reads that the broker's internal tasks have requested.
-    pub scans: Vec<Arc<dyn Scan>>,
+    pub scans: Vec<Arc<dyn Scan<Event>>>,
     /// Bodies of messages that an acting master forwards (escapes) to another master, each with its follow-up action.
     pub escapes: Vec<(Vec<u8>, AfterEscape)>,
     /// The broker to replicate from, if the turn changed it.

@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 
-use mqcontainer::broker::scheduled::delay::reader::read_delayed_entries;
+use mqcontainer::broker::features::scheduled::delay::reader::read_delayed_entries;
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer::protocol::record::{BodyCrc, RecordView};

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use super::ActorHost;
-use crate::broker::engine::request::RequestId;
-use crate::broker::pop::handler::assignment::AssignmentPlan;
+use crate::broker::basics::request::RequestId;
+use crate::broker::features::pop::assignment::AssignmentPlan;
 use crate::env::TaskKind;
 use crate::protocol::body::route::TopicRouteData;
 use crate::protocol::codes::response;

@@ -13,8 +13,9 @@ use std::sync::Arc;
 use hashbrown::{HashMap, HashSet};
 
 use super::ActorHost;
-use crate::broker::engine::request::RequestId;
-use crate::broker::engine::scan::Scan;
+use crate::broker::basics::request::RequestId;
+use crate::broker::basics::scan::Scan;
+use crate::broker::messages::event::Event;
 use crate::remoting::{Connection, ConnectionId, OutboundCharge, ReadPermit, ReplySlot};
 
 #[derive(Default)]
@@ -54,7 +55,7 @@ impl Backpressure {
 
 impl ActorHost {
     /// Starts a scan, with the permits that were reserved for its receiving connections.
-    pub(super) fn scan(&mut self, scan: Arc<dyn Scan>) {
+    pub(super) fn scan(&mut self, scan: Arc<dyn Scan<Event>>) {
         let recipients = scan.recipients();
         if self.backpressure.permits.is_empty() && self.try_scan_at_low_load(&*scan, &recipients) {
             return;

@@ -6,12 +6,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::{ActorHost, TaskResult};
-use crate::broker::engine::action::{AfterCall, AfterEscape};
-use crate::broker::engine::event::Event;
-use crate::broker::engine::request::RequestId;
-use crate::broker::error::Error;
-use crate::broker::ha::acting_master::escape::EscapeRequest;
-use crate::broker::ha::upstream::MasterAddresses;
+use crate::broker::basics::error::Error;
+use crate::broker::basics::request::RequestId;
+use crate::broker::features::ha::acting_master::escape::EscapeRequest;
+use crate::broker::features::ha::upstream::MasterAddresses;
+use crate::broker::messages::action::{AfterCall, AfterEscape};
+use crate::broker::messages::event::Event;
 use crate::broker::runtime::replicas::registered_replicas;
 use crate::config::Broker;
 use crate::env::TaskKind;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{ActorHost, TaskResult};
-use crate::broker::clients::handler::broker_to_client::merge_consumer_status;
-use crate::broker::engine::event::Event;
-use crate::broker::engine::request::RequestId;
-use crate::broker::error::Error;
-use crate::broker::send::handler::reply::PendingReply;
+use crate::broker::basics::error::Error;
+use crate::broker::basics::request::RequestId;
+use crate::broker::features::send::reply::PendingReply;
+use crate::broker::handlers::clients::broker_to_client::merge_consumer_status;
+use crate::broker::messages::event::Event;
 use crate::env::{TaskKind, mailbox};
 use crate::protocol::command::Command;
 use crate::remoting::ConnectionId;

@@ -15,8 +15,8 @@ use std::sync::atomic::Ordering;
 use hashbrown::hash_map::Entry;
 
 use super::{Actor, ActorHost};
-use crate::broker::engine::event::Event;
 use crate::broker::engine::machine::Input;
+use crate::broker::messages::event::Event;
 use crate::remoting::{Connection, ConnectionId};
 
 impl ActorHost {

@@ -1,5 +1,5 @@
-//! Asks the other brokers of a topic which groups consume it (`broker/offsets/added_queues.rs`). Java brokers answer the
-//! same requests.
+//! Asks the other brokers of a topic which groups consume it (`broker/tables/offsets/added_queues.rs`). Java brokers
+//! answer the same requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 
 use super::{ActorHost, TaskResult};
-use crate::broker::engine::event::Event;
-use crate::broker::offsets::added_queues::ConsumersElsewhere;
+use crate::broker::messages::event::Event;
+use crate::broker::tables::offsets::added_queues::ConsumersElsewhere;
 use crate::env::TaskKind;
 use crate::protocol::body::group::GroupList;
 use crate::protocol::body::route::{BrokerData, ExtendedClusterInfo, TopicRouteData};

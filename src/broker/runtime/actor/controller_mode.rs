@@ -7,9 +7,9 @@ use std::path::PathBuf;
 
 use super::ActorHost;
 use crate::broker::engine::core::Core;
-use crate::broker::engine::event::Event;
-use crate::broker::ha::controller_mode::{Replica, ReplicaFile};
-use crate::broker::ha::upstream::MasterAddresses;
+use crate::broker::features::ha::controller_mode::{Replica, ReplicaFile};
+use crate::broker::features::ha::upstream::MasterAddresses;
+use crate::broker::messages::event::Event;
 use crate::env::Disk;
 use crate::protocol::raft::Term;
 use crate::replication::follower_task::LeaderEndpoint;

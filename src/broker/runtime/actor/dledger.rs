@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use super::{ActorHost, TaskResult};
 use crate::broker::engine::core::Core;
-use crate::broker::engine::event::Event;
-use crate::broker::ha::dledger::RaftStatus;
-use crate::broker::ha::upstream::MasterAddresses;
+use crate::broker::features::ha::dledger::RaftStatus;
+use crate::broker::features::ha::upstream::MasterAddresses;
+use crate::broker::messages::event::Event;
 use crate::env::{Stream, TaskKind};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::raft::{Content, MemberId, Message, Parcel, Term};

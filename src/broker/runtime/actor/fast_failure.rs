@@ -3,13 +3,13 @@
 //! Such sends are rejected, because their producers may already have timed out and retried on another broker. Java
 //! rejects any send that has waited for `waitTimeMillsInSendQueue`, whatever the cause. Here only time spent in write
 //! stalls counts, so that a busy CPU alone rejects nothing. A separate check rejects a send on arrival if the current
-//! write has already lasted `osPageCacheBusyTimeOutMills` (`metrics/stages.rs`, `runtime/handle.rs`).
+//! write has already lasted `osPageCacheBusyTimeOutMills` (`tables/metrics/stages.rs`, `runtime/handle.rs`).
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::ActorHost;
-use crate::broker::error::Error;
+use crate::broker::basics::error::Error;
 use crate::protocol::command::Command;
 use crate::protocol::requests::{Port, Requirement};
 use crate::remoting::{LARGE_REQUEST_BYTES, Request};

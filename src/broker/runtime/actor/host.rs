@@ -7,12 +7,12 @@
 use std::time::Duration;
 
 use super::ActorHost;
-use crate::broker::engine::action::Action;
+use crate::broker::basics::request::RequestId;
 use crate::broker::engine::core::Core;
-use crate::broker::engine::event::Event;
 use crate::broker::engine::machine::{Host, LogWrite, PrePersistHook};
-use crate::broker::engine::request::RequestId;
-use crate::broker::metadata::persistence::MetadataFile;
+use crate::broker::messages::action::Action;
+use crate::broker::messages::event::Event;
+use crate::broker::tables::metadata::persistence::MetadataFile;
 use crate::env::Computation;
 use crate::protocol::command::Command;
 use crate::remoting::{ConnectionId, LazyResponse, ReplySlot};

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 
 use super::{ActorHost, TaskResult};
-use crate::broker::engine::event::Event;
 use crate::broker::engine::machine::PrePersistHook;
-use crate::broker::metadata::persistence::MetadataFile;
+use crate::broker::messages::event::Event;
+use crate::broker::tables::metadata::persistence::MetadataFile;
 use crate::config::Change;
 use crate::env::mailbox::Sender;
 use crate::env::{Computation, Disk, Job, JobLength, TaskKind};

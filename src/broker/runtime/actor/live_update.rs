@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::Actor;
-use crate::broker::engine::event::Event;
 use crate::broker::engine::machine::Input;
+use crate::broker::messages::event::Event;
 use crate::broker::runtime::live_settings::Voters;
 use crate::broker::runtime::startup::POOL_JOBS_PER_IO_WEIGHT;
 use crate::config::{Broker, BrokerLimits};

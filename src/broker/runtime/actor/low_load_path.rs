@@ -17,10 +17,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::{ActorHost, TaskResult};
-use crate::broker::engine::event::Event;
+use crate::broker::basics::scan::Scan;
 use crate::broker::engine::machine::Input;
-use crate::broker::engine::scan::Scan;
-use crate::broker::pull::long_poll::Pull;
+use crate::broker::features::pull::long_poll::Pull;
+use crate::broker::messages::event::Event;
 use crate::broker::runtime::readers::InlineRead;
 use crate::protocol::command::Command;
 use crate::remoting::{ConnectionId, ReplySlot, UnsentResponse};
@@ -156,7 +156,7 @@ impl ActorHost {
     }
 
     /// Runs a short scan in this turn if possible, and returns whether it did.
-    pub(super) fn try_scan_at_low_load(&mut self, scan: &dyn Scan, recipients: &[ConnectionId]) -> bool {
+    pub(super) fn try_scan_at_low_load(&mut self, scan: &dyn Scan<Event>, recipients: &[ConnectionId]) -> bool {
         if !scan.messages_max().is_some_and(|messages| self.low_load.admit_scan(messages)) {
             return false;
         }

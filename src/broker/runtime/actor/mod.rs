@@ -18,14 +18,13 @@ mod client_calls;
 mod connections;
 mod consumers_elsewhere;
 mod controller_mode;
-mod dledger;
-mod fast_failure;
+pub(crate) mod dledger;
+pub(crate) mod fast_failure;
 mod host;
 mod io_jobs;
 mod live_update;
 mod low_load_path;
 mod replication;
-mod resources;
 mod shutdown;
 mod time_slice;
 
@@ -35,6 +34,20 @@ use std::time::Duration;
 use hashbrown::HashMap;
 use tokio::sync::watch;
 
+use self::backpressure::Backpressure;
+use self::replication::LINK_EVENTS_MAX;
+use super::handle::{Control, Exit, MailboxRequest};
+use crate::broker::basics::request::{RequestId, ok};
+use crate::broker::engine::core;
+use crate::broker::engine::machine::{Input, Inputs, Machine, PrePersistHook};
+use crate::broker::features::ha::replication::catch_up::CatchUpStatus;
+use crate::broker::features::pull::long_poll::Pull;
+use crate::broker::handlers::metrics::topic_group_count;
+use crate::broker::messages::event::{Event, PullCompleted};
+use crate::broker::runtime::access::group_view;
+use crate::broker::runtime::metrics_collector::SnapshotStart;
+use crate::broker::tables::metadata::persistence::MetadataFile;
+use crate::broker::tables::metadata::snapshot::TableSnapshot;
 use crate::env::mailbox::oneshot;
 use crate::env::{Job, JobLength, let_others_run};
 use crate::protocol::body::group::SubscriptionGroupConfig;
@@ -44,29 +57,17 @@ use crate::remoting::{Connection, ConnectionId, OutboundCharge, ReadPermit, Repl
 use crate::replication::LinkEvent;
 use crate::replication::sender::LogState;
 use crate::store::{JobDone, ReadResult};
-
-use self::backpressure::Backpressure;
-use self::replication::LINK_EVENTS_MAX;
-use super::handle::{Control, Exit, MailboxRequest};
-use crate::broker::access::handler::group_view;
-use crate::broker::engine::core;
-use crate::broker::engine::event::{Event, PullCompleted};
-use crate::broker::engine::machine::{Input, Inputs, Machine, PrePersistHook};
-use crate::broker::engine::request::{RequestId, ok};
-use crate::broker::ha::replication::catch_up::CatchUpStatus;
-use crate::broker::metadata::persistence::MetadataFile;
-use crate::broker::metadata::snapshot::TableSnapshot;
-use crate::broker::metrics::collector::SnapshotStart;
-use crate::broker::metrics::handler::topic_group_count;
-use crate::broker::pull::long_poll::Pull;
 use batching::RecentConnections;
-pub use dledger::LocalLinks;
 use dledger::{FollowedLeader, RAFT_EVENTS_MAX, is_write_completion};
 use fast_failure::WriteStalls;
-pub(super) use fast_failure::is_send;
 use low_load_path::{LowLoadPath, TurnLoad};
-pub(crate) use resources::{ActorResources, PeerResources, RaftResources, ReplicationResources, StatusSenders};
 use time_slice::{TURN_BYTES_MAX, TURN_REQUESTS_MAX, TimeSlice};
+
+pub(crate) use crate::broker::runtime::resources::{
+    ActorResources, PeerResources, RaftResources, ReplicationResources, StatusSenders,
+};
+pub use dledger::LocalLinks;
+pub(super) use fast_failure::is_send;
 
 /// The maximum number of results received for one turn.
 const RESULTS_MAX: usize = 512;

@@ -6,7 +6,7 @@ use tokio::sync::watch;
 use super::ActorHost;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::machine::Machine;
-use crate::broker::ha::upstream::MasterAddresses;
+use crate::broker::features::ha::upstream::MasterAddresses;
 
 /// The maximum number of replication link events that the actor handles in one batch.
 pub(super) const LINK_EVENTS_MAX: usize = 64;

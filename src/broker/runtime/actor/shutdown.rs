@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use super::dledger::is_write_completion;
 use super::{Actor, InputBuffers, TaskResult};
-use crate::broker::engine::action::Action;
-use crate::broker::engine::event::Event;
+use crate::broker::basics::error::Error;
 use crate::broker::engine::machine::{Host, Input};
-use crate::broker::error::Error;
+use crate::broker::messages::action::Action;
+use crate::broker::messages::event::Event;
 use crate::broker::runtime::handle::{Exit, MailboxRequest};
 use crate::env::{Disk, PoolShare};
 

@@ -29,7 +29,7 @@ use tokio::sync::OnceCell;
 use self::state::RegistrationState;
 use super::calls::EncodedBody;
 use super::{ActingMasterOptions, DuplicateMaster, NameServerStatus, Registration, RegistrationUpdate};
-use crate::broker::metadata::snapshot::RegisteredTopics;
+use crate::broker::tables::metadata::snapshot::RegisteredTopics;
 use crate::broker::{MasterAddresses, Members};
 use crate::protocol::ids::{BrokerIdentity, Millis};
 

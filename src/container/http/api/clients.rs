@@ -11,8 +11,8 @@ use serde::Serialize;
 use super::cache::CollectionCost;
 use super::list::{Row, Rows, SortOrder};
 use super::{Components, truncate_name};
-use crate::broker::clients::registry::Member;
 use crate::broker::runtime::inventory::{ClientRole, Membership};
+use crate::broker::tables::clients::registry::Member;
 use crate::container::supervisor::status::State;
 use crate::protocol::codes::{language, version};
 

@@ -12,7 +12,7 @@ use super::list::{Row, Rows, SortOrder};
 use super::{round_rate, truncate_name};
 use crate::admin::{QueueLag, is_system_group};
 use crate::broker::Snapshot;
-use crate::broker::metrics::snapshot::OVERFLOW_LABEL;
+use crate::broker::tables::metrics::snapshot::OVERFLOW_LABEL;
 use crate::env::let_others_run;
 use crate::protocol::body::heartbeat::ConsumeType;
 use crate::protocol::delivery_limit::DeliveryLimit;

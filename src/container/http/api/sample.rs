@@ -13,7 +13,7 @@ use super::groups::{self, GroupRow};
 use super::list::Rows;
 use crate::admin::PendingWork;
 use crate::broker::Snapshot;
-use crate::broker::metrics::snapshot::MessageRates;
+use crate::broker::tables::metrics::snapshot::MessageRates;
 use crate::container::http::scrape::collect_snapshots;
 use crate::container::supervisor::status::{BrokerStatus, State};
 use crate::protocol::ids::BrokerIdentity;

@@ -8,11 +8,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::broker::engine::action::{Action, AfterCall, MetadataFile, RequestId};
 use mqcontainer::broker::engine::core::{Client, Core};
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
-use mqcontainer::broker::ha::controller_mode::Replica;
+use mqcontainer::broker::features::ha::controller_mode::Replica;
+use mqcontainer::broker::messages::action::{Action, AfterCall, MetadataFile, RequestId};
+use mqcontainer::broker::messages::event::Event;
 use mqcontainer::config;
 use mqcontainer::env::{Computation, Disk};
 use mqcontainer::protocol::command::Command;

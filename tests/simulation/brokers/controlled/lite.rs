@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use mqcontainer::broker::FetchedTable;
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::Input;
-use mqcontainer::broker::offsets::{ConsumerOffsets, TopicGroup};
+use mqcontainer::broker::messages::event::Event;
+use mqcontainer::broker::tables::offsets::{ConsumerOffsets, TopicGroup};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{Millis, QueueOffset};

@@ -1,8 +1,8 @@
 //! Runs the first group with the fault "a member returns with older tables" (`brokers/older_tables/`). Unlike in the
 //! other runs of this world, its slaves copy the tables that they confirm.
 
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Input, Machine};
+use mqcontainer::broker::messages::event::Event;
 use mqcontainer::broker::{ReplicaRole, ReplicaStatus};
 use mqcontainer::protocol::command::Command;
 

@@ -9,9 +9,9 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use mqcontainer::broker::FetchedTable;
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::Input;
-use mqcontainer::broker::offsets::ConsumerOffsets;
+use mqcontainer::broker::messages::event::Event;
+use mqcontainer::broker::tables::offsets::ConsumerOffsets;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::json;

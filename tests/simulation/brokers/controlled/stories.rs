@@ -4,8 +4,8 @@
 //!
 //! `SIM_SEED=1` prints the trace.
 
-use mqcontainer::broker::engine::action::MetadataFile;
-use mqcontainer::broker::offsets::ConsumerOffsets;
+use mqcontainer::broker::messages::action::MetadataFile;
+use mqcontainer::broker::tables::offsets::ConsumerOffsets;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::controller::CleanBrokerDataRequest;

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use mqcontainer::broker::engine::action::{Action, AfterCall, RequestId};
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host as _, Input, LogWrite};
+use mqcontainer::broker::messages::action::{Action, AfterCall, RequestId};
+use mqcontainer::broker::messages::event::Event;
 use mqcontainer::protocol::body::queue_ends::QueueEnds;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;

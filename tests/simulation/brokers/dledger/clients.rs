@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use mqcontainer::broker::FetchedTable;
-use mqcontainer::broker::engine::action::{AfterCall, RequestId};
 use mqcontainer::broker::engine::core::Client;
-use mqcontainer::broker::engine::event::{Event, PullCompleted};
 use mqcontainer::broker::engine::machine::Input;
-use mqcontainer::broker::pull::long_poll::Pull;
+use mqcontainer::broker::features::pull::long_poll::Pull;
+use mqcontainer::broker::messages::action::{AfterCall, RequestId};
+use mqcontainer::broker::messages::event::{Event, PullCompleted};
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::pull::{PullRequest, PullResponse};
@@ -28,6 +28,7 @@ use super::{SimEvent, World};
 use crate::brokers::invariants::ordered;
 use crate::brokers::invariants::stable_offsets::{self, ObservedMessages};
 use crate::light_queues;
+use mqcontainer::broker::handlers::pull::pull_response;
 
 pub const TOPIC: &str = "T";
 pub const QUEUES: usize = 3;
@@ -439,7 +440,7 @@ impl World {
             return Ok(());
         }
         let (next, messages, bytes) = (batch.result.next, batch.lengths.len(), batch.result.bytes);
-        let response = mqcontainer::broker::pull::handler::pull_response(&pull, &batch.result, batch.records);
+        let response = pull_response(&pull, &batch.result, batch.records);
         let (incarnation, id) = (running.incarnation, pull.request_id);
         let credit = pull.credit.messages();
         let pulled =

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::Input;
+use mqcontainer::broker::messages::event::Event;
 use mqcontainer::protocol::ids::PhysicalOffset;
 use mqcontainer::raft::{self, HardState, HighWaterMark, MemberId};
 

@@ -3,9 +3,9 @@
 //! A member is one broker of the DLedger group, and an incarnation is one run of its process. In a turn, the member's
 //! state machine handles all queued inputs and returns effects: messages, responses, reads and disk writes.
 
-use mqcontainer::broker::engine::action::RequestId;
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::Input;
+use mqcontainer::broker::messages::action::RequestId;
+use mqcontainer::broker::messages::event::Event;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::raft::SuspectedLogLoss;
 

@@ -1,8 +1,8 @@
 //! Fault injection for the DLedger simulation, and the healing that ends all faults. A member is one broker of the
 //! group, and an incarnation is one run of its process.
 
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::Input;
+use mqcontainer::broker::messages::event::Event;
 use mqcontainer::protocol::raft::MemberId;
 use mqcontainer::raft;
 

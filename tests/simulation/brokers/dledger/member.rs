@@ -9,7 +9,7 @@ use std::sync::Arc;
 use mqcontainer::broker::CatchUpStatus;
 use mqcontainer::broker::engine::core::Core;
 use mqcontainer::broker::engine::machine::{Inputs, Machine};
-use mqcontainer::broker::ha::dledger::Member;
+use mqcontainer::broker::features::ha::dledger::Member;
 use mqcontainer::config::{Broker, Config, HostEnv};
 use mqcontainer::env::Disk;
 use mqcontainer::protocol::ha::LeaderInfo;

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use mqcontainer::broker::FetchedTable;
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::Input;
-use mqcontainer::broker::metadata::topics::TopicsFile;
+use mqcontainer::broker::messages::event::Event;
+use mqcontainer::broker::tables::metadata::topics::TopicsFile;
 use mqcontainer::protocol::body::group::SubscriptionGroupConfig;
 use mqcontainer::protocol::body::topic::TopicConfig;
 use mqcontainer::protocol::codes::{request, response};

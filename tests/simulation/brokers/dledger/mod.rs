@@ -70,9 +70,9 @@ mod turn;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use mqcontainer::broker::basics::scan::Scan;
 use mqcontainer::broker::engine::machine::Input;
-use mqcontainer::broker::engine::scan::Scan;
-use mqcontainer::broker::pull::long_poll::Pull;
+use mqcontainer::broker::features::pull::long_poll::Pull;
 use mqcontainer::config::Broker;
 use mqcontainer::env::Disk as _;
 use mqcontainer::protocol::command::Command;
@@ -100,6 +100,7 @@ use disk_replacement::DiskReplacement;
 use links::{Link, LinkMessage};
 use member::RunningBroker;
 use metadata::MetadataState;
+use mqcontainer::broker::messages::event::Event;
 use scenario::Scenario;
 use turn::FileWrite;
 
@@ -171,7 +172,7 @@ enum SimEvent {
     Scan {
         member: usize,
         incarnation: u64,
-        scan: Arc<dyn Scan>,
+        scan: Arc<dyn Scan<Event>>,
     },
     /// A request from one member arrives at another.
     MemberCall {
@@ -518,7 +519,7 @@ impl World {
             && !self.has_corrupt_leader()
     }
 
-    fn scan(&mut self, member: usize, scan: &dyn Scan) {
+    fn scan(&mut self, member: usize, scan: &dyn Scan<Event>) {
         let Some(running) = &self.nodes[member].running else { return };
         let event = scan.run(&running.machine.store.view());
         self.push_input(member, Input::Event(event));

@@ -3,8 +3,8 @@
 //!
 //! These runs replace the workload of `metadata.rs`, whose checks allow no leader to lack a change even for a moment.
 
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Input, Machine};
+use mqcontainer::broker::messages::event::Event;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::raft::SuspectedLogLoss;
 

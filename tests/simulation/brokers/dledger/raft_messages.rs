@@ -1,8 +1,8 @@
 //! Simulated transport for Raft messages. It checks each message against the sender's saved hard state (its term and
 //! vote on disk), and may then drop, duplicate or delay it.
 
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::Input;
+use mqcontainer::broker::messages::event::Event;
 use mqcontainer::protocol::raft::{Content, Gossip, Message};
 use mqcontainer::raft;
 

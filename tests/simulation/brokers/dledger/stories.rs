@@ -1,7 +1,7 @@
 //! Scripted runs for the bugs that seeds have found. A group of three has no load and no random faults, and a test
 //! holds back events to reach its situation. `SIM_SEED=1` prints the trace.
 
-use mqcontainer::broker::engine::action::MetadataFile;
+use mqcontainer::broker::messages::action::MetadataFile;
 use mqcontainer::protocol::codes::{own, request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueId;

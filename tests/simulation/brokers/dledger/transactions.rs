@@ -8,7 +8,7 @@
 //!
 //! `SIM_SEEDS=n cargo test --test simulation transaction_seeds` runs `n` seeds. `SIM_SEED=n` traces seed `n`.
 
-use mqcontainer::broker::transactions::CHECKPOINT_GROUP;
+use mqcontainer::broker::features::transactions::CHECKPOINT_GROUP;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::send::SendResponse;

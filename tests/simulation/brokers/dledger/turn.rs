@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::broker::engine::action::{Action, AfterCall, MetadataFile, RequestId};
+use mqcontainer::broker::basics::scan::Scan;
 use mqcontainer::broker::engine::core::Core;
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, Input, LogWrite, PrePersistHook};
-use mqcontainer::broker::engine::scan::Scan;
-use mqcontainer::broker::ha::dledger::Member;
-use mqcontainer::broker::pull::long_poll::Pull;
+use mqcontainer::broker::features::ha::dledger::Member;
+use mqcontainer::broker::features::pull::long_poll::Pull;
+use mqcontainer::broker::messages::action::{Action, AfterCall, MetadataFile, RequestId};
+use mqcontainer::broker::messages::event::Event;
 use mqcontainer::config::Broker;
 use mqcontainer::env::{Computation, Disk};
 use mqcontainer::protocol::command::Command;
@@ -92,7 +92,7 @@ pub struct TurnEffects {
     pub transaction_checks: Vec<Command>,
     pub pulls: Vec<Pull>,
     /// Store reads that the broker's internal tasks have requested.
-    pub scans: Vec<Arc<dyn Scan>>,
+    pub scans: Vec<Arc<dyn Scan<Event>>>,
     pub calls: Vec<Call>,
     /// Whether the broker has asked for the addresses of the other replicas.
     pub finds_replicas: bool,

@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::Machine;
+use mqcontainer::broker::messages::event::Event;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mqcontainer::broker::metadata::groups::GroupsFile;
-use mqcontainer::broker::metadata::topics::TopicsFile;
+use mqcontainer::broker::tables::metadata::groups::GroupsFile;
+use mqcontainer::broker::tables::metadata::topics::TopicsFile;
 use mqcontainer::protocol::codes::response;
 use mqcontainer::protocol::json;
 

@@ -10,8 +10,8 @@ pub mod consumers;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use mqcontainer::broker::engine::action::RequestId;
-use mqcontainer::broker::offsets::ConsumerOffsets;
+use mqcontainer::broker::messages::action::RequestId;
+use mqcontainer::broker::tables::offsets::ConsumerOffsets;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::protocol::record::{BodyCrc, records};

@@ -7,10 +7,10 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mqcontainer::broker::engine::action::RequestId;
 use mqcontainer::broker::engine::core::Client;
-use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Input, Inputs, Machine};
+use mqcontainer::broker::messages::action::RequestId;
+use mqcontainer::broker::messages::event::Event;
 use mqcontainer::config::{self, Config, HostEnv};
 use mqcontainer::env::Disk;
 use mqcontainer::protocol::codes::request;

@@ -2,7 +2,7 @@
 //! an acting master forwards its due messages (Java: escape). A member is one broker of the group, and an incarnation
 //! is one run of it.
 
-use mqcontainer::broker::engine::action::AfterEscape;
+use mqcontainer::broker::messages::action::AfterEscape;
 use mqcontainer::protocol::record::{BodyCrc, RecordView};
 
 use super::*;

@@ -4,7 +4,7 @@
 //! In the pre-online phase, a starting master compares its log with those of the other members (the brokers of its
 //! group) and catches up before it leads. An incarnation is one run of a member.
 
-use mqcontainer::broker::engine::action::AfterCall;
+use mqcontainer::broker::messages::action::AfterCall;
 use mqcontainer::broker::{FetchedTable, Members, UpstreamStatus};
 use mqcontainer::protocol::body::stats::HaRuntimeInfo;
 use mqcontainer::protocol::codes::{request, response};

@@ -37,10 +37,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mqcontainer::broker::OnlineStatus;
-use mqcontainer::broker::engine::action::AfterEscape;
-use mqcontainer::broker::engine::event::Event;
+use mqcontainer::broker::basics::scan::Scan;
 use mqcontainer::broker::engine::machine::Input;
-use mqcontainer::broker::engine::scan::Scan;
+use mqcontainer::broker::messages::action::AfterEscape;
+use mqcontainer::broker::messages::event::Event;
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::{Disk, OpenMode};
 use mqcontainer::protocol::command::Command;
@@ -116,7 +116,7 @@ enum SimEvent {
     Scan {
         member: usize,
         incarnation: u64,
-        scan: Arc<dyn Scan>,
+        scan: Arc<dyn Scan<Event>>,
     },
     /// An acting master receives the result of forwarding (escaping) a message to another master.
     Escaped {
@@ -583,7 +583,7 @@ impl World {
         Ok(())
     }
 
-    fn scan(&mut self, member: usize, incarnation: u64, scan: Arc<dyn Scan>) -> Result<(), String> {
+    fn scan(&mut self, member: usize, incarnation: u64, scan: Arc<dyn Scan<Event>>) -> Result<(), String> {
         let Some(running) = self.members[member].running.as_ref().filter(|running| running.incarnation == incarnation)
         else {
             return Ok(());

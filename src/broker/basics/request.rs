@@ -1,0 +1,55 @@
+//! Request identifiers, the senders of requests, and the decoding and success responses that all handlers share.
+
+use std::net::SocketAddr;
+
+use serde::de::DeserializeOwned;
+
+use crate::broker::basics::error::Error;
+use crate::protocol::body::group::SubscriptionGroupConfig;
+use crate::protocol::codes::{response, version};
+use crate::protocol::command::Command;
+use crate::protocol::json;
+use crate::remoting::ConnectionId;
+
+/// Identifies a request that awaits its response. The broker's actor uses it to find where to send the response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RequestId(pub u64);
+
+/// The sender of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Client {
+    /// The connection.
+    pub connection: ConnectionId,
+    /// The client's address, which messages record as `bornHost`.
+    pub remote: SocketAddr,
+}
+
+/// Returns a success response without a body.
+#[must_use]
+pub fn ok() -> Command {
+    Command { code: response::SUCCESS, ..Command::default() }
+}
+
+/// Returns a success response whose body is JSON in the format that Java expects.
+#[must_use]
+pub fn ok_json(body: &impl serde::Serialize) -> Command {
+    Command { body: crate::protocol::json::to_java(body).into(), ..ok() }
+}
+
+/// The first client version that sends its own maximum number of retries (Java: `V3_4_9`).
+const CLIENT_RECONSUME_TIMES_MIN_VERSION: i32 = version::V3_4_9;
+
+/// Returns the maximum number of retries: `requested` if the client sent it and has version 3.4.9 or later, otherwise
+/// the group's setting.
+pub(crate) fn reconsume_times_max(command: &Command, requested: Option<i32>, group: &SubscriptionGroupConfig) -> i32 {
+    match requested {
+        Some(times) if command.version >= CLIENT_RECONSUME_TIMES_MIN_VERSION => times,
+        _ => group.retry_max_times,
+    }
+}
+
+/// Decodes a request body from Java's JSON dialect.
+pub(in crate::broker) fn decode_body<T: DeserializeOwned>(command: &Command) -> Result<T, Error> {
+    json::from_request(&command.body.to_bytes())
+        .map_err(|error| Error::Body { code: command.code, reason: error.to_string() })
+}

@@ -1,0 +1,35 @@
+//! The store read for QUERY_CONSUME_QUEUE (321).
+
+use crate::broker::basics::request::ok_json;
+use crate::protocol::body::consume_queue::{ConsumeQueueData, ConsumeQueueUnits};
+use crate::protocol::command::Command;
+use crate::protocol::ids::{QueueId, QueueOffset};
+use crate::store::{ReadError, ReadMode, View};
+
+/// A range of consume queue entries to read, and the response body to which they are added.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ConsumeQueueQuery {
+    pub(crate) topic: String,
+    pub(crate) queue: QueueId,
+    pub(crate) first_offset: QueueOffset,
+    pub(crate) count: i64,
+    pub(crate) body: ConsumeQueueUnits,
+}
+
+impl ConsumeQueueQuery {
+    /// Reads the entries and builds the response.
+    pub(crate) fn run(&self, view: &View, read_mode: ReadMode) -> Result<Command, ReadError> {
+        let mut body = self.body.clone();
+        for index in 0..self.count {
+            let Some(entry) = view.queue_entry(&self.topic, self.queue, self.first_offset + index, read_mode)? else {
+                break;
+            };
+            body.queue_data.push(ConsumeQueueData {
+                physic_offset: entry.physical_offset.0,
+                physic_size: entry.size,
+                tags_code: entry.tags_code,
+            });
+        }
+        Ok(ok_json(&body))
+    }
+}

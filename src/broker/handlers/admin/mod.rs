@@ -1,0 +1,13 @@
+//! Administrative requests for the broker's configuration, cleanup, statistics and store lookups, one file per request
+//! family. The requests that change topics and groups are in `broker/handlers/metadata/`.
+
+pub(crate) mod broker_config;
+pub(crate) mod cleanup;
+pub mod consume_queue;
+pub mod group_progress;
+pub(crate) mod pending_work;
+pub mod query_message;
+pub(crate) mod retention_info;
+pub(crate) mod runtime_info;
+pub mod stats;
+pub mod trace;

@@ -1,0 +1,10 @@
+//! The handlers of high availability, which define most methods of `HaState`. The other handlers ask them what the
+//! broker's role allows. Reactions that change other features are in `engine/ha/`.
+
+pub(crate) mod acting_master;
+pub(crate) mod controller_mode;
+pub(crate) mod dledger;
+pub(crate) mod repair;
+pub mod replication;
+pub(crate) mod requirements;
+pub mod slave_sync;

@@ -1,0 +1,72 @@
+//! Rejects the requests whose requirements the broker cannot meet in its current role.
+//!
+//! Most checks here reject requests on a slave (Java: `rejectRequest` of the processors,
+//! `HookUtils.checkBeforePutMessage`, `AdminBrokerProcessor`).
+//!
+//! Java 5.5.0 has a check that rejects metadata changes (`validateSlave`) but does not call it, so a Java slave accepts
+//! such a change and loses it at the next sync from the master. Tools such as the OpenMessaging Benchmark rely on that
+//! when they create a topic on every replica, so a slave forwards a creation to its master.
+//!
+//! These checks let all other requests through, so a slave serves pulls, accepts offsets, tracks clients, locks queues
+//! and responds to admin tools. A request's handler may have its own check: for example, a slave serves POP only as
+//! acting master.
+
+use super::dledger::check_leadership;
+use crate::broker::basics::context::BrokerContext;
+use crate::broker::basics::error::Error;
+use crate::broker::features::ha::HaState;
+use crate::broker::features::responses::PendingResponses;
+use crate::broker::tables::metadata::Metadata;
+use crate::protocol::codes::request;
+use crate::protocol::command::Command;
+use crate::protocol::forwarded;
+use crate::protocol::requests::Requirement;
+
+/// Returns whether this broker passes the request on to its master. A request is forwarded only once, because two
+/// replicas may each take the other for the master during a failover.
+pub(crate) fn is_for_master(context: &BrokerContext, command: &Command) -> bool {
+    forwarded::applies_to(command.code) && context.is_slave() && forwarded::caller(command).is_none()
+}
+
+/// Rejects requests that would make a slave diverge from its master: appends (`Write`), topic and group changes
+/// (`Tables`) and offset resets (`Rewind`). Also rejects reads if `slaveReadEnable` is false.
+pub(crate) fn check_allowed_on_slave(
+    context: &BrokerContext,
+    code: i32,
+    requirement: Requirement,
+) -> Result<(), Error> {
+    if !context.is_slave() {
+        return Ok(());
+    }
+    let broker = || context.identity.name.clone();
+    match requirement {
+        Requirement::Write if matches!(code, request::END_TRANSACTION | request::RECALL_MESSAGE) => {
+            Err(Error::MasterOnlyOperation { broker: broker() })
+        }
+        Requirement::Write => Err(Error::SlaveNotWritable { broker: broker() }),
+        Requirement::Read if !context.config.requests.slave_read => Err(Error::SlaveNotReadable { broker: broker() }),
+        Requirement::Tables => {
+            let reason = "Can't modify topic or subscription group from slave broker, please execute it from master \
+                          broker."
+                .to_owned();
+            Err(Error::Failed { reason })
+        }
+        Requirement::Rewind => Err(Error::Failed { reason: "Can not reset offset in slave broker".to_owned() }),
+        _ => Ok(()),
+    }
+}
+
+/// Rejects a request whose requirements the broker cannot meet in its current role.
+pub(crate) fn check_requirements(
+    metadata: &Metadata,
+    ha: &HaState,
+    responses: &PendingResponses,
+    context: &BrokerContext,
+    code: i32,
+    requirements: Requirement,
+) -> Result<(), Error> {
+    ha.check_pre_online(context, requirements)?;
+    ha.check_no_slave_is_ahead(requirements)?;
+    check_leadership(metadata, ha, responses, context, requirements)?;
+    check_allowed_on_slave(context, code, requirements)
+}

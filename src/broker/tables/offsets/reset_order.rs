@@ -1,0 +1,97 @@
+//! Ordering of offset resets. The module performs no I/O.
+//!
+//! A reset first looks up its target offsets in the store, which can be slow. Meanwhile, the operator may give up and
+//! reset again, clone offsets, or delete the group or topic. The slow reset must not take effect after such a later
+//! change.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::reset_lookup::ResetLookup;
+use crate::broker::basics::error::Error;
+use crate::broker::basics::request::RequestId;
+use crate::protocol::ids::QueueId;
+
+/// Number of changes that are remembered.
+const RECENT_CHANGES_MAX: usize = 1_000;
+
+/// The latest changes of consumer offsets by administrators, oldest first.
+#[derive(Debug, Default)]
+pub struct RecentOffsetChanges {
+    changes: VecDeque<OffsetChange>,
+    count: u64,
+}
+
+/// The offsets that one request has changed. `None` stands for all groups, topics or queues.
+#[derive(Debug)]
+struct OffsetChange {
+    /// Ids increase in the order in which requests arrive.
+    request: RequestId,
+    group: Option<Arc<str>>,
+    topic: Option<Arc<str>>,
+    queues: Option<Vec<QueueId>>,
+}
+
+impl RecentOffsetChanges {
+    /// Remembers that `reset` has taken effect.
+    pub fn record_reset(&mut self, reset: &ResetLookup) {
+        let ResetLookup { request_id: request, group, topic, queues, .. } = reset.clone();
+        self.push(OffsetChange { request, group: Some(group), topic: Some(topic), queues: Some(queues) });
+    }
+
+    /// Remembers that `request` has replaced or deleted the offsets of `group` in `topic`. `None` stands for all groups
+    /// or all topics.
+    pub fn record_offsets_replaced_or_deleted(&mut self, request: RequestId, group: Option<&str>, topic: Option<&str>) {
+        self.push(OffsetChange { request, group: group.map(Arc::from), topic: topic.map(Arc::from), queues: None });
+    }
+
+    fn push(&mut self, change: OffsetChange) {
+        if self.changes.len() == RECENT_CHANGES_MAX {
+            self.changes.pop_front();
+        }
+        self.changes.push_back(change);
+        self.count += 1;
+    }
+
+    /// Returns the number of changes since the broker started.
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// Checks that `reset` may still take effect.
+    ///
+    /// # Errors
+    /// A request that arrived later has already changed the group's offset in one of the same queues.
+    pub fn check_not_superseded(&self, reset: &ResetLookup) -> Result<(), Error> {
+        let supersedes = |change: &OffsetChange| {
+            change.request > reset.request_id
+                && change.group.as_ref().is_none_or(|group| *group == reset.group)
+                && change.topic.as_ref().is_none_or(|topic| *topic == reset.topic)
+                && change.queues.as_ref().is_none_or(|queues| queues.iter().any(|queue| reset.queues.contains(queue)))
+        };
+        if self.changes.iter().any(supersedes) {
+            let reason = "a later offset reset, clone or deletion has replaced this reset".to_owned();
+            return Err(Error::Failed { reason });
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reset(request: u64, group: &str, queue: i32) -> ResetLookup {
+        let queues = vec![QueueId(queue)];
+        ResetLookup { request_id: RequestId(request), group: group.into(), topic: "t".into(), queues, time: None }
+    }
+
+    #[test]
+    fn only_an_earlier_reset_of_the_same_group_and_queue_is_refused() {
+        let mut applied = RecentOffsetChanges::default();
+        applied.record_reset(&reset(2, "g", 0));
+        let resets = [reset(1, "g", 0), reset(3, "g", 0), reset(1, "other", 0), reset(1, "g", 1)];
+        assert_eq!(resets.map(|reset| applied.check_not_superseded(&reset).is_ok()), [false, true, true, true]);
+    }
+}
