@@ -18,6 +18,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use super::former_targets::with_current_targets;
 use crate::config::LogFile;
 use crate::env::{Output, RotatedFile, is_stderr_journal, with_write_access_hint};
 
@@ -140,11 +141,8 @@ fn start_outputs(
 
 /// Parses a log filter, ignoring whitespace and empty parts.
 fn parse_filter(filter: &str) -> Result<Targets, BadFilter> {
-    let parts: Vec<&str> = filter.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
-    parts
-        .join(",")
-        // The module had this name up to bf0b6357.
-        .replace("mqcontainer::dispatch", "mqcontainer::ports")
+    let directives = filter.split(',').map(str::trim).filter(|part| !part.is_empty());
+    with_current_targets(directives)
         .parse()
         .map_err(|error: ParseError| BadFilter { filter: filter.to_owned(), reason: error.to_string() })
 }
@@ -277,6 +275,28 @@ mod tests {
     fn every_line_of_an_event_gets_its_priority() {
         assert_eq!(with_priority(Level::ERROR, "panic\n<0>backtrace\n"), "<3>panic\n<3><0>backtrace\n");
         assert_eq!(with_priority(Level::TRACE, "detail\n"), "<7>detail\n");
+    }
+
+    #[test]
+    fn a_former_broker_target_selects_the_code_that_moved() {
+        let is_logged = |directives: &str, module: &str| {
+            let filter = format!("info,{directives}").replace(',', ",mqcontainer::broker::");
+            parse_filter(&filter).unwrap().would_enable(&format!("mqcontainer::broker::{module}"), &Level::DEBUG)
+        };
+        assert!(is_logged("pop=debug", "features::pop::revive"));
+        assert!(is_logged("pop", "handlers::pop"));
+        assert!(is_logged("filter::sql=debug", "tables::filter::sql"));
+        assert!(is_logged("requests=debug", "engine::requests"));
+        assert!(is_logged("ha=debug", "runtime::slave_sync"));
+        assert!(is_logged("ha::dledger::handler=debug", "engine::ha::dledger"));
+        assert!(is_logged("access::handler::role=debug", "runtime::access::role"));
+        assert!(is_logged("retry::handler=debug", "features::retry::send_back"));
+        assert!(is_logged("handlers::pop=debug", "handlers::pop"));
+
+        assert!(!is_logged("pop=debug", "handlers::pull"));
+        assert!(!is_logged("ha=debug", "handlers::pop"));
+        assert!(!is_logged("pop::handler=debug", "features::pop::revive"));
+        assert!(!is_logged("pop::handler=warn,pop=debug", "handlers::pop"));
     }
 
     #[test]

@@ -19,6 +19,7 @@
 pub mod build_info;
 pub mod catalogue;
 pub mod exposition;
+mod former_targets;
 pub mod histogram;
 pub mod http;
 pub mod logs;
