@@ -135,7 +135,7 @@ pub struct Core {
     pub(crate) config_version: DataVersion,
     /// The reason why the store has failed, if it has.
     pub(crate) store_failure: Option<String>,
-    last_housekeeping: Moment,
+    pub(super) last_housekeeping: Moment,
 }
 
 impl Core {

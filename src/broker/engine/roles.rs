@@ -3,11 +3,14 @@
 
 use super::core::Core;
 use crate::broker::basics::context::initial_role;
+use crate::broker::features::pull::consumer_state::ConsumerState;
+use crate::broker::features::scheduled::ScheduledMessages;
 use crate::broker::handlers::ha::acting_master::resume_delays;
 use crate::broker::handlers::ha::dledger::metadata::{discard_pending_changes, recreate_topics_from_queues};
 use crate::broker::handlers::pull::release_pulls;
 use crate::broker::handlers::responses::DurabilityAdvanced;
 use crate::broker::messages::action::Action;
+use crate::broker::tables::clients::Clients;
 use crate::config::Role;
 use crate::protocol::ids::{BrokerId, Millis, PhysicalOffset};
 use crate::protocol::raft::Term;
@@ -54,15 +57,62 @@ impl Core {
                 tracing::warn!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "stepped down as leader")
             }
         }
-        self.responder().release_watches(actions);
-        release_pulls(&mut self.consumer_state, &self.context, actions);
-        self.consumer_state.offsets.set_change_logging(false);
-        self.pop.stop_service(&self.context, actions);
-        self.clients.locks.clear();
-        self.schedule.delays.rewind_to_durable();
+        self.drop_master_state(actions);
         let (role, id) = initial_role(&self.context.config);
         self.context.set_role(role, self.ha.controller_replica().and_then(|replica| replica.id()).unwrap_or(id));
         actions.push(Action::PublishRegistration);
+    }
+
+    /// Drops the state that is valid for only one term as master.
+    ///
+    /// The patterns have no `..`, so that a new field does not compile until its lifetime has been chosen here.
+    fn drop_master_state(&mut self, actions: &mut Vec<Action>) {
+        self.responder().release_watches(actions);
+        let Core {
+            context,
+            clients,
+            consumer_state,
+            pop,
+            schedule,
+            // The uncommitted changes and the responses that wait for the log have already been dropped.
+            metadata: _,
+            responses: _,
+            // These check the role themselves when their work is due.
+            transactions: _,
+            lite: _,
+            retention_sweeps: _,
+            deferred_queries: _,
+            // These are local to the replica, and outlive the term.
+            ha: _,
+            send: _,
+            stats: _,
+            turn_budget: _,
+            metrics_topic_revision: _,
+            config_version: _,
+            store_failure: _,
+            last_housekeeping: _,
+        } = self;
+        release_pulls(consumer_state, context, actions);
+        let ConsumerState {
+            // The offsets are replicated, but only a leader logs their changes.
+            offsets,
+            // These were released above.
+            pending_pulls: _,
+            // These are local to the replica, and outlive the term.
+            recent_changes: _,
+            added_queues: _,
+            broadcast_resets: _,
+            filters: _,
+            throttles: _,
+        } = consumer_state;
+        offsets.set_change_logging(false);
+        pop.stop_service(context, actions);
+        // Clients stay connected to a slave.
+        let Clients { locks, producers: _, consumers: _, notifier: _, deferred_requests: _, lock_votes: _ } = clients;
+        locks.clear();
+        // The delivery of timers checks the role itself.
+        let ScheduledMessages { delays, timers: _, topic: _, group: _ } = schedule;
+        delays.rewind_to_durable();
     }
 
     /// Handles the commit of everything before `end`.
