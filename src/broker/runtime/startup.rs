@@ -42,7 +42,7 @@ use crate::broker::runtime::access::{self, UserService};
 use crate::broker::runtime::metadata_files::{restore_lost_tables, unreadable_error};
 use crate::broker::tables::metadata::persistence::MetadataFile;
 use crate::broker::tables::metrics::stages::StageMetrics;
-use crate::config::{Broker, Dledger, Role};
+use crate::config::{Broker, ControllerMode, Dledger, Role};
 use crate::env::{Device, Disk, Env, JobLength, Panicked, PoolShare, TaskKind, is_disk_full, mailbox};
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{Moment, Now, PhysicalOffset, QueueId};
@@ -384,23 +384,53 @@ pub fn open_with_archive(
         core.ha.queue_ends_fetcher.schedule_fetch_at_startup();
     }
     if let Some(dledger) = &config.dledger {
-        let suspected_loss = match store.has_lost_committed_data() {
-            true => Some(SuspectedLogLoss::AnyData),
-            false => boot_marker.may_have_lost_tail(&**disk).then_some(SuspectedLogLoss::Tail),
-        };
-        let hard_state = open_raft_state(&**disk, &raft_state_file(config), dledger, &loaded.epochs, suspected_loss)?;
-        boot_marker.save(&**disk)?;
-        let member = new_dledger_member(dledger, hard_state, store.committed(), now.steady, seed);
-        core.ha.set_raft_member(member.with_missing_messages(store.has_lost_messages()));
-        replay_metadata(&mut core.metadata, &mut core.consumer_state, &mut core.ha, &core.context, now.wall)
-            .map_err(StartError::MetadataChanges)?;
+        open_dledger_member(&mut core, &store, &**disk, dledger, &loaded.epochs, boot_marker, seed)?;
     } else if let Some(mode) = &config.controller_mode {
-        let may_have_lost_log = boot_marker.may_have_lost_tail(&**disk) || store.has_lost_committed_data();
-        let saved = controller_mode::load_state(&**disk, (config, mode), may_have_lost_log, store.written(), seed)?;
-        boot_marker.save(&**disk)?;
-        core.ha.controller_replica = Some(Box::new(Replica::new((config, mode), saved, now.steady)));
+        open_controller_replica(&mut core, &store, &**disk, mode, boot_marker, seed)?;
     }
     Ok((store, core))
+}
+
+/// Loads a DLedger member's Raft state, and replays the metadata records that its tables lack.
+fn open_dledger_member(
+    core: &mut Core,
+    store: &Store,
+    disk: &dyn Disk,
+    dledger: &Dledger,
+    epochs: &Epochs,
+    boot_marker: BootMarker,
+    seed: u64,
+) -> Result<(), StartError> {
+    let config = &*core.context.config;
+    let now = core.context.time;
+    let suspected_loss = match store.has_lost_committed_data() {
+        true => Some(SuspectedLogLoss::AnyData),
+        false => boot_marker.may_have_lost_tail(disk).then_some(SuspectedLogLoss::Tail),
+    };
+    let hard_state = open_raft_state(disk, &raft_state_file(config), dledger, epochs, suspected_loss)?;
+    boot_marker.save(disk)?;
+    let member = new_dledger_member(dledger, hard_state, store.committed(), now.steady, seed);
+    core.ha.set_raft_member(member.with_missing_messages(store.has_lost_messages()));
+    replay_metadata(&mut core.metadata, &mut core.consumer_state, &mut core.ha, &core.context, now.wall)
+        .map_err(StartError::MetadataChanges)
+}
+
+/// Loads the saved state of a replica in Controller mode.
+fn open_controller_replica(
+    core: &mut Core,
+    store: &Store,
+    disk: &dyn Disk,
+    mode: &ControllerMode,
+    boot_marker: BootMarker,
+    seed: u64,
+) -> Result<(), StartError> {
+    let config = &*core.context.config;
+    let now = core.context.time;
+    let may_have_lost_log = boot_marker.may_have_lost_tail(disk) || store.has_lost_committed_data();
+    let saved = controller_mode::load_state(disk, (config, mode), may_have_lost_log, store.written(), seed)?;
+    boot_marker.save(disk)?;
+    core.ha.controller_replica = Some(Box::new(Replica::new((config, mode), saved, now.steady)));
+    Ok(())
 }
 
 fn store_options(config: &Broker, disk: &dyn Disk, seed: u64) -> store::Options {

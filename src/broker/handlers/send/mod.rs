@@ -20,6 +20,7 @@ use smallvec::{SmallVec, smallvec};
 
 use crate::auth::RecordScope;
 use crate::broker::basics::context::BrokerContext;
+use crate::broker::basics::durability::Durability;
 use crate::broker::basics::error::Error;
 use crate::broker::basics::request::{Client, RequestId};
 use crate::broker::features::ha::HaState;
@@ -59,6 +60,18 @@ const BATCH_TOPIC_BYTES_MAX: usize = 127;
 /// The character that ends each encoded message property.
 const PROPERTY_SEPARATOR: char = '\u{2}';
 
+/// A single message whose topic and queue have been chosen. It may still become a timer or half message.
+struct RoutedMessage {
+    message: NewMessage,
+    reported_queue: QueueId,
+    unique_key: ShortText,
+    kind: MessageKind,
+    durability: Durability,
+    is_half: bool,
+    is_timer: bool,
+    was_stored_before: bool,
+}
+
 /// The state that a send or a reply message reads and changes before it is appended.
 pub(crate) struct SendHandler<'a> {
     pub send: &'a mut SendState,
@@ -94,16 +107,16 @@ impl SendHandler<'_> {
         Ok(())
     }
 
-    fn prepare_single(
+    /// Completes the properties of a single message, and chooses its topic and queue.
+    fn route_message(
         &mut self,
         now: Millis,
         header: &SendRequest<'_>,
-        request_id: RequestId,
         client: &Client,
         command: &Command,
         topic: Arc<str>,
         config: &TopicConfig,
-    ) -> Result<(Append, PendingSend), Error> {
+    ) -> Result<RoutedMessage, Error> {
         let client_properties = header.properties.unwrap_or_default();
         let directives = Directives::parse(client_properties);
         // Properties that only a broker sets show that the client is resending a message that was stored before.
@@ -143,7 +156,7 @@ impl SendHandler<'_> {
         }
         let durability = self.ha.required_durability(self.context, directives.waits_for_store)?;
         apply_delay_level(self.schedule, delay_level, &mut topic, &mut queue, &mut properties);
-        let mut message = NewMessage {
+        let message = NewMessage {
             topic,
             queue,
             flag: header.flag,
@@ -156,6 +169,39 @@ impl SendHandler<'_> {
             properties: properties.into(),
             body: command.body.to_bytes(),
         };
+        Ok(RoutedMessage {
+            message,
+            reported_queue,
+            unique_key,
+            kind,
+            durability,
+            is_half,
+            is_timer,
+            was_stored_before,
+        })
+    }
+
+    /// Routes a single message, turns it into a timer or half message if it is one, and drafts the response.
+    fn prepare_single(
+        &mut self,
+        now: Millis,
+        header: &SendRequest<'_>,
+        request_id: RequestId,
+        client: &Client,
+        command: &Command,
+        topic: Arc<str>,
+        config: &TopicConfig,
+    ) -> Result<(Append, PendingSend), Error> {
+        let RoutedMessage {
+            mut message,
+            reported_queue,
+            unique_key,
+            kind,
+            durability,
+            is_half,
+            is_timer,
+            was_stored_before,
+        } = self.route_message(now, header, client, command, topic, config)?;
         let timer_slot = if is_timer { enqueue::transform_timer_message(self.context, &mut message)? } else { None };
         // A message that a consumer sends back, or that an acting master forwards, was already accepted by a broker
         // once. It must not be rejected for the size of its properties now, so remove dispensable properties until the
