@@ -1,6 +1,6 @@
 //! Audit records, their JSON lines, and the summaries that replace repeated records.
 //!
-//! A record is written when it first occurs. Repeats are counted, and [`AuditDeduplicator::take_summaries`] turns each
+//! A record is written when it first occurs. Repeats are counted, and `AuditDeduplicator::take_summaries` turns each
 //! count into one line. Refusals and allowed requests are counted in separate tables of limited size, so that a flood
 //! of refusals cannot hide what an administrator did.
 
@@ -13,13 +13,13 @@ use serde::Serialize;
 use crate::protocol::safe_text::SafeJson;
 
 /// Maximum number of distinct records that each table remembers between two summaries.
-pub const DISTINCT_RECORDS_MAX: usize = 1_000;
+pub(crate) const DISTINCT_RECORDS_MAX: usize = 1_000;
 
 /// Maximum length of one text field in a record, in bytes.
-pub const TEXT_BYTES_MAX: usize = 300;
+pub(crate) const TEXT_BYTES_MAX: usize = 300;
 
 /// Maximum number of resources in a record.
-pub const RESOURCES_MAX: usize = 8;
+pub(crate) const RESOURCES_MAX: usize = 8;
 
 /// What access control did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -95,7 +95,7 @@ impl AuditRecord {
 
 /// Returns `text`, or its start followed by `...` if it is longer than [`TEXT_BYTES_MAX`].
 #[must_use]
-pub fn truncate_text(text: &str) -> String {
+pub(crate) fn truncate_text(text: &str) -> String {
     if text.len() <= TEXT_BYTES_MAX {
         return text.to_owned();
     }
@@ -133,7 +133,7 @@ fn format_time(now_millis: i64) -> String {
 
 /// The records that were written recently, each with the number of its repeats since then.
 #[derive(Debug, Default)]
-pub struct AuditDeduplicator {
+pub(crate) struct AuditDeduplicator {
     allowed: BTreeMap<AuditRecord, u64>,
     /// The table of refusals, which also holds disconnections.
     refused: BTreeMap<AuditRecord, u64>,
@@ -144,7 +144,7 @@ pub struct AuditDeduplicator {
 impl AuditDeduplicator {
     /// Adds a record and returns the JSON line to write, or `None` if it is counted for the next summaries instead. The
     /// first occurrence of an allowed request always gets a line, even if the table is full.
-    pub fn record(&mut self, now_millis: i64, mut record: AuditRecord) -> Option<String> {
+    pub(crate) fn record(&mut self, now_millis: i64, mut record: AuditRecord) -> Option<String> {
         record.truncate();
         let is_allowed = record.verdict == AuditVerdict::Allowed;
         let table = if is_allowed { &mut self.allowed } else { &mut self.refused };
@@ -166,7 +166,7 @@ impl AuditDeduplicator {
     }
 
     /// Returns a line for each record that was repeated since the last call, and forgets the other records.
-    pub fn take_summaries(&mut self, now_millis: i64) -> Vec<String> {
+    pub(crate) fn take_summaries(&mut self, now_millis: i64) -> Vec<String> {
         let time = &format_time(now_millis);
         let mut lines = Vec::new();
         for table in [&mut self.allowed, &mut self.refused] {

@@ -19,11 +19,11 @@ const PREFIX: &[u8] = b"\xA7challenge 1";
 pub type Nonce = [u8; 32];
 
 /// What one side sends to prove its credentials.
-pub type Proof = [u8; 20];
+pub(crate) type Proof = [u8; 20];
 
 /// The side that gives a proof.
 #[derive(Clone, Copy, Debug)]
-pub enum Side {
+pub(crate) enum Side {
     /// The side that opened the connection.
     Dialer = 1,
     /// The side that accepted it.
@@ -46,7 +46,7 @@ pub struct Transcript {
 impl Transcript {
     /// Returns the proof that `side` has `credentials`.
     #[must_use]
-    pub fn proof(&self, side: Side, credentials: &Credentials) -> Proof {
+    pub(crate) fn proof(&self, side: Side, credentials: &Credentials) -> Proof {
         let mut mac = credentials.secret_key.mac();
         mac.update(PREFIX);
         mac.update(&[side as u8]);
@@ -59,7 +59,7 @@ impl Transcript {
 
     /// Checks a proof in constant time.
     #[must_use]
-    pub fn is_valid_proof(&self, proof: &Proof, side: Side, credentials: &Credentials) -> bool {
+    pub(crate) fn is_valid_proof(&self, proof: &Proof, side: Side, credentials: &Credentials) -> bool {
         self.proof(side, credentials).ct_eq(proof).into()
     }
 }

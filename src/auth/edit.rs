@@ -17,17 +17,17 @@ use crate::protocol::ids::Millis;
 use crate::protocol::json;
 
 /// Maximum number of users of a broker.
-pub const USERS_MAX: usize = 10_000;
+pub(crate) const USERS_MAX: usize = 10_000;
 /// Maximum number of policy entries of one user. Each of the user's requests scans them.
 pub const ENTRIES_PER_USER_MAX: usize = 4_096;
 /// Maximum number of addresses and ranges in one policy entry.
-pub const ADDRESSES_PER_ENTRY_MAX: usize = 1_024;
+pub(crate) const ADDRESSES_PER_ENTRY_MAX: usize = 1_024;
 /// Maximum length of a user's name, and of a resource in a policy.
-pub const NAME_BYTES_MAX: usize = 512;
+pub(crate) const NAME_BYTES_MAX: usize = 512;
 /// Maximum length of a password.
-pub const SECRET_BYTES_MAX: usize = 1_024;
+pub(crate) const SECRET_BYTES_MAX: usize = 1_024;
 /// Maximum size of all users and policies as JSON, so that the table fits into one response or record.
-pub const TABLE_BYTES_MAX: usize = 3 << 20;
+pub(crate) const TABLE_BYTES_MAX: usize = 3 << 20;
 /// Maximum number of days for which a replaced password stays valid.
 const OLD_PASSWORD_DAYS_MAX: usize = 366;
 
@@ -172,7 +172,7 @@ impl AccessTable {
     ///
     /// # Errors
     /// As for `update_user`, or the time is out of range.
-    pub fn update_user_keeping_password(
+    pub(crate) fn update_user_keeping_password(
         &mut self,
         info: &UserInfo,
         is_caller_super: bool,
@@ -200,7 +200,7 @@ impl AccessTable {
     ///
     /// # Errors
     /// The user does not exist, or a limit is reached.
-    pub fn set_old_password(&mut self, name: &str, old_password: Option<OldPassword>) -> Result<(), EditError> {
+    pub(crate) fn set_old_password(&mut self, name: &str, old_password: Option<OldPassword>) -> Result<(), EditError> {
         let user = self.user(name).ok_or(EditError::UnknownUser)?;
         if user.old_password == old_password { Ok(()) } else { self.put(User { old_password, ..user.clone() }) }
     }
@@ -222,7 +222,7 @@ impl AccessTable {
     ///
     /// # Errors
     /// The subject is not an existing user.
-    pub fn user_of_subject(&self, subject: &str) -> Result<&User, EditError> {
+    pub(crate) fn user_of_subject(&self, subject: &str) -> Result<&User, EditError> {
         let name = subject.split_once(':').filter(|(kind, _)| kind.eq_ignore_ascii_case("User"));
         name.and_then(|(_, name)| self.user(name))
             .ok_or_else(|| EditError::UnknownSubject(subject.chars().take(128).collect()))

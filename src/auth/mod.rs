@@ -39,22 +39,24 @@ pub(crate) mod yaml;
 
 pub use address::{AddressError, AddressList};
 pub use basic_header::parse_basic_header;
-pub use edit::{
-    ADDRESSES_PER_ENTRY_MAX, ENTRIES_PER_USER_MAX, EditError, NAME_BYTES_MAX, SECRET_BYTES_MAX, TABLE_BYTES_MAX,
-    TableError, USERS_MAX,
-};
-pub use plain::{MigrationNote, PLAIN_FILE_BYTES_MAX, PlainAcl, PlainAclError, PlainAllowReason, PlainRefusal};
+pub(crate) use edit::{ADDRESSES_PER_ENTRY_MAX, NAME_BYTES_MAX, SECRET_BYTES_MAX};
+pub use edit::{ENTRIES_PER_USER_MAX, EditError, TableError};
+#[cfg(test)]
+pub(crate) use plain::PLAIN_FILE_BYTES_MAX;
+pub use plain::{MigrationNote, PlainAcl, PlainAclError, PlainAllowReason, PlainRefusal};
 pub use policy::{Effect, PolicyEntry, PolicyType};
-pub use record_rights::{RECORD_RIGHTS_FIELD, RecordActions, RecordRights};
-pub use refusal::{mark_record_refusal, record_refusal_reason, refuses_credentials, take_record_refusal};
+pub(crate) use record_rights::{RECORD_RIGHTS_FIELD, RecordActions, RecordRights};
+pub(crate) use refusal::{mark_record_refusal, record_refusal_reason, refuses_credentials, take_record_refusal};
 pub use resource::{Action, Actions, ParseError, Resource, ResourceKind, ResourcePattern, Right};
 pub use rights::{Rights, RightsError, required_rights};
 pub(crate) use scope::destination;
-pub use scope::{RecordScope, Selection, possible_group_topic_pairs, require_topic_match};
+pub use scope::{RecordScope, Selection};
+pub(crate) use scope::{possible_group_topic_pairs, require_topic_match};
 pub use secret::{Credentials, OldPassword, Secret};
 pub use shared::SharedAccessTable;
-pub use signature::{ACCESS_KEY_FIELD, AuthenticationError, CODE_FIELD, SIGNATURE_FIELD, Signature};
+pub(crate) use signature::{ACCESS_KEY_FIELD, CODE_FIELD, SIGNATURE_FIELD};
+pub use signature::{AuthenticationError, Signature};
 pub use table::{AccessTable, Refusal, User, Verdict};
-pub use waiting_read::WaitingRead;
+pub(crate) use waiting_read::WaitingRead;
 
 pub use crate::protocol::requests::Permission;

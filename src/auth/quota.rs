@@ -15,14 +15,14 @@ use crate::protocol::topic_name;
 const FULL_REFILL_TIME: Duration = Duration::from_secs(1);
 
 /// Maximum number of users that have their own bucket. Further users share one bucket. The same applies to topics.
-pub const BUCKETS_MAX: usize = 100_000;
+pub(crate) const BUCKETS_MAX: usize = 100_000;
 
 /// Among the users with the default quota, at most this many have their usage reported under their own name. The same
 /// limit applies to topics.
-pub const REPORTED_NAMES_MAX: usize = 200;
+pub(crate) const REPORTED_NAMES_MAX: usize = 200;
 
 /// The name under which the usage of all remaining users or topics is reported.
-pub const OTHERS: &str = "(others)";
+pub(crate) const OTHERS: &str = "(others)";
 
 /// A limit per second. Zero means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -129,7 +129,7 @@ impl Scope {
 
 /// The size of a send or of a fetch's response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Amount {
+pub(crate) struct Amount {
     /// Number of messages.
     pub messages: u64,
     /// Number of bytes.
@@ -138,7 +138,7 @@ pub struct Amount {
 
 /// The refusal of a request because a quota is used up.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QuotaExceeded {
+pub(crate) struct QuotaExceeded {
     direction: Direction,
     scope: Scope,
     name: String,
@@ -157,7 +157,7 @@ impl std::error::Error for QuotaExceeded {}
 
 /// The totals of one user or topic since the buckets were created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
+pub(crate) struct Usage {
     /// The messages and bytes that were charged against the quota.
     pub charged: Amount,
     /// Number of requests that this quota refused.
@@ -289,7 +289,7 @@ impl Accounts {
 
 /// The state of the quotas of one direction. Times are monotonic.
 #[derive(Debug)]
-pub struct QuotaBuckets {
+pub(crate) struct QuotaBuckets {
     direction: Direction,
     users: Accounts,
     topics: Accounts,
@@ -298,7 +298,7 @@ pub struct QuotaBuckets {
 impl QuotaBuckets {
     /// Creates full buckets.
     #[must_use]
-    pub fn new(direction: Direction, limits: &DirectionLimits) -> QuotaBuckets {
+    pub(crate) fn new(direction: Direction, limits: &DirectionLimits) -> QuotaBuckets {
         let (users, topics) = (Accounts::new(Scope::User, &limits.users), Accounts::new(Scope::Topic, &limits.topics));
         QuotaBuckets { direction, users, topics }
     }
@@ -307,13 +307,13 @@ impl QuotaBuckets {
     ///
     /// # Errors
     /// Returns the first quota that is used up.
-    pub fn check(&mut self, now: Duration, user: Option<&str>, topic: &str) -> Result<(), QuotaExceeded> {
+    pub(crate) fn check(&mut self, now: Duration, user: Option<&str>, topic: &str) -> Result<(), QuotaExceeded> {
         user.map_or(Ok(()), |user| self.users.check(now, self.direction, user))?;
         self.topics.check(now, self.direction, topic)
     }
 
     /// Charges `amount` to the user and to the topic.
-    pub fn charge(&mut self, now: Duration, user: Option<&str>, topic: &str, amount: Amount) {
+    pub(crate) fn charge(&mut self, now: Duration, user: Option<&str>, topic: &str, amount: Amount) {
         if let Some(user) = user {
             self.users.charge(now, user, amount);
         }
@@ -322,7 +322,7 @@ impl QuotaBuckets {
 
     /// Returns the totals of the users and topics that have a quota, in no particular order.
     #[must_use]
-    pub fn usage(&self) -> Vec<(Scope, String, Usage)> {
+    pub(crate) fn usage(&self) -> Vec<(Scope, String, Usage)> {
         self.users.usage().chain(self.topics.usage()).collect()
     }
 }

@@ -13,7 +13,7 @@ use crate::protocol::codes::{own, request};
 use crate::protocol::command::Command;
 
 /// The header field. Java and 0.1.0 ignore it.
-pub const RECORD_RIGHTS_FIELD: &str = "recordRights";
+pub(crate) const RECORD_RIGHTS_FIELD: &str = "recordRights";
 
 /// The maximum number of rules that a broker reads from the field. The policies of an ACL 2.0 user always fit. Names
 /// that only later rules would allow are refused.
@@ -24,7 +24,7 @@ const SEPARATOR: char = '\t';
 
 /// The actions that a request needs on the owners of each stored message that it reaches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RecordActions {
+pub(crate) struct RecordActions {
     pub(super) on_topic: Actions,
     /// Applies only to retries.
     pub(super) on_group: Actions,
@@ -33,13 +33,13 @@ pub struct RecordActions {
 impl RecordActions {
     /// Returns the actions of a request that consumes messages.
     #[must_use]
-    pub fn to_consume() -> RecordActions {
+    pub(crate) fn to_consume() -> RecordActions {
         RecordActions { on_topic: Action::Sub.into(), on_group: Action::Sub.into() }
     }
 
     /// Returns the actions for a request, or `None` if the names in the request determine whose messages it reaches.
     #[must_use]
-    pub fn for_request(command: &Command) -> Option<RecordActions> {
+    pub(crate) fn for_request(command: &Command) -> Option<RecordActions> {
         use request::*;
         // The compact header of a send has its topic in `b`.
         let names_shared_topic =
@@ -107,12 +107,12 @@ impl Rule {
 /// The topics and groups on which a caller has the [`RecordActions`] of one request. The first rule that matches a name
 /// decides. The default has no rules and allows nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RecordRights(Vec<Rule>);
+pub(crate) struct RecordRights(Vec<Rule>);
 
 impl RecordRights {
     /// Returns the rights of an ACL 2.0 user at the address `source`, or `None` for a super user.
     #[must_use]
-    pub fn of_user(user: &User, actions: RecordActions, source: IpAddr) -> Option<RecordRights> {
+    pub(crate) fn of_user(user: &User, actions: RecordActions, source: IpAddr) -> Option<RecordRights> {
         if user.is_super {
             return None;
         }
@@ -144,7 +144,7 @@ impl RecordRights {
 
     /// Writes the rules into the request's header, for example `+T=orders` (allow this topic) and `-G^test` (deny the
     /// groups with this prefix). The request's signature must have been verified before.
-    pub fn attach_to(&self, command: &mut Command) {
+    pub(crate) fn attach_to(&self, command: &mut Command) {
         // The leading separator keeps the field from being empty, which some encodings would drop.
         let mut text = String::from(SEPARATOR);
         // A pattern that contains the separator matches no valid name.

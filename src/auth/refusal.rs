@@ -24,7 +24,7 @@ const REMARK_PREFIXES: [&str; 8] = [
 
 /// Returns whether `response` refuses the credentials that signed a request, or the lack of a signature.
 #[must_use]
-pub fn refuses_credentials(response: &Command) -> bool {
+pub(crate) fn refuses_credentials(response: &Command) -> bool {
     let is_refusal = |remark: &str| {
         REMARK_PREFIXES.iter().any(|prefix| remark.starts_with(prefix))
             || remark == AuthenticationError::Unsigned.to_string()
@@ -38,13 +38,13 @@ pub fn refuses_credentials(response: &Command) -> bool {
 const RECORD_REFUSED_FIELD: &str = "recordRefused";
 
 /// Marks a response as a refusal that was decided on a stored message.
-pub fn mark_record_refusal(response: &mut Command) {
+pub(crate) fn mark_record_refusal(response: &mut Command) {
     response.ext.set_text(RECORD_REFUSED_FIELD, "true");
 }
 
 /// Removes the mark of [`mark_record_refusal`], which is not meant for the client. If there was one, returns the reason
 /// for the audit log.
-pub fn take_record_refusal(response: &mut Command) -> Option<String> {
+pub(crate) fn take_record_refusal(response: &mut Command) -> Option<String> {
     response.ext.get(RECORD_REFUSED_FIELD)?;
     response.ext.remove(RECORD_REFUSED_FIELD);
     Some(record_refusal_reason(response.remark.as_deref().unwrap_or_default()))
@@ -52,7 +52,7 @@ pub fn take_record_refusal(response: &mut Command) -> Option<String> {
 
 /// Returns the audit log's reason for a refusal of a stored message, given the remark that the client gets.
 #[must_use]
-pub fn record_refusal_reason(remark: &str) -> String {
+pub(crate) fn record_refusal_reason(remark: &str) -> String {
     truncate_text(&format!("needs a right on a stored message; the client was told: {remark}"))
 }
 

@@ -261,7 +261,7 @@ impl<'a> Right<'a> {
     /// Returns the rights needed to add a message of `topic` to the light message queues in `list`, a value of the
     /// property `INNER_MULTI_DISPATCH`. If they were not required, a user who may send to any one topic could put
     /// messages into every light message queue.
-    pub fn publish_to_light_queues(topic: &str, list: &'a str) -> impl Iterator<Item = Right<'a>> + use<'a> {
+    pub(crate) fn publish_to_light_queues(topic: &str, list: &'a str) -> impl Iterator<Item = Right<'a>> + use<'a> {
         // For some topics, such as retry topics, the broker ignores the list, so no rights are needed.
         let may_dispatch = lmq::topic_feeds_non_lite_lmqs(topic);
         lmq::split_list(list).filter(move |name| may_dispatch && lmq::is_non_lite_lmq(name)).map(Right::publish)

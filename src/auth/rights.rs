@@ -50,7 +50,7 @@ pub enum RightsError {
 /// Returns the rights that a request to a port needs. `cluster` is the name of the broker's cluster.
 ///
 /// These rights follow from the names in the request. Once they are granted, attach the caller's
-/// [`RecordRights`](super::RecordRights), so that the broker also decides on the messages that it finds.
+/// `RecordRights`, so that the broker also decides on the messages that it finds.
 ///
 /// # Errors
 /// The request has no rule or cannot be decoded.

@@ -45,7 +45,7 @@ pub(super) fn holds_messages_of_others(topic: &str) -> bool {
 /// END_TRANSACTION must instead carry the id of its half message.
 ///
 /// This changes the header, so verify the signature first.
-pub fn require_topic_match(command: &mut Command) {
+pub(crate) fn require_topic_match(command: &mut Command) {
     if matches!(
         command.code,
         request::CONSUMER_SEND_MSG_BACK
@@ -60,7 +60,7 @@ pub fn require_topic_match(command: &mut Command) {
 
 /// Returns every pair of group and topic whose POP retry topic would have this name. The v1 naming separates the two
 /// with `_`, and the v2 naming with `+`.
-pub fn possible_group_topic_pairs(retry_topic: &str) -> impl Iterator<Item = (&str, &str)> {
+pub(crate) fn possible_group_topic_pairs(retry_topic: &str) -> impl Iterator<Item = (&str, &str)> {
     let rest = retry_topic.strip_prefix(topic_name::RETRY_PREFIX).unwrap_or_default();
     rest.match_indices(['_', '+']).map(|(at, _)| (&rest[..at], &rest[at + 1..]))
 }
@@ -147,7 +147,7 @@ pub enum Selection {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordScope {
     rights: Option<Arc<RecordRights>>,
-    /// The topic to which [`require_topic_match`] has bound the request.
+    /// The topic to which `require_topic_match` has bound the request.
     bound_topic: Option<Box<str>>,
 }
 
@@ -164,32 +164,32 @@ impl RecordScope {
 
     /// Like [`RecordScope::of`], for a request by commit log offset that may name a topic.
     #[must_use]
-    pub fn with_named_topic(command: &Command, topic: Option<&str>) -> RecordScope {
+    pub(crate) fn with_named_topic(command: &Command, topic: Option<&str>) -> RecordScope {
         let topic = super::rights::non_blank(topic).filter(|_| RecordScope::is_bound_to_named_topic(command));
         RecordScope { bound_topic: topic.map(|topic| lite::parent_or_self(topic).into()), ..RecordScope::of(command) }
     }
 
     /// Returns whether [`require_topic_match`] has marked the request.
     #[must_use]
-    pub fn is_bound_to_named_topic(command: &Command) -> bool {
+    pub(crate) fn is_bound_to_named_topic(command: &Command) -> bool {
         TopicBinding::decode(&command.ext).is_ok_and(|binding| binding.is_bound)
     }
 
     /// Returns whether the request may reach every message.
     #[must_use]
-    pub fn is_unrestricted(&self) -> bool {
+    pub(crate) fn is_unrestricted(&self) -> bool {
         self.rights.is_none() && self.bound_topic.is_none()
     }
 
     /// Returns whether the request may reach all messages that are stored in a topic other than a retry topic.
     #[must_use]
-    pub fn contains_topic(&self, topic: &str) -> bool {
+    pub(crate) fn contains_topic(&self, topic: &str) -> bool {
         self.bound_topic.as_deref().is_none_or(|bound_topic| bound_topic == topic) && self.allows_topic(topic)
     }
 
     /// Returns whether the request may reach this stored record.
     #[must_use]
-    pub fn contains_record(&self, record: &[u8]) -> bool {
+    pub(crate) fn contains_record(&self, record: &[u8]) -> bool {
         self.is_unrestricted()
             || RecordView::parse(record, BodyCrc::Trust)
                 .is_ok_and(|record| self.contains(record.topic, record.properties))
@@ -234,7 +234,7 @@ impl RecordScope {
 
     /// Edits the properties of a message for `retry_topic`, so that no POP group receives it on which the caller lacks
     /// rights. A POP group receives the messages that name it, and those without `RETRY_TOPIC`.
-    pub fn label_retry(&self, retry_topic: &str, properties: &mut String) {
+    pub(crate) fn label_retry(&self, retry_topic: &str, properties: &mut String) {
         if possible_group_topic_pairs(retry_topic).all(|pair| self.allows_pair(pair)) {
             return;
         }
@@ -251,7 +251,7 @@ impl RecordScope {
     /// Returns whether the caller may store a message, if it is a retry: the caller must have the rights of every
     /// consumer that would receive it. The size limit of properties can remove what [`RecordScope::label_retry`] added.
     #[must_use]
-    pub fn may_store(&self, stored_in: &str, properties: &[u8], topic_exists: impl Fn(&str) -> bool) -> bool {
+    pub(crate) fn may_store(&self, stored_in: &str, properties: &[u8], topic_exists: impl Fn(&str) -> bool) -> bool {
         let retry_topic = destination(stored_in, properties);
         if self.rights.is_none() || !topic_name::is_retry(retry_topic) {
             return true;
@@ -268,7 +268,7 @@ impl RecordScope {
     /// Returns whether the caller has the right on a topic. A system topic that holds the messages of all topics is not
     /// covered by a prefix, or by a wildcard with exceptions.
     #[must_use]
-    pub fn allows_topic(&self, topic: &str) -> bool {
+    pub(crate) fn allows_topic(&self, topic: &str) -> bool {
         self.rights.as_ref().is_none_or(|rights| match HOLDING_TOPICS.contains(&topic) {
             true => rights.allows_without_exception(topic),
             false => rights.allows(ResourceKind::Topic, topic),
@@ -278,7 +278,7 @@ impl RecordScope {
     /// Returns whether a caller with the right on `group` may learn that the group consumes `topic`. The name of a POP
     /// retry topic contains that of its original topic, so it needs the right on that topic.
     #[must_use]
-    pub fn allows_topic_of_group(&self, topic: &str, group: &str) -> bool {
+    pub(crate) fn allows_topic_of_group(&self, topic: &str, group: &str) -> bool {
         let topic = Source::popped_topic(topic, group);
         match topic.strip_prefix(topic_name::RETRY_PREFIX) {
             Some(pull_group) => self.allows_group(pull_group),
@@ -288,7 +288,7 @@ impl RecordScope {
 
     /// Returns whether the caller has the right on a group.
     #[must_use]
-    pub fn allows_group(&self, group: &str) -> bool {
+    pub(crate) fn allows_group(&self, group: &str) -> bool {
         self.rights.as_ref().is_none_or(|rights| rights.allows(ResourceKind::Group, group))
     }
 

@@ -28,12 +28,12 @@ use crate::protocol::command::{Body, Command};
 use crate::protocol::headers::query::UNIQUE_KEY_QUERY;
 
 /// The header field that names the user.
-pub const ACCESS_KEY_FIELD: &str = "AccessKey";
+pub(crate) const ACCESS_KEY_FIELD: &str = "AccessKey";
 /// The header field that holds the signature.
-pub const SIGNATURE_FIELD: &str = "Signature";
+pub(crate) const SIGNATURE_FIELD: &str = "Signature";
 /// The header field that holds the tag with the request code. Its name sorts before those of all fields that RocketMQ
 /// defines.
-pub const CODE_FIELD: &str = "!RequestCode";
+pub(crate) const CODE_FIELD: &str = "!RequestCode";
 
 /// The start of the tag, which continues with the code and a semicolon.
 const CODE_TAG_PREFIX: &str = "!code=";

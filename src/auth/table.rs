@@ -134,7 +134,7 @@ impl User {
     /// Returns the user as in the responses to AUTH_GET_USER and AUTH_LIST_USER. Only super users may receive the
     /// password.
     #[must_use]
-    pub fn to_info(&self, with_password: bool) -> UserInfo {
+    pub(crate) fn to_info(&self, with_password: bool) -> UserInfo {
         UserInfo {
             password: with_password.then(|| self.secret.expose().to_owned()),
             user_status: Some(if self.is_enabled { "enable" } else { "disable" }.to_owned()),
@@ -154,7 +154,7 @@ impl User {
 
     /// Returns the policies as in the response to AUTH_GET_ACL, or `None` if the user has none.
     #[must_use]
-    pub fn to_acl_info(&self) -> Option<AclInfo> {
+    pub(crate) fn to_acl_info(&self) -> Option<AclInfo> {
         self.filtered_acl_info("")
     }
 
@@ -202,7 +202,7 @@ impl AccessTable {
     ///
     /// # Errors
     /// As for `authenticate`. The time of a failure does not reveal whether there is an old password.
-    pub fn authenticate_with_any_password(
+    pub(crate) fn authenticate_with_any_password(
         &self,
         signature: &Signature<'_>,
     ) -> Result<(&User, &Secret), AuthenticationError> {
@@ -237,7 +237,7 @@ impl AccessTable {
 
     /// Returns the policy entries whose subjects and resources contain the filters (AUTH_LIST_ACL).
     #[must_use]
-    pub fn list_acls(&self, subject_filter: &str, resource_filter: &str) -> Vec<AclInfo> {
+    pub(crate) fn list_acls(&self, subject_filter: &str, resource_filter: &str) -> Vec<AclInfo> {
         let acls = self.users().filter_map(|user| user.filtered_acl_info(resource_filter));
         acls.filter(|acl| matches_filter(&acl.subject, subject_filter)).collect()
     }

@@ -10,18 +10,18 @@ use crate::protocol::record::{BodyCrc, records};
 
 /// A pull or pop that may wait, with the rights that its caller had when it arrived.
 #[derive(Debug)]
-pub struct WaitingRead {
+pub(crate) struct WaitingRead {
     topic: Box<str>,
     scope_on_arrival: RecordScope,
 }
 
 impl WaitingRead {
     /// The remark with which a revoked read is refused.
-    pub const REVOKED_REMARK: &str = "a right on the messages was revoked while the poll was waiting";
+    pub(crate) const REVOKED_REMARK: &str = "a right on the messages was revoked while the poll was waiting";
 
     /// Returns `None` if the right on `topic` itself covers all its messages. `rights` returns the caller's rights for
     /// [`RecordActions::to_consume`](super::RecordActions::to_consume), or `None` if they are unrestricted.
-    pub fn new(topic: &str, rights: impl FnOnce() -> Option<RecordRights>) -> Option<WaitingRead> {
+    pub(crate) fn new(topic: &str, rights: impl FnOnce() -> Option<RecordRights>) -> Option<WaitingRead> {
         holds_messages_of_others(topic)
             .then(|| WaitingRead { topic: topic.into(), scope_on_arrival: RecordScope::with_rights(rights()) })
     }
@@ -29,7 +29,7 @@ impl WaitingRead {
     /// Returns whether `response` has a message that the caller could read on arrival and cannot read with the current
     /// `rights`. A message that it never could read does not count: only a broker that ignores the rights returns one,
     /// and refusing it would block the queue forever.
-    pub fn is_revoked(&self, response: &Command, rights: impl FnOnce() -> Option<RecordRights>) -> bool {
+    pub(crate) fn is_revoked(&self, response: &Command, rights: impl FnOnce() -> Option<RecordRights>) -> bool {
         if response.body.is_empty() {
             return false;
         }

@@ -10,7 +10,7 @@ use super::raw::RawTable;
 
 /// Returns whether a file is TOML, judging by its extension or a table header. A table header is a reliable sign,
 /// because mqcontainer's TOML format has no keys outside tables, and properties files have no tables.
-pub fn is_toml(file: &Path, text: &str) -> bool {
+pub(crate) fn is_toml(file: &Path, text: &str) -> bool {
     let is_table_header = |line: &str| line.starts_with('[') && line.contains(']') && !line.contains("]=");
     file.extension().is_some_and(|extension| extension == "toml")
         || text.lines().any(|line| is_table_header(line.trim()))
@@ -20,7 +20,7 @@ pub fn is_toml(file: &Path, text: &str) -> bool {
 ///
 /// # Errors
 /// Fails if the keys match no component or several. The message names the key that identifies each candidate.
-pub fn detect_section(table: &RawTable) -> Result<Section, Error> {
+pub(crate) fn detect_section(table: &RawTable) -> Result<Section, Error> {
     const CANDIDATE_SECTIONS: [Section; 3] = [Section::Container, Section::Broker, Section::Namesrv];
     let is_exclusive_to = |section: Section, name: &str| {
         section.knows(name) && CANDIDATE_SECTIONS.into_iter().all(|other| other == section || !other.knows(name))

@@ -16,7 +16,7 @@ pub fn properties_text(values: &BTreeMap<String, String>) -> String {
 
 /// Parses a properties file. Parsing never fails: a line with only a key has an empty value, and an invalid `\u` escape
 /// becomes U+FFFD. All values are trimmed at both ends, whereas Java trims string values but not numbers or booleans.
-pub fn read_properties(file: &Arc<Path>, text: &str) -> RawTable {
+pub(crate) fn read_properties(file: &Arc<Path>, text: &str) -> RawTable {
     let location = |line| SourceLocation { file: file.clone(), line };
     let entries = entries(text).map(|entry| RawEntry {
         key: unescape(&entry.key),

@@ -24,13 +24,13 @@ use crate::env::{ClientAuth, TlsMode};
 const DEFAULT_CERT_WATCH_MILLIS: i64 = 3_600_000;
 
 /// Returns whether the file is JSON. Among Java's servers, only the Proxy is configured in JSON.
-pub fn is_json(file: &Path, text: &str) -> bool {
+pub(crate) fn is_json(file: &Path, text: &str) -> bool {
     file.extension().is_some_and(|extension| extension == "json") || text.trim_start().starts_with('{')
 }
 
 /// Returns whether the configuration has a Proxy but no container settings, NameServer or brokers. Such a process needs
 /// no admin port for adding brokers.
-pub fn is_proxy_only(document: &Document) -> bool {
+pub(crate) fn is_proxy_only(document: &Document) -> bool {
     document.proxy.is_some()
         && document.container.is_none()
         && document.namesrv.is_none()
@@ -39,7 +39,12 @@ pub fn is_proxy_only(document: &Document) -> bool {
 
 /// Builds a document from a Proxy's JSON file. As with Java's `mqproxy`, the process runs a Proxy and, if `proxyMode`
 /// is `local`, a broker.
-pub fn document_from_json(file: &Arc<Path>, text: &str, host_env: &HostEnv, errors: &mut Errors) -> Option<Document> {
+pub(crate) fn document_from_json(
+    file: &Arc<Path>,
+    text: &str,
+    host_env: &HostEnv,
+    errors: &mut Errors,
+) -> Option<Document> {
     let table = read_json(file, text, errors)?;
     let mut document = Document::default();
     if is_local_mode(&table) {
@@ -53,13 +58,13 @@ pub fn document_from_json(file: &Arc<Path>, text: &str, host_env: &HostEnv, erro
 }
 
 /// Returns whether the Proxy's `table` asks for a broker in the same process.
-pub fn is_local_mode(table: &RawTable) -> bool {
+pub(crate) fn is_local_mode(table: &RawTable) -> bool {
     text_value(table, "proxyMode").is_some_and(|mode| mode.eq_ignore_ascii_case("local"))
 }
 
 /// Adds the contents of a Proxy's JSON file to `document`. The keys of `[security]` and `[archive]` go to those
 /// tables, and all other keys become the `proxy` table.
-pub fn add_to_document(mut document: Document, mut table: RawTable) -> Document {
+pub(crate) fn add_to_document(mut document: Document, mut table: RawTable) -> Document {
     let mut move_keys = |prefix: &str, target: &mut Option<RawTable>| match (target, table.take_prefixed(prefix)) {
         (Some(from_conf), Some(from_json)) => from_conf.entries.extend(from_json.entries),
         (unset, Some(from_json)) => *unset = Some(from_json),
@@ -152,7 +157,7 @@ fn read_include(location: &SourceLocation, path: &str, host_env: &HostEnv, error
 }
 
 /// Returns the value of `key` if it is a string.
-pub fn text_value<'t>(table: &'t RawTable, key: &str) -> Option<&'t str> {
+pub(crate) fn text_value<'t>(table: &'t RawTable, key: &str) -> Option<&'t str> {
     match &table.entries.iter().find(|entry| entry.key == key)?.value {
         RawValue::Text(text) => Some(text),
         _ => None,

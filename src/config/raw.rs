@@ -129,7 +129,7 @@ const TABLES: [&str; 10] =
     ["container", "http", "namesrv", "defaults", "broker", "proxy", "controller", "security", "tls", "archive"];
 
 /// Splits a TOML file into its tables and adds any problems to `errors`. Returns `None` on a syntax error.
-pub fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Option<Document> {
+pub(crate) fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Option<Document> {
     let text = match decode(content) {
         Ok(text) => text,
         Err(valid_up_to) => {

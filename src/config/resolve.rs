@@ -274,7 +274,7 @@ impl Substitutions {
 
 /// Returns the computed default of a `[container]` key. `namesrvAddr` is left to the caller, which knows whether there
 /// is an embedded NameServer.
-pub fn container_default(key: &str, host_env: &HostEnv) -> Option<Value> {
+pub(crate) fn container_default(key: &str, host_env: &HostEnv) -> Option<Value> {
     match key {
         "serverWorkerThreads" => {
             let threads = host_env.cores.clamp(1, 8);
@@ -286,7 +286,7 @@ pub fn container_default(key: &str, host_env: &HostEnv) -> Option<Value> {
 }
 
 /// Returns the computed default of a `[namesrv]` key.
-pub fn namesrv_default(key: &str, container: &Values, host_env: &HostEnv) -> Option<Value> {
+pub(crate) fn namesrv_default(key: &str, container: &Values, host_env: &HostEnv) -> Option<Value> {
     match key {
         "bindAddress" => Some(Value::Ip(container.ip("bindAddress"))),
         "kvConfigPath" => Some(Value::Path(host_env.home().join("namesrv/kvConfig.json"))),
@@ -295,7 +295,7 @@ pub fn namesrv_default(key: &str, container: &Values, host_env: &HostEnv) -> Opt
 }
 
 /// Returns the computed default of a broker key, which may depend on the keys listed before it in `keys/`.
-pub fn broker_default(key: &str, broker: &Values, host_env: &HostEnv) -> Option<Value> {
+pub(crate) fn broker_default(key: &str, broker: &Values, host_env: &HostEnv) -> Option<Value> {
     match key {
         "dLegerGroup" => Some(Value::Text(broker.text("brokerName").to_owned())),
         "haListenPort" => Some(Value::Int(broker.number::<i64>("listenPort") + 1)),

@@ -13,7 +13,7 @@ use super::units::show_bytes;
 use super::values::Values;
 
 /// Checks that one broker's values are consistent with each other.
-pub fn check_broker(values: &Values, errors: &mut Errors) {
+pub(crate) fn check_broker(values: &Values, errors: &mut Errors) {
     if values.bool("enableControllerMode") {
         check_controller_mode(values, errors);
     } else if values.bool("enableDLegerCommitLog") {
@@ -154,7 +154,7 @@ fn check_dledger(values: &Values, errors: &mut Errors) {
 }
 
 /// Warns about broker settings that are ignored or will not work as intended.
-pub fn warn_broker(values: &Values, warnings: &mut Warnings) {
+pub(crate) fn warn_broker(values: &Values, warnings: &mut Warnings) {
     if values.bool("enableControllerMode") {
         for key in ["enableSlaveActingMaster", "haMasterAddress"].into_iter().filter(|key| values.is_set(key)) {
             warnings.push(
@@ -218,12 +218,12 @@ fn check_addresses(values: &Values, errors: &mut Errors) {
 }
 
 /// Returns the keys that hold a wildcard address, such as 0.0.0.0, although they name an address to advertise.
-pub fn wildcard_address_keys(values: &Values) -> impl Iterator<Item = &'static str> {
+pub(crate) fn wildcard_address_keys(values: &Values) -> impl Iterator<Item = &'static str> {
     let is_wildcard = |key: &&str| values.host(key).is_ok_and(|ip| ip.is_unspecified());
     ["brokerIP1", "brokerIP2"].into_iter().filter(is_wildcard)
 }
 
-pub fn wildcard_address_error(values: &Values, key: &str) -> Error {
+pub(crate) fn wildcard_address_error(values: &Values, key: &str) -> Error {
     let address = values.host(key).map_or_else(str::to_owned, |ip| ip.to_string());
     let what = format!(
         "{key} = {address}: clients and slaves cannot connect to this address; to choose where to listen, set \
@@ -234,7 +234,7 @@ pub fn wildcard_address_error(values: &Values, key: &str) -> Error {
 
 /// Refuses a commit log that Java would split into several directories at `-Drocketmq.broker.multiPathSplitter`.
 /// Taken as one path, the value would name a new and empty directory.
-pub fn check_path_separator(values: &Values, host_env: &HostEnv, errors: &mut Errors) {
+pub(crate) fn check_path_separator(values: &Values, host_env: &HostEnv, errors: &mut Errors) {
     let log = values.path("storePathCommitLog").display().to_string();
     if host_env.system_property(PATH_SEPARATOR).is_some_and(|separator| separator != "," && log.contains(&separator)) {
         errors.push(several_log_dirs_error(values));
@@ -253,7 +253,7 @@ fn several_log_dirs_error(values: &Values) -> Error {
 }
 
 /// Checks the entries of `networks.ports` and `networks.clients` in `[namesrv]`.
-pub fn check_client_networks(values: &Values, errors: &mut Errors) {
+pub(crate) fn check_client_networks(values: &Values, errors: &mut Errors) {
     if let Err((key, message)) = ClientNetworks::parse(&values.list("networks.ports"), &values.list("networks.clients"))
     {
         errors.push(Error::Contradiction { place: values.location(key), what: message });
@@ -262,7 +262,7 @@ pub fn check_client_networks(values: &Values, errors: &mut Errors) {
 
 /// Warns about brokers that remote clients cannot reach. Either the broker advertises a non-loopback address while the
 /// container listens only on loopback, or it advertises loopback because the host has no other address.
-pub fn warn_unreachable_brokers(container: &Container, brokers: &[Broker], warnings: &mut Warnings) {
+pub(crate) fn warn_unreachable_brokers(container: &Container, brokers: &[Broker], warnings: &mut Warnings) {
     const WARNING: &str = "this address is advertised to remote clients, but bindAddress of [container] is loopback";
     const ONLY_LOOPBACK_WARNING: &str = "this host has no address other than loopback, so only local clients can connect; set this \
                               key, or start the broker after the network is up";
@@ -304,7 +304,7 @@ fn check_store_paths(values: &Values, errors: &mut Errors) {
 
 /// Checks that the broker `new` shares no identity, port or directory with the brokers in `others`, and uses none of
 /// the ports of the container's other components.
-pub fn check_broker_conflicts<'a>(
+pub(crate) fn check_broker_conflicts<'a>(
     config: &Config,
     others: impl IntoIterator<Item = &'a Broker>,
     new: &Broker,
@@ -373,7 +373,7 @@ fn check_group_consistency(other: &Broker, new: &Broker, errors: &mut Errors) {
 }
 
 /// Checks that the ports of the container, NameServer, Controller, HTTP endpoint and Proxy do not collide.
-pub fn check_process_ports(config: &Config, errors: &mut Errors) {
+pub(crate) fn check_process_ports(config: &Config, errors: &mut Errors) {
     let mut ports = Vec::new();
     for claim in process_ports(config) {
         check_port_is_free(&ports, &claim, errors);
@@ -382,7 +382,7 @@ pub fn check_process_ports(config: &Config, errors: &mut Errors) {
 }
 
 /// Returns the ports of the container, NameServer, Controller, HTTP endpoint and Proxy.
-pub fn process_port_numbers(config: &Config) -> Vec<u16> {
+pub(crate) fn process_port_numbers(config: &Config) -> Vec<u16> {
     process_ports(config).iter().map(|claim| claim.port).collect()
 }
 

@@ -86,19 +86,19 @@ pub struct Values {
 
 impl Values {
     /// Returns all values except secrets as text, as GET_BROKER_CONFIG shows them.
-    pub fn effective(&self) -> BTreeMap<String, String> {
+    pub(crate) fn effective(&self) -> BTreeMap<String, String> {
         let shown = self.entries.iter().filter(|(_, entry)| !matches!(entry.value, Value::Secret(_)));
         shown.map(|(key, entry)| ((*key).to_owned(), entry.value.to_string())).collect()
     }
 
     /// Returns where `key` is set in the configuration, or where the table starts if the key is not set.
-    pub fn location(&self, key: &str) -> SourceLocation {
+    pub(crate) fn location(&self, key: &str) -> SourceLocation {
         let entry = self.entries.get(key).and_then(|entry| entry.location.as_ref());
         entry.unwrap_or(&self.location).clone()
     }
 
     /// Returns whether `key` is set explicitly rather than by default.
-    pub fn is_set(&self, key: &str) -> bool {
+    pub(crate) fn is_set(&self, key: &str) -> bool {
         let entry = self.entries.get(key);
         entry.is_some_and(|entry| entry.location.is_some())
     }
@@ -140,7 +140,7 @@ impl Values {
         }
     }
 
-    pub fn optional_path(&self, key: &str) -> Option<PathBuf> {
+    pub(crate) fn optional_path(&self, key: &str) -> Option<PathBuf> {
         self.entries.contains_key(key).then(|| self.path(key))
     }
 
@@ -160,7 +160,7 @@ impl Values {
         }
     }
 
-    pub fn socket_addr(&self, key: &str) -> SocketAddr {
+    pub(crate) fn socket_addr(&self, key: &str) -> SocketAddr {
         match self.value(key) {
             Value::SocketAddr(value) => *value,
             other => self.panic_wrong_kind(key, other),
@@ -174,7 +174,7 @@ impl Values {
         }
     }
 
-    pub fn hours_of_day(&self, key: &str) -> Vec<u8> {
+    pub(crate) fn hours_of_day(&self, key: &str) -> Vec<u8> {
         match self.value(key) {
             Value::Hours(hours) => hours.clone(),
             other => self.panic_wrong_kind(key, other),
@@ -202,7 +202,7 @@ impl Values {
 
     /// Replaces a leading `~` in the path `key` with the home directory, because no shell expands the values in a
     /// configuration file.
-    pub fn expand_home(&mut self, key: &str, host_env: &HostEnv) {
+    pub(crate) fn expand_home(&mut self, key: &str, host_env: &HostEnv) {
         if let Some(Entry { value: Value::Path(path), .. }) = self.entries.get_mut(key)
             && let Ok(relative) = path.strip_prefix("~")
         {

@@ -52,4 +52,5 @@ mod storage;
 pub use error::OpenError;
 pub use machine::{Input, Machine, Output, ProbeId};
 pub use service::{Handle, start};
-pub use status::{AppendStats, COMMIT_LATENCY_BUCKETS_MILLIS, ElectionCounts, GroupStatus, Status};
+pub(crate) use status::COMMIT_LATENCY_BUCKETS_MILLIS;
+pub use status::{AppendStats, ElectionCounts, GroupStatus, Status};

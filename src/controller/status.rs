@@ -5,7 +5,8 @@ use crate::observe::histogram::Histogram;
 use crate::quorum::RaftStatus;
 
 /// Upper bounds of the histogram buckets for the time between appending an entry and committing it.
-pub const COMMIT_LATENCY_BUCKETS_MILLIS: [u64; 13] = [1, 3, 5, 10, 30, 50, 100, 300, 500, 1_000, 3_000, 5_000, 10_000];
+pub(crate) const COMMIT_LATENCY_BUCKETS_MILLIS: [u64; 13] =
+    [1, 3, 5, 10, 30, 50, 100, 300, 500, 1_000, 3_000, 5_000, 10_000];
 
 /// The status of one Controller at a point in time.
 #[derive(Clone, Debug)]

@@ -131,14 +131,14 @@ impl ChildPriority {
 
 /// A new directory under `TMPDIR` that is removed with its contents on drop.
 #[derive(Debug)]
-pub struct TemporaryDir(PathBuf);
+pub(crate) struct TemporaryDir(PathBuf);
 
 impl TemporaryDir {
     /// Creates a directory whose name begins with `name`.
     ///
     /// # Errors
     /// The directory cannot be created.
-    pub fn new(name: &str) -> io::Result<TemporaryDir> {
+    pub(crate) fn new(name: &str) -> io::Result<TemporaryDir> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         loop {
             let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -154,7 +154,7 @@ impl TemporaryDir {
 
     /// Returns the directory's path.
     #[must_use]
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.0
     }
 }

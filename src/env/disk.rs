@@ -62,7 +62,7 @@ pub struct Inodes {
 
 /// Whether a call failed for lack of blocks, inodes or quota.
 #[must_use]
-pub fn is_disk_full(error: &io::Error) -> bool {
+pub(crate) fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 

@@ -16,7 +16,7 @@ impl SystemEntropy {
     /// # Errors
     /// Fails if the kernel supplies no random bytes.
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
-    pub fn secret_bytes<const N: usize>() -> std::io::Result<[u8; N]> {
+    pub(crate) fn secret_bytes<const N: usize>() -> std::io::Result<[u8; N]> {
         let mut bytes = [0; N];
         getrandom::fill(&mut bytes).map_err(|error| std::io::Error::other(error.to_string()))?;
         Ok(bytes)

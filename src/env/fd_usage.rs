@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// The file descriptor usage of a process on this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FdUsage {
+pub(crate) struct FdUsage {
     /// File descriptors in use.
     pub count: u64,
     /// The soft limit on open file descriptors, or `u64::MAX` if there is none.
@@ -15,7 +15,7 @@ pub struct FdUsage {
 impl FdUsage {
     /// Returns the usage of the process that has `file` open, or `None` if this user can inspect no such process.
     #[must_use]
-    pub fn for_process_holding(file: &Path) -> Option<FdUsage> {
+    pub(crate) fn for_process_holding(file: &Path) -> Option<FdUsage> {
         let file = fs::canonicalize(file).ok()?;
         fs::read_dir("/proc").ok()?.flatten().find_map(|process| FdUsage::if_process_holds(&process.path(), &file))
     }

@@ -12,7 +12,7 @@ use super::{Disk, SystemDisk};
 /// A user of a directory service, such as LDAP, is not in `/etc/passwd` and is looked up with `getent`. Unlike
 /// `getpwuid`, that also works in a statically linked program.
 #[must_use]
-pub fn passwd_home() -> Option<String> {
+pub(crate) fn passwd_home() -> Option<String> {
     let user_id = rustix::process::getuid().as_raw();
     let local_entries = SystemDisk.read(Path::new("/etc/passwd")).unwrap_or_default();
     find_home(&local_entries, user_id).or_else(|| {
@@ -34,7 +34,7 @@ fn find_home(entries: &[u8], user_id: u32) -> Option<String> {
 
 /// Returns whether both paths exist and lead to the same file or directory, for example through a link or a mount.
 #[must_use]
-pub fn is_same_file(one: &Path, other: &Path) -> bool {
+pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
     let identity = |path| fs::metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()));
     identity(one).is_some_and(|one| Some(one) == identity(other))
 }

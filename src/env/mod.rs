@@ -49,17 +49,18 @@ pub use acceptor::{
 };
 pub(crate) use bucket::is_plain_name;
 pub use bucket::{AccessKey, Bucket, BucketCredentials, BucketOptions, InstanceCredentials, probe_bucket};
-pub use calendar::{local_day, local_timestamp};
-pub use child_process::{ChildPriority, ChildProcess, TemporaryDir, claim_port, raise_file_limit};
+pub(crate) use calendar::{local_day, local_timestamp};
+pub(crate) use child_process::TemporaryDir;
+pub use child_process::{ChildPriority, ChildProcess, claim_port, raise_file_limit};
 pub(crate) use clock::sleep_or_pending;
 pub use clock::{Clock, SystemClock};
+pub(crate) use disk::is_disk_full;
 pub use disk::{
     DeviceId, DirEntry, Disk, DiskSpace, File, Freeing, Inodes, LockGuard, OpenMode, PoolId, SpacePool, Volume,
-    is_disk_full,
 };
 pub use entropy::{Entropy, SystemEntropy};
-pub use fd_usage::FdUsage;
-pub use home_dir::{is_same_file, passwd_home};
+pub(crate) use fd_usage::FdUsage;
+pub(crate) use home_dir::{is_same_file, passwd_home};
 pub use host_name::host_name;
 pub use local_address::local_address;
 pub use memory_guard::{MemoryGuard, MemoryShortage};
@@ -67,26 +68,27 @@ pub use objects::{ObjectDirectory, ObjectEntry, ObjectPage, ObjectStore};
 pub use output::Output;
 pub use pool::{Device, IoPool, Job, JobLength, PoolError, PoolFull, PoolShare, RejectedJob};
 pub(crate) use private_files::other_owner_if_root;
-pub use private_files::{create_private_dir, create_private_file, is_shared_dir};
+pub(crate) use private_files::{create_private_dir, create_private_file, is_shared_dir};
 pub use rotated_file::RotatedFile;
-pub use server_status::{PublishedStatus, ServerProcess, StatusFile};
-pub use signals::ignores_hangup;
-pub use stream::{ReadHalf, Stream, WriteHalf, canonical_address};
+pub(crate) use server_status::{PublishedStatus, ServerProcess, StatusFile};
+pub(crate) use signals::ignores_hangup;
+pub(crate) use stream::canonical_address;
+pub use stream::{ReadHalf, Stream, WriteHalf};
 pub use system_disk::SystemDisk;
 pub(crate) use systemd::is_stderr_journal;
-pub use systemd::{Notification, notify_systemd, systemd_watchdog_timeout};
-pub use tasks::{
-    Computation, ComputePool, ComputeQueue, INLINE_ITEMS_MAX, Panicked, ReservedThread, TaskKind, Tasks,
-    WaitingThreads, let_others_run, let_sockets_be_polled,
-};
+pub(crate) use systemd::{Notification, notify_systemd, systemd_watchdog_timeout};
+pub use tasks::{Computation, ComputePool, INLINE_ITEMS_MAX, Panicked, TaskKind, Tasks, let_others_run};
+pub(crate) use tasks::{ComputeQueue, WaitingThreads, let_sockets_be_polled};
+pub(crate) use tls::TLS_FIRST_BYTE;
 #[expect(deprecated, reason = "the former names stay reachable")]
 pub use tls::{Certificate, CertificateError, Tls};
 pub use tls::{
-    ClientAuth, HandshakeLimiter, KeyPassword, TLS_FIRST_BYTE, TlsAlgorithms, TlsClient, TlsClientOptions, TlsError,
-    TlsFiles, TlsIdentity, TlsMode, TlsServer, TlsServerOptions,
+    ClientAuth, HandshakeLimiter, KeyPassword, TlsAlgorithms, TlsClient, TlsClientOptions, TlsError, TlsFiles,
+    TlsIdentity, TlsMode, TlsServer, TlsServerOptions,
 };
-pub use usage::{ProcessInfo, ProcessUsage};
-pub use write_access::with_write_access_hint;
+pub(crate) use usage::ProcessInfo;
+pub use usage::ProcessUsage;
+pub(crate) use write_access::with_write_access_hint;
 
 /// The operating system services that every component doing I/O receives at startup.
 #[derive(Clone)]

@@ -85,7 +85,7 @@ impl Output {
     ///
     /// # Errors
     /// The thread cannot be spawned.
-    pub fn start_file(name: &str, file: RotatedFile, drop_notice: DropNotice) -> io::Result<Output> {
+    pub(crate) fn start_file(name: &str, file: RotatedFile, drop_notice: DropNotice) -> io::Result<Output> {
         Output::spawn(name, file, drop_notice, Some(FILE_CHECK_INTERVAL))
     }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 
 /// Returns whether `path` is a directory like `/tmp`, in which every user may create entries but remove only their own.
 #[must_use]
-pub fn is_shared_dir(path: &Path) -> bool {
+pub(crate) fn is_shared_dir(path: &Path) -> bool {
     const STICKY_AND_WORLD_WRITABLE: u32 = 0o1002;
     let mode = path.metadata().map_or(0, |metadata| metadata.permissions().mode());
     mode & STICKY_AND_WORLD_WRITABLE == STICKY_AND_WORLD_WRITABLE
@@ -24,7 +24,7 @@ pub(crate) fn other_owner_if_root(path: &Path) -> Option<u32> {
 ///
 /// # Errors
 /// Returns the operating system's error.
-pub fn create_private_dir(path: &Path) -> io::Result<()> {
+pub(crate) fn create_private_dir(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
@@ -33,7 +33,7 @@ pub fn create_private_dir(path: &Path) -> io::Result<()> {
 /// # Errors
 /// Fails if anything exists at `path`, even a dangling symbolic link.
 #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
-pub fn create_private_file(path: &Path, content: &[u8]) -> io::Result<()> {
+pub(crate) fn create_private_file(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     file.write_all(content).and_then(|()| file.sync_all()).inspect_err(|_| drop(std::fs::remove_file(path)))
 }

@@ -38,7 +38,7 @@ impl RotatedFile {
     /// Makes the writer remove a line that a full disk or a crash has cut off, for a file that programs parse. Each
     /// write must then consist of whole lines.
     #[must_use]
-    pub fn with_whole_lines(self) -> RotatedFile {
+    pub(crate) fn with_whole_lines(self) -> RotatedFile {
         RotatedFile { has_whole_lines: true, ..self }
     }
 

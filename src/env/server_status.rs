@@ -27,14 +27,14 @@ const READS_MAX: usize = 10;
 
 /// The status file of this process.
 #[derive(Debug)]
-pub struct StatusFile(File);
+pub(crate) struct StatusFile(File);
 
 impl StatusFile {
     /// Creates the file, which makes this process visible to [`ServerProcess::find_all`] until it is dropped.
     ///
     /// # Errors
     /// Returns the operating system's error.
-    pub fn create(roles: &[&str]) -> io::Result<StatusFile> {
+    pub(crate) fn create(roles: &[&str]) -> io::Result<StatusFile> {
         let name = format!("{NAME_PREFIX}{}", roles.join(","));
         let file = StatusFile(memfd_create(name, MemfdFlags::CLOEXEC)?.into());
         let is_ready = false;
@@ -46,7 +46,7 @@ impl StatusFile {
     ///
     /// # Errors
     /// Returns the operating system's error.
-    pub fn publish(&self, is_ready: bool, summary: &str) -> io::Result<()> {
+    pub(crate) fn publish(&self, is_ready: bool, summary: &str) -> io::Result<()> {
         let mut record = format!("{} {is_ready} {summary}", system_uptime().as_millis()).into_bytes();
         record.resize(STATUS_BYTES, b' ');
         self.0.write_all_at(&record, 0)
@@ -55,7 +55,7 @@ impl StatusFile {
 
 /// The status that a server published last.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PublishedStatus {
+pub(crate) struct PublishedStatus {
     /// Whether the server was ready.
     pub is_ready: bool,
     /// A description for operators.
@@ -66,7 +66,7 @@ pub struct PublishedStatus {
 
 /// A process that has a [`StatusFile`].
 #[derive(Clone, Debug)]
-pub struct ServerProcess {
+pub(crate) struct ServerProcess {
     /// The process id.
     pub pid: i32,
     /// The roles with which the process created its file.
@@ -79,7 +79,7 @@ impl ServerProcess {
     ///
     /// # Errors
     /// Fails if `/proc` is missing or belongs to another PID namespace, whose process ids are not valid here.
-    pub fn find_all() -> io::Result<Vec<ServerProcess>> {
+    pub(crate) fn find_all() -> io::Result<Vec<ServerProcess>> {
         if fs::read_link("/proc/self")? != Path::new(&std::process::id().to_string()) {
             return Err(io::Error::other("/proc belongs to another PID namespace"));
         }
@@ -112,7 +112,7 @@ impl ServerProcess {
     /// # Errors
     /// Fails if the process has exited or has not published a status yet.
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
-    pub fn status(&self) -> io::Result<PublishedStatus> {
+    pub(crate) fn status(&self) -> io::Result<PublishedStatus> {
         let file = File::open(&self.status_path)?;
         let (mut record, mut previous) = ([0; STATUS_BYTES], [0; STATUS_BYTES]);
         for _ in 0..READS_MAX {
@@ -129,7 +129,7 @@ impl ServerProcess {
     ///
     /// # Errors
     /// Returns the operating system's error.
-    pub fn terminate(&self) -> io::Result<()> {
+    pub(crate) fn terminate(&self) -> io::Result<()> {
         let pid = Pid::from_raw(self.pid).ok_or(io::ErrorKind::InvalidInput)?;
         match kill_process(pid, Signal::TERM) {
             Ok(()) | Err(Errno::SRCH) => Ok(()),

@@ -4,7 +4,7 @@
 /// must then stay ignored.
 #[must_use]
 #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
-pub fn ignores_hangup() -> bool {
+pub(crate) fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     is_sighup_ignored(&status)
 }

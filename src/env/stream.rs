@@ -48,7 +48,7 @@ pub type WriteHalf = Either<OwnedWriteHalf, tokio::io::WriteHalf<Stream>>;
 /// Converts an IPv4-mapped address, which is how an IPv6 socket reports an IPv4 peer, to IPv4. Otherwise messages would
 /// be stored with an IPv6 born host, which Java clients before 4.6 cannot decode.
 #[must_use]
-pub fn canonical_address(mut address: SocketAddr) -> SocketAddr {
+pub(crate) fn canonical_address(mut address: SocketAddr) -> SocketAddr {
     address.set_ip(address.ip().to_canonical());
     address
 }

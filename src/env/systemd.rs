@@ -7,7 +7,7 @@ use sd_notify::NotifyState;
 
 /// One message to systemd.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notification {
+pub(crate) enum Notification {
     /// Startup has finished.
     Ready,
     /// Shutdown has begun.
@@ -24,7 +24,7 @@ pub enum Notification {
 ///
 /// # Errors
 /// Fails if the socket cannot be reached.
-pub fn notify_systemd(notifications: &[Notification]) -> io::Result<()> {
+pub(crate) fn notify_systemd(notifications: &[Notification]) -> io::Result<()> {
     if notifications.is_empty() {
         return Ok(());
     }
@@ -43,7 +43,7 @@ pub fn notify_systemd(notifications: &[Notification]) -> io::Result<()> {
 
 /// Returns the unit's `WatchdogSec`, if it has one.
 #[must_use]
-pub fn systemd_watchdog_timeout() -> Option<Duration> {
+pub(crate) fn systemd_watchdog_timeout() -> Option<Duration> {
     sd_notify::watchdog_enabled().filter(|timeout| !timeout.is_zero())
 }
 

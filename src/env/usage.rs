@@ -19,7 +19,7 @@ impl ProcessUsage {
     ///
     /// # Errors
     /// `/proc` is not available.
-    pub fn of_this_process() -> io::Result<ProcessUsage> {
+    pub(crate) fn of_this_process() -> io::Result<ProcessUsage> {
         ProcessUsage::read("/proc/self/stat")
     }
 
@@ -47,7 +47,7 @@ impl ProcessUsage {
     /// but it omits the threads that have exited. It is zero if the kernel does not report it.
     #[must_use]
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
-    pub fn cpu_of_live_threads(pid: u32) -> Duration {
+    pub(crate) fn cpu_of_live_threads(pid: u32) -> Duration {
         let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
         let schedstats = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
         schedstats.filter_map(|schedstat| parse_run_time(&schedstat)).sum()
@@ -82,7 +82,7 @@ impl ProcessUsage {
 
 /// Start time, address space and file descriptor usage of this process.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct ProcessInfo {
+pub(crate) struct ProcessInfo {
     /// The start time in seconds since the Unix epoch.
     pub start_time_seconds: f64,
     /// The size of the virtual address space in bytes.
@@ -99,7 +99,7 @@ impl ProcessInfo {
     /// # Errors
     /// `/proc` is not available.
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
-    pub fn of_this_process() -> io::Result<ProcessInfo> {
+    pub(crate) fn of_this_process() -> io::Result<ProcessInfo> {
         let (process_stat, system_stat) =
             (std::fs::read_to_string("/proc/self/stat")?, std::fs::read_to_string("/proc/stat")?);
         let parse_error = || io::Error::new(io::ErrorKind::InvalidData, "/proc/self/stat");

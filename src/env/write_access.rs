@@ -17,7 +17,7 @@ const DEPTH_MAX: usize = 2;
 /// Returns the text of `error`. If one of `dirs` is not writable, appends advice on how to fix the first such
 /// directory. This function reads the file system, so call it only after a failure.
 #[must_use]
-pub fn with_write_access_hint(error: impl ToString, dirs: &[&Path]) -> String {
+pub(crate) fn with_write_access_hint(error: impl ToString, dirs: &[&Path]) -> String {
     let error = error.to_string();
     match dirs.iter().find_map(|dir| advice(dir)) {
         Some(advice) => format!("{error}; {advice}"),

@@ -101,7 +101,7 @@ impl Core {
 
     /// Estimates the cost of a request as the number of topics that its handler iterates over.
     #[must_use]
-    pub fn topics_visited_by(&self, request: &Request) -> usize {
+    pub(crate) fn topics_visited_by(&self, request: &Request) -> usize {
         match request {
             Request::Broker(BrokerRequest::Register(registration))
                 if !self.settings.rules.delete_topic_with_registration && !registration.lists_all_topics =>
@@ -170,13 +170,13 @@ impl Core {
     }
 
     /// Removes the brokers that registered over a closed connection.
-    pub fn on_connection_closed(&mut self, connection: ConnectionId, effects: &mut Effects) {
+    pub(crate) fn on_connection_closed(&mut self, connection: ConnectionId, effects: &mut Effects) {
         let removed = self.table.on_connection_closed(connection, &self.settings.rules);
         effects.record_removal("its connection closed", removed);
     }
 
     /// Removes the brokers whose heartbeat has timed out.
-    pub fn remove_expired_brokers(&mut self, now: Duration, effects: &mut Effects) {
+    pub(crate) fn remove_expired_brokers(&mut self, now: Duration, effects: &mut Effects) {
         let removed = self.table.expire(now, &self.settings.rules);
         effects.record_removal("its heartbeat timed out", removed);
     }
@@ -185,7 +185,7 @@ impl Core {
     /// expires earlier, so that a slave can become acting master as soon as its master times out. Java scans only at
     /// the fixed interval, and so notices a timeout up to 5 s late.
     #[must_use]
-    pub fn next_scan_delay(&self, now: Duration) -> Duration {
+    pub(crate) fn next_scan_delay(&self, now: Duration) -> Duration {
         // A broker expires only when its timeout is exceeded, hence the extra millisecond.
         let until_expiry = self.table.next_expiry().map(|expiry| expiry.saturating_sub(now) + Duration::from_millis(1));
         let interval = self.settings.scan_interval;

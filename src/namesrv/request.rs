@@ -153,7 +153,7 @@ pub struct BrokerAddress {
 
 /// Returns the broker name of a request that must stay in order with the registrations of that name.
 #[must_use]
-pub fn affected_broker_name(command: &Command) -> Option<&str> {
+pub(crate) fn affected_broker_name(command: &Command) -> Option<&str> {
     match command.code {
         code::REGISTER_BROKER
         | code::UNREGISTER_BROKER
@@ -166,13 +166,13 @@ pub fn affected_broker_name(command: &Command) -> Option<&str> {
 
 /// Returns whether the request deletes a topic's route.
 #[must_use]
-pub fn is_topic_deletion(command: &Command) -> bool {
+pub(crate) fn is_topic_deletion(command: &Command) -> bool {
     command.code == code::DELETE_TOPIC_IN_NAMESRV
 }
 
 /// Estimates the number of topics in a registration from the size of its body. Returns 0 for other requests.
 #[must_use]
-pub fn estimate_topic_count(command: &Command) -> usize {
+pub(crate) fn estimate_topic_count(command: &Command) -> usize {
     const JSON_BYTES_PER_TOPIC: usize = 180;
     const COMPRESSED_BYTES_PER_TOPIC: usize = 3;
     if command.code != code::REGISTER_BROKER {

@@ -98,7 +98,7 @@ impl Settings {
 ///
 /// # Errors
 /// The body is not UTF-8, or has a malformed escape.
-pub fn parse_properties(body: &[u8]) -> Result<BTreeMap<String, String>, Error> {
+pub(crate) fn parse_properties(body: &[u8]) -> Result<BTreeMap<String, String>, Error> {
     let text = std::str::from_utf8(body).map_err(|_| Error::NotProperties { line: 0 })?;
     let pairs = properties_text::parse(text).map_err(|error| Error::NotProperties { line: error.line })?;
     Ok(pairs.into_iter().map(|(key, value)| (key, value.trim_end().to_owned())).collect())

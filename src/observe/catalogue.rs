@@ -40,17 +40,17 @@ impl Kind {
 /// The component that a metric describes, which determines its base labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Exported for each broker, with [`BASE_LABELS`].
+    /// Exported for each broker, with `BASE_LABELS`.
     Broker,
     /// Exported for each server that listens on a port (a broker, the NameServer, the Proxy and so on), with
-    /// [`BASE_LABELS`]. Labels that do not apply are empty.
+    /// `BASE_LABELS`. Labels that do not apply are empty.
     Port,
     /// Exported for the process as a whole, without base labels.
     Process,
 }
 
 /// Java's base labels, plus `broker_id` and `broker_role` to distinguish a master from its slaves.
-pub const BASE_LABELS: [&str; 5] = ["cluster", "node_type", "node_id", "broker_id", "broker_role"];
+pub(crate) const BASE_LABELS: [&str; 5] = ["cluster", "node_type", "node_id", "broker_id", "broker_role"];
 
 /// A metric family: all series with the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -45,7 +45,7 @@ pub enum Format {
 pub struct OwnerLabels(Arc<[Label]>);
 
 impl OwnerLabels {
-    /// Creates the labels from their values, given in the order of [`BASE_LABELS`].
+    /// Creates the labels from their values, given in the order of `BASE_LABELS`.
     #[must_use]
     pub fn new(values: [&str; BASE_LABELS.len()]) -> OwnerLabels {
         let label = |(name, value): (_, &str)| recorder::label(name, SharedString::from_shared(value.into()));
@@ -84,7 +84,7 @@ impl Exposition {
     /// Returns whether one of these families is being collected. A source with many samples checks this before it
     /// iterates.
     #[must_use]
-    pub fn wants(&self, families: &[&'static Family]) -> bool {
+    pub(crate) fn wants(&self, families: &[&'static Family]) -> bool {
         families.iter().any(|family| std::ptr::eq(*family, self.family))
     }
 
@@ -111,7 +111,7 @@ impl Exposition {
 
     /// Adds a process-wide counter (one without labels) with a fractional value, which the integer counters of the
     /// `metrics` crate cannot hold.
-    pub fn add_fractional_counter(&mut self, family: &'static Family, value: f64) {
+    pub(crate) fn add_fractional_counter(&mut self, family: &'static Family, value: f64) {
         debug_assert!(family.kind == Kind::Counter, "{} is not a counter", family.name);
         if self.wants(&[family]) {
             let (mut text, labels) = (self.take_header(), label_set(&key(family, None, &[])));
@@ -265,7 +265,7 @@ impl Iterator for ScrapeResponse {
 /// Converts a count to a sample value. Like all Prometheus values, it is exact up to 2^53.
 #[must_use]
 #[expect(clippy::cast_precision_loss, reason = "samples are floating point")]
-pub fn to_sample(value: u64) -> f64 {
+pub(crate) fn to_sample(value: u64) -> f64 {
     value as f64
 }
 

@@ -89,13 +89,13 @@ impl From<String> for Content {
 
 impl HttpResponse {
     /// Media type of plain text.
-    pub const TEXT: &'static str = "text/plain; charset=utf-8";
+    pub(crate) const TEXT: &'static str = "text/plain; charset=utf-8";
     /// Media type of JSON.
-    pub const JSON: &'static str = "application/json";
+    pub(crate) const JSON: &'static str = "application/json";
     /// Media type of the Prometheus text format.
-    pub const METRICS: &'static str = "text/plain; version=0.0.4; charset=utf-8";
+    pub(crate) const METRICS: &'static str = "text/plain; version=0.0.4; charset=utf-8";
     /// Media type of OpenMetrics.
-    pub const OPEN_METRICS: &'static str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+    pub(crate) const OPEN_METRICS: &'static str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 }
 
 /// The parts of a request that routes need.
@@ -125,7 +125,7 @@ pub trait Routes: Send + Sync + 'static {
 /// Returns the quality value (0 to 1) that an `Accept` or `Accept-Encoding` header gives `wanted`, or 0 if it is not
 /// listed.
 #[must_use]
-pub fn accept_quality(accept: &str, wanted: &str) -> f32 {
+pub(crate) fn accept_quality(accept: &str, wanted: &str) -> f32 {
     let mut best = 0.0_f32;
     for range in accept.split(',') {
         let mut parts = range.split(';').map(str::trim);
@@ -139,12 +139,12 @@ pub fn accept_quality(accept: &str, wanted: &str) -> f32 {
 
 /// Returns the decoded value of the query parameter `name`, if present.
 #[must_use]
-pub fn query_parameter(query: &str, name: &str) -> Option<String> {
+pub(crate) fn query_parameter(query: &str, name: &str) -> Option<String> {
     form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == name).map(|(_, value)| value.into_owned())
 }
 
 /// A listener that is bound but not serving yet. Clients wait in the listen backlog.
-pub struct BoundListener {
+pub(crate) struct BoundListener {
     listener: ListeningSocket,
     address: SocketAddr,
     tls: Option<(TlsMode, TlsServer)>,
@@ -155,7 +155,7 @@ impl BoundListener {
     ///
     /// # Errors
     /// Returns the operating system's error if the address cannot be bound.
-    pub fn bind(address: SocketAddr) -> io::Result<BoundListener> {
+    pub(crate) fn bind(address: SocketAddr) -> io::Result<BoundListener> {
         let listener = env::listen(address, BACKLOG)?;
         let address = listener.local_addr()?;
         Ok(BoundListener { listener, address, tls: None })
@@ -163,13 +163,13 @@ impl BoundListener {
 
     /// Makes the server accept HTTPS, HTTP or both, as `mode` says.
     #[must_use]
-    pub fn with_tls(self, mode: TlsMode, server: TlsServer) -> BoundListener {
+    pub(crate) fn with_tls(self, mode: TlsMode, server: TlsServer) -> BoundListener {
         BoundListener { tls: Some((mode, server)), ..self }
     }
 
     /// Serves `routes` until `tasks` is cancelled.
     #[must_use]
-    pub fn serve(self, routes: Arc<dyn Routes>, tasks: &Tasks) -> Server {
+    pub(crate) fn serve(self, routes: Arc<dyn Routes>, tasks: &Tasks) -> Server {
         let BoundListener { listener, address, tls } = self;
         let owner: Arc<str> = "http".into();
         let accept_loop = accept_connections((listener, tls), routes, tasks.clone(), Arc::clone(&owner));

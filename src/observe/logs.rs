@@ -72,7 +72,7 @@ pub fn start(filter: Option<&str>, env_filter: Option<&str>) -> Result<(), Error
 /// # Errors
 /// The same as for [`start`]. An unwritable file is not an error: a warning goes to stderr, and the writer
 /// tries to open the file again for each line.
-pub fn start_with_optional_file(
+pub(crate) fn start_with_optional_file(
     file: Option<&LogFile>,
     filter: Option<&str>,
     env_filter: Option<&str>,
@@ -84,7 +84,7 @@ pub fn start_with_optional_file(
 ///
 /// # Errors
 /// The same as for [`start`].
-pub fn start_with_copy(copy: &LogFile, filter: Option<&str>, env_filter: Option<&str>) -> Result<(), Error> {
+pub(crate) fn start_with_copy(copy: &LogFile, filter: Option<&str>, env_filter: Option<&str>) -> Result<(), Error> {
     let mut file = RotatedFile::new(&copy.path, copy.size, copy.files);
     let open_result = file.open();
     let output = open_result.is_ok().then(|| Output::start_file("log", file, dropped_lines_notice)).transpose()?;
@@ -148,7 +148,7 @@ fn parse_filter(filter: &str) -> Result<Targets, BadFilter> {
 }
 
 /// Writes a line to stderr regardless of the log filter.
-pub fn print_stderr(line: &str) {
+pub(crate) fn print_stderr(line: &str) {
     write_stderr(Level::INFO, &format!("{line}\n"));
 }
 
@@ -189,7 +189,7 @@ fn with_priority(level: Level, lines: &str) -> String {
 }
 
 /// Writes complete lines to the log file, if there is one, regardless of the log filter.
-pub fn write_to_file(lines: &str) {
+pub(crate) fn write_to_file(lines: &str) {
     if let Some(Outputs { file: Some(file), .. }) = OUTPUTS.get().filter(|_| !lines.is_empty()) {
         file.write(lines.as_bytes());
     }

@@ -79,7 +79,7 @@ impl ProcessMetrics {
     }
 
     /// Starts the task that moves raw samples into their buckets, so that they do not accumulate between scrapes.
-    pub fn start_histogram_maintenance(&self, env: &Env) {
+    pub(crate) fn start_histogram_maintenance(&self, env: &Env) {
         let Some(recorder) = self.0.clone() else { return };
         let (tasks, pool) = (env.tasks.clone(), env.pool.clone());
         let upkeep = async move {
@@ -110,7 +110,7 @@ impl ProcessMetrics {
     }
 
     /// Returns the family's gauge with these label values.
-    pub fn gauge(&self, family: &Family, labels: &[SharedString]) -> Gauge {
+    pub(crate) fn gauge(&self, family: &Family, labels: &[SharedString]) -> Gauge {
         debug_assert_eq!(family.kind, Kind::Gauge, "{}", family.name);
         self.register(family, labels, PrometheusRecorder::register_gauge).unwrap_or_else(Gauge::noop)
     }

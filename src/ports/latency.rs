@@ -12,7 +12,7 @@ use crate::remoting::RequestOutcome;
 
 /// Upper bounds of the buckets in microseconds: Java's bounds, plus more in the range of typical send latencies. A
 /// final bucket counts longer requests.
-pub const LATENCY_BOUNDS_MICROS: [u64; 15] = [
+pub(crate) const LATENCY_BOUNDS_MICROS: [u64; 15] = [
     250, 500, 1_000, 3_000, 5_000, 7_000, 10_000, 20_000, 50_000, 100_000, 200_000, 500_000, 1_000_000, 2_000_000,
     3_000_000,
 ];

@@ -37,7 +37,8 @@ mod latency;
 pub use crate::protocol::requests::Lane;
 use access::{GuardedService, RegisteredGuard};
 pub use admission::{Admission, AdmissionLimits, LaneLimits};
-pub use latency::{LATENCY_BOUNDS_MICROS, Latencies, RpcLabels, RpcResult};
+pub(crate) use latency::LATENCY_BOUNDS_MICROS;
+pub use latency::{Latencies, RpcLabels, RpcResult};
 
 /// The reason why a port could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -143,21 +144,21 @@ impl PortTable {
 
     /// Returns a handle to the same table whose new ports run in the task group `tasks`.
     #[must_use]
-    pub fn with_tasks(&self, tasks: &Tasks) -> PortTable {
+    pub(crate) fn with_tasks(&self, tasks: &Tasks) -> PortTable {
         PortTable { tasks: tasks.clone(), ..self.clone() }
     }
 
     /// Returns a handle to the same table whose new ports pass each accepted connection to `greeter` before serving it.
     /// A greeter handles the start of a connection, such as a TLS handshake.
     #[must_use]
-    pub fn with_greeter(&self, greeter: Arc<dyn Greeter>) -> PortTable {
+    pub(crate) fn with_greeter(&self, greeter: Arc<dyn Greeter>) -> PortTable {
         PortTable { greeter: Some(greeter), ..self.clone() }
     }
 
     /// Returns a handle to the same table whose new ports pass each request through `guard`, if there is one. The guard
     /// stays registered with access control until the handle is dropped and those ports are closed.
     #[must_use]
-    pub fn with_guard(&self, guard: Option<RegisteredGuard>) -> PortTable {
+    pub(crate) fn with_guard(&self, guard: Option<RegisteredGuard>) -> PortTable {
         PortTable { guard: guard.map(Arc::new), ..self.clone() }
     }
 

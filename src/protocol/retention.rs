@@ -8,14 +8,14 @@ use super::ids::PhysicalOffset;
 use super::topic_name;
 
 /// The attribute with the age, in milliseconds, at which a topic's messages expire.
-pub const RETENTION_MILLIS: &str = "retention.ms";
+pub(crate) const RETENTION_MILLIS: &str = "retention.ms";
 /// The attribute with the size, in bytes on each broker, above which a topic's oldest messages expire.
-pub const RETENTION_BYTES: &str = "retention.bytes";
+pub(crate) const RETENTION_BYTES: &str = "retention.bytes";
 /// Java's retention for tiered storage, in hours. It has an effect only with `[archive] use_reserve_time`.
-pub const RESERVE_TIME: &str = "reserve.time";
+pub(crate) const RESERVE_TIME: &str = "reserve.time";
 
 /// The attribute in which a broker notes a [`FormerRetention`]. No request can change it.
-pub const FORMER_RETENTION: &str = "retention.former";
+pub(crate) const FORMER_RETENTION: &str = "retention.former";
 
 /// The retention that a topic had before it lost its own, and that still applies to the messages archived by then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,13 +99,13 @@ impl TopicRetention {
 
     /// Returns whether either limit is set.
     #[must_use]
-    pub fn is_limited(self) -> bool {
+    pub(crate) fn is_limited(self) -> bool {
         self != TopicRetention::default()
     }
 
     /// Returns whether these limits can remove a message that `other` keeps.
     #[must_use]
-    pub fn is_lower_than(self, other: TopicRetention) -> bool {
+    pub(crate) fn is_lower_than(self, other: TopicRetention) -> bool {
         let is_lower = |own: Option<i64>, other: Option<i64>| own.unwrap_or(i64::MAX) < other.unwrap_or(i64::MAX);
         is_lower(self.millis, other.millis) || is_lower(self.bytes, other.bytes)
     }

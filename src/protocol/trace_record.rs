@@ -15,8 +15,8 @@ const MISSING: &str = "null";
 
 /// Ordinals of Java's `MessageType`.
 pub(crate) mod message_type {
-    pub const NORMAL: i32 = 0;
-    pub const HALF: i32 = 1;
+    pub(crate) const NORMAL: i32 = 0;
+    pub(crate) const HALF: i32 = 1;
     pub const COMMIT: i32 = 2;
     pub const DELAYED: i32 = 3;
 }

@@ -8,7 +8,7 @@ pub use generated::{health, reflection};
 use crate::protocol::ids::Millis;
 
 /// All protobuf definitions as an encoded `FileDescriptorSet`. Each file comes after the files that it imports.
-pub const DESCRIPTORS: &[u8] = include_bytes!("../../proto/generated/descriptors.bin");
+pub(crate) const DESCRIPTORS: &[u8] = include_bytes!("../../proto/generated/descriptors.bin");
 
 #[allow(missing_docs, clippy::all, reason = "generated")]
 mod generated {

@@ -49,7 +49,7 @@ pub struct ProxyMetrics(pub(super) Arc<Shared>);
 impl ProxyMetrics {
     /// Returns a callback that adds the metrics of access control and quotas to a `/metrics` response.
     #[must_use]
-    pub fn access_metrics_callback(&self) -> MetricsSource {
+    pub(crate) fn access_metrics_callback(&self) -> MetricsSource {
         let ProxyMetrics(shared) = self;
         // The first three labels identify the Proxy: `cluster`, `node_type` and `node_id`. The other two, `broker_id`
         // and `broker_role`, apply only to brokers and stay empty.
@@ -64,7 +64,7 @@ impl ProxyMetrics {
     }
 
     /// Sets the gauges to their current values. `is_local_mode` is true if this process also runs brokers.
-    pub fn update_gauges(&self, is_local_mode: bool) {
+    pub(crate) fn update_gauges(&self, is_local_mode: bool) {
         let ProxyMetrics(shared) = self;
         let (recorder, sessions) = (&shared.metrics.recorder, shared.sessions.all());
         let (cluster, node) = (shared.options.cluster.clone(), shared.grpc_address.to_string());

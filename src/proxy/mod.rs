@@ -183,7 +183,7 @@ impl Proxy {
 
     /// Returns the address of the gRPC listener.
     #[must_use]
-    pub fn grpc_address(&self) -> SocketAddr {
+    pub(crate) fn grpc_address(&self) -> SocketAddr {
         self.shared.grpc_address
     }
 

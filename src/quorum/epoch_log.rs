@@ -44,7 +44,7 @@ impl EpochLog {
     /// Starts a new epoch at `end`, the end of the log, with a number derived from the seed. This is for masters that
     /// get no usable epoch number from an election, as in master-slave mode. Drops epochs that start beyond `end`: they
     /// were adopted from a former leader, but none of their bytes were replicated.
-    pub fn begin_next_epoch(&mut self, end: PhysicalOffset) {
+    pub(crate) fn begin_next_epoch(&mut self, end: PhysicalOffset) {
         Arc::make_mut(&mut self.epochs).truncate(end + 1);
         self.begin(Epoch { number: self.epochs.next_number(self.seed), start: end });
     }
@@ -60,7 +60,7 @@ impl EpochLog {
 
     /// Returns whether bytes of this epoch may be appended. Epoch 0 stands for a Java leader, which sends no epochs.
     #[must_use]
-    pub fn accepts_epoch(&self, number: i32) -> bool {
+    pub(crate) fn accepts_epoch(&self, number: i32) -> bool {
         number == 0 || self.epochs.list().iter().any(|epoch| epoch.number == number)
     }
 
@@ -73,7 +73,7 @@ impl EpochLog {
 
     /// Returns whether the file holds the current epochs.
     #[must_use]
-    pub fn is_saved(&self) -> bool {
+    pub(crate) fn is_saved(&self) -> bool {
         self.save_tracker.is_saved(&self.epochs)
     }
 

@@ -116,11 +116,11 @@ pub struct RaftStatus {
 
 /// What an operator must do if only a unanimous election can succeed. An empty replacement is safe, because the most
 /// up-to-date log wins such an election.
-pub const ALL_VOTERS_REMEDY: &str = "start the others too; if one will never return, start a replacement with \
+pub(crate) const ALL_VOTERS_REMEDY: &str = "start the others too; if one will never return, start a replacement with \
                                      its id, its address and an empty directory";
 
 /// What an operator must do about two processes with one member id.
-pub const DUPLICATE_REMEDY: &str = "stop one of the two processes; to add a member, start it with a new id and an empty \
+pub(crate) const DUPLICATE_REMEDY: &str = "stop one of the two processes; to add a member, start it with a new id and an empty \
                                     directory";
 
 /// A member's progress in taking on the role that Raft last assigned to it.
@@ -206,13 +206,13 @@ impl Member {
     /// Sets whether corruption has removed messages from the log. If so, the member gives up leadership as if its disk
     /// were full.
     #[must_use]
-    pub fn with_missing_messages(self, has_missing_messages: bool) -> Member {
+    pub(crate) fn with_missing_messages(self, has_missing_messages: bool) -> Member {
         Member { has_missing_messages, ..self }
     }
 
     /// Records that this replica has lost a message to corruption. From now on the member gives up leadership when it
     /// can.
-    pub fn mark_message_missing(&mut self) {
+    pub(crate) fn mark_message_missing(&mut self) {
         self.has_missing_messages = true;
     }
 
@@ -224,7 +224,7 @@ impl Member {
     /// Returns whether this replica lacks messages and the group has another voter, which may still have them and could
     /// serve them if it became leader.
     #[must_use]
-    pub fn lacks_messages_that_peers_may_have(&self) -> bool {
+    pub(crate) fn lacks_messages_that_peers_may_have(&self) -> bool {
         self.has_missing_messages && self.raft.membership().voters.iter().any(|voter| *voter != self.me)
     }
 
@@ -428,7 +428,7 @@ impl Member {
     ///
     /// # Errors
     /// Returns a message for the operator if the change is not possible.
-    pub fn next_voter_change(&self, config: &Dledger) -> Result<Option<MemberChange>, String> {
+    pub(crate) fn next_voter_change(&self, config: &Dledger) -> Result<Option<MemberChange>, String> {
         if !self.is_leader() {
             return Ok(None);
         }
@@ -497,13 +497,13 @@ impl Member {
 
     /// Returns whether the member was elected and is waiting for the log to become ready for its writes.
     #[must_use]
-    pub fn is_promoting(&self) -> bool {
+    pub(crate) fn is_promoting(&self) -> bool {
         matches!(self.stage, Stage::Promoting { .. })
     }
 
     /// Returns whether the member is following a leader or waiting for one.
     #[must_use]
-    pub fn is_follower(&self) -> bool {
+    pub(crate) fn is_follower(&self) -> bool {
         matches!(self.stage, Stage::Following { .. })
     }
 

@@ -38,4 +38,5 @@ pub mod save_tracker;
 pub(crate) mod testing;
 
 pub use log::{LogExtent, ReplicatedLog};
-pub use member::{ALL_VOTERS_REMEDY, DUPLICATE_REMEDY, Effect, Member, RaftStatus};
+pub(crate) use member::{ALL_VOTERS_REMEDY, DUPLICATE_REMEDY};
+pub use member::{Effect, Member, RaftStatus};

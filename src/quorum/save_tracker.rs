@@ -7,7 +7,7 @@ const RETRY_MILLIS: i64 = 1_000;
 
 /// The save state of one value.
 #[derive(Clone, Debug)]
-pub struct SaveTracker<T> {
+pub(crate) struct SaveTracker<T> {
     /// The content of the file, or `None` if it is unknown. It is unknown during a write, and after a failed write
     /// because that may still have replaced the file.
     saved: Option<T>,
@@ -24,18 +24,18 @@ impl<T: Clone + Default + PartialEq> Default for SaveTracker<T> {
 
 impl<T: Clone + PartialEq> SaveTracker<T> {
     /// Creates a tracker for a file that currently holds `saved`.
-    pub fn new(saved: T) -> SaveTracker<T> {
+    pub(crate) fn new(saved: T) -> SaveTracker<T> {
         SaveTracker { saved: Some(saved), writing: None, retry_at: None }
     }
 
     /// Returns whether the file is known to hold `value`.
-    pub fn is_saved(&self, value: &T) -> bool {
+    pub(crate) fn is_saved(&self, value: &T) -> bool {
         self.saved.as_ref() == Some(value)
     }
 
     /// Returns whether `value` should be written now. If so, the write counts as in progress, and the caller must
     /// perform it and then call [`SaveTracker::on_write_finished`].
-    pub fn begin_write(&mut self, now: Moment, value: &T) -> bool {
+    pub(crate) fn begin_write(&mut self, now: Moment, value: &T) -> bool {
         let should_write = self.writing.is_none() && !self.is_saved(value) && self.retry_at.is_none_or(|at| at <= now);
         if should_write {
             (self.saved, self.writing, self.retry_at) = (None, Some(value.clone()), None);
@@ -44,7 +44,7 @@ impl<T: Clone + PartialEq> SaveTracker<T> {
     }
 
     /// Records the result of the write.
-    pub fn on_write_finished(&mut self, now: Moment, succeeded: bool) {
+    pub(crate) fn on_write_finished(&mut self, now: Moment, succeeded: bool) {
         if let Some(written) = self.writing.take().filter(|_| succeeded) {
             self.saved = Some(written);
         }
@@ -52,7 +52,7 @@ impl<T: Clone + PartialEq> SaveTracker<T> {
     }
 
     /// Returns the time at which a failed write is retried.
-    pub fn next_deadline(&self) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self) -> Option<Moment> {
         self.retry_at
     }
 }

@@ -253,7 +253,7 @@ impl Raft {
 
     /// Returns the commit offset that this term's leader has reported. It may exceed the end of a follower's log.
     #[must_use]
-    pub fn leader_committed(&self) -> PhysicalOffset {
+    pub(crate) fn leader_committed(&self) -> PhysicalOffset {
         self.leader_committed
     }
 

@@ -173,7 +173,7 @@ impl Raft {
     /// Returns whether a majority would vote for this member, but some of those voters may have lost acknowledged data.
     /// The election then succeeds only when all voters are back.
     #[must_use]
-    pub fn needs_all_voters(&self) -> bool {
+    pub(crate) fn needs_all_voters(&self) -> bool {
         let (State::PreCandidate(tally) | State::Candidate(tally)) = &self.state else { return false };
         let all_votes = tally.trusted.union(&tally.conditional).copied().collect();
         self.is_quorum(&all_votes) && !self.is_elected_by(tally)

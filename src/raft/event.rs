@@ -44,7 +44,7 @@ impl Options {
     /// After a heartbeat, a follower refuses to vote until `election_min_millis` have passed on its own clock. The
     /// lease is a tenth shorter, which allows one machine's clock to run 5 % slow and another's 5 % fast.
     #[must_use]
-    pub fn lease_millis(&self) -> i64 {
+    pub(crate) fn lease_millis(&self) -> i64 {
         self.election_min_millis - self.election_min_millis / 10
     }
 }
@@ -73,7 +73,7 @@ pub enum Event {
         by: MemberId,
     },
     /// On a leader: asks the voters to find out whether they can connect to these members. Repeat it until
-    /// [`super::Raft::is_reachable_by_voters`] holds for one of them.
+    /// `super::Raft::is_reachable_by_voters` holds for one of them.
     ProbeSuccessors {
         /// The possible successors.
         members: BTreeSet<MemberId>,

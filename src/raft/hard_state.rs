@@ -128,7 +128,7 @@ impl HardState {
 
 /// Formats marks as a list of `member-starts-held`, such as `n0-3-4096;n1-2-4096`.
 #[must_use]
-pub fn format_marks(marks: &HighWaterMarks) -> String {
+pub(crate) fn format_marks(marks: &HighWaterMarks) -> String {
     Vec::from_iter(marks.iter().map(|(member, mark)| format!("{member}-{}-{}", mark.starts, mark.held.0))).join(";")
 }
 
@@ -136,7 +136,7 @@ pub fn format_marks(marks: &HighWaterMarks) -> String {
 ///
 /// # Errors
 /// Returns [`HardStateFileError`] if the text is not such a list.
-pub fn parse_marks(text: &str) -> Result<HighWaterMarks, HardStateFileError> {
+pub(crate) fn parse_marks(text: &str) -> Result<HighWaterMarks, HardStateFileError> {
     let parse_mark = |text: &str| {
         let (member, numbers) = text.split_once('-')?;
         let (starts, held) = numbers.split_once('-')?;

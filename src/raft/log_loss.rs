@@ -90,7 +90,7 @@ impl Raft {
 
     /// Returns whether the member may have lost any of its data, even if that is not saved yet.
     #[must_use]
-    pub fn suspects_loss_of_any_data(&self) -> bool {
+    pub(crate) fn suspects_loss_of_any_data(&self) -> bool {
         !matches!(self.hard_state.suspected_log_loss, None | Some(SuspectedLogLoss::Tail))
     }
 

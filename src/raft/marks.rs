@@ -38,7 +38,7 @@ impl KnownMarks {
 impl Raft {
     /// Advances this member's own mark, and has the marks saved if that is due. `fsynced` is the offset up to which
     /// the log survives a power failure. Call it before [`Raft::tick`].
-    pub fn update_marks(&mut self, now: Moment, fsynced: PhysicalOffset) {
+    pub(crate) fn update_marks(&mut self, now: Moment, fsynced: PhysicalOffset) {
         let known = &mut self.known_marks;
         if self.recovery.has_caught_up {
             let own = known.marks.entry(self.me).or_default();

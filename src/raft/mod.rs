@@ -83,7 +83,8 @@ pub use crate::protocol::raft::{
     Term,
 };
 pub use event::{Action, Event, MemberChange, Options, Role};
-pub use hard_state::{HardState, HardStateFileError, format_marks, parse_marks};
+pub use hard_state::{HardState, HardStateFileError};
+pub(crate) use hard_state::{format_marks, parse_marks};
 pub use leader::Progress;
 pub use log_loss::SuspectedLogLoss;
 pub use membership_change::ChangeRefused;

@@ -59,7 +59,7 @@ impl Raft {
     /// Returns whether this leader and the other running voters have just been able to connect to `member`. A voter of
     /// release 0.1.0 sends no results and is not considered.
     #[must_use]
-    pub fn is_reachable_by_voters(&self, now: Moment, member: MemberId) -> bool {
+    pub(crate) fn is_reachable_by_voters(&self, now: Moment, member: MemberId) -> bool {
         let Reachability { reached, reports, .. } = &self.reachability;
         let mut current_reports =
             reports.iter().filter(|(voter, (at, _))| **voter != member && self.is_recent(now, *at));

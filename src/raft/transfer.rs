@@ -66,7 +66,7 @@ impl Raft {
     /// Returns whether a responsive follower lacks data below `end`. A leader that is shutting down waits for such a
     /// follower, which may be unable to help elect the next leader until it has caught up.
     #[must_use]
-    pub fn has_lagging_follower(&self, now: Moment, end: PhysicalOffset) -> bool {
+    pub(crate) fn has_lagging_follower(&self, now: Moment, end: PhysicalOffset) -> bool {
         self.progress().any(|(_, progress)| progress.matched < end && self.is_responsive(now, progress))
     }
 

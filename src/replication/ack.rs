@@ -10,7 +10,7 @@ use crate::config::{Replication, Role};
 
 /// Replica counts of the group at the time a message arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReplicaCounts {
+pub(crate) struct ReplicaCounts {
     /// Members that the NameServers list as alive, including the leader.
     pub alive: usize,
     /// Followers in sync, the leader not included.
@@ -34,7 +34,7 @@ pub struct NotEnoughReplicas {
 ///
 /// # Errors
 /// Returns [`NotEnoughReplicas`] if the message must not be stored.
-pub fn required_slave_acks(
+pub(crate) fn required_slave_acks(
     role: Role,
     options: &Replication,
     replica_counts: Option<ReplicaCounts>,

@@ -48,7 +48,7 @@ impl EpochSeed {
     /// Adapts the seed to a log that was restored from a copy. The original may have continued from the same epochs in
     /// the same second, for example if a snapshot has also set the clock back, so the time alone is not enough.
     #[must_use]
-    pub fn after_restore(self) -> EpochSeed {
+    pub(crate) fn after_restore(self) -> EpochSeed {
         let seconds_since_base = self.seconds_since_base.saturating_add(self.random_up_to(RANDOM_STEP_MAX));
         EpochSeed { seconds_since_base, ..self }
     }
@@ -115,14 +115,14 @@ impl Epochs {
 
     /// Returns the end of the epoch that contains `position`, or `None` if that is the newest epoch, which has no end.
     #[must_use]
-    pub fn epoch_end_at(&self, position: PhysicalOffset) -> Option<PhysicalOffset> {
+    pub(crate) fn epoch_end_at(&self, position: PhysicalOffset) -> Option<PhysicalOffset> {
         let next_index = self.list.partition_point(|epoch| epoch.start <= position);
         self.list.get(next_index).map(|epoch| epoch.start)
     }
 
     /// Returns the number for the next epoch. It is greater than the numbers of all existing epochs.
     #[must_use]
-    pub fn next_number(&self, seed: EpochSeed) -> i32 {
+    pub(crate) fn next_number(&self, seed: EpochSeed) -> i32 {
         match self.newest() {
             None => seed.random_up_to(FIRST_EPOCH_NUMBER_MAX),
             Some(Epoch { number, .. }) if seed.seconds_since_base > number => seed.seconds_since_base,
@@ -148,7 +148,7 @@ impl Epochs {
     }
 
     /// Drops the epochs that end at or before `log_start`, after retention has moved the start of the log there.
-    pub fn trim_before(&mut self, log_start: PhysicalOffset) {
+    pub(crate) fn trim_before(&mut self, log_start: PhysicalOffset) {
         let expired = self.list.partition_point(|epoch| epoch.start <= log_start).saturating_sub(1);
         self.list.drain(..expired);
     }
@@ -159,7 +159,7 @@ impl Epochs {
     /// If the logs share no epoch and all of the leader's epochs are newer, the leader has rewritten everything from
     /// its oldest epoch on, and the logs match before that.
     #[must_use]
-    pub fn consistent_point(
+    pub(crate) fn consistent_point(
         &self,
         end: PhysicalOffset,
         leader: &Epochs,
@@ -175,7 +175,7 @@ impl Epochs {
             .then_some(leader_oldest.start)
     }
 
-    /// Like [`Epochs::consistent_point`], but for an elected leader, whose log is authoritative regardless of the epoch
+    /// Like `Epochs::consistent_point`, but for an elected leader, whose log is authoritative regardless of the epoch
     /// numbers.
     ///
     /// Logs that share no epoch but start at the same offset diverge at that offset. This holds even if the follower

@@ -314,7 +314,7 @@ impl Follower {
     }
 
     /// Delays the next connection attempt as far as possible, because this leader is unlikely to accept it.
-    pub fn postpone_reconnect(&mut self, now: Moment) {
+    pub(crate) fn postpone_reconnect(&mut self, now: Moment) {
         self.state = State::Disconnected { retry_at: now.plus(RECONNECT_DELAY_MAX_MILLIS) };
     }
 

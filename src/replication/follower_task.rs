@@ -55,7 +55,7 @@ impl LeaderEndpoint {
 
 /// The task that replicates a leader's log to one broker. `T` is the type in which the broker publishes its leader's
 /// addresses, which depends on the HA mode.
-pub struct FollowerTask<T> {
+pub(crate) struct FollowerTask<T> {
     /// Name of the broker, for logging.
     pub broker_label: Arc<str>,
     /// Clock and tasks.
@@ -103,7 +103,7 @@ struct Link {
 
 impl<T> FollowerTask<T> {
     /// Replicates until the tasks are cancelled or the broker stops.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let tasks = self.env.tasks.clone();
         tokio::select! {
             () = tasks.cancelled() => {}

@@ -64,7 +64,7 @@ impl Traffic {
 }
 
 /// The task that serves one broker's log to its followers.
-pub struct LeaderTask {
+pub(crate) struct LeaderTask {
     /// Name of the broker, for logging.
     pub broker_label: Arc<str>,
     /// Clock and tasks.
@@ -88,7 +88,7 @@ pub struct LeaderTask {
 }
 
 /// Numbers and limits the sessions of one leader, each of which serves one link.
-pub struct Sessions {
+pub(crate) struct Sessions {
     next_id: AtomicU64,
     slave_ids: Mutex<SlaveIds>,
     failing_followers: Mutex<FailingFollowers>,
@@ -134,7 +134,7 @@ impl LeaderTask {
 
     /// Serves followers until the tasks are cancelled, both those that connect to the HA port and those in this
     /// process.
-    pub async fn run(self: Arc<Self>, listener: Listener, mut local_connects: Receiver<local::ConnectRequest>) {
+    pub(crate) async fn run(self: Arc<Self>, listener: Listener, mut local_connects: Receiver<local::ConnectRequest>) {
         let (mut acceptor, handshakes) = match listener {
             Listener::Port(port) => {
                 let timeout = Duration::from_millis(self.options.idle_timeout_millis.unsigned_abs());

@@ -92,12 +92,12 @@ pub struct Progress {
 
 impl Progress {
     /// Adds a session.
-    pub fn on_opened(&mut self, id: SessionId, session: Session) {
+    pub(crate) fn on_opened(&mut self, id: SessionId, session: Session) {
         self.sessions.insert(id, session);
     }
 
     /// Removes a session and returns it.
-    pub fn on_closed(&mut self, id: SessionId) -> Option<Session> {
+    pub(crate) fn on_closed(&mut self, id: SessionId) -> Option<Session> {
         self.sessions.remove(&id)
     }
 
@@ -115,14 +115,14 @@ impl Progress {
 
     /// Returns the newest session of the replica to which session `id` belongs.
     #[must_use]
-    pub fn newest_session_of_replica(&self, id: SessionId) -> Option<(SessionId, &Session)> {
+    pub(crate) fn newest_session_of_replica(&self, id: SessionId) -> Option<(SessionId, &Session)> {
         let replica = self.sessions.get(&id)?.replica;
         self.sessions().filter(|(_, session)| session.replica == replica).last()
     }
 
     /// Returns the acknowledged offset of each replica, highest first.
     #[must_use]
-    pub fn replica_offsets(&self) -> Vec<PhysicalOffset> {
+    pub(crate) fn replica_offsets(&self) -> Vec<PhysicalOffset> {
         let mut replicas: BTreeMap<FollowerIdentity, PhysicalOffset> = BTreeMap::new();
         for session in self.sessions.values() {
             let offset = replicas.entry(session.replica).or_insert(session.acknowledged);
@@ -140,7 +140,7 @@ impl Progress {
     /// Returns the offset that at least `replicas` followers have reached, not counting the leader. Returns `None` if
     /// there are fewer followers, and `i64::MAX` if `replicas` is 0.
     #[must_use]
-    pub fn offset_held_by(&self, replicas: usize) -> Option<PhysicalOffset> {
+    pub(crate) fn offset_held_by(&self, replicas: usize) -> Option<PhysicalOffset> {
         match replicas.checked_sub(1) {
             None => Some(PhysicalOffset(i64::MAX)),
             Some(index) => self.replica_offsets().get(index).copied(),
@@ -150,7 +150,7 @@ impl Progress {
     /// Like [`Progress::in_sync_count`], but without learners, which cannot become master and therefore do not protect
     /// messages in a failover.
     #[must_use]
-    pub fn in_sync_count_without_learners(&self, end: PhysicalOffset, gap_max: i64) -> usize {
+    pub(crate) fn in_sync_count_without_learners(&self, end: PhysicalOffset, gap_max: i64) -> usize {
         let mut non_learners = self.clone();
         non_learners.sessions.retain(|_, session| !matches!(session.replica, FollowerIdentity::Learner(_)));
         non_learners.in_sync_count(end, gap_max)
@@ -158,7 +158,7 @@ impl Progress {
 
     /// Returns the number of followers that are less than `gap_max` bytes behind `end` (Java: `inSyncSlaveNums`).
     #[must_use]
-    pub fn in_sync_count(&self, end: PhysicalOffset, gap_max: i64) -> usize {
+    pub(crate) fn in_sync_count(&self, end: PhysicalOffset, gap_max: i64) -> usize {
         self.replica_offsets().into_iter().filter(|offset| end - *offset < gap_max).count()
     }
 }

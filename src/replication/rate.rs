@@ -20,13 +20,13 @@ impl Rate {
     }
 
     /// Returns the bytes transferred so far in the current second.
-    pub fn current_second_bytes(&mut self, now: Moment) -> u64 {
+    pub(crate) fn current_second_bytes(&mut self, now: Moment) -> u64 {
         self.roll_window(now);
         self.current_second_bytes
     }
 
     /// Returns the bytes transferred in the last complete second.
-    pub fn per_second(&mut self, now: Moment) -> u64 {
+    pub(crate) fn per_second(&mut self, now: Moment) -> u64 {
         self.roll_window(now);
         self.previous_second_bytes
     }
@@ -34,7 +34,7 @@ impl Rate {
     /// Returns the end of the current one-second window. Unlike the other methods, it does not advance the window
     /// first, so the result may lie in the past.
     #[must_use]
-    pub fn window_end(&self) -> Moment {
+    pub(crate) fn window_end(&self) -> Moment {
         self.window_start.plus(1_000)
     }
 

@@ -258,13 +258,13 @@ impl Sender {
 
     /// Returns the offset at which the next frame starts.
     #[must_use]
-    pub fn next_frame_offset(&self) -> Option<PhysicalOffset> {
+    pub(crate) fn next_frame_offset(&self) -> Option<PhysicalOffset> {
         self.next_frame_offset
     }
 
     /// Returns the time at which the link is closed if the follower sends nothing.
     #[must_use]
-    pub fn idle_deadline(&self) -> Moment {
+    pub(crate) fn idle_deadline(&self) -> Moment {
         self.last_received.plus(self.options.idle_timeout_millis)
     }
 

@@ -54,7 +54,7 @@ pub struct JobDone {
 impl JobDone {
     /// Returns whether this is the result of a disk usage check, from which retention decides which files to delete.
     #[must_use]
-    pub fn is_disk_check(&self) -> bool {
+    pub(crate) fn is_disk_check(&self) -> bool {
         matches!(self.result, WorkResult::CheckDisk(_))
     }
 }
@@ -173,7 +173,7 @@ impl Job {
     }
 
     /// Returns whether the job can wait for a bucket or another replica, and so must not run on the I/O pool. Such a job
-    /// returns at once after [`super::Store::cancel_archive_work`].
+    /// returns at once after `super::Store::cancel_archive_work`.
     #[must_use]
     pub fn is_archive_step(&self) -> bool {
         matches!(self.work, Work::Archive(_))

@@ -110,13 +110,14 @@ mod write_tails;
 
 pub use crate::protocol::body::log_copy::LogCopy;
 pub use crate::protocol::retention::TopicRetention;
-pub use append::message::{Append, AppendItem, Appended, NewMessage};
-pub use append::prehashed::PrehashedMessages;
+pub(crate) use append::message::AppendItem;
+pub use append::message::{Append, Appended, NewMessage};
+pub(crate) use append::prehashed::PrehashedMessages;
+pub(crate) use archive::marker_has_messages;
 pub(crate) use archive::read::floors::ArchivedRetention;
 pub use archive::{
     ARCHIVE_DIR, ARCHIVE_MARKER_FILE, ArchiveId, ArchivePeer, ArchivePeers, ArchivePolicy, ArchiveRequests,
-    ArchiveRole, ArchiveStatus, PeerRequest, TopicDefinitions, exercise_archive_decoders, inspect as stored_archive,
-    marker_has_messages,
+    ArchiveRole, ArchiveStatus, PeerRequest, exercise_archive_decoders, inspect as stored_archive,
 };
 pub use archive_cache::ArchiveCache;
 pub(crate) use checkpoint::Checkpoint;
@@ -129,7 +130,7 @@ pub use consume_queue::lite_deletions::{LITE_DELETIONS_QUEUE, LiteDeletion};
 pub use consume_queue::lmq::LMQ_QUEUE_ID;
 pub use consume_queue::queue::{ConsumeQueueEntry, QueueRange};
 pub use disk_space::DiskShare;
-pub use disk_space::limits::Priority;
+pub(crate) use disk_space::limits::Priority;
 pub use disk_space::neighbors::DiskShares;
 pub use disk_space::shares::Standing;
 pub use dispatch::dispatcher::Arrival;
@@ -148,11 +149,13 @@ pub use read::queue_scan::{QueueScan, ScanEntry, ScanLimit};
 pub use read_mode::ReadMode;
 pub use record::checksum::{Checksum, verify as verify_checksum};
 pub(crate) use record::corruption::{filler_record, next_candidate};
-pub use recovery::{Phase, Progress, check_log_not_missing};
+pub(crate) use recovery::check_log_not_missing;
+pub use recovery::{Phase, Progress};
 pub use repair::compare::Compared;
 pub use replica::quarantine::QuarantineKind;
 pub(crate) use replica::quarantine::{quarantine_entries, quarantine_on_own_disk, whole_store_quarantine_name};
-pub use retention::disk_usage::{OldestPendingMessages, PinSearch};
+pub use retention::disk_usage::OldestPendingMessages;
+pub(crate) use retention::disk_usage::PinSearch;
 pub use retention::floor_search::{FloorLimits, FoundFloor};
 pub use store::{Event, Store};
 pub use view::{Usage, View};

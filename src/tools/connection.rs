@@ -25,13 +25,12 @@ const HEADING: &str = "Connection";
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The NameServer of the built-in configuration, and the default of RocketMQ's own examples.
-pub const LOCAL_NAMESRV: &str = "127.0.0.1:9876";
+pub(crate) const LOCAL_NAMESRV: &str = "127.0.0.1:9876";
 
 // This struct has no doc comment, because clap would show it as the description of every command that has these
 // options.
-#[expect(missing_docs, reason = "clap would use the comment as help text")]
 #[derive(Args, Clone, Debug, Default)]
-pub struct ConnectionOptions {
+pub(crate) struct ConnectionOptions {
     /// NameServer addresses, separated by ";" or "," [env: NAMESRV_ADDR] [default: those of ./container.toml, else
     /// 127.0.0.1:9876]
     #[arg(short, long, global = true, value_name = "HOST:PORT", help_heading = HEADING)]
@@ -43,9 +42,8 @@ pub struct ConnectionOptions {
     timeout: Option<Duration>,
 }
 
-#[expect(missing_docs, reason = "clap would use the comment as help text")]
 #[derive(Args, Clone, Debug, Default)]
-pub struct AccessOptions {
+pub(crate) struct AccessOptions {
     /// The user who signs the requests [env: MQCONTAINER_ACCESS_KEY]
     #[arg(long, global = true, value_name = "USER", help_heading = HEADING)]
     access_key: Option<String>,
@@ -146,7 +144,7 @@ impl ConnectionFile {
 
 /// The settings for connecting to a cluster, combined from all sources.
 #[derive(Clone, Debug)]
-pub struct ConnectionSettings {
+pub(crate) struct ConnectionSettings {
     /// The NameServer addresses or the URL of their address server, or `None` if the caller's default applies.
     pub namesrv: Option<String>,
     /// The credentials that sign each request.
@@ -178,7 +176,7 @@ impl ConnectionOptions {
     ///
     /// # Errors
     /// The connection file cannot be read or is invalid, the settings are incomplete, or TLS cannot be set up.
-    pub fn resolve(&self, host: &HostEnv) -> Result<ConnectionSettings, InvalidConnectionSettings> {
+    pub(crate) fn resolve(&self, host: &HostEnv) -> Result<ConnectionSettings, InvalidConnectionSettings> {
         let connection = self.access.resolve(host)?;
         Ok(ConnectionSettings {
             namesrv: self.namesrv.clone().or_else(|| env_var(host, "NAMESRV_ADDR")).or(connection.namesrv),
@@ -299,7 +297,7 @@ impl ConnectionSettings {
 
     /// Creates an admin client. It must be called within a tokio runtime.
     #[must_use]
-    pub fn admin_client(&self) -> AdminClient {
+    pub(crate) fn admin_client(&self) -> AdminClient {
         let transport = Transport::with_tls(AdminClient::limits(), self.tls.clone());
         AdminClient::with_transport(self.namesrv.as_deref().unwrap_or(LOCAL_NAMESRV), &transport)
             .with_credentials(self.credentials.clone())

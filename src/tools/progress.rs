@@ -61,7 +61,7 @@ impl Progress {
     }
 
     /// Changes the total, for work whose size becomes known later.
-    pub fn set_total(&self, total: u64) {
+    pub(crate) fn set_total(&self, total: u64) {
         self.bar.set_length(total);
     }
 

@@ -12,7 +12,7 @@ use crate::protocol::json::is_same_name;
 use crate::protocol::topic_name::RETRY_PREFIX;
 
 /// Maximum size of one ACL 1.0 file.
-pub const PLAIN_FILE_BYTES_MAX: usize = 4 << 20;
+pub(crate) const PLAIN_FILE_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum number of warnings about one file.
 const WARNINGS_MAX: usize = 100;

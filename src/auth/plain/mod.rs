@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use address_pattern::AddressPattern;
-pub use file::{PLAIN_FILE_BYTES_MAX, PlainAclError};
+#[cfg(test)]
+pub(crate) use file::PLAIN_FILE_BYTES_MAX;
+pub use file::PlainAclError;
 pub use migration::MigrationNote;
 
 use super::{
@@ -174,7 +176,7 @@ impl PlainAcl {
     /// Returns whether requests from `source` need no signature, because `source` matches `globalWhiteRemoteAddresses`
     /// or the `whiteRemoteAddress` of the account `access_key`.
     #[must_use]
-    pub fn is_whitelisted(&self, access_key: Option<&str>, source: IpAddr) -> bool {
+    pub(crate) fn is_whitelisted(&self, access_key: Option<&str>, source: IpAddr) -> bool {
         let account_addresses =
             access_key.and_then(|access_key| self.accounts.get(access_key)?.whitelisted_addresses.as_ref());
         self.global_whitelist.iter().chain(account_addresses).any(|pattern| pattern.matches(source))
@@ -184,7 +186,7 @@ impl PlainAcl {
     /// administrators: creating a resource, deleting a resource, and updating the cluster. The action All needs an
     /// unrestricted administrator (see `Account::is_unrestricted`).
     #[must_use]
-    pub fn permits(&self, access_key: &str, right: &Right<'_>) -> bool {
+    pub(crate) fn permits(&self, access_key: &str, right: &Right<'_>) -> bool {
         let is_cluster = right.resource.kind == ResourceKind::Cluster;
         self.accounts.get(access_key).is_some_and(|account| match right.actions.iter().next() {
             Some(Action::Pub | Action::Sub) => account.has_right(right),
@@ -199,7 +201,7 @@ impl PlainAcl {
     /// ACL 1.0 has no Get, so viewing a message needs any permission on its topic, or an administrator. It has no
     /// Update either, so resuming the checks of a transaction needs Pub on its topic, or an administrator.
     #[must_use]
-    pub fn record_rights(&self, access_key: &str, actions: RecordActions) -> Option<RecordRights> {
+    pub(crate) fn record_rights(&self, access_key: &str, actions: RecordActions) -> Option<RecordRights> {
         let mut rights = RecordRights::default();
         let Some(account) = self.accounts.get(access_key) else { return Some(rights) };
         let is_view = actions.on_topic == Actions::from(Action::Get);
@@ -232,7 +234,7 @@ impl PlainAcl {
 
     /// Returns the number of accounts.
     #[must_use]
-    pub fn account_count(&self) -> usize {
+    pub(crate) fn account_count(&self) -> usize {
         self.accounts.len()
     }
 

@@ -10,29 +10,29 @@ pub struct ChangeCounter {
 
 impl ChangeCounter {
     /// Records one change.
-    pub fn record_change(&mut self) {
+    pub(crate) fn record_change(&mut self) {
         self.count += 1;
     }
 
     /// Records one change if `changed` is true.
-    pub fn record_change_if(&mut self, changed: bool) {
+    pub(crate) fn record_change_if(&mut self, changed: bool) {
         self.count += u64::from(changed);
     }
 
     /// Whether something changed since the last [`ChangeCounter::begin_save`].
     #[must_use]
-    pub fn is_dirty(self) -> bool {
+    pub(crate) fn is_dirty(self) -> bool {
         self.count != self.count_at_last_save
     }
 
     /// Marks the table clean because it is about to be written. Later changes make it dirty again.
-    pub fn begin_save(&mut self) {
+    pub(crate) fn begin_save(&mut self) {
         self.count_at_last_save = self.count;
     }
 
     /// Returns the number of changes at the last [`ChangeCounter::begin_save`].
     #[must_use]
-    pub fn count_at_last_save(self) -> u64 {
+    pub(crate) fn count_at_last_save(self) -> u64 {
         self.count_at_last_save
     }
 

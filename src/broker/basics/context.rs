@@ -63,7 +63,7 @@ impl BrokerContext {
     ///
     /// # Errors
     /// [`Error::LowMemory`].
-    pub fn check_memory_for_new_entry(&self, creates_entry: impl FnOnce() -> bool) -> Result<(), Error> {
+    pub(crate) fn check_memory_for_new_entry(&self, creates_entry: impl FnOnce() -> bool) -> Result<(), Error> {
         match self.memory_shortage.filter(|_| creates_entry()) {
             Some(shortage) => Err(Error::LowMemory(shortage)),
             None => Ok(()),
@@ -73,14 +73,14 @@ impl BrokerContext {
     /// Returns whether `name` is a light message queue, other than a lite topic, and `enableLmq` is set. Such a queue
     /// needs no entry in the topic table, and can be read before its first message.
     #[must_use]
-    pub fn serves_lmq(&self, name: &str) -> bool {
+    pub(crate) fn serves_lmq(&self, name: &str) -> bool {
         self.config.store.lmq && crate::protocol::lmq::is_non_lite_lmq(name)
     }
 
     /// Returns whether `name` is a `%LMQ%` group and `enableLmq` is set. Such a group needs no entry in the group
     /// table.
     #[must_use]
-    pub fn serves_lmq_group(&self, name: &str) -> bool {
+    pub(crate) fn serves_lmq_group(&self, name: &str) -> bool {
         self.config.store.lmq && crate::protocol::lmq::is_lmq_group(name)
     }
 
@@ -91,12 +91,12 @@ impl BrokerContext {
 
     /// Returns the properties that the broker adds to the messages that producers send.
     #[must_use]
-    pub fn added_properties(&self) -> &str {
+    pub(crate) fn added_properties(&self) -> &str {
         &self.added_properties
     }
 
     /// Changes the broker's role and id.
-    pub fn set_role(&mut self, role: Role, id: BrokerId) {
+    pub(crate) fn set_role(&mut self, role: Role, id: BrokerId) {
         (self.role, self.identity.id) = (role, id);
     }
 
@@ -110,7 +110,7 @@ impl BrokerContext {
 
     /// Returns whether the broker runs in Controller mode and acknowledges a message before any slave has it.
     #[must_use]
-    pub fn may_acknowledge_alone_under_controller(&self) -> bool {
+    pub(crate) fn may_acknowledge_alone_under_controller(&self) -> bool {
         self.config.controller_mode.as_ref().is_some_and(|mode| !mode.all_ack) && self.config.replication.in_sync <= 1
     }
 
@@ -129,20 +129,20 @@ impl BrokerContext {
 
     /// Returns whether a send is acknowledged only after its message is flushed to disk.
     #[must_use]
-    pub fn waits_for_flush(&self) -> bool {
+    pub(crate) fn waits_for_flush(&self) -> bool {
         self.flush_disk_type() == FlushDiskType::Sync
     }
 
     /// Returns the offset up to which the commit log counts as durable: the flushed offset with SYNC_FLUSH, otherwise
     /// the end of the log.
     #[must_use]
-    pub fn durable_offset(&self) -> PhysicalOffset {
+    pub(crate) fn durable_offset(&self) -> PhysicalOffset {
         if self.waits_for_flush() { self.view.flushed() } else { self.view.log_range().1 }
     }
 
     /// Returns the configured `syncFlushTimeout`.
     #[must_use]
-    pub fn sync_flush_timeout_millis(&self) -> i64 {
+    pub(crate) fn sync_flush_timeout_millis(&self) -> i64 {
         i64::try_from(self.config.store.flush.sync_timeout.as_millis()).unwrap_or(i64::MAX)
     }
 }

@@ -16,7 +16,7 @@ pub struct Durability {
 impl Durability {
     /// Whether there is nothing to wait for.
     #[must_use]
-    pub fn is_immediate(self) -> bool {
+    pub(crate) fn is_immediate(self) -> bool {
         self == Durability::default()
     }
 }

@@ -5,14 +5,14 @@
 //! so they keep their order and need no buffer.
 
 /// A destination for effects of type `E`.
-pub trait Effects<E> {
+pub(crate) trait Effects<E> {
     /// Adds an effect after all earlier ones.
     fn push(&mut self, effect: E);
 }
 
 impl<E> dyn Effects<E> + '_ {
     /// Adds several effects in order.
-    pub fn extend(&mut self, effects: impl IntoIterator<Item = E>) {
+    pub(crate) fn extend(&mut self, effects: impl IntoIterator<Item = E>) {
         for effect in effects {
             self.push(effect);
         }

@@ -435,7 +435,7 @@ impl From<RuleError> for Error {
 impl Error {
     /// Turns a "not found" error into the refusal of a message that exists.
     #[must_use]
-    pub fn concealing_message(self) -> Error {
+    pub(crate) fn concealing_message(self) -> Error {
         Error::MessageConcealed(Box::new(self))
     }
 
@@ -499,7 +499,7 @@ impl Error {
 
     /// Builds the error response. If a read was forbidden, the header field `forbiddenType` says by which setting.
     #[must_use]
-    pub fn to_response(&self) -> Command {
+    pub(crate) fn to_response(&self) -> Command {
         let mut command = Command { code: self.code(), remark: Some(self.to_string()), ..Command::default() };
         if matches!(self, Error::MessageForbidden { .. } | Error::MessageConcealed(_)) {
             mark_record_refusal(&mut command);

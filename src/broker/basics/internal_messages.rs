@@ -36,14 +36,14 @@ pub(in crate::broker) fn system_message(
 
 /// Moves a message to the timer topic without validating the delivery time. Returns its timer wheel slot, identified by
 /// the slot's start time.
-pub fn schedule_as_timer(context: &BrokerContext, message: &mut NewMessage, time: Millis) -> Millis {
+pub(crate) fn schedule_as_timer(context: &BrokerContext, message: &mut NewMessage, time: Millis) -> Millis {
     let slot = timer::slot_of(time, context.config.timers.precision_millis);
     move_to_timer_slot(message, slot);
     slot
 }
 
 /// Readdresses a message to the timer topic, to be delivered in the timer wheel slot that starts at `slot`.
-pub fn move_to_timer_slot(message: &mut NewMessage, slot: Millis) {
+pub(crate) fn move_to_timer_slot(message: &mut NewMessage, slot: Millis) {
     let mut text = String::from_utf8_lossy(&message.properties).into_owned();
     properties::set(&mut text, key::TIMER_OUT_MS, itoa::Buffer::new().format(slot.0));
     properties::set(&mut text, key::REAL_TOPIC, &message.topic);

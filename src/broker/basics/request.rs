@@ -32,7 +32,7 @@ pub fn ok() -> Command {
 
 /// Returns a success response whose body is JSON in the format that Java expects.
 #[must_use]
-pub fn ok_json(body: &impl serde::Serialize) -> Command {
+pub(crate) fn ok_json(body: &impl serde::Serialize) -> Command {
     Command { body: crate::protocol::json::to_java(body).into(), ..ok() }
 }
 

@@ -312,7 +312,7 @@ impl Core {
 
     /// Runs after every batch of events: handles timeouts and due work, and saves or announces changes. `day` is the
     /// number of the current day in local time; daily statistics roll over when it changes.
-    pub fn run_maintenance(&mut self, now: Now, day: i64, actions: &mut Vec<Action>) {
+    pub(crate) fn run_maintenance(&mut self, now: Now, day: i64, actions: &mut Vec<Action>) {
         let now = self.set_time(now);
         let steady = self.context.time.steady;
         self.responder().respond_to_timed_out(actions);
@@ -369,7 +369,7 @@ impl Core {
         }
     }
 
-    /// Returns the next time at which [`Core::run_maintenance`] has work to do even if no event arrives.
+    /// Returns the next time at which `Core::run_maintenance` has work to do even if no event arrives.
     #[must_use]
     pub fn next_deadline(&self) -> Moment {
         let deadlines = [

@@ -117,7 +117,7 @@ impl Inputs {
     /// Returns whether the last turn used up its budget for filter expressions or JSON bodies, in which case some
     /// requests may still be unhandled. The owner then lets other tasks run and starts another turn.
     #[must_use]
-    pub fn must_yield(&self) -> bool {
+    pub(crate) fn must_yield(&self) -> bool {
         self.must_yield
     }
 
@@ -138,7 +138,7 @@ impl Inputs {
 
     /// Adds a request for which `FastPathSend::prepare` has already run, normally on the connection's task. `fast_path`
     /// is `None` if the request must take the general path.
-    pub fn push_prepared(&mut self, request: Event, fast_path: Option<Box<FastPathSend>>) {
+    pub(crate) fn push_prepared(&mut self, request: Event, fast_path: Option<Box<FastPathSend>>) {
         self.client_events.push_back((request, fast_path));
     }
 }
@@ -200,7 +200,7 @@ impl Machine {
     }
 
     /// Runs one turn: handles the inputs, their consequences, and any work that is due. Requests may be left over if
-    /// [`Inputs::must_yield`] is true afterwards. `day` numbers the current day in local time, for daily statistics.
+    /// `Inputs::must_yield` is true afterwards. `day` numbers the current day in local time, for daily statistics.
     pub fn turn(&mut self, now: Now, day: i64, inputs: &mut Inputs, host: &mut impl Host) {
         let mut actions = std::mem::take(&mut self.scratch.actions);
         for event in inputs.raft_events.drain(..) {

@@ -42,7 +42,7 @@ impl Core {
     }
 
     /// Turns the undispatched changes of a new leader into pending changes. `end` is the end of its log.
-    pub fn adopt_undispatched_changes(
+    pub(crate) fn adopt_undispatched_changes(
         &mut self,
         now: Millis,
         records: &[(PhysicalOffset, Bytes)],
@@ -54,13 +54,13 @@ impl Core {
 
     /// Returns the offset of the oldest change that has not been saved to a metadata file.
     #[must_use]
-    pub fn oldest_unsaved_metadata_change(&self) -> Option<PhysicalOffset> {
+    pub(crate) fn oldest_unsaved_metadata_change(&self) -> Option<PhysicalOffset> {
         metadata::oldest_unsaved_metadata_change(&self.metadata)
     }
 
     /// Returns whether the saved tables allow an empty log to start at a nonzero offset.
     #[must_use]
-    pub fn has_tables_for_nonzero_start(&self) -> bool {
+    pub(crate) fn has_tables_for_nonzero_start(&self) -> bool {
         metadata::has_tables_for_nonzero_start(&self.metadata, &self.responses.metadata_writes, &self.ha)
     }
 }

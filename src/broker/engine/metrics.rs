@@ -13,7 +13,7 @@ use crate::protocol::sys_flag::perm;
 impl Core {
     /// Returns the broker-wide metrics, and a cursor for fetching the per-topic and per-group metrics in chunks.
     #[must_use]
-    pub fn begin_metrics_snapshot(&mut self, now: Now) -> (Snapshot, SnapshotCursor) {
+    pub(crate) fn begin_metrics_snapshot(&mut self, now: Now) -> (Snapshot, SnapshotCursor) {
         let rates = self.stats.recent_rates(now.steady);
         let cursor = first_cursor(&self.metadata, &self.stats, &mut self.metrics_topic_revision);
         let store_failure = self.store_failure.as_deref();
@@ -68,7 +68,7 @@ impl Core {
 
     /// Returns the chunk at `cursor` and the cursor of the next chunk, which is `None` after the last chunk.
     #[must_use]
-    pub fn next_chunk(&mut self, cursor: SnapshotCursor) -> (SnapshotChunk, Option<SnapshotCursor>) {
+    pub(crate) fn next_chunk(&mut self, cursor: SnapshotCursor) -> (SnapshotChunk, Option<SnapshotCursor>) {
         self.chunk_collector().next_chunk(cursor)
     }
 }

@@ -21,14 +21,14 @@ impl Core {
     /// Begins to pass this broker's work on before a shutdown. In Controller mode, a master hands over its role. A
     /// configured master makes its slaves fetch its latest offsets, because one of them may be the next master. The
     /// broker keeps serving requests meanwhile.
-    pub fn begin_handover(&mut self, now: Now) {
+    pub(crate) fn begin_handover(&mut self, now: Now) {
         self.begin_controller_mode_shutdown(now);
         self.ha.links.has_announced_stop = !self.context.config.uses_elections() && !self.context.is_slave();
     }
 
     /// Returns whether the work that [`Core::begin_handover`] has begun is done.
     #[must_use]
-    pub fn is_handover_complete(&self) -> bool {
+    pub(crate) fn is_handover_complete(&self) -> bool {
         if let Some(replica) = self.ha.controller_replica() {
             return replica.is_ready_to_stop();
         }
@@ -44,14 +44,14 @@ impl Core {
     }
 
     /// Starts the shutdown timeouts. The broker receives no new requests from now on.
-    pub fn begin_ha_shutdown(&mut self, now: Now) {
+    pub(crate) fn begin_ha_shutdown(&mut self, now: Now) {
         self.set_time(now);
         shutdown::begin_shutdown(&mut self.ha, &self.context);
     }
 
     /// Returns whether a broker that is shutting down may stop now.
     #[must_use]
-    pub fn may_stop(&self) -> bool {
+    pub(crate) fn may_stop(&self) -> bool {
         shutdown::may_stop(&self.consumer_state.offsets, &self.ha, &self.context)
     }
 

@@ -229,7 +229,7 @@ impl Event {
     /// If this event is the result of a scan, returns the size of the messages that were read for `connection`. Returns
     /// 0 for any other event.
     #[must_use]
-    pub fn scanned_bytes_for(&self, connection: ConnectionId) -> usize {
+    pub(crate) fn scanned_bytes_for(&self, connection: ConnectionId) -> usize {
         match self {
             Event::PopScanned(scanned) => scanned.response_bytes_for(connection),
             Event::LiteRead(read_result) => read_result.bytes(),

@@ -8,17 +8,17 @@ use super::event::Event;
 use crate::protocol::codes::request;
 
 /// The budget of one turn. This much JSON takes about half a millisecond to decode.
-pub const TURN_JSON_BYTES_MAX: usize = 64 << 10;
+pub(crate) const TURN_JSON_BYTES_MAX: usize = 64 << 10;
 
 /// The amount of JSON that the current turn has handled.
 #[derive(Debug, Default)]
-pub struct TurnBudget {
+pub(crate) struct TurnBudget {
     json_bytes: usize,
 }
 
 impl TurnBudget {
     /// Counts a request's body against the budget if the body is a JSON list whose length the client chooses.
-    pub fn charge_event(&mut self, event: &Event) {
+    pub(crate) fn charge_event(&mut self, event: &Event) {
         match event {
             Event::Request { command, .. } if has_json_list_body(command.code) => self.charge_bytes(command.body.len()),
             // This event carries a heartbeat that was too large to decode within a turn. Registering its subscriptions
@@ -29,13 +29,13 @@ impl TurnBudget {
     }
 
     /// Charges this many bytes of JSON.
-    pub fn charge_bytes(&mut self, bytes: usize) {
+    pub(crate) fn charge_bytes(&mut self, bytes: usize) {
         self.json_bytes += bytes;
     }
 
     /// Returns whether further requests must wait for the next turn.
     #[must_use]
-    pub fn is_spent(&self) -> bool {
+    pub(crate) fn is_spent(&self) -> bool {
         self.json_bytes >= TURN_JSON_BYTES_MAX
     }
 }

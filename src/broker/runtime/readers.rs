@@ -37,7 +37,7 @@ use crate::store::{self, GetStatus, ReadBatch, ReadError, ReadMode, ReadRequest,
 
 /// The maximum number of concurrent disk reads of one broker, per unit of the setting `io_weight`, which is the
 /// broker's share of the I/O pool.
-pub const COLD_READS_PER_IO_WEIGHT: usize = 16;
+pub(crate) const COLD_READS_PER_IO_WEIGHT: usize = 16;
 
 /// The maximum number of one broker's concurrent reads from its archive.
 const ARCHIVE_READS_MAX: usize = 16;

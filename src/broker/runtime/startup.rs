@@ -494,7 +494,7 @@ fn clamp_and_save_offsets(core: &mut Core, disk: &dyn Disk, dir: &Path) {
 
 /// Returns the identity that a broker records in its store, so that another broker cannot open that store by mistake.
 #[must_use]
-pub fn store_owner(config: &Broker) -> StoreOwner {
+pub(crate) fn store_owner(config: &Broker) -> StoreOwner {
     let (cluster, broker) = (config.identity.cluster.clone(), config.identity.name.clone());
     StoreOwner { cluster, broker, member: config.dledger.as_ref().map(|dledger| dledger.me) }
 }
@@ -502,7 +502,7 @@ pub fn store_owner(config: &Broker) -> StoreOwner {
 /// Returns whether the broker must discard its log and replicate from scratch, either on request or because its group
 /// has deleted the data that it needs next.
 #[must_use]
-pub fn needs_resync(disk: &dyn Disk, config: &Broker) -> bool {
+pub(crate) fn needs_resync(disk: &dyn Disk, config: &Broker) -> bool {
     let store = &config.store;
     let slaves_content = disk.read(&store.slaves_file()).unwrap_or_default();
     let resync_requested = disk.exists(&store.resync_marker()) || SlavesFile::from_file(&slaves_content).needs_resync;

@@ -100,7 +100,7 @@ pub struct ActingMasterOptions {
 
 /// A NameServer's refusal to register a master because another master with the same broker name is alive.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DuplicateMaster {
+pub(crate) struct DuplicateMaster {
     /// The NameServer's error text.
     pub reason: String,
     /// Whether the refused master has a shorter commit log than the live one. If so, the refused master may lack

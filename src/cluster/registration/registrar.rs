@@ -206,7 +206,7 @@ impl Registrar {
     /// Returns why a broker cannot register with a NameServer, if the cause is a size limit. Unlike an outage, such a
     /// failure lasts until an operator acts.
     #[must_use]
-    pub fn size_limit_error(&self, identity: &BrokerIdentity) -> Option<String> {
+    pub(crate) fn size_limit_error(&self, identity: &BrokerIdentity) -> Option<String> {
         let errors = self.size_limit_errors.borrow();
         let ((_, server), reason) = errors.iter().find(|((broker, _), _)| broker == identity)?;
         Some(format!("cannot register with the NameServer {server}: {reason}"))
@@ -257,7 +257,7 @@ impl Registrar {
     /// Watches this container's masters whose registration a NameServer refused because another master with their name
     /// is alive.
     #[must_use]
-    pub fn duplicate_masters(&self) -> watch::Receiver<BTreeMap<BrokerIdentity, DuplicateMaster>> {
+    pub(crate) fn duplicate_masters(&self) -> watch::Receiver<BTreeMap<BrokerIdentity, DuplicateMaster>> {
         self.duplicate_masters.clone()
     }
 
@@ -271,7 +271,7 @@ impl Registrar {
 
     /// Sets whether a slave has lost its master. While the master is lost, the NameServers are polled for it every
     /// second.
-    pub async fn set_master_lost(&self, identity: &BrokerIdentity, is_master_lost: bool) {
+    pub(crate) async fn set_master_lost(&self, identity: &BrokerIdentity, is_master_lost: bool) {
         self.send(Event::SetMasterLost(identity.clone(), is_master_lost)).await;
     }
 

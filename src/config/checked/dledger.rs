@@ -56,7 +56,7 @@ impl Peer {
 /// Parses a member id and returns its number. The id must be one letter followed by digits, because Java parses it with
 /// `substring(1)`.
 #[must_use]
-pub fn parse_member_number(id: &str) -> Option<u32> {
+pub(crate) fn parse_member_number(id: &str) -> Option<u32> {
     let digits = id.strip_prefix(|letter: char| letter.is_ascii_alphabetic())?;
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }

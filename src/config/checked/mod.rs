@@ -35,7 +35,8 @@ pub use broker::{
 };
 pub use container::{Container, ContainerLimits, ContainerPorts, Controller, Http, LogFile, Namesrv, Proxy};
 pub use controller_mode::ControllerMode;
-pub use dledger::{Dledger, Peer, parse_member_number};
+pub(crate) use dledger::parse_member_number;
+pub use dledger::{Dledger, Peer};
 pub use group::Group;
 pub use lite::Lite;
 pub use networks::ClientNetworks;

@@ -11,17 +11,17 @@
 use std::time::Duration;
 
 /// Delay after the first failure.
-pub const BACKOFF_MIN: Duration = Duration::from_secs(1);
+pub(crate) const BACKOFF_MIN: Duration = Duration::from_secs(1);
 
 /// Maximum delay between start attempts.
-pub const BACKOFF_MAX: Duration = Duration::from_secs(60);
+pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// Uptime after which a broker counts as healthy and its backoff resets.
-pub const HEALTHY_UPTIME: Duration = Duration::from_secs(60);
+pub(crate) const HEALTHY_UPTIME: Duration = Duration::from_secs(60);
 
 /// The backoff state of one broker. Times are monotonic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RestartBackoff {
+pub(crate) struct RestartBackoff {
     /// The number of failures since the backoff was last reset.
     failures: u32,
     serving_since: Option<Duration>,
@@ -47,7 +47,7 @@ pub enum Action {
 
 impl RestartBackoff {
     /// Applies one event.
-    pub fn apply(&mut self, now: Duration, event: Event) -> Action {
+    pub(crate) fn apply(&mut self, now: Duration, event: Event) -> Action {
         match event {
             Event::Started => {
                 self.serving_since = Some(now);

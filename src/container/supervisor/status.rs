@@ -270,7 +270,7 @@ impl BrokerStatus {
 
 /// Returns the name of a Raft role, as used in status output and metric labels.
 #[must_use]
-pub fn raft_role_name(role: raft::Role) -> &'static str {
+pub(crate) fn raft_role_name(role: raft::Role) -> &'static str {
     match role {
         raft::Role::Follower => "follower",
         raft::Role::PreCandidate => "pre-candidate",
@@ -359,7 +359,7 @@ impl State {
 
 /// Describes the progress of a store's recovery for operators.
 #[must_use]
-pub fn describe_recovery(progress: &Progress) -> String {
+pub(crate) fn describe_recovery(progress: &Progress) -> String {
     match progress.phase() {
         Phase::Waiting => "waiting for its turn".to_owned(),
         Phase::Loading => "loading queues and index".to_owned(),

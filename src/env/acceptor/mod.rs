@@ -76,14 +76,18 @@ impl Acceptor {
 
     /// Creates an acceptor for connections that another task has accepted, inspected and handed over.
     #[must_use]
-    pub fn from_handoff(connections: Receiver<Stream>, owner: &Arc<str>, limit: &Arc<ConnectionLimit>) -> Acceptor {
+    pub(crate) fn from_handoff(
+        connections: Receiver<Stream>,
+        owner: &Arc<str>,
+        limit: &Arc<ConnectionLimit>,
+    ) -> Acceptor {
         Acceptor::with_source(ConnectionSource::Handoff(connections), owner, limit)
     }
 
     /// Sets a second connection limit. When the acceptor's own limit is reached, a new connection takes a permit from
     /// `fallback_limit`, and is closed only if that limit is reached too.
     #[must_use]
-    pub fn with_fallback_limit(self, fallback_limit: &Arc<ConnectionLimit>) -> Acceptor {
+    pub(crate) fn with_fallback_limit(self, fallback_limit: &Arc<ConnectionLimit>) -> Acceptor {
         Acceptor { fallback_limit: Some(Arc::clone(fallback_limit)), ..self }
     }
 

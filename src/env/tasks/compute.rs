@@ -131,7 +131,7 @@ impl ComputePool {
 /// Submits long computations to a pool one at a time, so that a flood of client requests cannot fill the pool's queue.
 /// Clones share the queue.
 #[derive(Clone, Debug)]
-pub struct ComputeQueue {
+pub(crate) struct ComputeQueue {
     pool: ComputePool,
     /// Locked while one of this queue's long computations is in the pool.
     running: Arc<Mutex<()>>,
@@ -140,12 +140,12 @@ pub struct ComputeQueue {
 impl ComputeQueue {
     /// Creates a queue in front of `pool`.
     #[must_use]
-    pub fn new(pool: &ComputePool) -> ComputeQueue {
+    pub(crate) fn new(pool: &ComputePool) -> ComputeQueue {
         ComputeQueue { pool: pool.clone(), running: Arc::default() }
     }
 
     /// Like [`ComputePool::run`], but a long computation first waits for the earlier ones of this queue.
-    pub async fn run<T: Send + 'static>(&self, computation: Computation<T>) -> T {
+    pub(crate) async fn run<T: Send + 'static>(&self, computation: Computation<T>) -> T {
         let _running_guard = if computation.is_short() { None } else { Some(self.running.lock().await) };
         self.pool.run(computation).await
     }

@@ -41,13 +41,15 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-pub use compute::{Computation, ComputePool, ComputeQueue, INLINE_ITEMS_MAX};
+pub(crate) use compute::ComputeQueue;
+pub use compute::{Computation, ComputePool, INLINE_ITEMS_MAX};
 use cpu_shares::{CpuShare, CpuShares};
 use fair_task::FairTask;
 use hung_disk::DiskWatchdog;
 use saturated_runtime::SaturatedRuntime;
-pub use waiting_threads::{ReservedThread, WaitingThreads};
-pub use yielding::{let_others_run, let_sockets_be_polled};
+pub(crate) use waiting_threads::WaitingThreads;
+pub use yielding::let_others_run;
+pub(crate) use yielding::let_sockets_be_polled;
 
 /// The purpose of a task. This lists every kind of task in the process. In the comments, "Cancel" is the task's
 /// reaction to cancellation, and "Error" is what follows when it fails.

@@ -11,14 +11,14 @@ const BACKGROUND_NICE: i32 = 10;
 
 /// Runs each piece of work on a thread of its own, up to a limit. Clones share the limit.
 #[derive(Clone, Debug)]
-pub struct WaitingThreads {
+pub(crate) struct WaitingThreads {
     name: &'static str,
     permits: Arc<Semaphore>,
     is_background: bool,
 }
 
 /// The right to start one thread.
-pub struct ReservedThread {
+pub(crate) struct ReservedThread {
     threads: WaitingThreads,
     permit: Option<OwnedSemaphorePermit>,
 }
@@ -26,18 +26,18 @@ pub struct ReservedThread {
 impl WaitingThreads {
     /// Allows `threads_max` threads with this name.
     #[must_use]
-    pub fn new(name: &'static str, threads_max: usize) -> WaitingThreads {
+    pub(crate) fn new(name: &'static str, threads_max: usize) -> WaitingThreads {
         WaitingThreads { name, permits: Arc::new(Semaphore::new(threads_max)), is_background: false }
     }
 
     /// Gives the threads a lower CPU priority.
     #[must_use]
-    pub fn in_background(self) -> WaitingThreads {
+    pub(crate) fn in_background(self) -> WaitingThreads {
         WaitingThreads { is_background: true, ..self }
     }
 
     /// Waits for a thread, in order of arrival.
-    pub async fn reserve(&self) -> ReservedThread {
+    pub(crate) async fn reserve(&self) -> ReservedThread {
         ReservedThread { threads: self.clone(), permit: Arc::clone(&self.permits).acquire_owned().await.ok() }
     }
 }
@@ -47,7 +47,7 @@ impl ReservedThread {
     ///
     /// # Errors
     /// The thread could not be started, or `work` panicked.
-    pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+    pub(crate) async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
         let ReservedThread { threads, permit } = self;
         let (sender, receiver) = oneshot::channel();
         std::thread::Builder::new().name(threads.name.to_owned()).spawn(move || {

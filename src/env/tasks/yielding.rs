@@ -36,7 +36,7 @@ const TOKIO_COOP_BUDGET: usize = 128;
 /// blocks on a disk. `wake_out_of_budget_tasks` (`fair_task.rs`) prevents that by waking the task before the thread
 /// blocks, but only if the task yielded because its cooperative budget ran out. This function therefore exhausts the
 /// budget instead of calling `yield_now`.
-pub async fn let_sockets_be_polled() {
+pub(crate) async fn let_sockets_be_polled() {
     for _ in 0..=TOKIO_COOP_BUDGET {
         tokio::task::coop::consume_budget().await;
     }

@@ -29,7 +29,7 @@ pub use options::{ClientAuth, KeyPassword, TlsAlgorithms, TlsClientOptions, TlsI
 pub use server::TlsServer;
 
 /// The first byte that every TLS client sends. None of the supported plaintext protocols starts with it.
-pub const TLS_FIRST_BYTE: u8 = 0x16;
+pub(crate) const TLS_FIRST_BYTE: u8 = 0x16;
 
 /// The reason why TLS cannot be set up. The text names the cause and, where possible, the command that fixes it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

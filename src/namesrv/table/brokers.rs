@@ -21,7 +21,7 @@ pub(super) const DEFAULT_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The start of the error text when a registration is refused because the table is full. Brokers recognize this refusal
 /// by the prefix.
-pub const TABLE_FULL: &str = "register broker failed: this NameServer";
+pub(crate) const TABLE_FULL: &str = "register broker failed: this NameServer";
 
 /// The data that a broker registers (`RegisterBrokerRequestHeader` and its body).
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -228,7 +228,7 @@ impl Table {
     /// A master that changes its advertised address at run time does not conflict with its own earlier registration,
     /// because it is recognized by its `connection` and HA address.
     #[must_use]
-    pub fn conflicting_master(&self, registration: &Registration, connection: ConnectionId) -> Option<&str> {
+    pub(crate) fn conflicting_master(&self, registration: &Registration, connection: ConnectionId) -> Option<&str> {
         let group = self.groups.get(registration.name.as_str())?;
         let holder = group.members.get(&MASTER).filter(|_| registration.id == MASTER)?;
         let was_slave =

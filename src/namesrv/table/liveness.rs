@@ -76,7 +76,7 @@ pub struct RemovedBrokers {
 
 impl Table {
     /// Records that a broker is alive (BROKER_HEARTBEAT or QUERY_DATA_VERSION). Unregistered brokers are ignored.
-    pub fn record_heartbeat(&mut self, cluster: &str, name: &str, address: &str, now: Duration) {
+    pub(crate) fn record_heartbeat(&mut self, cluster: &str, name: &str, address: &str, now: Duration) {
         if let Some(group) = self.groups.get_mut(name).filter(|group| group.cluster == cluster) {
             let member = group.members.values_mut().find(|member| member.address == address);
             if let Some(member) = member {
@@ -113,12 +113,12 @@ impl Table {
 
     /// Returns whether a broker has registered over one of these connections.
     #[must_use]
-    pub fn has_broker_on(&self, connections: &[ConnectionId]) -> bool {
+    pub(crate) fn has_broker_on(&self, connections: &[ConnectionId]) -> bool {
         connections.iter().any(|connection| self.broker_connections.contains(connection))
     }
 
     /// Removes every broker whose last registration arrived over a connection that has now closed.
-    pub fn on_connection_closed(&mut self, connection: ConnectionId, rules: &Rules) -> RemovedBrokers {
+    pub(crate) fn on_connection_closed(&mut self, connection: ConnectionId, rules: &Rules) -> RemovedBrokers {
         if !self.broker_connections.remove(&connection) {
             return RemovedBrokers::default();
         }
@@ -127,14 +127,14 @@ impl Table {
 
     /// Removes the brokers whose heartbeat timeout has passed. Their connections stay open, because other brokers may
     /// share them.
-    pub fn expire(&mut self, now: Duration, rules: &Rules) -> RemovedBrokers {
+    pub(crate) fn expire(&mut self, now: Duration, rules: &Rules) -> RemovedBrokers {
         self.missing.expire(now);
         self.remove(rules, |_, member| member.last_seen.saturating_add(member.timeout) < now)
     }
 
     /// Returns the earliest time at which a broker expires if no heartbeat arrives.
     #[must_use]
-    pub fn next_expiry(&self) -> Option<Duration> {
+    pub(crate) fn next_expiry(&self) -> Option<Duration> {
         let members = self.groups.values().flat_map(|group| group.members.values());
         members.map(|member| member.last_seen.saturating_add(member.timeout)).min()
     }

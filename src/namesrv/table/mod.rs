@@ -40,10 +40,12 @@ use crate::protocol::ids::BrokerId;
 use crate::protocol::networks::NetworkAddresses;
 use crate::remoting::ConnectionId;
 
-pub use brokers::{Registration, RegistrationError, TABLE_FULL};
-pub use kv::{KvConfig, KvRefused, ORDER_TOPICS};
+pub(crate) use brokers::TABLE_FULL;
+pub use brokers::{Registration, RegistrationError};
+pub(crate) use kv::ORDER_TOPICS;
+pub use kv::{KvConfig, KvRefused};
 pub use liveness::{MinBrokerChanged, RemovedBrokers};
-pub use routes::filter_by_zone;
+pub(crate) use routes::filter_by_zone;
 pub use topics::{UnitTopicFilter, WritePermission};
 
 /// The options that affect responses (Java: `NamesrvConfig`). UPDATE_NAMESRV_CONFIG may change them at run time.
@@ -94,7 +96,7 @@ impl Default for Limits {
 
 /// Maximum length in bytes of a broker, cluster or topic name, address or zone
 /// (`TopicValidator.RETRY_OR_DLQ_TOPIC_MAX_LENGTH`).
-pub const NAME_BYTES_MAX: usize = 255;
+pub(crate) const NAME_BYTES_MAX: usize = 255;
 
 /// All brokers and topics a NameServer knows.
 #[derive(Clone, Debug, Default)]
@@ -187,7 +189,7 @@ impl Table {
 
     /// Marks these broker names as read-only (`mqadmin wipeWritePerm`) before their brokers register.
     #[must_use]
-    pub fn with_unwritable(mut self, names: impl IntoIterator<Item = String>) -> Table {
+    pub(crate) fn with_unwritable(mut self, names: impl IntoIterator<Item = String>) -> Table {
         self.unwritable.extend(names.into_iter().take(self.limits.members).map(Arc::from));
         self
     }

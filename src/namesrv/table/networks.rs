@@ -6,7 +6,7 @@ use crate::protocol::body::route::BrokerData;
 impl Table {
     /// Replaces the address of each member (master or slave) in `broker` with the address that the member advertises
     /// for `network`. A member that advertises none keeps its internal address.
-    pub fn translate_addresses(&self, broker: &mut BrokerData, network: Option<&str>) {
+    pub(crate) fn translate_addresses(&self, broker: &mut BrokerData, network: Option<&str>) {
         let Some(group) = self.groups.get(broker.broker_name.as_str()) else { return };
         for address in broker.broker_addrs.values_mut() {
             // Members are matched by address, because a route lists an acting master under id 0 instead of its own id.

@@ -69,7 +69,7 @@ impl Table {
 
 /// Removes the brokers of other zones from a route (`ZoneRouteRPCHook`). Groups without a master are kept, so that
 /// clients of any zone can still consume from them.
-pub fn filter_by_zone(route: &mut TopicRouteData, zone: &str) {
+pub(crate) fn filter_by_zone(route: &mut TopicRouteData, zone: &str) {
     let is_kept = |broker: &BrokerData| {
         let is_in_zone = broker.zone_name.as_deref().is_some_and(|name| name.eq_ignore_ascii_case(zone));
         is_in_zone || !broker.broker_addrs.contains_key(&MASTER.0)

@@ -62,13 +62,13 @@ impl Table {
 
     /// Whether any broker has queues of this topic.
     #[must_use]
-    pub fn has_topic(&self, topic: &str) -> bool {
+    pub(crate) fn has_topic(&self, topic: &str) -> bool {
         self.topics.contains_key(topic)
     }
 
     /// Returns the topics that have queues on a broker of this cluster (GET_TOPICS_BY_CLUSTER).
     #[must_use]
-    pub fn topics_of_cluster(&self, cluster: &str) -> BTreeSet<String> {
+    pub(crate) fn topics_of_cluster(&self, cluster: &str) -> BTreeSet<String> {
         let in_cluster = |name: &str| self.groups.get(name).is_some_and(|group| group.cluster == cluster);
         self.topics_where(|topic| topic.queues.keys().any(|name| in_cluster(name)))
     }
@@ -77,7 +77,7 @@ impl Table {
     /// (GET_SYSTEM_TOPIC_LIST_FROM_NS). Also returns the address of a broker to query for further system topics.
     /// `network` names the client's network, for which the broker may advertise a separate address.
     #[must_use]
-    pub fn system_topics(&self, network: Option<&str>) -> (BTreeSet<String>, Option<String>) {
+    pub(crate) fn system_topics(&self, network: Option<&str>) -> (BTreeSet<String>, Option<String>) {
         let names: BTreeSet<String> =
             self.groups.iter().flat_map(|(name, group)| [group.cluster.clone(), name.to_string()]).collect();
         let first_member = self.groups.values().next().and_then(|group| group.members.values().next());
@@ -87,7 +87,7 @@ impl Table {
     /// Returns the unit topics that match `filter`. As in Java, only the topic's system flag on its first broker is
     /// checked.
     #[must_use]
-    pub fn unit_topics(&self, filter: UnitTopicFilter) -> BTreeSet<String> {
+    pub(crate) fn unit_topics(&self, filter: UnitTopicFilter) -> BTreeSet<String> {
         self.topics_where(|topic| {
             let flag = topic.queues.values().next().map_or(0, |queues| queues.sys_flag);
             let (belongs_to_unit, has_unit_subscription) = (flag & FLAG_UNIT != 0, flag & FLAG_UNIT_SUB != 0);
@@ -174,13 +174,13 @@ impl Table {
 
     /// Returns the broker names whose write permission an operator has removed with `mqadmin wipeWritePerm`.
     #[must_use]
-    pub fn unwritable(&self) -> BTreeSet<&str> {
+    pub(crate) fn unwritable(&self) -> BTreeSet<&str> {
         self.unwritable.iter().map(|name| &**name).collect()
     }
 
     /// Returns whether an operator has wiped the write permission of a broker name.
     #[must_use]
-    pub fn is_unwritable(&self, broker: &str) -> bool {
+    pub(crate) fn is_unwritable(&self, broker: &str) -> bool {
         self.unwritable.contains(broker)
     }
 
@@ -193,7 +193,7 @@ impl Table {
     /// permission stays wiped until `mqadmin addWritePerm`, even if the broker registers other topics or restarts. (A
     /// Java NameServer restores it as soon as the broker creates a topic or subscription group.) Afterwards, each topic
     /// has the permission that its broker registered, whereas Java makes read-only topics writable too.
-    pub fn set_write_permission(&mut self, broker: &str, permission: WritePermission) -> usize {
+    pub(crate) fn set_write_permission(&mut self, broker: &str, permission: WritePermission) -> usize {
         match permission {
             WritePermission::Wipe => {
                 self.unwritable.extend(self.groups.get_key_value(broker).map(|(name, _)| name.clone()))

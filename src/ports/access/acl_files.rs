@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 type FileContents = Result<Vec<(String, String)>, String>;
 
 /// The parsed accounts and rules of one set of ACL 1.0 files (`plain_acl.yml`).
-pub struct AclFiles {
+pub(crate) struct AclFiles {
     content: watch::Sender<Arc<PlainAcl>>,
     is_valid: AtomicBool,
 }
@@ -33,7 +33,7 @@ impl AclFiles {
     ///
     /// # Errors
     /// The files cannot be loaded.
-    pub async fn watch(owner: &Arc<str>, config: &BrokerAccess, env: &Env) -> Result<Arc<AclFiles>, String> {
+    pub(crate) async fn watch(owner: &Arc<str>, config: &BrokerAccess, env: &Env) -> Result<Arc<AclFiles>, String> {
         let (files, tasks) = (AclFiles::new(), env.tasks.clone());
         let watcher = Watcher::load(owner, config, &files, env).await?;
         drop(env.tasks.spawn(TaskKind::Access, owner, async move {
@@ -47,19 +47,19 @@ impl AclFiles {
 
     /// Returns the last valid content.
     #[must_use]
-    pub fn get(&self) -> Arc<PlainAcl> {
+    pub(crate) fn get(&self) -> Arc<PlainAcl> {
         Arc::clone(&self.content.borrow())
     }
 
     /// Returns a receiver that is notified whenever new content is loaded.
     #[must_use]
-    pub fn subscribe(&self) -> watch::Receiver<Arc<PlainAcl>> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<PlainAcl>> {
         self.content.subscribe()
     }
 
     /// Returns false if the files have changed but cannot be loaded, so that older content is still in use.
     #[must_use]
-    pub fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         self.is_valid.load(Ordering::Relaxed)
     }
 }

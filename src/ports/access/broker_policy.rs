@@ -64,14 +64,14 @@ impl Rules {
 }
 
 /// A subscription to the changes of one broker's [`Rules`].
-pub struct RuleChanges {
+pub(crate) struct RuleChanges {
     acl_v2: watch::Receiver<Arc<AccessTable>>,
     acl_v1: watch::Receiver<Arc<PlainAcl>>,
 }
 
 impl RuleChanges {
     /// Waits for a change since the last call. Once the broker is gone, it waits forever.
-    pub async fn next(&mut self) {
+    pub(crate) async fn next(&mut self) {
         tokio::select! {
             Ok(()) = self.acl_v2.changed() => {}
             Ok(()) = self.acl_v1.changed() => {}
@@ -94,7 +94,7 @@ impl From<Caller> for Allowed<'_> {
 }
 
 /// The access rules and quotas of one broker.
-pub struct BrokerPolicy {
+pub(crate) struct BrokerPolicy {
     identity: BrokerIdentity,
     config: BrokerAccess,
     pub(super) security: Arc<Security>,
@@ -128,19 +128,19 @@ impl BrokerPolicy {
 
     /// Returns the broker's cluster, name and configured id.
     #[must_use]
-    pub fn identity(&self) -> &BrokerIdentity {
+    pub(crate) fn identity(&self) -> &BrokerIdentity {
         &self.identity
     }
 
     /// Returns the broker's access settings.
     #[must_use]
-    pub fn config(&self) -> &BrokerAccess {
+    pub(crate) fn config(&self) -> &BrokerAccess {
         &self.config
     }
 
     /// Returns the broker's quotas.
     #[must_use]
-    pub fn quotas(&self) -> &Arc<Quotas> {
+    pub(crate) fn quotas(&self) -> &Arc<Quotas> {
         &self.quotas
     }
 
@@ -156,7 +156,7 @@ impl BrokerPolicy {
     /// those calls against this policy and counted them against the broker's quotas. The credentials are random, and
     /// valid only until the broker stops.
     #[must_use]
-    pub fn proxy_credentials(&self) -> Option<&Credentials> {
+    pub(crate) fn proxy_credentials(&self) -> Option<&Credentials> {
         self.proxy_credentials.as_ref()
     }
 
@@ -167,7 +167,7 @@ impl BrokerPolicy {
 
     /// Returns the current rules.
     #[must_use]
-    pub fn rules(&self) -> Rules {
+    pub(crate) fn rules(&self) -> Rules {
         if self.config.uses_acl_v1 {
             Rules::AclV1(self.acl_files.get())
         } else if !self.config.authenticates {
@@ -181,7 +181,7 @@ impl BrokerPolicy {
 
     /// Subscribes to later changes of the rules.
     #[must_use]
-    pub fn subscribe(&self) -> RuleChanges {
+    pub(crate) fn subscribe(&self) -> RuleChanges {
         RuleChanges { acl_v2: self.table.subscribe(), acl_v1: self.acl_files.subscribe() }
     }
 

@@ -68,12 +68,12 @@ impl Guard {
 
     /// Returns the rules and quotas, if the guard belongs to a broker.
     #[must_use]
-    pub fn broker_policy(&self) -> Option<&Arc<BrokerPolicy>> {
+    pub(crate) fn broker_policy(&self) -> Option<&Arc<BrokerPolicy>> {
         self.sessions.context.broker_policy.as_ref()
     }
 
     /// Adds the guard's counters to a `/metrics` response.
-    pub fn add_metrics(&self, out: &mut Exposition, owner: &OwnerLabels) {
+    pub(crate) fn add_metrics(&self, out: &mut Exposition, owner: &OwnerLabels) {
         if self.broker_policy().is_some_and(|broker| !broker.config().is_enabled() && !broker.quotas().is_limited()) {
             return;
         }

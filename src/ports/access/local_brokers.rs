@@ -11,7 +11,7 @@ use super::BrokerPolicy;
 use crate::auth::SharedAccessTable;
 
 /// A running broker of this container.
-pub struct LocalBroker {
+pub(crate) struct LocalBroker {
     pub(super) name: String,
     /// The address that the broker registered with the NameServers when it started.
     pub(super) address: String,
@@ -30,12 +30,12 @@ impl LocalBroker {
 
     /// Returns the broker's access rules and quotas if the broker requires credentials.
     #[must_use]
-    pub fn enforced_policy(&self) -> Option<&BrokerPolicy> {
+    pub(crate) fn enforced_policy(&self) -> Option<&BrokerPolicy> {
         self.policy.as_deref()
     }
 
     /// Completes at the first change of the broker's users or ACL 1.0 files after this call.
-    pub fn next_change(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub(crate) fn next_change(&self) -> impl Future<Output = ()> + Send + use<> {
         let (users, mut rule_changes) = (self.users.clone(), self.policy.as_ref().map(|policy| policy.subscribe()));
         let mut user_changes = users.subscribe();
         async move {
@@ -51,7 +51,7 @@ impl LocalBroker {
 
 /// The running brokers of this container. Cloning is cheap.
 #[derive(Clone, Default)]
-pub struct LocalBrokers(Arc<Shared>);
+pub(crate) struct LocalBrokers(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
@@ -61,7 +61,7 @@ struct Shared {
     any_requires_credentials: AtomicBool,
 }
 
-/// Keeps a broker in [`LocalBrokers`] until this guard is dropped.
+/// Keeps a broker in `LocalBrokers` until this guard is dropped.
 #[must_use = "dropping it unregisters the broker"]
 pub struct LocalBrokerRegistration {
     registry: LocalBrokers,
@@ -71,24 +71,24 @@ pub struct LocalBrokerRegistration {
 impl LocalBrokers {
     /// Returns all brokers.
     #[must_use]
-    pub fn all(&self) -> Arc<Vec<Arc<LocalBroker>>> {
+    pub(crate) fn all(&self) -> Arc<Vec<Arc<LocalBroker>>> {
         Arc::clone(&self.0.brokers.borrow())
     }
 
     /// Returns the broker that a route lists under this name and address.
     #[must_use]
-    pub fn find(&self, name: &str, address: &str) -> Option<Arc<LocalBroker>> {
+    pub(crate) fn find(&self, name: &str, address: &str) -> Option<Arc<LocalBroker>> {
         self.0.brokers.borrow().iter().rfind(|broker| broker.name == name && broker.has_address(address)).cloned()
     }
 
     /// Returns whether any broker requires credentials.
     #[must_use]
-    pub fn any_requires_credentials(&self) -> bool {
+    pub(crate) fn any_requires_credentials(&self) -> bool {
         self.0.any_requires_credentials.load(Ordering::Acquire)
     }
 
     /// Completes when a broker starts or stops after this call.
-    pub fn next_change(&self) -> impl Future<Output = ()> + Send + '_ {
+    pub(crate) fn next_change(&self) -> impl Future<Output = ()> + Send + '_ {
         let mut brokers = self.0.brokers.subscribe();
         async move { _ = brokers.changed().await }
     }
@@ -111,7 +111,7 @@ impl LocalBrokers {
 
 impl LocalBrokerRegistration {
     /// Records the address that the broker registers with the NameServers from now on.
-    pub fn set_address(&self, address: String) {
+    pub(crate) fn set_address(&self, address: String) {
         *self.broker.changed_address.lock() = Some(address);
     }
 }

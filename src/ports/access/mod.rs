@@ -42,16 +42,18 @@ mod request_kind;
 mod server_policy;
 mod session;
 
-pub use acl_files::AclFiles;
+pub(crate) use acl_files::AclFiles;
 pub use audit_log::AuditLog;
-pub use broker_policy::{BrokerPolicy, RuleChanges, Rules};
+pub(crate) use broker_policy::BrokerPolicy;
+pub use broker_policy::Rules;
 pub(crate) use decision::verified_access_key;
 pub(crate) use explain::explain_without_access_control;
 pub use guard::Guard;
 pub(super) use guard::GuardedService;
 use guard::Policy;
-pub use local_brokers::{LocalBroker, LocalBrokerRegistration, LocalBrokers};
-pub use quotas::{PendingCharge, Quotas};
+pub use local_brokers::LocalBrokerRegistration;
+pub(crate) use local_brokers::{LocalBroker, LocalBrokers};
+pub(crate) use quotas::{PendingCharge, Quotas};
 use server_policy::ServerPolicy;
 pub use session::WRONG_SIGNATURES_MAX;
 
@@ -86,7 +88,7 @@ pub struct RegisteredGuard {
 impl RegisteredGuard {
     /// Returns the guard.
     #[must_use]
-    pub fn guard(&self) -> &Arc<Guard> {
+    pub(crate) fn guard(&self) -> &Arc<Guard> {
         &self.guard
     }
 }
@@ -123,7 +125,7 @@ impl Access {
 
     /// Returns the running brokers of this container.
     #[must_use]
-    pub fn local_brokers(&self) -> &LocalBrokers {
+    pub(crate) fn local_brokers(&self) -> &LocalBrokers {
         &self.local_brokers
     }
 
@@ -134,7 +136,7 @@ impl Access {
     }
 
     /// Writes the audit log's pending lines. Called at shutdown.
-    pub async fn flush_audit_log(&self) {
+    pub(crate) async fn flush_audit_log(&self) {
         self.audit.flush(&self.env).await;
     }
 
@@ -146,14 +148,14 @@ impl Access {
 
     /// Returns the guard of a broker in this container, if it is running.
     #[must_use]
-    pub fn broker_guard(&self, identity: &BrokerIdentity) -> Option<Arc<Guard>> {
+    pub(crate) fn broker_guard(&self, identity: &BrokerIdentity) -> Option<Arc<Guard>> {
         let is_match = |guard: &&Arc<Guard>| guard.broker_policy().is_some_and(|broker| broker.identity() == identity);
         self.guards.0.lock().iter().rfind(is_match).cloned()
     }
 
     /// Creates the guard of the NameServer, the Controller or the container's admin ports, if the port requires
     /// credentials. `owner` is that service's name in logs.
-    pub fn create_server_guard(&self, port: Port, owner: &str, access: &PortAccess) -> Option<RegisteredGuard> {
+    pub(crate) fn create_server_guard(&self, port: Port, owner: &str, access: &PortAccess) -> Option<RegisteredGuard> {
         access.requires_credentials.then(|| {
             let policy = ServerPolicy::new(port, access, &self.security, &self.guards);
             self.register(Guard::new(owner, Policy::Server(policy), &self.audit), &self.env.tasks)
@@ -165,7 +167,7 @@ impl Access {
     ///
     /// # Errors
     /// The broker uses ACL 1.0, and its files cannot be loaded.
-    pub async fn create_broker_guard(
+    pub(crate) async fn create_broker_guard(
         &self,
         owner: &Arc<str>,
         config: &config::Broker,
@@ -206,7 +208,7 @@ impl Access {
     }
 
     /// Makes a starting broker and its users known to the container's Proxy. `guard` is the result of
-    /// [`Access::create_broker_guard`].
+    /// `Access::create_broker_guard`.
     pub fn register_broker(
         &self,
         config: &config::Broker,
@@ -220,7 +222,7 @@ impl Access {
     }
 
     /// Records that a broker has loaded its users into its `SharedAccessTable`, so that its guard can admit them.
-    pub fn set_users_loaded(&self, identity: &BrokerIdentity) {
+    pub(crate) fn set_users_loaded(&self, identity: &BrokerIdentity) {
         if let Some(broker) = self.broker_guard(identity).as_deref().and_then(Guard::broker_policy) {
             broker.has_loaded_users.store(true, Ordering::Release);
         }

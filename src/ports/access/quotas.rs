@@ -31,7 +31,7 @@ const RECENT_SEND_BACKS_MAX: usize = 16_384;
 const RECENT_SEND_BACK_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The quotas of one broker or Proxy. In every method, `user` is `None` for a client to which no user quota applies.
-pub struct Quotas {
+pub(crate) struct Quotas {
     send: DirectionQuotas,
     receive: DirectionQuotas,
     send_back: DirectionQuotas,
@@ -99,7 +99,7 @@ impl RecentSendBacks {
 impl Quotas {
     /// Creates quotas with full buckets.
     #[must_use]
-    pub fn new(limits: &QuotaLimits, clock: Arc<dyn Clock>) -> Arc<Quotas> {
+    pub(crate) fn new(limits: &QuotaLimits, clock: Arc<dyn Clock>) -> Arc<Quotas> {
         Arc::new(Quotas {
             send: DirectionQuotas::new(Direction::Send, &limits.send),
             receive: DirectionQuotas::new(Direction::Receive, &limits.receive),
@@ -112,7 +112,7 @@ impl Quotas {
     }
 
     /// Changes the limits. A direction whose limits change begins with full buckets, and counts its usage from zero.
-    pub fn set_limits(&self, new: &QuotaLimits) {
+    pub(crate) fn set_limits(&self, new: &QuotaLimits) {
         let mut limits = self.limits.lock();
         if limits.send != new.send {
             self.send.replace(Direction::Send, &new.send);
@@ -133,7 +133,7 @@ impl Quotas {
     ///
     /// # Errors
     /// A quota is used up. Nothing is charged.
-    pub fn admit_send(&self, user: Option<&str>, topic: &str, amount: Amount) -> Result<(), QuotaExceeded> {
+    pub(crate) fn admit_send(&self, user: Option<&str>, topic: &str, amount: Amount) -> Result<(), QuotaExceeded> {
         let Some(mut buckets) = self.buckets(Direction::Send) else { return Ok(()) };
         let now = self.clock.monotonic();
         buckets.check(now, user, topic)?;
@@ -151,7 +151,7 @@ impl Quotas {
     ///
     /// # Errors
     /// A quota is used up. The error is the response: `FLOW_CONTROL` for a fetch, and otherwise `SYSTEM_BUSY`.
-    pub fn admit(
+    pub(crate) fn admit(
         self: &Arc<Self>,
         user: Option<&str>,
         destination: Option<&str>,
@@ -218,7 +218,7 @@ impl Quotas {
     }
 
     /// Adds the usage of the users and topics that have a quota to a `/metrics` response.
-    pub fn add_metrics(&self, out: &mut Exposition, owner: &OwnerLabels) {
+    pub(crate) fn add_metrics(&self, out: &mut Exposition, owner: &OwnerLabels) {
         if !out.wants(&[&series::QUOTA_MESSAGES, &series::QUOTA_BYTES, &series::QUOTA_REFUSED]) {
             return;
         }
@@ -246,7 +246,7 @@ impl Quotas {
 
 /// The user and topic to which an admitted request is charged, once its response shows its size.
 #[must_use = "the request is charged with its response"]
-pub struct PendingCharge {
+pub(crate) struct PendingCharge {
     quotas: Arc<Quotas>,
     user: Option<Box<str>>,
     topic: Box<str>,
@@ -260,7 +260,7 @@ enum ChargedRequest {
 
 impl PendingCharge {
     /// Charges the messages that the request has delivered or stored.
-    pub fn charge(self, response: &Command) {
+    pub(crate) fn charge(self, response: &Command) {
         if response.code != response::SUCCESS {
             return;
         }

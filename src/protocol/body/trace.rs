@@ -15,7 +15,7 @@ use crate::protocol::topic_name::{self, SCHEDULE, TRANSACTION_CHECK_MAX_TIME, TR
 /// What one broker knows about a key or id.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct TraceFacts {
+pub(crate) struct TraceFacts {
     pub copies: Vec<StoredCopy>,
     /// The reasons why copies may be missing.
     pub gaps: Vec<String>,
@@ -103,14 +103,14 @@ pub enum Progress {
 
 /// Selects the copies on the way into `topic` or, with a group, those on the way from there through that group.
 #[derive(Clone, Copy, Debug)]
-pub struct Search<'a> {
+pub(crate) struct Search<'a> {
     pub topic: &'a str,
     pub group: Option<&'a str>,
 }
 
 impl Search<'_> {
     /// Returns the topics that can store such copies.
-    pub fn topics(self) -> BTreeSet<String> {
+    pub(crate) fn topics(self) -> BTreeSet<String> {
         let mut topics = BTreeSet::from([self.topic, SCHEDULE, WHEEL_TIMER].map(str::to_owned));
         match self.group {
             None => topics.extend([TRANSACTION_HALF, TRANSACTION_CHECK_MAX_TIME].map(str::to_owned)),
@@ -123,7 +123,7 @@ impl Search<'_> {
     }
 
     /// Returns the role of a record in one of these topics, or `None` if it belongs to another topic or group.
-    pub fn place_of(self, stored_in: &str, properties: &str) -> Option<Place> {
+    pub(crate) fn place_of(self, stored_in: &str, properties: &str) -> Option<Place> {
         let property = |name| properties::get(properties, name);
         if stored_in == self.topic {
             return Some(Place::Topic);

@@ -123,7 +123,7 @@ impl Parcel {
     ///
     /// # Errors
     /// [`EnvelopeError`]; the caller must then close the stream.
-    pub fn decode_frame(frame: &[u8]) -> Result<Option<Vec<Parcel>>, EnvelopeError> {
+    pub(crate) fn decode_frame(frame: &[u8]) -> Result<Option<Vec<Parcel>>, EnvelopeError> {
         let Some(body) = frame.get(4..).and_then(|rest| rest.strip_prefix(&PARCELS_MARKER)) else { return Ok(None) };
         let mut reader = Reader(body);
         let count = reader.u16()?;

@@ -48,7 +48,7 @@ impl FrameDecoder {
 
     /// Returns whether the next message has the compression flag.
     #[must_use]
-    pub fn is_next_compressed(&self) -> bool {
+    pub(crate) fn is_next_compressed(&self) -> bool {
         self.buffered().first() == Some(&1)
     }
 
@@ -88,7 +88,7 @@ pub fn encode_frame(message: &impl Message) -> Vec<u8> {
 }
 
 /// Appends a message with its gRPC prefix to `out`.
-pub fn append_frame(message: &impl Message, out: &mut Vec<u8>) {
+pub(crate) fn append_frame(message: &impl Message, out: &mut Vec<u8>) {
     let length = message.encoded_len();
     out.reserve(PREFIX_BYTES + length);
     out.push(0); // The compression flag: not compressed.

@@ -20,7 +20,7 @@ use crate::replication::epochs::Epochs;
 use crate::replication::sender::{ControllerModeState, LogState};
 
 /// Maximum bytes per frame. A Java slave stalls permanently on a frame that does not fit into its 4 MiB buffer.
-pub const BATCH_BYTES_MAX: usize = 1 << 20;
+pub(crate) const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// Minimum free space in the buffer for each read.
 const READ_BYTES: usize = 64 * 1024;
@@ -31,7 +31,7 @@ const EMPTY_EPOCHS_MAX: i32 = 64;
 
 /// Returns whether a connecting slave speaks AutoSwitchHA. It does unless its first byte matches `GREETING`, the magic
 /// number that starts a native handshake. Consumes no input.
-pub async fn is_auto_switch_peer(stream: &mut Stream) -> bool {
+pub(crate) async fn is_auto_switch_peer(stream: &mut Stream) -> bool {
     let mut first = [0];
     matches!(stream.peek(&mut first).await, Ok(1)) && first[0] != GREETING.to_be_bytes()[0]
 }
@@ -95,14 +95,14 @@ impl Reader {
 }
 
 /// Receives offset reports from a Java slave.
-pub struct ReportSource(Reader);
+pub(crate) struct ReportSource(Reader);
 
 impl ReportSource {
     /// Reads the slave's first frame and returns it together with a `ReportSource` for the following frames.
     ///
     /// # Errors
     /// Returns [`LinkError`] if the frame is not valid AutoSwitchHA.
-    pub async fn open(reader: ReadHalf) -> Result<(SlaveFrame, ReportSource), LinkError> {
+    pub(crate) async fn open(reader: ReadHalf) -> Result<(SlaveFrame, ReportSource), LinkError> {
         let mut reader = Reader::new(reader);
         Ok((reader.next(SlaveFrame::decode).await?, ReportSource(reader)))
     }
@@ -118,7 +118,7 @@ impl ReportSource {
 }
 
 /// Sends frames to a Java slave.
-pub struct FrameSink {
+pub(crate) struct FrameSink {
     pub(super) sink: tcp::FrameSink,
     /// The log's epochs. No epoch is added during the lifetime of a link.
     epochs: Epochs,
@@ -130,7 +130,7 @@ pub struct FrameSink {
 impl FrameSink {
     /// Creates the sink and queues the response to the slave's hello as its first frame.
     #[must_use]
-    pub fn new(writer: WriteHalf, log: &LogState) -> FrameSink {
+    pub(crate) fn new(writer: WriteHalf, log: &LogState) -> FrameSink {
         let mut sink = tcp::FrameSink::new(writer, Dialect::Java);
         sink.put_with(|out| MasterFrame::Welcome { end: log.end, epochs: epochs_for_java(&log.epochs) }.encode(out));
         let confirmed = log.controller_mode.map(|controller_mode| controller_mode.confirmed).unwrap_or_default();

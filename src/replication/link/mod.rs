@@ -48,7 +48,7 @@ pub enum LinkError {
 }
 
 /// The leader's receiver of offset reports.
-pub enum ReportSource {
+pub(crate) enum ReportSource {
     /// Over the network.
     Tcp(tcp::ReportSource),
     /// The other side is a Java broker under a Controller.
@@ -62,7 +62,7 @@ impl ReportSource {
     ///
     /// # Errors
     /// Returns [`LinkError`] if the link has ended.
-    pub async fn next(&mut self) -> Result<Report, LinkError> {
+    pub(crate) async fn next(&mut self) -> Result<Report, LinkError> {
         match self {
             ReportSource::Tcp(source) => source.next().await,
             ReportSource::AutoSwitch(source) => source.next().await,
@@ -72,7 +72,7 @@ impl ReportSource {
 }
 
 /// The leader's sender of frames. It holds one frame at a time.
-pub enum FrameSink {
+pub(crate) enum FrameSink {
     /// Over the network.
     Tcp(tcp::FrameSink),
     /// The other side is a Java broker under a Controller.
@@ -84,7 +84,7 @@ pub enum FrameSink {
 impl FrameSink {
     /// Returns whether the previous frame has been sent completely.
     #[must_use]
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         match self {
             FrameSink::Tcp(sink) => sink.is_idle(),
             FrameSink::AutoSwitch(auto_switch_sink) => auto_switch_sink.sink.is_idle(),
@@ -93,7 +93,7 @@ impl FrameSink {
     }
 
     /// Queues a frame, which [`FrameSink::flush`] then sends.
-    pub fn put(&mut self, frame: Frame) {
+    pub(crate) fn put(&mut self, frame: Frame) {
         match self {
             FrameSink::Tcp(sink) => sink.put(frame),
             FrameSink::AutoSwitch(sink) => sink.put(frame),
@@ -105,7 +105,7 @@ impl FrameSink {
     ///
     /// # Errors
     /// Returns [`LinkError`] if the link has ended.
-    pub async fn flush(&mut self) -> Result<(), LinkError> {
+    pub(crate) async fn flush(&mut self) -> Result<(), LinkError> {
         match self {
             FrameSink::Tcp(sink) => sink.flush().await,
             FrameSink::AutoSwitch(auto_switch_sink) => auto_switch_sink.sink.flush().await,
@@ -115,7 +115,7 @@ impl FrameSink {
 }
 
 /// The follower's receiver of frames.
-pub enum FrameSource {
+pub(crate) enum FrameSource {
     /// Over the network.
     Tcp(tcp::FrameSource),
     /// The other side is a Java broker under a Controller.
@@ -129,7 +129,7 @@ impl FrameSource {
     ///
     /// # Errors
     /// Returns [`LinkError`] if the link has ended.
-    pub async fn next(&mut self) -> Result<Frame, LinkError> {
+    pub(crate) async fn next(&mut self) -> Result<Frame, LinkError> {
         match self {
             FrameSource::Tcp(source) => source.next().await,
             FrameSource::AutoSwitch(source) => source.next().await,
@@ -139,7 +139,7 @@ impl FrameSource {
 }
 
 /// The follower's sender of offset reports.
-pub enum ReportSink {
+pub(crate) enum ReportSink {
     /// Over the network.
     Tcp(tcp::ReportSink),
     /// The other side is a Java broker under a Controller.
@@ -154,7 +154,7 @@ impl ReportSink {
     ///
     /// # Errors
     /// Returns [`LinkError`] if the link has ended.
-    pub async fn send(&mut self, report: Report) -> Result<(), LinkError> {
+    pub(crate) async fn send(&mut self, report: Report) -> Result<(), LinkError> {
         match self {
             ReportSink::Tcp(sink) => sink.send(report).await,
             ReportSink::AutoSwitch(sink) => sink.send(report).await,

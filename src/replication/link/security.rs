@@ -109,7 +109,7 @@ impl LinkSecurity {
     }
 
     /// Passes the records of refused links to `audit`. Only the first call has an effect.
-    pub fn set_audit_sink(&self, audit: impl Fn(AuditRecord) + Send + Sync + 'static) {
+    pub(crate) fn set_audit_sink(&self, audit: impl Fn(AuditRecord) + Send + Sync + 'static) {
         self.0.audit.get_or_init(|| Box::new(audit));
     }
 
@@ -144,7 +144,7 @@ impl LinkSecurity {
     ///
     /// # Errors
     /// [`io::ErrorKind::PermissionDenied`] if the port requires credentials that the peer has not presented.
-    pub async fn admit(&self, link: AcceptedLink, kind: LinkKind) -> io::Result<Stream> {
+    pub(crate) async fn admit(&self, link: AcceptedLink, kind: LinkKind) -> io::Result<Stream> {
         let AcceptedLink { mut stream, is_authenticated } = link;
         if is_authenticated || !self.needs_credentials(kind, stream.remote().ip()) {
             return Ok(stream);
@@ -189,7 +189,12 @@ impl LinkSecurity {
     /// # Errors
     /// The connection ends, or the peer asks for credentials. In the latter case, the next connection to `address`
     /// presents the container's credentials, if there are any.
-    pub async fn send_first_message(&self, address: &str, stream: &mut Stream, message: &[u8]) -> io::Result<()> {
+    pub(crate) async fn send_first_message(
+        &self,
+        address: &str,
+        stream: &mut Stream,
+        message: &[u8],
+    ) -> io::Result<()> {
         stream.write_all(message).await?;
         stream.flush().await?;
         if stream.first_byte().await? != CHALLENGE_START_BYTE {
@@ -204,7 +209,7 @@ impl LinkSecurity {
 
     /// Logs why a connection to a port of the broker `owner` was not admitted, and writes an audit record if the peer
     /// had no valid credentials.
-    pub fn report_not_admitted(&self, owner: &str, peer: SocketAddr, error: &io::Error) {
+    pub(crate) fn report_not_admitted(&self, owner: &str, peer: SocketAddr, error: &io::Error) {
         self.log_failure(peer, error);
         if let Some(audit) = self.0.audit.get().filter(|_| error.kind() == io::ErrorKind::PermissionDenied) {
             audit(AuditRecord {
@@ -216,7 +221,7 @@ impl LinkSecurity {
     }
 
     /// Logs why a link could not be established. Only refusals are warnings, and those are rate limited.
-    pub fn log_failure(&self, peer: SocketAddr, error: &io::Error) {
+    pub(crate) fn log_failure(&self, peer: SocketAddr, error: &io::Error) {
         let is_refusal = matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidData);
         let (now, mut next_warning_at) = (self.0.env.clock.monotonic(), self.0.next_warning_at.lock());
         if is_refusal && now >= *next_warning_at {

@@ -37,7 +37,7 @@ pub enum Listener {
 
 /// The first message that a follower sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FollowerHello {
+pub(crate) enum FollowerHello {
     /// The first offset report of a Java slave.
     Java(Report),
     /// The hello of an mqcontainer broker.
@@ -50,7 +50,7 @@ pub enum FollowerHello {
 ///
 /// # Errors
 /// Returns [`LinkError`] if the message is invalid or the follower disconnects first.
-pub async fn read_hello(reader: &mut ReadHalf) -> Result<FollowerHello, LinkError> {
+pub(crate) async fn read_hello(reader: &mut ReadHalf) -> Result<FollowerHello, LinkError> {
     let mut bytes = [0; HELLO_BYTES];
     reader.read_exact(&mut bytes[..FIRST_READ_BYTES]).await.map_err(to_link_error)?;
     if bytes[..4] != GREETING.to_be_bytes() {
@@ -68,7 +68,7 @@ pub async fn read_hello(reader: &mut ReadHalf) -> Result<FollowerHello, LinkErro
 
 /// The leader's response to a hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum HandshakeResponse {
+pub(crate) enum HandshakeResponse {
     /// A Java master treated the hello as an offset report. The bytes are the start of its first frame.
     Java(BytesMut),
     /// The welcome of an mqcontainer broker.
@@ -79,7 +79,7 @@ pub enum HandshakeResponse {
 ///
 /// # Errors
 /// Returns [`LinkError`] if the welcome is invalid or the link ends first.
-pub async fn read_handshake_response(stream: &mut Stream) -> Result<HandshakeResponse, LinkError> {
+pub(crate) async fn read_handshake_response(stream: &mut Stream) -> Result<HandshakeResponse, LinkError> {
     let mut header = [0; WELCOME_BYTES];
     stream.read_exact(&mut header[..4]).await.map_err(to_link_error)?;
     if header[..4] != GREETING.to_be_bytes() {
@@ -107,7 +107,7 @@ pub(in crate::replication) fn to_link_error(error: io::Error) -> LinkError {
 }
 
 /// Receives offset reports over TCP.
-pub struct ReportSource {
+pub(crate) struct ReportSource {
     reader: ReadHalf,
     dialect: Dialect,
     buffer: BytesMut,
@@ -116,7 +116,7 @@ pub struct ReportSource {
 impl ReportSource {
     /// Creates the source for a connection whose hello has been read.
     #[must_use]
-    pub fn new(reader: ReadHalf, dialect: Dialect) -> ReportSource {
+    pub(crate) fn new(reader: ReadHalf, dialect: Dialect) -> ReportSource {
         ReportSource { reader, dialect, buffer: BytesMut::new() }
     }
 
@@ -136,7 +136,7 @@ impl ReportSource {
 }
 
 /// Sends frames over TCP, one at a time.
-pub struct FrameSink {
+pub(crate) struct FrameSink {
     writer: WriteHalf,
     dialect: Dialect,
     header: Vec<u8>,
@@ -150,7 +150,7 @@ pub struct FrameSink {
 impl FrameSink {
     /// Creates the sink for a connection whose handshake is complete.
     #[must_use]
-    pub fn new(writer: WriteHalf, dialect: Dialect) -> FrameSink {
+    pub(crate) fn new(writer: WriteHalf, dialect: Dialect) -> FrameSink {
         FrameSink { writer, dialect, header: Vec::new(), header_bytes_sent: 0, body: Bytes::new(), needs_flush: false }
     }
 

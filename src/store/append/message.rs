@@ -43,7 +43,7 @@ pub struct NewMessage {
 impl NewMessage {
     /// Creates a message from a record that was parsed from `bytes`, without the record's checksum.
     #[must_use]
-    pub fn from_record(record: &RecordView<'_>, bytes: &Bytes) -> NewMessage {
+    pub(crate) fn from_record(record: &RecordView<'_>, bytes: &Bytes) -> NewMessage {
         NewMessage {
             topic: record.topic.into(),
             queue: record.queue_id,
@@ -61,7 +61,7 @@ impl NewMessage {
 
     /// Returns the message as a record to encode.
     #[must_use]
-    pub fn as_record(&self) -> NewRecord<'_> {
+    pub(crate) fn as_record(&self) -> NewRecord<'_> {
         NewRecord {
             topic: &self.topic,
             queue_id: self.queue,
@@ -95,7 +95,7 @@ pub struct Append {
 
 /// One item of a batch passed to `Store::append_entries`. It is unrelated to a consume queue entry.
 #[derive(Clone, Copy, Debug)]
-pub enum AppendItem<'a> {
+pub(crate) enum AppendItem<'a> {
     /// New messages for any queues.
     Messages(&'a Append),
     /// Copies of messages that are already in the log, such as delayed messages that are being delivered.

@@ -25,7 +25,7 @@ const USUAL_PROPERTIES_BYTES: usize = 256;
 /// One message or a client's batch, without the record fields that all its messages share, such as the topic, the queue
 /// and the hosts.
 #[derive(Debug)]
-pub struct PrehashedMessages {
+pub(crate) struct PrehashedMessages {
     /// The body of the request.
     bytes: Bytes,
     /// The properties of a single message. `None` for a batch, whose properties are inside `bytes`.
@@ -49,7 +49,7 @@ impl PrehashedMessages {
     /// Prepares one message. Returns `None` if dispatch must parse the record anyway, as for light message queues and
     /// some system topics.
     #[must_use]
-    pub fn single(topic: &str, flag: i32, properties: &[u8], body: Bytes) -> Option<PrehashedMessages> {
+    pub(crate) fn single(topic: &str, flag: i32, properties: &[u8], body: Bytes) -> Option<PrehashedMessages> {
         let dispatch_hashes = DispatchHashes::new(topic, properties)?;
         let message = PrehashedMessage {
             flag,
@@ -68,7 +68,7 @@ impl PrehashedMessages {
     /// Prepares a batch. Returns `None` if it is malformed, empty or longer than `MESSAGES_MAX` messages, or if
     /// dispatch must parse one of its messages.
     #[must_use]
-    pub fn batch(topic: &str, bytes: Bytes) -> Option<PrehashedMessages> {
+    pub(crate) fn batch(topic: &str, bytes: Bytes) -> Option<PrehashedMessages> {
         let range_of = |part: &[u8]| {
             let start = part.as_ptr().addr() - bytes.as_ptr().addr();
             start..start + part.len()
@@ -91,7 +91,7 @@ impl PrehashedMessages {
 
     /// Adds the encoded properties `extra` to a single message, and does nothing for a batch. The properties must not
     /// be present already, and must not affect the consume queue or the index.
-    pub fn add_properties(&mut self, extra: &str) {
+    pub(crate) fn add_properties(&mut self, extra: &str) {
         let Some(properties) = &mut self.properties else { return };
         if properties.last().is_some_and(|last| *last != PAIR_SEPARATOR) {
             properties.push(PAIR_SEPARATOR);
@@ -100,13 +100,13 @@ impl PrehashedMessages {
     }
 
     /// Adds `UNIQ_KEY` to a single message whose producer did not set it.
-    pub fn add_unique_key(&mut self, topic: &str, unique_key: &str) {
+    pub(crate) fn add_unique_key(&mut self, topic: &str, unique_key: &str) {
         self.add_properties(&properties::from_pairs([(key::UNIQ_KEY, unique_key)]));
         self.messages[0].dispatch_hashes.add_unique_key(topic, unique_key);
     }
 
     /// Frees the request's memory after the messages have been stored.
-    pub fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         (self.bytes, self.messages) = Default::default();
     }
 

@@ -87,7 +87,7 @@ pub fn bucket_dir(cluster: &str, broker: &str) -> String {
 ///
 /// # Errors
 /// A request fails.
-pub fn list_bucket_dirs(objects: &dyn ObjectStore) -> io::Result<BTreeSet<String>> {
+pub(crate) fn list_bucket_dirs(objects: &dyn ObjectStore) -> io::Result<BTreeSet<String>> {
     let dir_of = |entry: ObjectEntry| {
         let (cluster, rest) = entry.name.split_once('/')?;
         let (broker, path) = rest.split_once('/')?;
@@ -134,7 +134,7 @@ impl FileKind {
 ///
 /// # Errors
 /// A request fails.
-pub fn list_manifests(objects: &dyn ObjectStore) -> io::Result<Vec<ObjectEntry>> {
+pub(crate) fn list_manifests(objects: &dyn ObjectStore) -> io::Result<Vec<ObjectEntry>> {
     let mut entries = objects.list(MANIFESTS_DIR)?;
     entries.retain(|entry| UploadName::from_manifest_path(&entry.name).is_some());
     Ok(entries)
@@ -286,7 +286,7 @@ impl StoredArchive {
 
     /// Returns when a master last reported that it uses the archive. A directory and 0.1.1 have no such reports.
     #[must_use]
-    pub fn last_sign_of_life(&self) -> Option<Millis> {
+    pub(crate) fn last_sign_of_life(&self) -> Option<Millis> {
         self.newest_sign.map(|sign| Millis(sign.written_at))
     }
 
@@ -298,18 +298,18 @@ impl StoredArchive {
 
     /// Returns whether this archive has uploads that were written under another's id.
     #[must_use]
-    pub fn uses_objects_of(&self, id: ArchiveId) -> bool {
+    pub(crate) fn uses_objects_of(&self, id: ArchiveId) -> bool {
         id != self.id && self.state.included.iter().any(|name| name.archive == id)
     }
 
     /// Makes the purged, expired and deleted messages visible again, as far as their objects still exist.
-    pub fn include_removed(&mut self) {
+    pub(crate) fn include_removed(&mut self) {
         self.state.floors = self.deleted_below.clone();
         self.is_altered = true;
     }
 
     /// Leaves out the uploads that have a message from `time` or later.
-    pub fn end_before(&mut self, time: Millis) {
+    pub(crate) fn end_before(&mut self, time: Millis) {
         let mut uploads = self.catalog.uploads.clone();
         let later = uploads.extract_if(.., |_, manifest| manifest.runs.iter().any(|run| run.latest_time >= time));
         self.state.excluded.extend(later.map(|(name, _)| name));
@@ -320,7 +320,7 @@ impl StoredArchive {
     /// Returns the topics that have messages of a deleted predecessor which cannot be served, because the queue offsets
     /// were used again. Each comes with the store time of the first message that reuses one.
     #[must_use]
-    pub fn recreated_topics(&self) -> BTreeMap<Arc<str>, Millis> {
+    pub(crate) fn recreated_topics(&self) -> BTreeMap<Arc<str>, Millis> {
         let mut topics = BTreeMap::new();
         for manifest in self.catalog.uploads.values() {
             for run in &manifest.runs {
@@ -367,13 +367,13 @@ impl StoredArchive {
     /// Returns whether the state, and with it the floors and deletions, could be read. Without it, a restore would revive
     /// removed messages.
     #[must_use]
-    pub fn has_state(&self) -> bool {
+    pub(crate) fn has_state(&self) -> bool {
         !self.damaged.iter().any(|damage| StateName::from_path(&damage.object).is_some())
     }
 
     /// Returns whether all manifests could be read. If not, the last offsets of the queues are uncertain.
     #[must_use]
-    pub fn has_all_manifests(&self) -> bool {
+    pub(crate) fn has_all_manifests(&self) -> bool {
         self.unreadable_uploads().next().is_none()
     }
 
@@ -383,7 +383,7 @@ impl StoredArchive {
 
     /// Returns the names of the objects that have not expired, and of those that are known to be damaged.
     #[must_use]
-    pub fn needed_objects(&self) -> BTreeSet<String> {
+    pub(crate) fn needed_objects(&self) -> BTreeSet<String> {
         let live = self.live_objects().map(|(manifest, part, _)| manifest.name.path_of(part));
         live.chain(self.damaged.iter().map(|damage| damage.object.clone())).collect()
     }
@@ -402,7 +402,7 @@ impl StoredArchive {
 
     /// Returns the store time of the newest message, even if it has expired.
     #[must_use]
-    pub fn newest_time(&self) -> Option<Millis> {
+    pub(crate) fn newest_time(&self) -> Option<Millis> {
         self.catalog.uploads.values().flat_map(|manifest| &manifest.runs).map(|run| run.latest_time).max()
     }
 
@@ -485,7 +485,7 @@ impl StoredArchive {
     ///
     /// # Errors
     /// A write fails.
-    pub fn attach(&self, directory: &dyn ObjectStore) -> io::Result<()> {
+    pub(crate) fn attach(&self, directory: &dyn ObjectStore) -> io::Result<()> {
         for manifest in self.catalog.uploads.values() {
             directory.put(&manifest.name.manifest_path(), manifest.encode().into())?;
         }
@@ -513,7 +513,12 @@ impl StoredArchive {
     ///
     /// # Errors
     /// The write fails.
-    pub fn mark_store(&self, disk: &dyn Disk, root: &Path, is_in_bucket: bool) -> Result<(), crate::store::Error> {
+    pub(crate) fn mark_store(
+        &self,
+        disk: &dyn Disk,
+        root: &Path,
+        is_in_bucket: bool,
+    ) -> Result<(), crate::store::Error> {
         let topics = self.catalog.topics.keys().map(ToString::to_string).collect();
         Marker {
             id: Some(self.id),

@@ -135,7 +135,7 @@ pub(in crate::store) fn note_if_copy(disk: &dyn Disk, store: &StoreOptions) -> R
 
 /// Returns whether the content of a marker says that its store has archived messages.
 #[must_use]
-pub fn marker_has_messages(content: &[u8]) -> bool {
+pub(crate) fn marker_has_messages(content: &[u8]) -> bool {
     state::decode::<Marker>(content).is_some_and(|marker| !marker.topics.is_empty())
 }
 

@@ -54,8 +54,9 @@ use parking_lot::Mutex;
 
 pub use format::exercise_archive_decoders;
 pub use format::names::ArchiveId;
+pub use marker::ARCHIVE_MARKER_FILE;
+pub(crate) use marker::marker_has_messages;
 pub(super) use marker::note_if_copy;
-pub use marker::{ARCHIVE_MARKER_FILE, marker_has_messages};
 pub(super) use open::load;
 pub use peer::{ArchivePeer, ArchivePeers, PeerRequest};
 pub use status::{ArchiveRequests, ArchiveStatus};
@@ -84,7 +85,7 @@ pub trait ArchivePolicy: Send + Sync {
 }
 
 /// Returns the settings of a topic, which are saved for a broker that is restored from the archive alone.
-pub type TopicDefinitions = Arc<dyn Fn(&str) -> Option<serde_json::Value> + Send + Sync>;
+pub(crate) type TopicDefinitions = Arc<dyn Fn(&str) -> Option<serde_json::Value> + Send + Sync>;
 
 /// The broker's role, as far as the archive depends on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -55,7 +55,7 @@ const INODE_BATCH_DIVISOR: u64 = 100;
 
 /// The priority of an append, which determines how full the disk may be for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Priority {
+pub(crate) enum Priority {
     /// New messages, and any other write that can be rejected.
     Send,
     /// A write that finishes accepted work, such as a transaction commit or the delivery of a delayed message.

@@ -96,10 +96,10 @@ table! {
 }
 
 /// The directory in [`QUARANTINE`] for the bytes that repairs have replaced. It is not a quarantined log.
-pub const DAMAGED_RECORDS: &str = "damaged";
+pub(crate) const DAMAGED_RECORDS: &str = "damaged";
 
 /// The only file in [`CONFIG`] that a backup omits. It belongs to the timer log, which is rebuilt.
-pub const TIMER_SLOTS: &str = "timerslots";
+pub(crate) const TIMER_SLOTS: &str = "timerslots";
 
 /// Returns the names of the entries that satisfy `predicate`.
 pub fn select(predicate: impl Fn(&Entry) -> bool) -> impl Iterator<Item = &'static str> {

@@ -34,7 +34,7 @@ pub(crate) fn marker_dir(root: &Path) -> PathBuf {
 
 /// Returns whether `opener` may open a directory with this marker.
 #[must_use]
-pub fn may_open(marker: Option<&OwnerMarker>, opener: &StoreOwner) -> bool {
+pub(crate) fn may_open(marker: Option<&OwnerMarker>, opener: &StoreOwner) -> bool {
     let Some(marker) = marker else { return true };
     let is_member_compatible = marker.member.is_none() || opener.member.is_none() || marker.member == opener.member;
     marker.cluster == opener.cluster && marker.broker == opener.broker && is_member_compatible
@@ -98,7 +98,7 @@ fn store_dirs(disk: &dyn Disk, store: &StoreOptions) -> Vec<StoreDir> {
 
 /// Reads the marker in `dir`. An unreadable marker is logged and treated as absent.
 #[must_use]
-pub fn read_marker(disk: &dyn Disk, dir: &Path) -> Option<OwnerMarker> {
+pub(crate) fn read_marker(disk: &dyn Disk, dir: &Path) -> Option<OwnerMarker> {
     let path = dir.join(file_names::OWNER).join(FILE_NAME);
     if !disk.exists(&path) {
         return None;

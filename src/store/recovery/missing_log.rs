@@ -19,7 +19,7 @@ use crate::store::files::layout;
 ///
 /// # Errors
 /// [`Error::MissingCommitLog`], or a file cannot be read.
-pub fn check_log_not_missing(disk: &dyn Disk, store: &StoreOptions) -> Result<(), Error> {
+pub(crate) fn check_log_not_missing(disk: &dyn Disk, store: &StoreOptions) -> Result<(), Error> {
     let log_dir = &store.commit_log;
     let is_log_file =
         |entry: &DirEntry| !entry.is_dir && entry.len > 0 && layout::parse_offset_name(&entry.name).is_some();

@@ -30,7 +30,7 @@ use super::error::Error;
 use super::options::Options;
 use crate::env::{Disk, LockGuard};
 
-pub use missing_log::check_log_not_missing;
+pub(crate) use missing_log::check_log_not_missing;
 
 /// Progress of opening a store. Other threads can read it while recovery runs.
 #[derive(Debug, Default)]

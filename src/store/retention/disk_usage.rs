@@ -32,7 +32,7 @@ pub struct OldestPendingMessages {
 
 /// A blocking search for pending work, which returns a log position before which there is none. It may read much of the
 /// log, so it runs only when files are due for deletion.
-pub type PinSearch = Box<dyn FnOnce() -> PhysicalOffset + Send + Sync>;
+pub(crate) type PinSearch = Box<dyn FnOnce() -> PhysicalOffset + Send + Sync>;
 
 /// The state of the store when a disk usage check begins.
 pub(crate) struct DiskCheckInput {

@@ -21,7 +21,7 @@ impl Store {
 
     /// Like `append`, but for `count` entries (messages or batches) of any kind. `entry` and `priority` map an index to
     /// the entry and to its priority, which determines how full the disk may be for it.
-    pub fn append_entries<'a>(
+    pub(crate) fn append_entries<'a>(
         &mut self,
         count: usize,
         entry: &dyn Fn(usize) -> AppendItem<'a>,
@@ -74,18 +74,18 @@ impl Store {
 
     /// Rejects all appends until `Store::on_epoch_saved`. Used by a master that started without disk space to save its
     /// new epoch, the number of its period as master.
-    pub fn reject_appends_until_epoch_saved(&mut self) {
+    pub(crate) fn reject_appends_until_epoch_saved(&mut self) {
         self.awaits_epoch = true;
     }
 
     /// Returns whether appends are rejected because the epoch is not saved yet.
     #[must_use]
-    pub fn awaits_epoch(&self) -> bool {
+    pub(crate) fn awaits_epoch(&self) -> bool {
         self.awaits_epoch
     }
 
     /// Accepts appends again, now that the owner has saved its epoch.
-    pub fn on_epoch_saved(&mut self) {
+    pub(crate) fn on_epoch_saved(&mut self) {
         self.awaits_epoch = false;
     }
 

@@ -14,7 +14,7 @@ impl Store {
     }
 
     /// Replaces the source of the topics' settings.
-    pub fn set_archived_topic_definitions(&mut self, definitions: TopicDefinitions) {
+    pub(crate) fn set_archived_topic_definitions(&mut self, definitions: TopicDefinitions) {
         self.archive.set_definitions(definitions);
     }
 
@@ -29,7 +29,7 @@ impl Store {
     }
 
     /// Makes the running step and all reads from the archive end soon. The store must be about to stop.
-    pub fn cancel_archive_work(&self) {
+    pub(crate) fn cancel_archive_work(&self) {
         self.archive.cancel(&self.shared.archive);
     }
 

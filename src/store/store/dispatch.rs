@@ -67,7 +67,7 @@ impl Store {
 
     /// Takes the DLedger metadata change records that [`Store::reput`] has dispatched since the last call, in log order
     /// and with their positions. The queues of any topic that they delete are already removed.
-    pub fn take_metadata_changes(&mut self) -> Vec<(PhysicalOffset, Bytes)> {
+    pub(crate) fn take_metadata_changes(&mut self) -> Vec<(PhysicalOffset, Bytes)> {
         std::mem::take(&mut self.metadata_changes)
     }
 

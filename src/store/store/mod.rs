@@ -137,7 +137,7 @@ impl Store {
     /// Returns whether the previous run ended with a machine crash or power loss, in which case the log may have lost
     /// the data that was not yet fsynced.
     #[must_use]
-    pub fn has_lost_power(&self) -> bool {
+    pub(crate) fn has_lost_power(&self) -> bool {
         self.has_lost_power
     }
 

@@ -97,7 +97,7 @@ impl Store {
     }
 
     /// Sets the search for further pending work that must run before any file is deleted.
-    pub fn set_pin_search(&mut self, search: Option<PinSearch>) {
+    pub(crate) fn set_pin_search(&mut self, search: Option<PinSearch>) {
         self.retention.pin_search = search;
     }
 
@@ -114,7 +114,7 @@ impl Store {
     /// Returns whether the next [`Store::take_due_jobs`] call starts a disk usage check. If so, call
     /// [`Store::pin_pending_messages`] first.
     #[must_use]
-    pub fn is_disk_check_due(&self, now: Moment) -> bool {
+    pub(crate) fn is_disk_check_due(&self, now: Moment) -> bool {
         !self.stopping && self.disk_check_deadline().is_some_and(|deadline| now >= deadline)
     }
 

@@ -19,7 +19,7 @@ impl Store {
 
     /// Returns whether some external progress is not yet in the wheel's checkpoint.
     #[must_use]
-    pub fn has_unsaved_timer_progress(&self) -> bool {
+    pub(crate) fn has_unsaved_timer_progress(&self) -> bool {
         self.timers.has_unsaved_progress()
     }
 

@@ -105,7 +105,7 @@ impl Store {
     /// no such record. Callers use this to judge the age of the data that a truncation at `from` would discard. To be
     /// safe, an unreadable first record gets time 0 and so counts as old. Blocks on disk I/O.
     #[must_use]
-    pub fn store_time_range_from(&self, from: PhysicalOffset) -> Option<(Millis, Millis)> {
+    pub(crate) fn store_time_range_from(&self, from: PhysicalOffset) -> Option<(Millis, Millis)> {
         let first = self.shared.log.first_store_time(from, self.written())?;
         Some((first, self.reput.newest_time().max(first)))
     }

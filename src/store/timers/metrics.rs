@@ -14,9 +14,9 @@ use crate::protocol::ids::{Millis, Now};
 use crate::protocol::java_hash;
 
 /// Upper bounds of the buckets that count timers by the time until they are due (Java: `TimerMetrics.timerDist`).
-pub const DUE_BOUNDS_SECONDS: [i64; 8] = [5, 60, 300, 900, 3_600, 14_400, 28_800, 86_400];
+pub(crate) const DUE_BOUNDS_SECONDS: [i64; 8] = [5, 60, 300, 900, 3_600, 14_400, 28_800, 86_400];
 /// Upper bounds of the histogram buckets for timer delays.
-pub const DELAY_BOUNDS_SECONDS: [u64; 6] = [60, 600, 3_600, 43_200, 86_400, 259_200];
+pub(crate) const DELAY_BOUNDS_SECONDS: [u64; 6] = [60, 600, 3_600, 43_200, 86_400, 259_200];
 /// Above this number of topics, those without waiting timers are dropped from the metrics.
 const TOPICS_MAX: usize = 4_096;
 
@@ -42,7 +42,7 @@ pub struct WheelMetrics {
     pub totals: TimerCounts,
     /// Counts by the hash of the topic, since a timer log unit stores only the hash.
     topics: BTreeMap<i32, TimerCounts>,
-    /// Number of waiting timers per bucket of [`DUE_BOUNDS_SECONDS`]. Timers that are due after the last bound are not
+    /// Number of waiting timers per bucket of `DUE_BOUNDS_SECONDS`. Timers that are due after the last bound are not
     /// counted.
     pub waiting_by_due_bucket: [i64; DUE_BOUNDS_SECONDS.len()],
     /// Records per second that entered the wheel since the previous sample.

@@ -35,7 +35,7 @@ impl View {
 
     /// Returns how long the archive keeps the objects of hidden messages.
     #[must_use]
-    pub fn archive_delete_after_millis(&self) -> i64 {
+    pub(crate) fn archive_delete_after_millis(&self) -> i64 {
         millis(self.shared.options.archive_times.delete_after)
     }
 
@@ -61,7 +61,7 @@ impl View {
 
     /// Returns the first topic after `after` that has messages in the archive. Does not block.
     #[must_use]
-    pub fn next_archived_topic(&self, after: Bound<&str>) -> Option<Arc<str>> {
+    pub(crate) fn next_archived_topic(&self, after: Bound<&str>) -> Option<Arc<str>> {
         self.archive_reader().next_topic(after)
     }
 

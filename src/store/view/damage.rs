@@ -16,7 +16,7 @@ impl View {
     }
 
     /// Records that an operator knows of the damage and the repairs so far. The store's next job saves that.
-    pub fn acknowledge_damage(&self) {
+    pub(crate) fn acknowledge_damage(&self) {
         self.shared.log.damage.acknowledge();
     }
 

@@ -127,7 +127,7 @@ impl View {
     ///
     /// # Errors
     /// As [`View::record_at`].
-    pub fn approximate_store_time(
+    pub(crate) fn approximate_store_time(
         &self,
         topic: &str,
         queue: QueueId,
@@ -206,7 +206,11 @@ impl View {
     ///
     /// # Errors
     /// As [`View::record_at`].
-    pub fn message_in_log_at(&self, position: PhysicalOffset, read_mode: ReadMode) -> Result<MessageLookup, ReadError> {
+    pub(crate) fn message_in_log_at(
+        &self,
+        position: PhysicalOffset,
+        read_mode: ReadMode,
+    ) -> Result<MessageLookup, ReadError> {
         let shared = &self.shared;
         shared.log_reader().message_at(&shared.tombstones, &shared.deleted_topics, position, read_mode)
     }

@@ -170,7 +170,7 @@ impl View {
     ///
     /// # Errors
     /// As [`View::record_at`].
-    pub fn earliest_store_time(&self, read_mode: ReadMode) -> Result<Option<Millis>, ReadError> {
+    pub(crate) fn earliest_store_time(&self, read_mode: ReadMode) -> Result<Option<Millis>, ReadError> {
         self.shared.log.earliest_store_time(read_mode)
     }
 

@@ -11,7 +11,7 @@ impl View {
     /// Returns the offset that the queue's next message gets while this store is the master. Accounts for undispatched
     /// messages too.
     #[must_use]
-    pub fn next_queue_offset(&self, topic: &str, queue: QueueId) -> QueueOffset {
+    pub(crate) fn next_queue_offset(&self, topic: &str, queue: QueueId) -> QueueOffset {
         self.shared.queues.get(topic, queue).map(|queue| queue.next_offset()).unwrap_or_default()
     }
 
@@ -50,7 +50,7 @@ impl View {
     /// `bytes_max` as JSON, unless its first topic alone is larger. If more topics may follow, the second value is the
     /// `after` for the next page.
     #[must_use]
-    pub fn queue_ends_page(&self, after: &str, bytes_max: usize) -> (QueueEnds, Option<Arc<str>>) {
+    pub(crate) fn queue_ends_page(&self, after: &str, bytes_max: usize) -> (QueueEnds, Option<Arc<str>>) {
         self.shared.queues.ends_page(self.dispatched(), after, bytes_max)
     }
 
@@ -58,7 +58,7 @@ impl View {
     /// Returns `None` if that is not known yet, because records of an earlier leader are still being dispatched and may
     /// include a tombstone.
     #[must_use]
-    pub fn is_deleted_after(&self, topic: &str, position: PhysicalOffset) -> Option<bool> {
+    pub(crate) fn is_deleted_after(&self, topic: &str, position: PhysicalOffset) -> Option<bool> {
         self.shared.tombstones.is_deleted_after(&self.shared.log, topic, position)
     }
 
@@ -70,26 +70,26 @@ impl View {
 
     /// Returns the number of LMQs, including those that store lite topics.
     #[must_use]
-    pub fn lmq_count(&self) -> usize {
+    pub(crate) fn lmq_count(&self) -> usize {
         lmq::lmq_count(&self.shared.queues)
     }
 
     /// Returns whether an LMQ exists.
     #[must_use]
-    pub fn has_lmq(&self, name: &str) -> bool {
+    pub(crate) fn has_lmq(&self, name: &str) -> bool {
         self.shared.queues.get(name, LMQ_QUEUE_ID).is_some()
     }
 
     /// Returns the list of LMQs to which this store would add a new message of `topic` with these properties.
     #[must_use]
-    pub fn effective_dispatch_list<'p>(&self, topic: &str, properties: &'p [u8]) -> Option<&'p str> {
+    pub(crate) fn effective_dispatch_list<'p>(&self, topic: &str, properties: &'p [u8]) -> Option<&'p str> {
         lmq::effective_dispatch_list(&self.shared.options.store, topic, properties)
     }
 
     /// Returns a number that distinguishes a lite queue from earlier or later ones of the same name while the store is
     /// open.
     #[must_use]
-    pub fn lite_queue_incarnation(&self, queue: &str) -> Option<u64> {
+    pub(crate) fn lite_queue_incarnation(&self, queue: &str) -> Option<u64> {
         self.shared.queues.get(queue, LMQ_QUEUE_ID).map(|queue| queue.serial)
     }
 }

@@ -37,13 +37,13 @@ impl View {
         self.shared.disk_status.pending_deletion_end()
     }
 
-    /// Returns the number of bytes that may still be written with [`crate::store::Priority::Send`].
+    /// Returns the number of bytes that may still be written with `crate::store::Priority::Send`.
     #[must_use]
     pub fn bytes_available_for_sends(&self) -> u64 {
         self.shared.disk_status.bytes_available_for_sends(self.shared.log.written())
     }
 
-    /// Returns the number of bytes that may still be written with [`crate::store::Priority::PendingWork`].
+    /// Returns the number of bytes that may still be written with `crate::store::Priority::PendingWork`.
     #[must_use]
     pub fn bytes_available_for_pending_work(&self) -> u64 {
         self.shared.disk_status.bytes_available_for_pending_work(self.shared.log.written())
@@ -51,14 +51,14 @@ impl View {
 
     /// Returns the queue offset below which a floor hides a queue's messages, or 0 if none does.
     #[must_use]
-    pub fn floor_offset(&self, topic: &str, queue: QueueId) -> QueueOffset {
+    pub(crate) fn floor_offset(&self, topic: &str, queue: QueueId) -> QueueOffset {
         let in_log = QueueOffset(self.shared.queues.get(topic, queue).map_or(0, |queue| queue.floor().offset));
         self.archive_reader().queue(topic, queue).map_or(in_log, |archived| archived.range.min)
     }
 
     /// Returns whether the table of floors has space for this topic's.
     #[must_use]
-    pub fn has_space_for_floor(&self, topic: &str) -> bool {
+    pub(crate) fn has_space_for_floor(&self, topic: &str) -> bool {
         self.shared.floors.has_space_for(topic)
     }
 

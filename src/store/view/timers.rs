@@ -22,14 +22,14 @@ impl View {
     /// Timers that were just sent and are not in the wheel yet are not considered. Returns `i64::MAX` if no timer is
     /// waiting.
     #[must_use]
-    pub fn timers_delivered_until(&self) -> Millis {
+    pub(crate) fn timers_delivered_until(&self) -> Millis {
         self.shared.timers.delivered_until()
     }
 
     /// Returns whether timers are waiting. Also returns `true` until the wheel has read the timer topic and published
     /// its progress for the first time.
     #[must_use]
-    pub fn has_timers(&self) -> bool {
+    pub(crate) fn has_timers(&self) -> bool {
         self.timers_delivered_until() < Millis(i64::MAX)
     }
 

@@ -24,7 +24,7 @@ use crate::store::Appended;
 impl Core {
     /// Returns when `tick_dledger_member` must next be called.
     #[must_use]
-    pub fn dledger_deadline(&self) -> Option<Moment> {
+    pub(crate) fn dledger_deadline(&self) -> Option<Moment> {
         let member = self.ha.log.raft_member.as_ref()?;
         let shutdown_deadline = self.ha.pending_shutdown.map_or(Moment(i64::MAX), |shutdown| shutdown.deadline);
         Some(member.next_deadline().min(offsets_deadline(&self.consumer_state, &self.ha)).min(shutdown_deadline))

@@ -29,7 +29,7 @@ impl AssignmentPlan {
     /// Builds the response for a light message queue, which has no route. As in Java, only this broker's queue is
     /// assigned. Returns `None` if `self.topic` is an ordinary topic.
     #[must_use]
-    pub fn lmq_response(&self, context: &BrokerContext) -> Option<Command> {
+    pub(crate) fn lmq_response(&self, context: &BrokerContext) -> Option<Command> {
         context.serves_lmq(&self.topic).then(|| {
             let broker_name = context.identity.name.clone();
             let queue = QueueData { broker_name, perm: perm::READ, read_queue_nums: 1, ..QueueData::default() };
@@ -39,7 +39,7 @@ impl AssignmentPlan {
 
     /// Builds the QUERY_ASSIGNMENT response. Without a route, the client keeps its current assignment.
     #[must_use]
-    pub fn to_response(&self, route: Option<&TopicRouteData>) -> Command {
+    pub(crate) fn to_response(&self, route: Option<&TopicRouteData>) -> Command {
         let assign = |(broker, queue_id): (&str, i32)| MessageQueueAssignment {
             attachments: BTreeMap::new(),
             message_queue: MessageQueue { broker_name: broker.to_owned(), queue_id, topic: self.topic.clone() },

@@ -40,7 +40,7 @@ impl PopState {
     /// On an acting master, returns the encoded checkpoints and acks to hand over, and marks them as handed over. The
     /// result is empty if there are none. It is also empty, and nothing is marked, if they exceed the size limit.
     #[must_use]
-    pub fn hand_over(&mut self, context: &BrokerContext) -> Bytes {
+    pub(crate) fn hand_over(&mut self, context: &BrokerContext) -> Bytes {
         let Some(service) = self.service.as_mut().filter(|service| !service.can_write && service.is_replay_complete)
         else {
             return Bytes::new();
@@ -54,7 +54,12 @@ impl PopState {
     ///
     /// # Errors
     /// If `records` is not a sequence of valid revive records.
-    pub fn receive_handover(&mut self, address: &str, records: &[u8], context: &BrokerContext) -> Result<(), String> {
+    pub(crate) fn receive_handover(
+        &mut self,
+        address: &str,
+        records: &[u8],
+        context: &BrokerContext,
+    ) -> Result<(), String> {
         let parsed_records = record::records(records, BodyCrc::Check).map(|stored| {
             let stored = stored.map_err(|error| error.to_string())?;
             let record =
@@ -67,7 +72,7 @@ impl PopState {
 
     /// Notes, for each checkpoint received from the slave at `address`, the group's committed offset at that slave. The
     /// slave reports its `offsets` after the handover.
-    pub fn record_slave_offsets(&mut self, address: &str, offsets: &ConsumerOffsets) {
+    pub(crate) fn record_slave_offsets(&mut self, address: &str, offsets: &ConsumerOffsets) {
         for HandoverRecord { record, committed_at_slave } in self.handovers.get_mut(address).into_iter().flatten() {
             if let ReviveRecord::Checkpoint { checkpoint, .. } = record {
                 *committed_at_slave = offsets.committed(&checkpoint.key.queue.topic_group, checkpoint.key.queue.id);

@@ -70,7 +70,7 @@ pub use crate::broker::tables::metrics::snapshot::PopMetrics;
 
 /// The POP state of one broker.
 #[derive(Debug, Default)]
-pub struct PopState {
+pub(crate) struct PopState {
     /// The running POP service, or `None` while another broker serves the consumers.
     pub(crate) service: Option<Box<PopService>>,
     /// The number of times that the POP service has started. It is also the id of the latest run.
@@ -93,48 +93,54 @@ pub struct PopState {
 impl PopState {
     /// Creates the state of a starting broker from the content of its `consumerOrderInfo.json`, if any.
     #[must_use]
-    pub fn new(order_info_to_import: Option<Vec<u8>>) -> PopState {
+    pub(crate) fn new(order_info_to_import: Option<Vec<u8>>) -> PopState {
         PopState { order_info_to_import, ..PopState::default() }
     }
 
     /// Returns the content to write to `consumerOrderInfo.json` at shutdown, or `None` if no group has popped.
     #[must_use]
-    pub fn export_order_info(&self, now: Millis) -> Option<Vec<u8>> {
+    pub(crate) fn export_order_info(&self, now: Millis) -> Option<Vec<u8>> {
         self.leases().filter(|leases| !leases.cursors().is_empty()).map(|leases| order_info::write(leases, now))
     }
 
     /// Returns the in-flight messages, if this broker serves consumers and has replayed the revive topic.
     #[must_use]
-    pub fn leases(&self) -> Option<&LeaseTable> {
+    pub(crate) fn leases(&self) -> Option<&LeaseTable> {
         self.service.as_ref().filter(|service| service.is_replay_complete).map(|service| &service.leases)
     }
 
     /// Notes that an operator has reset a group's offset, possibly to the same value. In-flight messages before
     /// `keep_before` stay in flight.
-    pub fn on_offset_reset(&mut self, topic: &Arc<str>, group: &Arc<str>, id: QueueId, keep_before: QueueOffset) {
+    pub(crate) fn on_offset_reset(
+        &mut self,
+        topic: &Arc<str>,
+        group: &Arc<str>,
+        id: QueueId,
+        keep_before: QueueOffset,
+    ) {
         let topic_group = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
         self.queue_admin_change(AdminChange::Reset { queue: GroupQueue { topic_group, id }, keep_before });
     }
 
     /// Notes that a topic was deleted. In a DLedger group, `record_offset` is the commit log offset of the deletion.
-    pub fn on_topic_deleted(&mut self, topic: &Arc<str>, record_offset: Option<PhysicalOffset>) {
+    pub(crate) fn on_topic_deleted(&mut self, topic: &Arc<str>, record_offset: Option<PhysicalOffset>) {
         self.queue_admin_change(AdminChange::TopicDeleted { topic: Arc::clone(topic), record_offset });
     }
 
     /// Notes that a group was deleted. `keeps_offsets` is whether its consumer offsets were left in place.
-    pub fn on_group_deleted(&mut self, group: &Arc<str>, keeps_offsets: bool) {
+    pub(crate) fn on_group_deleted(&mut self, group: &Arc<str>, keeps_offsets: bool) {
         self.queue_admin_change(AdminChange::GroupDeleted { group: Arc::clone(group), keeps_offsets });
     }
 
     /// Returns whether `request_id` is an admin request whose response must wait until its effects on POP consumers are
     /// durable.
     #[must_use]
-    pub fn must_hold_admin_response(&self, request_id: RequestId) -> bool {
+    pub(crate) fn must_hold_admin_response(&self, request_id: RequestId) -> bool {
         self.admin_responses.is_pending(request_id)
     }
 
     /// Notes that a group's offsets were overwritten with those of another group (CLONE_GROUP_OFFSET).
-    pub fn on_offsets_replaced(&mut self) {
+    pub(crate) fn on_offsets_replaced(&mut self) {
         self.queue_admin_change(AdminChange::OffsetsReplaced);
     }
 
@@ -197,7 +203,7 @@ pub struct PopScanResult {
 impl PopScanResult {
     /// The bytes of messages that were read for the polls of a connection.
     #[must_use]
-    pub fn response_bytes_for(&self, connection: ConnectionId) -> usize {
+    pub(crate) fn response_bytes_for(&self, connection: ConnectionId) -> usize {
         if let ScanOutput::Messages(read_result) = &self.output {
             read_result.response_bytes_for(connection)
         } else {
@@ -245,7 +251,7 @@ impl PopAppendTag {
     /// The only exception is a copy to the retry topic: if that is rejected, the message is redelivered from its
     /// original queue instead.
     #[must_use]
-    pub fn is_allowed_on_full_disk(&self) -> bool {
+    pub(crate) fn is_allowed_on_full_disk(&self) -> bool {
         !matches!(self.purpose, AppendPurpose::RetryCopy { .. })
     }
 }

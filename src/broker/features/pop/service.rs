@@ -227,7 +227,7 @@ pub(crate) fn not_loaded_error() -> Error {
 
 impl PopState {
     /// Notifies the waiting polls and the reader of the revive topic that a message has become readable.
-    pub fn on_arrival(&mut self, arrival: &Arrival) {
+    pub(crate) fn on_arrival(&mut self, arrival: &Arrival) {
         if let Some(service) = &mut self.service {
             service.on_arrival(arrival);
         }
@@ -235,7 +235,7 @@ impl PopState {
 
     /// Returns whether a read has ended whose messages the next maintenance will deliver.
     #[must_use]
-    pub fn has_undelivered_reads(&self) -> bool {
+    pub(crate) fn has_undelivered_reads(&self) -> bool {
         self.service.as_ref().is_some_and(|service| service.is_replay_complete && !service.read_results.is_empty())
     }
 
@@ -253,7 +253,7 @@ impl PopState {
     }
 
     /// Resumes the polls of a congested connection that has buffer space again.
-    pub fn on_congestion_cleared(&mut self, connection: ConnectionId) {
+    pub(crate) fn on_congestion_cleared(&mut self, connection: ConnectionId) {
         let Some(PopService { congested_connections, polls, .. }) = self.service.as_deref_mut() else { return };
         if let Some(skipped_topic_groups) = congested_connections.remove(&connection) {
             skipped_topic_groups.iter().for_each(|topic_group| polls.wake(topic_group));
@@ -261,14 +261,14 @@ impl PopState {
     }
 
     /// Resumes the polls that wait for the credit of their group.
-    pub fn on_credit_granted(&mut self, topic_group: &TopicGroup) {
+    pub(crate) fn on_credit_granted(&mut self, topic_group: &TopicGroup) {
         if let Some(service) = &mut self.service {
             service.polls.wake(topic_group);
         }
     }
 
     /// Forgets groups that have stopped polling.
-    pub fn remove_idle_poll_queues(&mut self) {
+    pub(crate) fn remove_idle_poll_queues(&mut self) {
         if let Some(service) = &mut self.service {
             service.polls.remove_idle();
         }
@@ -309,7 +309,7 @@ impl PopState {
 
     /// Returns the next time at which POP has work to do even if no event occurs.
     #[must_use]
-    pub fn next_deadline(&self) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self) -> Option<Moment> {
         let service = self.service.as_ref().and_then(|service| service.next_deadline());
         let deferred = self.deferred_requests.front().map(|deferred| deferred.deadline);
         // Admin changes are due at once if the service has replayed the revive topic.

@@ -34,7 +34,7 @@ pub struct ConsumerState {
 
 impl ConsumerState {
     /// Removes and returns the offset reset that `pull` has to deliver to its consumer, if there is one.
-    pub fn take_reset(&mut self, pull: &Pull) -> Option<QueueOffset> {
+    pub(crate) fn take_reset(&mut self, pull: &Pull) -> Option<QueueOffset> {
         let own = self.broadcast_resets.take(pull.connection, &pull.topic, &pull.group, pull.queue);
         self.offsets.take_reset(&pull.topic, &pull.group, pull.queue).or(own)
     }

@@ -26,7 +26,7 @@ use crate::protocol::ids::{Moment, QueueId, QueueOffset};
 use crate::remoting::ConnectionId;
 
 /// Maximum number of held pulls per broker.
-pub const HELD_PULLS_MAX: usize = 100_000;
+pub(crate) const HELD_PULLS_MAX: usize = 100_000;
 
 /// Maximum number of pulls that are released in one turn, because each released pull starts a reader task. The limit
 /// applies separately to pulls that a new message wakes, pulls whose wake-up an earlier turn postponed, and pulls that
@@ -81,7 +81,7 @@ pub struct Pull {
 impl Pull {
     /// Returns the maximum number of messages for the next read.
     #[must_use]
-    pub fn read_limit(&self) -> usize {
+    pub(crate) fn read_limit(&self) -> usize {
         if let PullCredit::Taken(messages) = self.credit { messages } else { self.messages_max }
     }
 
@@ -177,7 +177,7 @@ impl PendingPulls {
 
     /// Releases the pulls that wait on a new message's queue and match its tag. Pulls beyond `RELEASES_PER_TURN_MAX`
     /// are left for [`PendingPulls::release_due`].
-    pub fn release_matching(
+    pub(crate) fn release_matching(
         &mut self,
         topic: &Arc<str>,
         queue: QueueId,
@@ -216,7 +216,7 @@ impl PendingPulls {
     }
 
     /// Releases pulls whose wake-up was postponed or whose deadline has passed. Call it once per turn.
-    pub fn release_due(&mut self, now: Moment) -> Vec<Pull> {
+    pub(crate) fn release_due(&mut self, now: Moment) -> Vec<Pull> {
         self.released_by_arrivals = 0;
         let woken: Vec<RequestId> = self.postponed_wakeups.iter().take(RELEASES_PER_TURN_MAX).copied().collect();
         let mut pulls: Vec<Pull> = woken.into_iter().filter_map(|id| self.release_on_arrival(id)).collect();
@@ -227,7 +227,7 @@ impl PendingPulls {
     }
 
     /// Releases the pulls of a closed connection, so that the caller can finish their requests.
-    pub fn release_connection(&mut self, connection: ConnectionId) -> Vec<Pull> {
+    pub(crate) fn release_connection(&mut self, connection: ConnectionId) -> Vec<Pull> {
         let pulls = self.by_connection.range((connection, RequestId(0))..=(connection, RequestId(u64::MAX)));
         let ids: Vec<RequestId> = pulls.map(|(_, id)| *id).collect();
         ids.into_iter().filter_map(|id| self.release(id)).collect()
@@ -235,7 +235,7 @@ impl PendingPulls {
 
     /// Releases all pulls of one topic (after its deletion) or, if `topic` is `None`, of all topics (for example at
     /// shutdown).
-    pub fn release_all(&mut self, topic: Option<&str>) -> Vec<Pull> {
+    pub(crate) fn release_all(&mut self, topic: Option<&str>) -> Vec<Pull> {
         let ids: Vec<RequestId> = self
             .held
             .values()
@@ -246,13 +246,13 @@ impl PendingPulls {
     }
 
     /// Releases a group's pulls on a topic after an offset reset.
-    pub fn release_group(&mut self, topic: &str, group: &str) -> Vec<Pull> {
+    pub(crate) fn release_group(&mut self, topic: &str, group: &str) -> Vec<Pull> {
         let is_of_group = |pull: &&Pull| *pull.topic == *topic && *pull.group == *group;
         let ids: Vec<RequestId> = self.held.values().filter(is_of_group).map(|pull| pull.request_id).collect();
         ids.into_iter().filter_map(|id| self.release(id)).collect()
     }
 
-    /// Returns the next time at which [`PendingPulls::release_due`] has a pull to release. `Moment(0)` means
+    /// Returns the next time at which `PendingPulls::release_due` has a pull to release. `Moment(0)` means
     /// immediately.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {

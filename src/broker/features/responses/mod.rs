@@ -113,7 +113,7 @@ pub enum ResponseGate {
 impl GatedResponse {
     /// Creates a response that waits until a metadata change is durable.
     #[must_use]
-    pub fn after_metadata_change(file: MetadataFile, response: Command) -> GatedResponse {
+    pub(crate) fn after_metadata_change(file: MetadataFile, response: Command) -> GatedResponse {
         GatedResponse { response, gate: ResponseGate::MetadataChanged(file) }
     }
 }

@@ -61,7 +61,7 @@ pub enum AdminQuorum {
 /// How far the slaves have confirmed the change that a response has waited for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Confirmation {
-    /// See [`SlaveSyncWaiters::is_synced`].
+    /// See `SlaveSyncWaiters::is_synced`.
     pub is_synced: bool,
     /// Whether the [`AdminQuorum`] has confirmed it.
     pub has_quorum: bool,
@@ -121,7 +121,14 @@ impl<K, T> Default for SlaveSyncWaiters<K, T> {
 impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     /// Records a slave's revisions and registers its watch. Returns `false` if there are too many watches or slaves,
     /// in which case the caller responds at once.
-    pub fn add_watch(&mut self, now: Moment, key: K, slave: BrokerId, revisions: Revisions, deadline: Moment) -> bool {
+    pub(crate) fn add_watch(
+        &mut self,
+        now: Moment,
+        key: K,
+        slave: BrokerId,
+        revisions: Revisions,
+        deadline: Moment,
+    ) -> bool {
         if !self.make_room_for(now, slave) {
             return false;
         }
@@ -153,7 +160,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     }
 
     /// Removes and returns the watches that are due because a table changed or their deadline passed.
-    pub fn take_due_watches(&mut self, now: Moment, current: Revisions) -> Vec<K> {
+    pub(crate) fn take_due_watches(&mut self, now: Moment, current: Revisions) -> Vec<K> {
         let mut due = Vec::new();
         let slaves = &mut self.slaves;
         self.watches.retain(|watch| {
@@ -176,7 +183,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     /// Returns whether `required_slaves` slaves have these topic and group revisions. If fewer slaves are active, it is
     /// enough that all active ones have the revisions.
     #[must_use]
-    pub fn is_synced(&self, now: Moment, required_slaves: usize, revisions: Revisions) -> bool {
+    pub(crate) fn is_synced(&self, now: Moment, required_slaves: usize, revisions: Revisions) -> bool {
         if required_slaves == 0 {
             return true;
         }
@@ -191,7 +198,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
 
     /// Returns whether the quorum has confirmed the admin changes in `revisions`. A silent slave confirms nothing.
     #[must_use]
-    pub fn has_quorum(&self, quorum: &AdminQuorum, revisions: Revisions) -> bool {
+    pub(crate) fn has_quorum(&self, quorum: &AdminQuorum, revisions: Revisions) -> bool {
         let has_confirmed = |slave: &SlaveProgress| slave.revisions.has_admin_changes_of(revisions);
         match quorum {
             AdminQuorum::Count(count) => self.slaves.values().filter(|slave| has_confirmed(slave)).count() >= *count,
@@ -201,7 +208,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
 
     /// Returns whether a slave whose replication link opened at `linked_at` sends no watches, as a Java slave does.
     #[must_use]
-    pub fn never_watches(&self, now: Moment, slave: BrokerId, linked_at: Moment) -> bool {
+    pub(crate) fn never_watches(&self, now: Moment, slave: BrokerId, linked_at: Moment) -> bool {
         // The id may have belonged to an mqcontainer broker before.
         let is_from_earlier_link =
             |slave: &SlaveProgress| slave.last_contact < linked_at && now.since(linked_at) >= SLAVE_EXPIRY_MILLIS;
@@ -210,7 +217,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
 
     /// Returns whether any response waits for slaves.
     #[must_use]
-    pub fn has_waiters(&self) -> bool {
+    pub(crate) fn has_waiters(&self) -> bool {
         !self.waiters.is_empty()
     }
 
@@ -222,7 +229,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     }
 
     /// Makes responses wait only for the given slaves.
-    pub fn set_eligible_slaves(&mut self, slaves: impl Iterator<Item = BrokerId>) {
+    pub(crate) fn set_eligible_slaves(&mut self, slaves: impl Iterator<Item = BrokerId>) {
         let eligible_slaves = self.eligible_slaves.get_or_insert_default();
         eligible_slaves.clear();
         eligible_slaves.extend(slaves);
@@ -230,7 +237,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
 
     /// Registers an mqcontainer slave that is expected to send its first watch soon, so that responses already wait for
     /// it. Until that watch arrives, the slave counts as having no metadata.
-    pub fn expect_watch(&mut self, now: Moment, slave: BrokerId) {
+    pub(crate) fn expect_watch(&mut self, now: Moment, slave: BrokerId) {
         if self.make_room_for(now, slave) {
             self.slaves
                 .entry(slave)
@@ -246,7 +253,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     /// Returns whether `slave`, eligible or not, has been in contact within `SLAVE_EXPIRY_MILLIS`, and its topic or
     /// group revision is older than that in `revisions`.
     #[must_use]
-    pub fn is_behind(&self, now: Moment, slave: BrokerId, revisions: Revisions) -> bool {
+    pub(crate) fn is_behind(&self, now: Moment, slave: BrokerId, revisions: Revisions) -> bool {
         self.slaves.get(&slave).is_some_and(|slave| {
             now.since(slave.last_contact) < SLAVE_EXPIRY_MILLIS && !slave.revisions.has_admin_changes_of(revisions)
         })
@@ -254,14 +261,14 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
 
     /// Removes and returns all waiting responses when this broker stops being the master. No slave is eligible
     /// afterwards, until `set_eligible_slaves` is called again.
-    pub fn take_waiters_on_step_down(&mut self) -> Vec<T> {
+    pub(crate) fn take_waiters_on_step_down(&mut self) -> Vec<T> {
         self.eligible_slaves = Some(Vec::new());
         std::mem::take(&mut self.waiters).into_iter().map(|waiter| waiter.response).collect()
     }
 
     /// Holds a response until `required_slaves` slaves have these revisions and, with `needs_quorum`, until the
     /// [`AdminQuorum`] has them too.
-    pub fn add_waiter(
+    pub(crate) fn add_waiter(
         &mut self,
         required_slaves: usize,
         needs_quorum: bool,
@@ -273,7 +280,12 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     }
 
     /// Removes and returns the responses whose waits have succeeded or timed out. With `ends_all`, every wait ends.
-    pub fn take_completed(&mut self, now: Moment, quorum: &AdminQuorum, ends_all: bool) -> Vec<(Confirmation, T)> {
+    pub(crate) fn take_completed(
+        &mut self,
+        now: Moment,
+        quorum: &AdminQuorum,
+        ends_all: bool,
+    ) -> Vec<(Confirmation, T)> {
         let (mut completed, mut remaining) = (Vec::new(), Vec::new());
         for waiter in std::mem::take(&mut self.waiters) {
             let is_synced = self.is_synced(now, waiter.required_slaves, waiter.revisions);
@@ -298,7 +310,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     }
 
     /// Removes and returns all watches, for shutdown.
-    pub fn take_all_watches(&mut self) -> Vec<K> {
+    pub(crate) fn take_all_watches(&mut self) -> Vec<K> {
         std::mem::take(&mut self.watches).into_iter().map(|watch| watch.key).collect()
     }
 

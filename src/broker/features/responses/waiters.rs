@@ -94,19 +94,19 @@ impl<T> DurabilityWaiters<T> {
     }
 
     /// Records the flushed offset and returns the responses that this releases.
-    pub fn on_flushed(&mut self, flushed: PhysicalOffset) -> Vec<T> {
+    pub(crate) fn on_flushed(&mut self, flushed: PhysicalOffset) -> Vec<T> {
         self.flushed = flushed;
         self.take_satisfied()
     }
 
     /// Records the DLedger commit offset and returns the responses that this releases.
-    pub fn on_committed(&mut self, committed: PhysicalOffset) -> Vec<T> {
+    pub(crate) fn on_committed(&mut self, committed: PhysicalOffset) -> Vec<T> {
         self.committed = committed;
         self.take_satisfied()
     }
 
     /// Records the dispatched offset and returns the responses that this releases.
-    pub fn on_dispatched(&mut self, dispatched: PhysicalOffset) -> Vec<T> {
+    pub(crate) fn on_dispatched(&mut self, dispatched: PhysicalOffset) -> Vec<T> {
         self.dispatched = dispatched;
         if self.wait_lists.keys().any(|durability| durability.dispatch) { self.take_satisfied() } else { Vec::new() }
     }
@@ -119,7 +119,7 @@ impl<T> DurabilityWaiters<T> {
 
     /// Updates the replicated offsets, which may also decrease, and returns the responses that this releases.
     /// `replicated_offset(n)` is the offset up to which `n` followers have the log.
-    pub fn on_replicated(&mut self, replicated_offset: impl Fn(usize) -> PhysicalOffset) -> Vec<T> {
+    pub(crate) fn on_replicated(&mut self, replicated_offset: impl Fn(usize) -> PhysicalOffset) -> Vec<T> {
         for (durability, list) in &mut self.wait_lists {
             list.replicated = replicated_offset(durability.replicas);
         }
@@ -149,7 +149,7 @@ impl<T> DurabilityWaiters<T> {
     ///
     /// Deadlines are normally in queue order. If they are not, for example after a timeout was shortened at run time, a
     /// waiter times out late but is not lost.
-    pub fn take_expired(&mut self, now: Moment) -> Vec<(DurabilityTimeout, T)> {
+    pub(crate) fn take_expired(&mut self, now: Moment) -> Vec<(DurabilityTimeout, T)> {
         let mut timed_out = Vec::new();
         if self.next_deadline().is_none_or(|deadline| now < deadline) {
             return timed_out;

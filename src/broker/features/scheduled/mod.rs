@@ -42,7 +42,7 @@ impl ScheduledMessages {
 
     /// Returns whether no delivery is in progress, so that the recorded progress covers everything that was delivered.
     #[must_use]
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.delays.is_idle() && self.timers.is_all_progress_saved()
     }
 }

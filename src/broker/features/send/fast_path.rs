@@ -14,7 +14,7 @@ use crate::store::{AppendItem, PrehashedMessages};
 
 /// The state of a fast-path send, passed from the connection task to the broker actor and back in a single allocation.
 #[derive(Debug)]
-pub struct FastPathSend {
+pub(crate) struct FastPathSend {
     pub(crate) topic: ShortText,
     pub(crate) sys_flag: i32,
     pub(crate) born_timestamp: Millis,

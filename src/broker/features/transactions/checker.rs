@@ -162,7 +162,7 @@ impl Transactions {
     }
 
     /// Stops the current round and schedules the next one a full interval from now.
-    pub fn cancel_check_round(&mut self, context: &BrokerContext) {
+    pub(crate) fn cancel_check_round(&mut self, context: &BrokerContext) {
         self.checker.running = None;
         self.checker.next_check_round = context.time.steady.plus(context.config.transactions.check_interval_millis);
         self.checker.next_rescue = self.checker.next_check_round;
@@ -172,7 +172,7 @@ impl Transactions {
     /// advanced past all forwarded ones. That checkpoint is the offset at which the next replay of the commit log would
     /// begin. The condition on the checkpoint does not apply while a replay is running.
     #[must_use]
-    pub fn is_checker_idle(&self) -> bool {
+    pub(crate) fn is_checker_idle(&self) -> bool {
         self.checker.in_flight == 0 && (self.replay.is_some() || self.checkpoints.next_deadline().is_none())
     }
 
@@ -309,7 +309,7 @@ impl Transactions {
     }
 
     /// Returns the next check to send: the producer group, a number that selects one of its members, and the request.
-    pub fn next_check(&mut self, context: &BrokerContext) -> Option<(String, usize, Command)> {
+    pub(crate) fn next_check(&mut self, context: &BrokerContext) -> Option<(String, usize, Command)> {
         loop {
             let (copy, location) =
                 self.checker.pending_checks.pop_front_if(|(_, location)| location.end <= context.view.dispatched())?;
@@ -345,7 +345,7 @@ impl Transactions {
 
     /// Handles the result of forwarding a half message. After a failure, the transaction stays open for the next round.
     /// A result from before the last role change has an outdated `generation` and is ignored.
-    pub fn on_escaped(
+    pub(crate) fn on_escaped(
         &mut self,
         context: &BrokerContext,
         (generation, offset): (u64, QueueOffset),

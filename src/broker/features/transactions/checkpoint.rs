@@ -16,7 +16,7 @@ const CHECKPOINT_INTERVAL_MILLIS: i64 = 1_000;
 
 /// The offsets of [`CHECKPOINT_GROUP`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CheckpointOffsets {
+pub(crate) struct CheckpointOffsets {
     /// A queue offset in the half topic. All half messages below it belong to finished transactions.
     pub half_offset: QueueOffset,
     /// A queue offset in the op topic, whose records mark half messages as finished. All op records below it refer to
@@ -68,7 +68,7 @@ impl Checkpoints {
 impl Transactions {
     /// Whether `Transactions::advance_checkpoint` has something to do.
     #[must_use]
-    pub fn is_checkpoint_due(&self, now: Moment) -> bool {
+    pub(crate) fn is_checkpoint_due(&self, now: Moment) -> bool {
         self.replay.is_none() && self.checkpoints.next_deadline().is_some_and(|due| due <= now)
     }
 
@@ -76,7 +76,7 @@ impl Transactions {
     /// `durable_end` is the commit log offset below which no crash or failover can lose records. A master returns the
     /// checkpoint only once `durable_end` has reached the end that the log had when the checkpoint was computed. An
     /// acting master returns it at once.
-    pub fn advance_checkpoint(
+    pub(crate) fn advance_checkpoint(
         &mut self,
         context: &BrokerContext,
         durable_end: PhysicalOffset,

@@ -57,7 +57,8 @@ use replay::Replay;
 use table::{OpenHalf, OpenHalfTable};
 
 pub use crate::broker::tables::metrics::transactions::{COMMIT_MILLIS_BOUNDS, TransactionCounts};
-pub use checkpoint::{CHECKPOINT_GROUP, CheckpointOffsets};
+pub use checkpoint::CHECKPOINT_GROUP;
+pub(crate) use checkpoint::CheckpointOffsets;
 pub use end_transaction::{Decision, EndRequest, Request};
 pub use reader::TransactionReadResult;
 pub(crate) use reader::is_rolled_back;
@@ -67,7 +68,7 @@ const OPEN_TRANSACTIONS_MAX: usize = 1_000_000;
 
 /// A broker's responsibility for the transactions in its commit log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum TransactionRole {
+pub(crate) enum TransactionRole {
     /// Another broker is responsible for the transactions.
     #[default]
     None,
@@ -153,13 +154,13 @@ impl TransactionWrite {
 
     /// Returns the destination topic if the append commits a message.
     #[must_use]
-    pub fn committed_topic(&self) -> Option<&Arc<str>> {
+    pub(crate) fn committed_topic(&self) -> Option<&Arc<str>> {
         if let WriteKind::Commit { topic, .. } = &self.kind { Some(topic) } else { None }
     }
 
     /// Returns whether the append only copies a half message to the end of the commit log, without a check-back.
     #[must_use]
-    pub fn is_copy_forward(&self) -> bool {
+    pub(crate) fn is_copy_forward(&self) -> bool {
         self.request_id.is_none() && matches!(self.kind, WriteKind::Copy { sends_check: false, .. })
     }
 
@@ -170,7 +171,7 @@ impl TransactionWrite {
 
     /// Returns whether the append gives up a transaction after too many check-backs.
     #[must_use]
-    pub fn is_give_up(&self) -> bool {
+    pub(crate) fn is_give_up(&self) -> bool {
         matches!(self.kind, WriteKind::GiveUp(_))
     }
 }
@@ -210,7 +211,7 @@ impl Transactions {
     }
 
     /// Registers a half message as open after it was appended.
-    pub fn on_prepared(&mut self, context: &BrokerContext, prepared: PreparedHalf, appended: &Appended) {
+    pub(crate) fn on_prepared(&mut self, context: &BrokerContext, prepared: PreparedHalf, appended: &Appended) {
         // Only a master adds the half message to the table. If this broker becomes master later in this turn, the
         // replay finds the half message in the commit log.
         if self.role == TransactionRole::Master {
@@ -262,7 +263,12 @@ impl Transactions {
     }
 
     /// Handles the result of an append. If `appended` is `None`, the append failed and the transaction is open again.
-    pub fn on_write_done(&mut self, context: &BrokerContext, write: TransactionWrite, appended: Option<&Appended>) {
+    pub(crate) fn on_write_done(
+        &mut self,
+        context: &BrokerContext,
+        write: TransactionWrite,
+        appended: Option<&Appended>,
+    ) {
         self.copies_in_flight -= usize::from(matches!(write.kind, WriteKind::Copy { .. }));
         if let Some(ended) = write.kind.ended() {
             self.recently_ended.on_append_finished(ended, appended.is_some());
@@ -378,7 +384,7 @@ impl Transactions {
 
     /// Returns the number of open transactions of one topic or of all, or `None` if this broker does not know them.
     #[must_use]
-    pub fn open_count(&self, topic: Option<&str>) -> Option<usize> {
+    pub(crate) fn open_count(&self, topic: Option<&str>) -> Option<usize> {
         if self.role == TransactionRole::None || self.replay.is_some() {
             return None;
         }
@@ -392,14 +398,14 @@ impl Transactions {
     }
 
     /// Resets the counters of a deleted topic.
-    pub fn reset_counts(&mut self, topic: &str) {
+    pub(crate) fn reset_counts(&mut self, topic: &str) {
         self.table.metrics.reset(topic);
     }
 }
 
 /// Resolves the queue for a commit from the topic, queue and commit log offset of a half message. Returns `None` if the
 /// topic has since been deleted, or an error while its deletion is pending.
-pub type ResolveDestination<'a> = &'a dyn Fn(&str, QueueId, PhysicalOffset) -> Result<Option<QueueId>, Error>;
+pub(crate) type ResolveDestination<'a> = &'a dyn Fn(&str, QueueId, PhysicalOffset) -> Result<Option<QueueId>, Error>;
 
 /// Returns how long check rounds skip a new half message: `transactionTimeOut`, or the message's immunity time
 /// (`CHECK_IMMUNITY_TIME_IN_SECONDS`) if that is shorter. A message with a longer immunity time is still copied to the

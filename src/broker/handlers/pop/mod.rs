@@ -199,7 +199,7 @@ impl PopHandler<'_> {
 }
 
 /// Returns the lowest commit log offset that retention must keep for in-flight messages.
-pub fn retention_pin(
+pub(crate) fn retention_pin(
     pop: &PopState,
     offsets: &ConsumerOffsets,
     ha: &HaState,
@@ -220,7 +220,11 @@ pub fn retention_pin(
 
 /// Returns the search for in-flight messages that retention must run before it deletes files, if this broker does not
 /// track those messages itself.
-pub fn retention_pin_search(offsets: &ConsumerOffsets, ha: &HaState, context: &BrokerContext) -> Option<PinSearch> {
+pub(crate) fn retention_pin_search(
+    offsets: &ConsumerOffsets,
+    ha: &HaState,
+    context: &BrokerContext,
+) -> Option<PinSearch> {
     if ha.performs_master_duties(context) {
         return None;
     }

@@ -42,7 +42,7 @@ use crate::store::{AppendError, Appended, PrehashedMessages};
 impl FastPathSend {
     /// Prepares a request from the client at `remote` for the fast path. Returns `None` if it does not qualify.
     #[must_use]
-    pub fn prepare(command: &Command, remote: SocketAddr) -> Option<Box<FastPathSend>> {
+    pub(crate) fn prepare(command: &Command, remote: SocketAddr) -> Option<Box<FastPathSend>> {
         let properties_field = match command.code {
             request::SEND_MESSAGE => "properties",
             request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE => "i",

@@ -14,7 +14,7 @@ use crate::protocol::json;
 pub struct ClientIds {
     /// The distinct ids in ascending order, each with the number of members (connections) that use it.
     sorted: Vec<(Arc<str>, usize)>,
-    /// The result of [`ClientIds::json_body`], until the next change.
+    /// The result of `ClientIds::json_body`, until the next change.
     cached_json: Option<Bytes>,
 }
 
@@ -47,7 +47,7 @@ impl ClientIds {
 
     /// Returns the number of distinct ids.
     #[must_use]
-    pub fn distinct_count(&self) -> usize {
+    pub(crate) fn distinct_count(&self) -> usize {
         self.sorted.len()
     }
 
@@ -59,12 +59,12 @@ impl ClientIds {
 
     /// Returns whether [`ClientIds::json_body`] can return its previous result.
     #[must_use]
-    pub fn is_json_cached(&self) -> bool {
+    pub(crate) fn is_json_cached(&self) -> bool {
         self.cached_json.is_some()
     }
 
     /// Returns the response body of GET_CONSUMER_LIST_BY_GROUP. As in Java, it lists an id once for each member.
-    pub fn json_body(&mut self) -> Bytes {
+    pub(crate) fn json_body(&mut self) -> Bytes {
         let ids = self.sorted.iter().flat_map(|(id, members)| std::iter::repeat_n(&**id, *members));
         let encode = || json::to_java(&BorrowedIdList { consumer_id_list: ids.collect() }).into();
         self.cached_json.get_or_insert_with(encode).clone()

@@ -66,7 +66,7 @@ impl<K: Ord + Copy> LockVotes<K> {
 
     /// Records the queues that another broker granted (none if it did not respond). Returns the outcome after the last
     /// response.
-    pub fn record_response(&mut self, key: K, granted: BTreeSet<MessageQueue>) -> Option<VoteOutcome> {
+    pub(crate) fn record_response(&mut self, key: K, granted: BTreeSet<MessageQueue>) -> Option<VoteOutcome> {
         let vote = self.pending.get_mut(&key)?;
         for queue in granted.into_iter().filter(|queue| vote.request.mq_set.contains(queue)) {
             *vote.votes_by_queue.entry(queue).or_default() += 1;

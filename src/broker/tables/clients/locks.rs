@@ -9,7 +9,7 @@ use crate::protocol::body::MessageQueue;
 use crate::protocol::ids::Moment;
 
 /// How long a lock lasts without renewal (Java: `rocketmq.broker.rebalance.lockMaxLiveTime`).
-pub const LOCK_LIFETIME_MILLIS: i64 = 60_000;
+pub(crate) const LOCK_LIFETIME_MILLIS: i64 = 60_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Lock {
@@ -53,7 +53,7 @@ impl Locks {
     }
 
     /// Releases the client's locks on `queues`. Locks held by other clients are unaffected.
-    pub fn unlock(&mut self, group: &str, client: &str, queues: &BTreeSet<MessageQueue>) {
+    pub(crate) fn unlock(&mut self, group: &str, client: &str, queues: &BTreeSet<MessageQueue>) {
         let Some(group_locks) = self.groups.get_mut(group) else { return };
         for queue in queues {
             if group_locks.get(queue).is_some_and(|lock| lock.client_id == client) {
@@ -67,7 +67,7 @@ impl Locks {
 
     /// Returns whether the group holds an unexpired lock on any queue, which shows that it has ordered consumers.
     #[must_use]
-    pub fn has_active_lock(&self, now: Moment, group: &str) -> bool {
+    pub(crate) fn has_active_lock(&self, now: Moment, group: &str) -> bool {
         self.groups.get(group).is_some_and(|group_locks| group_locks.values().any(|lock| !lock.is_expired(now)))
     }
 
@@ -77,7 +77,7 @@ impl Locks {
     }
 
     /// Removes expired locks, so that groups that no longer exist do not leak memory.
-    pub fn expire(&mut self, now: Moment) {
+    pub(crate) fn expire(&mut self, now: Moment) {
         self.groups.retain(|_, group_locks| {
             group_locks.retain(|_, lock| !lock.is_expired(now));
             !group_locks.is_empty()

@@ -45,7 +45,7 @@ pub struct Clients {
 
 impl Clients {
     /// Removes a closed connection from all groups. Its heartbeats that are still being decoded will have no effect.
-    pub fn on_connection_closed(&mut self, connection: ConnectionId, now: Moment) {
+    pub(crate) fn on_connection_closed(&mut self, connection: ConnectionId, now: Moment) {
         self.producers.on_connection_closed(connection);
         self.notifier.on_changed(self.consumers.on_connection_closed(connection), now);
         if let Some(deferred) = self.deferred_requests.get_mut(&connection) {

@@ -45,7 +45,7 @@ struct GroupState {
 
 impl ChangeNotifier {
     /// Records that these groups have changed.
-    pub fn on_changed(&mut self, groups: impl IntoIterator<Item = Arc<str>>, now: Moment) {
+    pub(crate) fn on_changed(&mut self, groups: impl IntoIterator<Item = Arc<str>>, now: Moment) {
         for group in groups {
             let state = self.groups.entry(group).or_insert_with_key(|group| {
                 self.schedule.insert((now, Arc::clone(group)));
@@ -55,7 +55,7 @@ impl ChangeNotifier {
         }
     }
 
-    /// Returns the next time at which [`ChangeNotifier::take_due`] has work to do.
+    /// Returns the next time at which `ChangeNotifier::take_due` has work to do.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
         let (due, _) = self.schedule.first()?;
@@ -64,7 +64,7 @@ impl ChangeNotifier {
 
     /// Returns the notifications to send now, as pairs of group and member. `members_of` returns a group's current
     /// members, or `None` if the group needs no notifications.
-    pub fn take_due<'m>(
+    pub(crate) fn take_due<'m>(
         &mut self,
         now: Moment,
         members_of: impl Fn(&str) -> Option<&'m ClientsByConnection>,

@@ -15,10 +15,10 @@ use crate::protocol::ids::{Moment, Now};
 use crate::remoting::ConnectionId;
 
 /// A member is removed after this long without a heartbeat (Java: `CHANNEL_EXPIRED_TIMEOUT`).
-pub const HEARTBEAT_TIMEOUT_MILLIS: i64 = 120_000;
+pub(crate) const HEARTBEAT_TIMEOUT_MILLIS: i64 = 120_000;
 
 /// Maximum number of registered groups. The limit applies separately to producer groups and consumer groups.
-pub const GROUPS_MAX: usize = 100_000;
+pub(crate) const GROUPS_MAX: usize = 100_000;
 
 /// One client in one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,14 +98,14 @@ impl Producers {
 
     /// Returns the newest connection on which this client is registered as a producer (Java: `findChannel`).
     #[must_use]
-    pub fn connection_of(&self, client_id: &str) -> Option<ConnectionId> {
+    pub(crate) fn connection_of(&self, client_id: &str) -> Option<ConnectionId> {
         self.registrations(client_id).last().map(|(connection, _)| connection)
     }
 
     /// Returns whether different users have registered this client id. Clients choose their ids freely, so the broker
     /// cannot tell which of these users owns it.
     #[must_use]
-    pub fn is_claimed_by_several_users(&self, client_id: &str) -> bool {
+    pub(crate) fn is_claimed_by_several_users(&self, client_id: &str) -> bool {
         let mut users = self
             .registrations(client_id)
             .filter_map(|(connection, group)| Some(&self.groups.get(group)?.get(&connection)?.user));
@@ -131,12 +131,12 @@ impl Producers {
     }
 
     /// Removes a closed connection from all producer groups.
-    pub fn on_connection_closed(&mut self, connection: ConnectionId) {
+    pub(crate) fn on_connection_closed(&mut self, connection: ConnectionId) {
         self.memberships.groups_of(connection).iter().for_each(|group| self.unregister(group, connection));
     }
 
     /// Removes producers whose heartbeats have timed out and returns their connections.
-    pub fn expire(&mut self, now: Moment) -> Vec<ConnectionId> {
+    pub(crate) fn expire(&mut self, now: Moment) -> Vec<ConnectionId> {
         let expired = expired_members(self.iter(), now);
         expired.iter().for_each(|(connection, group)| self.unregister(group, *connection));
         expired.into_iter().map(|(connection, _)| connection).collect()
@@ -154,7 +154,7 @@ impl Producers {
     }
 
     /// Iterates in name order over the groups from `first` on, and their members.
-    pub fn members_from(&self, first: &str) -> impl Iterator<Item = (&str, &ClientsByConnection)> + use<'_> {
+    pub(crate) fn members_from(&self, first: &str) -> impl Iterator<Item = (&str, &ClientsByConnection)> + use<'_> {
         self.groups.range::<str, _>((Included(first), Unbounded)).map(|(group, members)| (group.as_str(), members))
     }
 }
@@ -180,7 +180,7 @@ impl ConsumerGroup {
     /// Returns whether members are notified when the group changes. Broadcasting consumers and POP consumers (such as
     /// clients of a Proxy) do not need to know the other members.
     #[must_use]
-    pub fn needs_change_notifications(&self) -> bool {
+    pub(crate) fn needs_change_notifications(&self) -> bool {
         self.message_model != MessageModel::Broadcasting && self.consume_type != ConsumeType::ConsumePop
     }
 }
@@ -260,18 +260,18 @@ impl Consumers {
     }
 
     /// Removes a closed connection from all consumer groups and returns those groups.
-    pub fn on_connection_closed(&mut self, connection: ConnectionId) -> Vec<Arc<str>> {
+    pub(crate) fn on_connection_closed(&mut self, connection: ConnectionId) -> Vec<Arc<str>> {
         self.memberships.groups_of(connection).iter().filter_map(|group| self.unregister(group, connection)).collect()
     }
 
     /// Removes consumers whose heartbeats have timed out. Returns their groups and their connections.
-    pub fn expire(&mut self, now: Moment) -> (Vec<Arc<str>>, Vec<ConnectionId>) {
+    pub(crate) fn expire(&mut self, now: Moment) -> (Vec<Arc<str>>, Vec<ConnectionId>) {
         let expired = expired_members(self.members_from(""), now).into_iter();
         expired.filter_map(|(connection, group)| Some((self.unregister(&group, connection)?, connection))).unzip()
     }
 
     /// Returns the client ids of a group if it is online.
-    pub fn client_ids_mut(&mut self, group: &str) -> Option<&mut ClientIds> {
+    pub(crate) fn client_ids_mut(&mut self, group: &str) -> Option<&mut ClientIds> {
         self.groups.get_mut(group).map(|group| &mut group.client_ids)
     }
 
@@ -287,18 +287,21 @@ impl Consumers {
     }
 
     /// Iterates in name order over the online groups from `first` on, and their members.
-    pub fn members_from(&self, first: &str) -> impl Iterator<Item = (&str, &ClientsByConnection)> + use<'_> {
+    pub(crate) fn members_from(&self, first: &str) -> impl Iterator<Item = (&str, &ClientsByConnection)> + use<'_> {
         self.groups.range::<str, _>((Included(first), Unbounded)).map(|(name, group)| (&**name, &group.members))
     }
 
     /// Returns a group's current state or, if it is offline, its state when the last member left.
     #[must_use]
-    pub fn last_known(&self, group: &str) -> Option<&ConsumerGroup> {
+    pub(crate) fn last_known(&self, group: &str) -> Option<&ConsumerGroup> {
         self.groups.get(group).or_else(|| self.offline.get(group))
     }
 
     /// Iterates in name order over the online and offline groups that sort after `name`.
-    pub fn last_known_after(&self, name: Option<&Arc<str>>) -> impl Iterator<Item = (&Arc<str>, &ConsumerGroup)> {
+    pub(crate) fn last_known_after(
+        &self,
+        name: Option<&Arc<str>>,
+    ) -> impl Iterator<Item = (&Arc<str>, &ConsumerGroup)> {
         let later = (name.map_or(Unbounded, Excluded), Unbounded);
         let (mut online, mut offline) =
             (self.groups.range::<Arc<str>, _>(later), self.offline.range::<Arc<str>, _>(later));
@@ -311,12 +314,12 @@ impl Consumers {
     }
 
     /// Drops the offline state of a deleted group. If the group is used again, its next heartbeat registers it.
-    pub fn remove_offline_group(&mut self, group: &str) {
+    pub(crate) fn remove_offline_group(&mut self, group: &str) {
         self.offline.remove(group);
     }
 
     /// Returns the online groups that subscribe to a topic.
-    pub fn groups_subscribed_to<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
+    pub(crate) fn groups_subscribed_to<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
         self.groups.iter().filter(move |(_, group)| group.subscriptions.contains_key(topic)).map(|(name, _)| name)
     }
 }

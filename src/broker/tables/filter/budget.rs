@@ -16,7 +16,7 @@ const RECORD_BYTES_PER_UNIT: usize = 8;
 
 /// The work that one read has done.
 #[derive(Debug)]
-pub struct FilterBudget {
+pub(crate) struct FilterBudget {
     cost_spent: usize,
     read_mode: ReadMode,
 }
@@ -24,13 +24,13 @@ pub struct FilterBudget {
 impl FilterBudget {
     /// Creates the budget for a new read.
     #[must_use]
-    pub fn new(read_mode: ReadMode) -> FilterBudget {
+    pub(crate) fn new(read_mode: ReadMode) -> FilterBudget {
         FilterBudget { cost_spent: 0, read_mode }
     }
 
     /// Whether the read must end before the next message.
     #[must_use]
-    pub fn is_spent(&self) -> bool {
+    pub(crate) fn is_spent(&self) -> bool {
         self.cost_spent >= READ_COST_MAX
     }
 
@@ -40,7 +40,7 @@ impl FilterBudget {
     /// [`ReadError::WouldBlock`] if this message alone would exceed the budget of a `CacheOnly` read. Such a read runs
     /// on an async runtime thread and an evaluation cannot be interrupted, so the caller must repeat the read on the
     /// I/O pool.
-    pub fn evaluate_and_charge(&mut self, filter: &Filter, record: &RecordView<'_>) -> Result<bool, ReadError> {
+    pub(crate) fn evaluate_and_charge(&mut self, filter: &Filter, record: &RecordView<'_>) -> Result<bool, ReadError> {
         let properties = record.properties_text();
         let evaluation = filter.prepare(&properties);
         if evaluation.cost() > READ_COST_MAX && self.read_mode == ReadMode::CacheOnly {

@@ -55,7 +55,7 @@ impl Discard {
     /// Adds this discard to a retry topic's attributes, and removes discards whose records all lie before `log_start`.
     ///
     /// Also evicts the oldest discards until the attributes fit in `bytes_max`, and returns how many were evicted.
-    pub fn add_to(
+    pub(crate) fn add_to(
         &self,
         attributes: &mut BTreeMap<String, String>,
         log_start: PhysicalOffset,
@@ -74,7 +74,7 @@ impl Discard {
     }
 
     /// Parses the discards stored in a retry topic's attributes.
-    pub fn from_attributes(attributes: &BTreeMap<String, String>) -> impl Iterator<Item = Discard> {
+    pub(crate) fn from_attributes(attributes: &BTreeMap<String, String>) -> impl Iterator<Item = Discard> {
         attributes.iter().filter_map(|(name, value)| Discard::parse(name, value))
     }
 
@@ -138,7 +138,7 @@ pub struct RetryFilter {
 impl RetryFilter {
     /// Creates the filter for the group that the retry topic is named after.
     #[must_use]
-    pub fn for_pull_group(topic: &Arc<str>, attributes: &BTreeMap<String, String>) -> RetryFilter {
+    pub(crate) fn for_pull_group(topic: &Arc<str>, attributes: &BTreeMap<String, String>) -> RetryFilter {
         let discards = Discard::from_attributes(attributes)
             .filter(|discard| matches!(discard.owner, RetryOwner::Pull(_)))
             .collect();
@@ -148,7 +148,7 @@ impl RetryFilter {
     /// Creates the filter for a group whose POP retries the topic holds. A discard of pull retries in `attributes`
     /// shows that the topic may hold pull retries, even if `may_hold_pull_retries` is false.
     #[must_use]
-    pub fn for_pop_group(
+    pub(crate) fn for_pop_group(
         topic: &Arc<str>,
         attributes: &BTreeMap<String, String>,
         group: &Arc<str>,
@@ -192,7 +192,7 @@ impl RetryFilter {
 
 /// Returns the records of a pull's batch that `select` delivers. The batch ends before a withheld record.
 #[must_use]
-pub fn filter_batch(batch: ReadBatch, select: impl Fn(&RecordView<'_>) -> Selection) -> ReadBatch {
+pub(crate) fn filter_batch(batch: ReadBatch, select: impl Fn(&RecordView<'_>) -> Selection) -> ReadBatch {
     if batch.result.status != GetStatus::Found {
         return batch;
     }

@@ -21,7 +21,7 @@ use crate::protocol::sql92::{Filter, SyntaxError};
 use crate::store::{GetStatus, ReadBatch, ReadError, ReadMode, ReadRequest, ReadResult, View};
 
 /// The maximum number of messages that a pull skips before the consumer is sent the next offset.
-pub const SKIPPED_MESSAGES_MAX: i64 = 10_000;
+pub(crate) const SKIPPED_MESSAGES_MAX: i64 = 10_000;
 
 /// The maximum number of messages that one read examines before other tasks get to run.
 const READ_MESSAGES_MAX: i64 = 1_000;
@@ -30,7 +30,7 @@ const READ_MESSAGES_MAX: i64 = 1_000;
 const READ_BYTES_TARGET: usize = 256 * 1024;
 
 /// The maximum search time of a pull without long polling. Clients time out after 30 s.
-pub const SHORT_POLL_SEARCH_MILLIS: i64 = 5_000;
+pub(crate) const SHORT_POLL_SEARCH_MILLIS: i64 = 5_000;
 
 /// The maximum total size of cached expressions. Beyond it the cache is cleared, and those in use are parsed again.
 const CACHE_BYTES_MAX: usize = 4 << 20;
@@ -60,14 +60,14 @@ impl SqlSearch {
     }
 
     /// Adds `messages` to the number of skipped messages, and returns whether the search may continue.
-    pub fn record_skipped(&mut self, now: Moment, messages: i64) -> bool {
+    pub(crate) fn record_skipped(&mut self, now: Moment, messages: i64) -> bool {
         self.skips_left -= messages;
         self.skips_left > 0 && now < self.deadline
     }
 
     /// Returns whether any message has been skipped.
     #[must_use]
-    pub fn has_skipped(&self) -> bool {
+    pub(crate) fn has_skipped(&self) -> bool {
         self.skips_left < SKIPPED_MESSAGES_MAX
     }
 
@@ -174,7 +174,7 @@ impl FilterCache {
     ///
     /// # Errors
     /// Fails if the expression type is unknown or disabled, or the expression cannot be parsed.
-    pub fn get_or_parse_filter(
+    pub(crate) fn get_or_parse_filter(
         &mut self,
         is_sql_enabled: bool,
         kind: &str,
@@ -194,13 +194,13 @@ impl FilterCache {
     }
 
     /// Starts to count the work of a new turn.
-    pub fn begin_turn(&mut self) {
+    pub(crate) fn begin_turn(&mut self) {
         self.turn_cost = 0;
     }
 
     /// Whether this turn has done so much work on expressions that further requests must wait for the next one.
     #[must_use]
-    pub fn is_turn_budget_spent(&self) -> bool {
+    pub(crate) fn is_turn_budget_spent(&self) -> bool {
         self.turn_cost >= TURN_COST_MAX
     }
 

@@ -92,7 +92,7 @@ impl<V: Clone> VersionState<V> {
     }
 
     /// Iterates over the entries to offer to the master.
-    pub fn entries_ahead(&self) -> impl Iterator<Item = (&String, &Stamp)> {
+    pub(crate) fn entries_ahead(&self) -> impl Iterator<Item = (&String, &Stamp)> {
         self.records.ahead.iter()
     }
 

@@ -51,7 +51,7 @@ pub struct BrokerConfWrites {
 impl BrokerConfWrites {
     /// Queues the changes of one request for writing. A change whose `file` is `None` applies in memory only. Responds
     /// immediately if there is nothing to write to the file.
-    pub fn on_update(
+    pub(crate) fn on_update(
         &mut self,
         request_id: RequestId,
         changes: Vec<Change>,
@@ -71,7 +71,7 @@ impl BrokerConfWrites {
     }
 
     /// Responds to the requests that waited for the finished write, and starts the next write if one is needed.
-    pub fn on_written(&mut self, result: Result<(), String>, effects: &mut dyn Effects<MetadataEffect>) {
+    pub(crate) fn on_written(&mut self, result: Result<(), String>, effects: &mut dyn Effects<MetadataEffect>) {
         let written = self.changes_being_written.take().unwrap_or_default();
         if result.is_ok() {
             self.unsaved_changes.retain(|change| !written.contains(change));

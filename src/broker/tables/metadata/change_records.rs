@@ -67,7 +67,7 @@ impl ChangeRecords {
 
     /// Returns the stamp of the last recorded change or deletion of a name.
     #[must_use]
-    pub fn stamp(&self, name: &str) -> Stamp {
+    pub(crate) fn stamp(&self, name: &str) -> Stamp {
         self.changed.get(name).or_else(|| self.deleted.get(name)).copied().unwrap_or_default()
     }
 
@@ -166,14 +166,14 @@ pub(super) mod as_json_object {
     use rpds::RedBlackTreeMapSync;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    pub fn serialize<V: Serialize, S: Serializer>(
+    pub(crate) fn serialize<V: Serialize, S: Serializer>(
         map: &RedBlackTreeMapSync<String, V>,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
         serializer.collect_map(map.iter())
     }
 
-    pub fn deserialize<'de, V: Deserialize<'de>, D: Deserializer<'de>>(
+    pub(crate) fn deserialize<'de, V: Deserialize<'de>, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<RedBlackTreeMapSync<String, V>, D::Error> {
         Ok(BTreeMap::<String, V>::deserialize(deserializer)?.into_iter().collect())

@@ -47,7 +47,11 @@ impl CreationLatency {
     }
 
     /// Records the latency of each timed request that has a response in `responses`.
-    pub fn on_responses<'a>(&mut self, now: Moment, responses: impl Iterator<Item = (&'a RequestId, &'a Command)>) {
+    pub(crate) fn on_responses<'a>(
+        &mut self,
+        now: Moment,
+        responses: impl Iterator<Item = (&'a RequestId, &'a Command)>,
+    ) {
         if self.in_flight.is_empty() {
             return;
         }
@@ -60,7 +64,7 @@ impl CreationLatency {
     }
 
     /// Returns each histogram with its kind of request and whether those requests succeeded.
-    pub fn histograms(&self) -> impl Iterator<Item = (CreationKind, bool, CreationHistogram)> {
+    pub(crate) fn histograms(&self) -> impl Iterator<Item = (CreationKind, bool, CreationHistogram)> {
         self.histograms.iter().map(|((kind, succeeded), histogram)| (*kind, *succeeded, *histogram))
     }
 }

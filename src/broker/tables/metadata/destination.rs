@@ -22,7 +22,7 @@ pub struct PendingTombstones {
 
 impl PendingTombstones {
     /// Registers a tombstone that is about to be appended, and drops the entries that have been dispatched.
-    pub fn on_append_started(&mut self, context: &BrokerContext, topic: Arc<str>) {
+    pub(crate) fn on_append_started(&mut self, context: &BrokerContext, topic: Arc<str>) {
         self.ends.retain(|_, end| end.is_none_or(|end| context.view.dispatched() < end));
         self.ends.insert(topic, None);
     }
@@ -39,7 +39,7 @@ impl PendingTombstones {
 
     /// Returns the commit log offset at which the newest tombstone ends.
     #[must_use]
-    pub fn latest_end(&self) -> PhysicalOffset {
+    pub(crate) fn latest_end(&self) -> PhysicalOffset {
         self.ends.values().flatten().max().copied().unwrap_or_default()
     }
 
@@ -66,7 +66,7 @@ impl Metadata {
     ///
     /// # Errors
     /// [`Error::Busy`] while a deletion of the topic is in progress and its outcome is not known yet.
-    pub fn destination_queue(
+    pub(crate) fn destination_queue(
         &self,
         context: &BrokerContext,
         topic: &str,

@@ -28,7 +28,11 @@ impl Metadata {
     ///
     /// # Errors
     /// The name is neither a known topic nor a light message queue.
-    pub fn topic_or_lmq(&self, context: &BrokerContext, name: &str) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
+    pub(crate) fn topic_or_lmq(
+        &self,
+        context: &BrokerContext,
+        name: &str,
+    ) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
         if context.serves_lmq(name) && self.topics.get(name).is_none() {
             let config = TopicConfig {
                 topic_name: name.to_owned(),
@@ -47,7 +51,7 @@ impl Metadata {
     ///
     /// # Errors
     /// The name is neither a known group nor a `%LMQ%` group.
-    pub fn group_or_lmq_group(
+    pub(crate) fn group_or_lmq_group(
         &self,
         context: &BrokerContext,
         name: &str,
@@ -71,7 +75,7 @@ impl Metadata {
     ///
     /// # Errors
     /// The group does not exist and may not be created, or the process has too little memory for it.
-    pub fn get_or_create_group(
+    pub(crate) fn get_or_create_group(
         &mut self,
         context: &BrokerContext,
         name: &str,
@@ -93,7 +97,7 @@ impl Metadata {
     ///
     /// # Errors
     /// The group does not exist and may not be created.
-    pub fn get_or_create_group_despite_low_memory(
+    pub(crate) fn get_or_create_group_despite_low_memory(
         &mut self,
         context: &BrokerContext,
         name: &str,
@@ -125,7 +129,7 @@ impl Metadata {
     ///
     /// # Errors
     /// The topic is being deleted, or the topic table is full.
-    pub fn ensure_dead_letter_topic(&mut self, context: &BrokerContext, group: &str) -> Result<Arc<str>, Error> {
+    pub(crate) fn ensure_dead_letter_topic(&mut self, context: &BrokerContext, group: &str) -> Result<Arc<str>, Error> {
         self.check_not_being_deleted(context, &topic_name::dlq_topic(group))?;
         self.topics.get_or_create_dead_letter(context.time.wall, group).map(|(name, _)| name).ok_or(TOPICS_FULL)
     }
@@ -134,7 +138,7 @@ impl Metadata {
     ///
     /// # Errors
     /// [`Error::Busy`] if the topic is being deleted.
-    pub fn check_not_being_deleted(&self, context: &BrokerContext, topic: &str) -> Result<(), Error> {
+    pub(crate) fn check_not_being_deleted(&self, context: &BrokerContext, topic: &str) -> Result<(), Error> {
         match self.is_being_deleted(context, topic) {
             true => Err(Error::Busy { reason: format!("topic {topic} is being deleted, try again") }),
             false => Ok(()),
@@ -144,7 +148,7 @@ impl Metadata {
     /// Returns whether a deletion of the topic is in progress. In DLedger and Controller mode, a deletion is in
     /// progress until its commit log record has been dispatched.
     #[must_use]
-    pub fn is_being_deleted(&self, context: &BrokerContext, topic: &str) -> bool {
+    pub(crate) fn is_being_deleted(&self, context: &BrokerContext, topic: &str) -> bool {
         let being_deleted = &self.uncommitted.being_deleted;
         being_deleted.get(topic).is_some_and(|record_end| context.view.dispatched() < *record_end)
             || self.has_unconfirmed_tombstone(context, topic)
@@ -152,7 +156,7 @@ impl Metadata {
 
     /// Returns whether the topic is a system topic of the broker or its cluster (`TopicValidator.isSystemTopic`).
     #[must_use]
-    pub fn is_system_topic(&self, topic: &str) -> bool {
+    pub(crate) fn is_system_topic(&self, topic: &str) -> bool {
         topic_name::is_system(topic) || self.topics.system_topic_names().iter().any(|system| **system == *topic)
     }
 }

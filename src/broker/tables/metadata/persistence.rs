@@ -52,25 +52,25 @@ impl MetadataWrites {
     }
 
     /// Makes changed consumer offsets due for writing now, without waiting for their flush interval.
-    pub fn make_offsets_due(&mut self, now: Moment, config: &Broker) {
+    pub(crate) fn make_offsets_due(&mut self, now: Moment, config: &Broker) {
         self.offsets_write_started_at = now.plus(-millis(config.consumer_offset_flush_interval));
     }
 
     /// Makes the file's next write start as soon as possible.
-    pub fn request_write(&mut self, file: MetadataFile) {
+    pub(crate) fn request_write(&mut self, file: MetadataFile) {
         self.files.entry(file).or_default().is_requested = true;
     }
 
     /// Returns whether a write that `request_write` asked for has yet to finish.
     #[must_use]
-    pub fn has_requested_write(&self, file: MetadataFile) -> bool {
+    pub(crate) fn has_requested_write(&self, file: MetadataFile) -> bool {
         self.files
             .get(&file)
             .is_some_and(|state| state.is_requested || state.in_progress && state.is_writing_on_request)
     }
 
     /// Holds a response until the file's next write is on disk.
-    pub fn respond_after_next_write(&mut self, file: MetadataFile, request_id: RequestId, response: Command) {
+    pub(crate) fn respond_after_next_write(&mut self, file: MetadataFile, request_id: RequestId, response: Command) {
         self.files.entry(file).or_default().waiting_for_next_write.push((request_id, response));
     }
 
@@ -80,7 +80,7 @@ impl MetadataWrites {
     /// This triggers no extra write, so requests that change nothing cost no I/O. If the file's last write failed, the
     /// response is returned immediately, so that a file that cannot be saved does not block messaging. The failure has
     /// already been logged.
-    pub fn respond_when_saved(
+    pub(crate) fn respond_when_saved(
         &mut self,
         file: MetadataFile,
         dirty: bool,
@@ -104,14 +104,14 @@ impl MetadataWrites {
     /// Returns whether the file has an unfinished write: one that is in progress, that a request waits for, or that
     /// failed and will be retried.
     #[must_use]
-    pub fn has_unfinished_write(&self, file: MetadataFile) -> bool {
+    pub(crate) fn has_unfinished_write(&self, file: MetadataFile) -> bool {
         self.files
             .get(&file)
             .is_some_and(|state| state.in_progress || state.needs_retry || !state.waiting_for_next_write.is_empty())
     }
 
     /// Responds to the requests that waited for the finished write, and schedules a retry if it failed.
-    pub fn on_persisted(
+    pub(crate) fn on_persisted(
         &mut self,
         now: Moment,
         file: MetadataFile,
@@ -158,7 +158,7 @@ impl MetadataWrites {
 
     /// Marks a write of the file as started if one is needed and none is in progress, and returns whether it did.
     /// `dirty` says whether the file's content has changes that no write includes yet.
-    pub fn try_start_write(&mut self, file: MetadataFile, dirty: bool) -> bool {
+    pub(crate) fn try_start_write(&mut self, file: MetadataFile, dirty: bool) -> bool {
         let state = self.files.entry(file).or_default();
         let is_needed = dirty || state.needs_retry || state.is_requested || !state.waiting_for_next_write.is_empty();
         if state.in_progress || !is_needed {
@@ -214,7 +214,7 @@ impl MetadataFile {
 
     /// Returns whether the file holds consumer offsets.
     #[must_use]
-    pub fn holds_offsets(self) -> bool {
+    pub(crate) fn holds_offsets(self) -> bool {
         matches!(self, MetadataFile::ConsumerOffsets | MetadataFile::LmqConsumerOffsets)
     }
 }

@@ -45,7 +45,7 @@ impl RequestModes {
     ///
     /// # Errors
     /// The content is not JSON of the expected form.
-    pub fn from_java_table(content: &[u8]) -> Result<RequestModes, json::JsonError> {
+    pub(crate) fn from_java_table(content: &[u8]) -> Result<RequestModes, json::JsonError> {
         let parsed = ParsedRequestModes::parse(content)?;
         let mut modes = RequestModes::default();
         for (topic, groups) in parsed.table.message_request_mode_map {
@@ -59,7 +59,7 @@ impl RequestModes {
 
     /// Returns the computation that serializes the modes, as they are now, in Java's format.
     #[must_use]
-    pub fn to_java_table(&self) -> Computation<Vec<u8>> {
+    pub(crate) fn to_java_table(&self) -> Computation<Vec<u8>> {
         let by_group = self.by_group.clone();
         Computation::new(self.count, move || {
             let mut table = MessageRequestModeTable::default();

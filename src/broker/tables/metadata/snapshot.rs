@@ -59,7 +59,7 @@ impl Page {
 impl<C: Clone + PartialEq> TableSnapshot<C> {
     /// Returns the number of entries.
     #[must_use]
-    pub fn entry_count(&self) -> usize {
+    pub(crate) fn entry_count(&self) -> usize {
         self.entries.size()
     }
 
@@ -76,7 +76,7 @@ impl<C: Clone + PartialEq> TableSnapshot<C> {
 
     /// Copies the entries of a page, or all entries if `page` is `None`.
     #[must_use]
-    pub fn to_map(&self, page: Option<&Page>) -> BTreeMap<String, C> {
+    pub(crate) fn to_map(&self, page: Option<&Page>) -> BTreeMap<String, C> {
         let (start, skipped, count) = match page {
             Some(Page { positions, after: Some(name) }) => (Excluded(Arc::clone(name)), 0, positions.len()),
             Some(Page { positions, after: None }) => (Unbounded, positions.start, positions.len()),
@@ -135,7 +135,7 @@ pub struct RegisteredTopics {
 impl RegisteredTopics {
     /// Copies the topics. Each topic's permissions are limited to the broker's.
     #[must_use]
-    pub fn to_table(&self) -> TopicConfigTable {
+    pub(crate) fn to_table(&self) -> TopicConfigTable {
         let mut topics = self.snapshot.to_map(None);
         // An older mqcontainer release may have left a retry topic with an overlong name. Omit it, or older NameServers
         // reject the whole registration.

@@ -54,7 +54,7 @@ impl<V: Clone> VersionState<V> {
     }
 
     /// Notes that this broker has become master in Controller mode.
-    pub fn begin_epoch(&mut self, epoch: i64) {
+    pub(crate) fn begin_epoch(&mut self, epoch: i64) {
         self.epoch = epoch;
         self.own_changes.clear();
         self.mark_ahead(&[]);
@@ -106,7 +106,7 @@ impl<V: Clone> VersionState<V> {
     /// `None` if the slave's version is not newer. `name_field` returns the field in which an entry stores its own
     /// name; that field is set to the entry's key. `insert` puts an entry into the master's table and returns the
     /// previous entry of that name. The changes that this master has made since it started are kept.
-    pub fn restore_from_slave<C: PartialEq>(
+    pub(crate) fn restore_from_slave<C: PartialEq>(
         &mut self,
         (version, entries): (DataVersion, BTreeMap<String, C>),
         records: Option<ChangeRecords>,

@@ -77,14 +77,14 @@ pub struct TopicsFile {
 impl TopicsFile {
     /// Copies a page of a table, or the whole table, for a replica.
     #[must_use]
-    pub fn page_of(topics: &TableSnapshot<TopicConfig>, page: Option<&Page>) -> TopicsFile {
+    pub(crate) fn page_of(topics: &TableSnapshot<TopicConfig>, page: Option<&Page>) -> TopicsFile {
         let topic_config_table = topics.to_map(page);
         let records = topics.records.for_page(topic_config_table.keys(), topics.is_last_page(page));
         TopicsFile { data_version: topics.version, topic_config_table, change_records: Some(records) }
     }
 
     /// Adds the next page of the same table.
-    pub fn add_page(&mut self, page: TopicsFile) {
+    pub(crate) fn add_page(&mut self, page: TopicsFile) {
         self.data_version = page.data_version;
         self.topic_config_table.extend(page.topic_config_table);
         ChangeRecords::add_page(&mut self.change_records, page.change_records);
@@ -96,7 +96,7 @@ impl Topics {
     ///
     /// # Errors
     /// The content is not JSON of the expected shape.
-    pub fn validate_json(content: &[u8]) -> Result<(), json::JsonError> {
+    pub(crate) fn validate_json(content: &[u8]) -> Result<(), json::JsonError> {
         json::from_java::<TopicsFile>(content).map(drop)
     }
 
@@ -131,7 +131,7 @@ impl Topics {
     }
 
     /// Returns whether the table has changed since the last call and must be registered with the NameServers again.
-    pub fn take_needs_registration(&mut self) -> bool {
+    pub(crate) fn take_needs_registration(&mut self) -> bool {
         !std::mem::replace(&mut self.is_registered, true)
     }
 
@@ -167,7 +167,7 @@ impl Topics {
 
     /// Returns a snapshot without the uncommitted changes.
     #[must_use]
-    pub fn committed_snapshot(&self) -> TableSnapshot<TopicConfig> {
+    pub(crate) fn committed_snapshot(&self) -> TableSnapshot<TopicConfig> {
         let mut snapshot = self.snapshot();
         for EntryChange { name, before, .. } in self.versioning.undo_log.uncommitted() {
             match before {
@@ -189,31 +189,31 @@ impl Topics {
     }
 
     /// Iterates over the topic names from `first` on, in name order.
-    pub fn names_from(&self, first: Arc<str>) -> impl Iterator<Item = &Arc<str>> {
+    pub(crate) fn names_from(&self, first: Arc<str>) -> impl Iterator<Item = &Arc<str>> {
         self.table.names_from(first)
     }
 
     /// Returns the revision of the last change that affected a topic, including table-wide changes, or `None` if there
     /// is no such topic.
     #[must_use]
-    pub fn revision_of(&self, name: &str) -> Option<u64> {
+    pub(crate) fn revision_of(&self, name: &str) -> Option<u64> {
         self.table.revision_of(name).map(|revision| revision.max(self.table_wide_revision))
     }
 
     /// Returns whether the file on disk contains this revision.
     #[must_use]
-    pub fn is_revision_saved(&self, revision: u64) -> bool {
+    pub(crate) fn is_revision_saved(&self, revision: u64) -> bool {
         revision <= self.saved_revision
     }
 
     /// Returns whether this revision is included in a write of the file that has already begun.
     #[must_use]
-    pub fn has_begun_saving(&self, revision: u64) -> bool {
+    pub(crate) fn has_begun_saving(&self, revision: u64) -> bool {
         revision <= self.versioning.changes.count_at_last_save()
     }
 
     /// Records that the latest write of the file has succeeded.
-    pub fn on_saved(&mut self) {
+    pub(crate) fn on_saved(&mut self) {
         self.saved_revision = self.versioning.changes.count_at_last_save();
     }
 
@@ -231,7 +231,7 @@ impl Topics {
 
     /// Returns the names of the system topics that the broker creates at startup.
     #[must_use]
-    pub fn system_topic_names(&self) -> &[Arc<str>] {
+    pub(crate) fn system_topic_names(&self) -> &[Arc<str>] {
         &self.system_topic_names
     }
 
@@ -243,7 +243,11 @@ impl Topics {
 
     /// Returns the topic whose settings a new topic would inherit, or `None` if a send may not create the topic.
     #[must_use]
-    pub fn template_for(&self, requested: &NewTopic<'_>, is_auto_create_enabled: bool) -> Option<Arc<TopicConfig>> {
+    pub(crate) fn template_for(
+        &self,
+        requested: &NewTopic<'_>,
+        is_auto_create_enabled: bool,
+    ) -> Option<Arc<TopicConfig>> {
         let (_, template) = self.table.get(requested.default_topic)?;
         let is_forbidden = requested.default_topic == topic_name::AUTO_CREATE && !is_auto_create_enabled;
         (perm::is_inheritable(template.perm) && !is_forbidden && self.table.len() < TOPICS_MAX)
@@ -252,7 +256,7 @@ impl Topics {
 
     /// Creates a topic for a producer's send, using `default_topic` as the template if it has the inherit permission
     /// (`createTopicInSendMessageMethod`). Returns `None` if the topic may not be created.
-    pub fn create_from_default(
+    pub(crate) fn create_from_default(
         &mut self,
         now: Millis,
         requested: &NewTopic<'_>,
@@ -289,7 +293,7 @@ impl Topics {
     /// Returns a topic, typically a retry or dead letter topic, creating it if it is missing
     /// (`createTopicInSendMessageBackMethod`). Returns `None` if the table is full or the name is too long to be stored
     /// and registered.
-    pub fn get_or_create(
+    pub(crate) fn get_or_create(
         &mut self,
         now: Millis,
         name: &str,
@@ -319,7 +323,11 @@ impl Topics {
     }
 
     /// Returns the dead letter topic of a group, creating it if it is missing.
-    pub fn get_or_create_dead_letter(&mut self, now: Millis, group: &str) -> Option<(Arc<str>, Arc<TopicConfig>)> {
+    pub(crate) fn get_or_create_dead_letter(
+        &mut self,
+        now: Millis,
+        group: &str,
+    ) -> Option<(Arc<str>, Arc<TopicConfig>)> {
         self.get_or_create(now, &topic_name::dlq_topic(group), DEAD_LETTER_QUEUES, false, 0)
     }
 
@@ -366,7 +374,7 @@ impl Topics {
     /// Adopts the master's table, except where the master has lost changes (`adoption.rs`). An empty table is ignored,
     /// because every broker has at least the system topics. `differences` may hold the result of an earlier comparison
     /// of the two tables, which saves visiting every topic. Afterwards, `master` is only good for dropping.
-    pub fn adopt_from_master(&mut self, master: &mut TopicsFile, differences: Option<Differences>) -> Adoption {
+    pub(crate) fn adopt_from_master(&mut self, master: &mut TopicsFile, differences: Option<Differences>) -> Adoption {
         if master.topic_config_table.is_empty() {
             return Adoption::default();
         }
@@ -387,7 +395,7 @@ impl Topics {
     }
 
     /// Notes the topics that a DLedger leader's table lacks, without adopting that table.
-    pub fn find_entries_ahead_of(&mut self, leader: &TopicsFile, differences: Option<Differences>) {
+    pub(crate) fn find_entries_ahead_of(&mut self, leader: &TopicsFile, differences: Option<Differences>) {
         let adoption = self.plan_adoption(leader, differences);
         self.versioning.mark_ahead(&adoption.kept);
     }
@@ -417,7 +425,7 @@ impl Topics {
 
     /// Merges a slave's table if its version is newer, which means that this master has lost changes. Deletes nothing.
     /// Returns the number of topics that differed.
-    pub fn restore_from_slave(&mut self, slave: TopicsFile) -> usize {
+    pub(crate) fn restore_from_slave(&mut self, slave: TopicsFile) -> usize {
         let insert = |name, topic| self.table.insert(name, topic, 0);
         let restored = self.versioning.restore_from_slave(
             (slave.data_version, slave.topic_config_table),
@@ -432,27 +440,27 @@ impl Topics {
 
     /// Records that this broker has become master in `epoch`. The epoch becomes the `state_version`, so NameServers
     /// prefer this broker's registration to that of an earlier master.
-    pub fn become_master(&mut self, now: Millis, epoch: i64) {
+    pub(crate) fn become_master(&mut self, now: Millis, epoch: i64) {
         (self.uses_master_version, self.versioning.version.state_version) = (false, epoch);
         self.versioning.begin_epoch(epoch);
         self.bump_version(now);
     }
 
     /// Makes the table's version follow the master's again.
-    pub fn become_slave(&mut self) {
+    pub(crate) fn become_slave(&mut self) {
         self.uses_master_version = true;
     }
 
     /// Advances the version without changing a topic, so that the table is registered and synced again. Used, for
     /// example, when the broker's permissions change.
-    pub fn bump_version(&mut self, now: Millis) {
+    pub(crate) fn bump_version(&mut self, now: Millis) {
         self.mark_changed(now);
         self.table_wide_revision = self.change_count();
     }
 
     /// Creates or replaces a topic without a change record, so that a replica's recorded settings win against these.
     /// Returns the topic's interned name.
-    pub fn put_unrecorded(&mut self, now: Millis, topic: TopicConfig) -> Arc<str> {
+    pub(crate) fn put_unrecorded(&mut self, now: Millis, topic: TopicConfig) -> Arc<str> {
         let name = self.table.intern(&topic.topic_name);
         let is_unchanged = self.table.get(&name).is_some_and(|(_, old)| **old == topic);
         if is_unchanged && !self.versioning.undo_log.is_enabled() {

@@ -94,12 +94,12 @@ impl UncommittedChanges {
     }
 
     /// Holds a response until the changes made by the current event are committed.
-    pub fn defer_response(&mut self, request_id: RequestId, response: Command) {
+    pub(crate) fn defer_response(&mut self, request_id: RequestId, response: Command) {
         self.responses.push((request_id, response));
     }
 
     /// Records that a write of a table's file has started.
-    pub fn on_write_started(&mut self, file: MetadataFile) {
+    pub(crate) fn on_write_started(&mut self, file: MetadataFile) {
         if let Some(unsaved) = self.unsaved_mut(file) {
             unsaved.on_write_started();
         }
@@ -113,7 +113,7 @@ impl UncommittedChanges {
     }
 
     /// Records that this member has adopted a leader's copy of the table.
-    pub fn record_copied_from_leader(&mut self, file: MetadataFile) {
+    pub(crate) fn record_copied_from_leader(&mut self, file: MetadataFile) {
         self.copied_from_leader.insert(file);
     }
 

@@ -37,7 +37,7 @@ impl<V> Default for UndoLog<V> {
 
 impl<V: Clone> UndoLog<V> {
     /// Starts recording changes.
-    pub fn enable(&mut self) {
+    pub(crate) fn enable(&mut self) {
         self.is_enabled = true;
     }
 
@@ -56,43 +56,43 @@ impl<V: Clone> UndoLog<V> {
     }
 
     /// Records a change that has already been appended to the commit log.
-    pub fn record_written(&mut self, change: EntryChange<V>) {
+    pub(crate) fn record_written(&mut self, change: EntryChange<V>) {
         assert!(self.unwritten_count == 0, "changes must be recorded in commit log order");
         self.changes.push_back(change);
     }
 
     /// Returns whether a change still has to be appended to the commit log.
     #[must_use]
-    pub fn has_unwritten(&self) -> bool {
+    pub(crate) fn has_unwritten(&self) -> bool {
         self.unwritten_count > 0
     }
 
     /// Returns the changes that still have to be appended, oldest first, and marks them as written.
-    pub fn take_unwritten(&mut self) -> Vec<EntryChange<V>> {
+    pub(crate) fn take_unwritten(&mut self) -> Vec<EntryChange<V>> {
         let first = self.changes.len() - std::mem::take(&mut self.unwritten_count);
         self.changes.iter().skip(first).cloned().collect()
     }
 
     /// Drops the oldest change because it has been committed.
-    pub fn commit_oldest(&mut self) {
+    pub(crate) fn commit_oldest(&mut self) {
         self.changes.pop_front();
     }
 
     /// Removes and returns the newest change, so that the caller can restore the previous entry.
-    pub fn pop_newest(&mut self) -> Option<EntryChange<V>> {
+    pub(crate) fn pop_newest(&mut self) -> Option<EntryChange<V>> {
         self.unwritten_count = self.unwritten_count.saturating_sub(1);
         self.changes.pop_back()
     }
 
     /// Iterates over the uncommitted changes, newest first, which is the order for reverting them on a copy of the
     /// table.
-    pub fn uncommitted(&self) -> impl Iterator<Item = &EntryChange<V>> {
+    pub(crate) fn uncommitted(&self) -> impl Iterator<Item = &EntryChange<V>> {
         self.changes.iter().rev()
     }
 
     /// Returns whether no uncommitted changes remain.
     #[must_use]
-    pub fn is_fully_committed(&self) -> bool {
+    pub(crate) fn is_fully_committed(&self) -> bool {
         self.changes.is_empty()
     }
 }

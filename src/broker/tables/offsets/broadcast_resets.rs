@@ -65,7 +65,7 @@ impl BroadcastResets {
     }
 
     /// Drops the resets in a deleted topic, which would skip messages of a new topic with its name.
-    pub fn remove_topic(&mut self, topic: &str) {
+    pub(crate) fn remove_topic(&mut self, topic: &str) {
         for pairs in self.by_connection.values_mut() {
             let removed = pairs.extract_if(.., |pair, _| *pair.topic == *topic);
             self.count -= removed.map(|(_, pending)| pending.len()).sum::<usize>();
@@ -74,7 +74,7 @@ impl BroadcastResets {
     }
 
     /// Drops the resets of a consumer that has disconnected.
-    pub fn on_connection_closed(&mut self, connection: ConnectionId) {
+    pub(crate) fn on_connection_closed(&mut self, connection: ConnectionId) {
         let pairs = self.by_connection.remove(&connection).unwrap_or_default();
         self.count -= pairs.values().map(QueueOffsets::len).sum::<usize>();
     }

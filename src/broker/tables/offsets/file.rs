@@ -89,7 +89,7 @@ impl ConsumerOffsets {
     }
 
     /// Sets whether the offsets of light message queue groups are written to the separate `lmqOffsetTable`.
-    pub fn set_separate_lmq_table(&mut self, separate: bool) {
+    pub(crate) fn set_separate_lmq_table(&mut self, separate: bool) {
         self.separate_lmq_table = separate;
     }
 
@@ -102,7 +102,7 @@ impl ConsumerOffsets {
     /// Serializes the table for GET_ALL_CONSUMER_OFFSET. If it would not fit into a frame, the pull offsets are left
     /// out, because no slave uses them.
     #[must_use]
-    pub fn to_response_body(&self) -> Vec<u8> {
+    pub(crate) fn to_response_body(&self) -> Vec<u8> {
         let complete = self.to_json();
         if complete.len() <= BODY_BYTES_MAX || self.pulled.is_empty() {
             return complete;
@@ -138,7 +138,7 @@ impl ConsumerOffsets {
     /// Not every commit changes the version, so on a tie the table that is ahead in more queues wins. If that is a tie
     /// too, the table with more entries wins.
     #[must_use]
-    pub fn is_newer_than(&self, other: &ConsumerOffsets) -> bool {
+    pub(crate) fn is_newer_than(&self, other: &ConsumerOffsets) -> bool {
         // The timestamp is compared first because Java restarts the counter at 0 in a new file.
         let version = |table: &ConsumerOffsets| (table.version.timestamp, table.version.counter);
         let compare_offsets = |(key, queue): (TopicGroup, QueueId)| {
@@ -157,14 +157,14 @@ impl ConsumerOffsets {
     /// Advances the version after `enableLmq` was switched. The name of the offsets file depends on that setting, so
     /// the table was loaded from one file and will be saved to another. The higher version makes the new file count as
     /// the newer one.
-    pub fn bump_version_for_new_file(&mut self, now: Millis) {
+    pub(crate) fn bump_version_for_new_file(&mut self, now: Millis) {
         self.version.next(now.max(Millis(self.version.timestamp + 1)), 0);
         self.changes.record_change();
     }
 }
 
 /// Converts the file format `{"topic@group":{"queue":offset}}` to an offset table.
-pub fn table_from_file(table: BTreeMap<String, BTreeMap<String, i64>>) -> OffsetTable {
+pub(crate) fn table_from_file(table: BTreeMap<String, BTreeMap<String, i64>>) -> OffsetTable {
     table
         .into_iter()
         .filter_map(|(key, queues)| {
@@ -178,7 +178,7 @@ pub fn table_from_file(table: BTreeMap<String, BTreeMap<String, i64>>) -> Offset
 
 /// Converts an offset table to the file format `{"topic@group":{"queue":offset}}`.
 #[must_use]
-pub fn table_to_file(table: &OffsetTable) -> BTreeMap<String, BTreeMap<String, i64>> {
+pub(crate) fn table_to_file(table: &OffsetTable) -> BTreeMap<String, BTreeMap<String, i64>> {
     table
         .iter()
         .map(|(key, queues)| {

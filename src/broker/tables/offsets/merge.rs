@@ -27,7 +27,7 @@ impl ConsumerOffsets {
     /// The returned computation frees the old table outside the actor, because that is slow for a large table. Unless
     /// the broker is in DLedger mode, the first sync visits every local pair to find those to keep. Each later sync
     /// visits only the rewind records, the pairs that the previous sync kept, and the pairs added locally since then.
-    pub fn sync_from_master(&mut self, master: ConsumerOffsets) -> Computation<()> {
+    pub(crate) fn sync_from_master(&mut self, master: ConsumerOffsets) -> Computation<()> {
         let old_tables = (self.committed.clone(), self.master_offsets_at_last_sync.clone());
         match self.log_position {
             Some(_) => self.sync_from_leader(&master),
@@ -77,7 +77,7 @@ impl ConsumerOffsets {
     /// Returns whether the master has reset, rewound or deleted offsets since the last sync. Always false for a
     /// DLedger member, which gets such changes from the commit log.
     #[must_use]
-    pub fn is_missing_rewinds_from(&self, master: &ConsumerOffsets) -> bool {
+    pub(crate) fn is_missing_rewinds_from(&self, master: &ConsumerOffsets) -> bool {
         let has_new_resets =
             master.origin.as_ref().is_some_and(|origin| origin.offset_resets > 0) && master.origin != self.origin;
         self.log_position.is_none() && (has_new_resets || master.rewinds.missing_from(&self.rewinds).next().is_some())
@@ -102,7 +102,10 @@ impl ConsumerOffsets {
 
     /// Lowers every consumer offset that exceeds its queue's max offset, so that new messages are not skipped. Queues
     /// whose max offset is unknown are left alone. Returns whether any offset changed.
-    pub fn clamp_to_max_offsets(&mut self, max_offset_of: impl Fn(&str, QueueId) -> Option<QueueOffset>) -> bool {
+    pub(crate) fn clamp_to_max_offsets(
+        &mut self,
+        max_offset_of: impl Fn(&str, QueueId) -> Option<QueueOffset>,
+    ) -> bool {
         let changes_before = self.changes.count();
         for (key, queues) in self.committed.clone().iter() {
             for (queue, offset) in queues {
@@ -118,7 +121,7 @@ impl ConsumerOffsets {
     /// Returns how many lite topic deletions have been applied to this table. Each deletion of a lite topic is a record
     /// in a system topic, the lite journal. The count is stored in this table as a consumer offset in that topic.
     #[must_use]
-    pub fn applied_lite_deletion_count(&self) -> QueueOffset {
+    pub(crate) fn applied_lite_deletion_count(&self) -> QueueOffset {
         self.get(LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS_QUEUE).unwrap_or_default()
     }
 
@@ -137,7 +140,7 @@ impl ConsumerOffsets {
     /// Java compares the data versions and adopts the whole table or nothing. Each broker advances its own version
     /// every 500 commits, so either table may win. Java then loses the master's last commits if the slave's table wins,
     /// and all commits made on the slave otherwise.
-    pub fn merge_from_slave(
+    pub(crate) fn merge_from_slave(
         &mut self,
         now: Millis,
         slave: ConsumerOffsets,

@@ -44,7 +44,7 @@ use pair_table::OffsetsByTopicGroup;
 use rewinds::Rewinds;
 use unlogged::UnloggedEntries;
 
-pub use file::{table_from_file, table_to_file};
+pub(crate) use file::{table_from_file, table_to_file};
 
 /// A topic and a group; written `topic@group` in the file.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -103,7 +103,7 @@ const DELETED_OFFSET: QueueOffset = QueueOffset(-1);
 const ALL_TOPICS: &str = "";
 
 /// Maximum number of (topic, group) pairs, so that a client using arbitrary group names cannot exhaust memory.
-pub const TOPIC_GROUPS_MAX: usize = 1_000_000;
+pub(crate) const TOPIC_GROUPS_MAX: usize = 1_000_000;
 
 /// All consumer offsets of a broker.
 #[derive(Debug, Default, PartialEq)]
@@ -146,7 +146,7 @@ const STATE_VERSION: i64 = 0;
 impl ConsumerOffsets {
     /// Whether something changed since the last [`ConsumerOffsets::begin_persist`].
     #[must_use]
-    pub fn is_dirty(&self) -> bool {
+    pub(crate) fn is_dirty(&self) -> bool {
         self.changes.is_dirty()
     }
 
@@ -158,7 +158,7 @@ impl ConsumerOffsets {
 
     /// Returns a computation that serializes the table for saving, and marks the table clean. Later changes make it
     /// dirty again.
-    pub fn begin_persist(&mut self) -> Computation<Vec<u8>> {
+    pub(crate) fn begin_persist(&mut self) -> Computation<Vec<u8>> {
         self.changes.begin_save();
         self.compute_on_snapshot(ConsumerOffsets::to_json)
     }
@@ -180,7 +180,7 @@ impl ConsumerOffsets {
     }
 
     /// Returns a computation that reads the whole table as it is now.
-    pub fn compute_on_snapshot<T: 'static>(
+    pub(crate) fn compute_on_snapshot<T: 'static>(
         &self,
         read: impl FnOnce(&ConsumerOffsets) -> T + Send + 'static,
     ) -> Computation<T> {
@@ -218,7 +218,7 @@ impl ConsumerOffsets {
     }
 
     /// Records the offset up to which messages were delivered.
-    pub fn record_pull_offset(&mut self, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) {
+    pub(crate) fn record_pull_offset(&mut self, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) {
         let key = TopicGroup::key(topic, group);
         if self.pulled.len() < TOPIC_GROUPS_MAX || self.pulled.contains_key(&key) {
             self.pulled.update(&key, |queues| queues.insert(queue, offset));
@@ -241,7 +241,7 @@ impl ConsumerOffsets {
 
     /// Returns the offset up to which messages were delivered, or the consumer offset if that is higher.
     #[must_use]
-    pub fn pull_offset(&self, topic: &str, group: &str, queue: QueueId) -> Option<QueueOffset> {
+    pub(crate) fn pull_offset(&self, topic: &str, group: &str, queue: QueueId) -> Option<QueueOffset> {
         let key = TopicGroup::key(topic, group);
         let pulled = self.pulled.get(&key).and_then(|queues| queues.get(&queue)).copied();
         pulled.max(self.get(topic, group, queue))
@@ -249,7 +249,7 @@ impl ConsumerOffsets {
 
     /// Returns whether an offset of the group in this topic was reset, and no consumer has picked it up yet.
     #[must_use]
-    pub fn has_pending_reset(&self, pair: &TopicGroup) -> bool {
+    pub(crate) fn has_pending_reset(&self, pair: &TopicGroup) -> bool {
         !self.pending_resets.is_empty() && self.pending_resets.get(pair).is_some()
     }
 
@@ -269,7 +269,7 @@ impl ConsumerOffsets {
     }
 
     /// Removes and returns the pending reset of a queue. Commits to the queue are accepted again afterwards.
-    pub fn take_reset(&mut self, topic: &str, group: &str, queue: QueueId) -> Option<QueueOffset> {
+    pub(crate) fn take_reset(&mut self, topic: &str, group: &str, queue: QueueId) -> Option<QueueOffset> {
         if self.pending_resets.is_empty() {
             return None;
         }
@@ -283,29 +283,32 @@ impl ConsumerOffsets {
     }
 
     /// Returns the topics for which a group has offsets.
-    pub fn topics_of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
+    pub(crate) fn topics_of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
         self.committed.topics_of(group)
     }
 
     /// Returns the groups that have offsets for a topic.
-    pub fn groups_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
+    pub(crate) fn groups_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
         self.pairs_of_topic(topic).map(|(key, _)| &key.group)
     }
 
     /// Iterates over the topic-group pairs of one topic and their committed offsets.
-    pub fn pairs_of_topic<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets)> {
+    pub(crate) fn pairs_of_topic<'a>(
+        &'a self,
+        topic: &'a str,
+    ) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets)> {
         self.committed.pairs_of_topic(topic)
     }
 
     /// Returns the groups that have offsets for a topic or have received messages from it. A group may appear twice.
-    pub fn consuming_groups_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
+    pub(crate) fn consuming_groups_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
         let pulled = self.pulled.pairs_of_topic(topic).map(|(key, _)| &key.group);
         self.groups_of(topic).chain(pulled)
     }
 
     /// Returns the queues in which a topic-group pair has an offset.
     #[must_use]
-    pub fn queues_of(&self, pair: &TopicGroup) -> Vec<QueueId> {
+    pub(crate) fn queues_of(&self, pair: &TopicGroup) -> Vec<QueueId> {
         self.committed.get(pair).into_iter().flat_map(|queues| queues.keys().copied()).collect()
     }
 
@@ -315,7 +318,7 @@ impl ConsumerOffsets {
     }
 
     /// Iterates over the pairs that sort after `after`, and their committed offsets.
-    pub fn iter_after<'a>(
+    pub(crate) fn iter_after<'a>(
         &'a self,
         after: Option<&TopicGroup>,
     ) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets)> + use<'a> {
@@ -324,13 +327,13 @@ impl ConsumerOffsets {
 
     /// Returns the committed offsets of a topic-group pair.
     #[must_use]
-    pub fn committed_offsets(&self, pair: &TopicGroup) -> Option<&QueueOffsets> {
+    pub(crate) fn committed_offsets(&self, pair: &TopicGroup) -> Option<&QueueOffsets> {
         self.committed.get(pair)
     }
 
     /// Returns the offsets up to which messages were delivered for a topic-group pair.
     #[must_use]
-    pub fn pull_offsets(&self, pair: &TopicGroup) -> Option<&QueueOffsets> {
+    pub(crate) fn pull_offsets(&self, pair: &TopicGroup) -> Option<&QueueOffsets> {
         self.pulled.get(pair)
     }
 
@@ -347,7 +350,7 @@ impl ConsumerOffsets {
     }
 
     /// Replaces the offsets of the group `to` in `topic` with those of the group `from`, if that group has any.
-    pub fn clone_group(&mut self, now: Millis, topic: &str, from: &str, to: &str) {
+    pub(crate) fn clone_group(&mut self, now: Millis, topic: &str, from: &str, to: &str) {
         if let Some(offsets) = self.committed.get(&TopicGroup::key(topic, from)).cloned() {
             let key = TopicGroup::key(topic, to);
             if let Some(unlogged) = &mut self.unlogged {
@@ -364,7 +367,7 @@ impl ConsumerOffsets {
     }
 
     /// Removes the offsets of a deleted group.
-    pub fn remove_group(&mut self, now: Millis, group: &str) {
+    pub(crate) fn remove_group(&mut self, now: Millis, group: &str) {
         let pair = |topic: &Arc<str>| TopicGroup { topic: Arc::clone(topic), group: group.into() };
         self.remove_pairs(now, |table| table.topics_of(group).map(pair).collect());
         // Other members can have offsets that this table lacks, if a failover has interrupted an earlier attempt.
@@ -377,7 +380,7 @@ impl ConsumerOffsets {
     }
 
     /// Removes the offsets of a deleted topic, including those of its lite topics.
-    pub fn remove_topic(&mut self, now: Millis, topic: &str) {
+    pub(crate) fn remove_topic(&mut self, now: Millis, topic: &str) {
         self.remove_pairs(now, |table| {
             let topic_pairs = table.pairs_of_topic(topic).map(|(key, _)| key);
             let candidates = topic_pairs.chain(table.pairs_with_topic_prefix(lite::queue_name(topic, "")));
@@ -386,7 +389,7 @@ impl ConsumerOffsets {
     }
 
     /// Removes the offsets of the lite topics with these queue names, and of all lite topics of these parent topics.
-    pub fn remove_lite_topics(&mut self, now: Millis, queues: &[&str], parents: &[&str]) {
+    pub(crate) fn remove_lite_topics(&mut self, now: Millis, queues: &[&str], parents: &[&str]) {
         self.remove_pairs(now, |table| {
             let named_queue_pairs = queues.iter().flat_map(|queue| table.pairs_of_topic(queue)).map(|(key, _)| key);
             let child_topic_pairs =
@@ -401,7 +404,7 @@ impl ConsumerOffsets {
 
     /// Applies the topic deletion record at commit log offset `start`. If the table already reflects that record, any
     /// offsets of the topic were committed after it was recreated, and are kept.
-    pub fn on_topic_deleted(&mut self, now: Millis, start: PhysicalOffset, topic: &str) {
+    pub(crate) fn on_topic_deleted(&mut self, now: Millis, start: PhysicalOffset, topic: &str) {
         if !self.has_applied(start) {
             self.remove_topic(now, topic);
         }
@@ -431,35 +434,35 @@ impl ConsumerOffsets {
     /// Returns the commit log offset before which all offset records have been applied, or `None` outside a DLedger
     /// group.
     #[must_use]
-    pub fn log_position(&self) -> Option<PhysicalOffset> {
+    pub(crate) fn log_position(&self) -> Option<PhysicalOffset> {
         self.log_position
     }
 
     /// Returns whether the table already reflects the record at commit log offset `start`.
     #[must_use]
-    pub fn has_applied(&self, start: PhysicalOffset) -> bool {
+    pub(crate) fn has_applied(&self, start: PhysicalOffset) -> bool {
         self.log_position.is_some_and(|position| start < position)
     }
 
     /// Sets the value that [`ConsumerOffsets::log_position`] returns.
-    pub fn set_log_position(&mut self, position: Option<PhysicalOffset>) {
+    pub(crate) fn set_log_position(&mut self, position: Option<PhysicalOffset>) {
         self.log_position = position;
     }
 
     /// Starts or stops tracking changes for the commit log when this member gains or loses DLedger leadership. A new
     /// leader first writes the whole table to the commit log, then only changes.
-    pub fn set_change_logging(&mut self, is_leader: bool) {
+    pub(crate) fn set_change_logging(&mut self, is_leader: bool) {
         self.unlogged = is_leader.then(|| UnloggedEntries::all_of(&self.committed));
     }
 
     /// Returns whether any change still has to be written to the commit log.
     #[must_use]
-    pub fn has_unlogged(&self) -> bool {
+    pub(crate) fn has_unlogged(&self) -> bool {
         self.unlogged.as_ref().is_some_and(|unlogged| !unlogged.is_empty())
     }
 
     /// Takes unlogged changes for one commit log record of roughly `bytes` bytes.
-    pub fn take_unlogged(&mut self, bytes: usize) -> OffsetTable {
+    pub(crate) fn take_unlogged(&mut self, bytes: usize) -> OffsetTable {
         const ENTRY_OVERHEAD_BYTES: usize = 32;
         let (mut table, mut taken_bytes) = (OffsetTable::new(), 0);
         while taken_bytes < bytes
@@ -483,25 +486,25 @@ impl ConsumerOffsets {
 
     /// Called when an offset record with the changes from [`ConsumerOffsets::take_unlogged`] has been appended to the
     /// commit log.
-    pub fn on_offset_record_appended(&mut self) {
+    pub(crate) fn on_offset_record_appended(&mut self) {
         self.fully_logged_count += u64::from(!self.has_unlogged());
     }
 
     /// Returns a mark with which [`ConsumerOffsets::is_logged`] can later check whether all changes made so far are in
     /// the commit log.
     #[must_use]
-    pub fn mark_current_changes(&self) -> u64 {
+    pub(crate) fn mark_current_changes(&self) -> u64 {
         self.fully_logged_count
     }
 
     /// Returns whether all changes from before `mark` are in the commit log. Later changes may still be unlogged.
     #[must_use]
-    pub fn is_logged(&self, mark: u64) -> bool {
+    pub(crate) fn is_logged(&self, mark: u64) -> bool {
         !self.has_unlogged() || self.fully_logged_count > mark
     }
 
     /// Marks entries as unlogged again after their record failed to be written.
-    pub fn requeue_unlogged(&mut self, table: &OffsetTable) {
+    pub(crate) fn requeue_unlogged(&mut self, table: &OffsetTable) {
         if let Some(unlogged) = &mut self.unlogged {
             unlogged.extend(entries(table.iter()));
         }
@@ -513,7 +516,7 @@ impl ConsumerOffsets {
     /// of the table's and the record's, so that the deletions that the record does not reflect are applied again. A
     /// record never raises the count, because this member must apply every deletion itself: it may hold offsets of a
     /// deleted lite topic that the leader never had, and the leader's records would not remove those.
-    pub fn apply_offset_record(&mut self, table: OffsetTable) {
+    pub(crate) fn apply_offset_record(&mut self, table: OffsetTable) {
         for (key, mut queues) in table {
             if *key.topic == *ALL_TOPICS && queues.get(&QueueId(0)) == Some(&DELETED_OFFSET) {
                 let topics: Vec<Arc<str>> = self.committed.topics_of(&key.group).cloned().collect();

@@ -34,14 +34,19 @@ struct OffsetChange {
 
 impl RecentOffsetChanges {
     /// Remembers that `reset` has taken effect.
-    pub fn record_reset(&mut self, reset: &ResetLookup) {
+    pub(crate) fn record_reset(&mut self, reset: &ResetLookup) {
         let ResetLookup { request_id: request, group, topic, queues, .. } = reset.clone();
         self.push(OffsetChange { request, group: Some(group), topic: Some(topic), queues: Some(queues) });
     }
 
     /// Remembers that `request` has replaced or deleted the offsets of `group` in `topic`. `None` stands for all groups
     /// or all topics.
-    pub fn record_offsets_replaced_or_deleted(&mut self, request: RequestId, group: Option<&str>, topic: Option<&str>) {
+    pub(crate) fn record_offsets_replaced_or_deleted(
+        &mut self,
+        request: RequestId,
+        group: Option<&str>,
+        topic: Option<&str>,
+    ) {
         self.push(OffsetChange { request, group: group.map(Arc::from), topic: topic.map(Arc::from), queues: None });
     }
 
@@ -63,7 +68,7 @@ impl RecentOffsetChanges {
     ///
     /// # Errors
     /// A request that arrived later has already changed the group's offset in one of the same queues.
-    pub fn check_not_superseded(&self, reset: &ResetLookup) -> Result<(), Error> {
+    pub(crate) fn check_not_superseded(&self, reset: &ResetLookup) -> Result<(), Error> {
         let supersedes = |change: &OffsetChange| {
             change.request > reset.request_id
                 && change.group.as_ref().is_none_or(|group| *group == reset.group)

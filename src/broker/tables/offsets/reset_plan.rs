@@ -16,7 +16,7 @@ const NOW_TOLERANCE_MILLIS: i64 = 5_000;
 
 /// The target of an offset reset, as requested by the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ResetTarget {
+pub(crate) enum ResetTarget {
     /// The end of each queue, as with `mqadmin skipAccumulatedMessage`.
     End,
     /// The first message from this time on.
@@ -27,7 +27,7 @@ pub enum ResetTarget {
 
 /// The change of a group's offset in one queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct QueueReset {
+pub(crate) struct QueueReset {
     /// The queue.
     pub queue: QueueId,
     /// The consumer offset before the reset.
@@ -40,7 +40,7 @@ pub struct QueueReset {
 
 /// Returns the queues in which the reset is a skip, as ranges of queue ids. `resets` must be sorted by queue.
 #[must_use]
-pub fn skipped_queues(target: ResetTarget, resets: &[QueueReset], now: Millis) -> Vec<Range<i32>> {
+pub(crate) fn skipped_queues(target: ResetTarget, resets: &[QueueReset], now: Millis) -> Vec<Range<i32>> {
     let is_past = matches!(target, ResetTarget::Time(time) if time.plus(NOW_TOLERANCE_MILLIS) < now);
     let is_to_end = !is_past && resets.iter().all(|reset| reset.to >= reset.max_offset);
     let (any_back, any_forward) =

@@ -15,12 +15,12 @@ const REWINDS_RETAINED: usize = 500;
 
 /// The time of the last rewind or deletion of each topic-group pair.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Rewinds(BTreeMap<TopicGroup, Millis>);
+pub(crate) struct Rewinds(BTreeMap<TopicGroup, Millis>);
 
 impl Rewinds {
     /// Converts from the file format `{"topic@group":time}`.
     #[must_use]
-    pub fn from_file(table: BTreeMap<String, i64>) -> Rewinds {
+    pub(crate) fn from_file(table: BTreeMap<String, i64>) -> Rewinds {
         Rewinds(
             table
                 .into_iter()
@@ -31,13 +31,13 @@ impl Rewinds {
 
     /// Converts to the file format `{"topic@group":time}`.
     #[must_use]
-    pub fn to_file(&self) -> BTreeMap<String, i64> {
+    pub(crate) fn to_file(&self) -> BTreeMap<String, i64> {
         self.0.iter().map(|(key, rewound_at)| (key.to_string(), rewound_at.0)).collect()
     }
 
     /// Records a rewind or deletion of `keys` at `now`. A pair's timestamp still increases if the clock has gone
     /// backwards.
-    pub fn record(&mut self, now: Millis, keys: impl IntoIterator<Item = TopicGroup>) {
+    pub(crate) fn record(&mut self, now: Millis, keys: impl IntoIterator<Item = TopicGroup>) {
         for key in keys {
             let last_rewind = self.0.entry(key).or_default();
             *last_rewind = if now < *last_rewind { Millis(last_rewind.0 + 1) } else { now };
@@ -46,7 +46,7 @@ impl Rewinds {
     }
 
     /// Merges another table's rewinds, keeping the later time for each pair.
-    pub fn merge(&mut self, other: Rewinds) {
+    pub(crate) fn merge(&mut self, other: Rewinds) {
         for (key, rewound_at) in other.0 {
             let last_rewind = self.0.entry(key).or_default();
             *last_rewind = rewound_at.max(*last_rewind);
@@ -56,18 +56,18 @@ impl Rewinds {
 
     /// Returns when a pair's offsets were last rewound or deleted, or 0 if that is unknown.
     #[must_use]
-    pub fn last_rewind(&self, key: &TopicGroup) -> Millis {
+    pub(crate) fn last_rewind(&self, key: &TopicGroup) -> Millis {
         self.0.get(key).copied().unwrap_or_default()
     }
 
     /// Returns whether no rewinds are recorded.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Returns the pairs whose latest rewind is missing from `other`.
-    pub fn missing_from<'a>(&'a self, other: &'a Rewinds) -> impl Iterator<Item = &'a TopicGroup> {
+    pub(crate) fn missing_from<'a>(&'a self, other: &'a Rewinds) -> impl Iterator<Item = &'a TopicGroup> {
         self.0.iter().filter(|(key, rewound_at)| other.last_rewind(key) < **rewound_at).map(|(key, _)| key)
     }
 

@@ -26,19 +26,19 @@ use crate::store::read_mode::ReadMode;
 use crate::store::timers::unit::TimerUnit;
 
 /// Value of the message `flag` field that marks a progress record as the start of a batch.
-pub const BATCH_START_FLAG: i32 = 1;
+pub(crate) const BATCH_START_FLAG: i32 = 1;
 
 /// Converts a timer's log position to the backlink stored in its delivered message: `-1 - position`, computed as the
 /// bitwise complement. A backlink is negative, so it cannot be mistaken for the position of a half message, which
 /// transactions store in the same field.
 #[must_use]
-pub fn encode_backlink(position: PhysicalOffset) -> PhysicalOffset {
+pub(crate) fn encode_backlink(position: PhysicalOffset) -> PhysicalOffset {
     PhysicalOffset(!position.0)
 }
 
 /// Converts a backlink to the log position of its timer. The result is negative if the value is not a backlink.
 #[must_use]
-pub fn decode_backlink(backlink: PhysicalOffset) -> PhysicalOffset {
+pub(crate) fn decode_backlink(backlink: PhysicalOffset) -> PhysicalOffset {
     PhysicalOffset(!backlink.0)
 }
 

@@ -77,7 +77,7 @@ pub enum ReplicationError {
 impl Core {
     /// Decides whether the replication link may make this change to the local log.
     #[must_use]
-    pub fn decide_replication(&self, request: ReplicationRequest, local: &LocalLog) -> ReplicationDecision {
+    pub(crate) fn decide_replication(&self, request: ReplicationRequest, local: &LocalLog) -> ReplicationDecision {
         let in_dledger = self.ha.log.raft_member.is_some();
         match request {
             ReplicationRequest::Append { epoch, .. } if !self.ha.knows_epoch(epoch) => {

@@ -70,7 +70,7 @@ impl SlavesFile {
 
     /// Returns the seed of the epoch numbers for a master that starts with this file.
     #[must_use]
-    pub fn epoch_seed(&self, now: Millis, random: u64) -> EpochSeed {
+    pub(crate) fn epoch_seed(&self, now: Millis, random: u64) -> EpochSeed {
         let seed = EpochSeed::new(now, random);
         if self.restore == Some(Restore::Pending) { seed.after_restore() } else { seed }
     }

@@ -122,7 +122,7 @@ impl History {
 
 /// The state with which a replica starts.
 #[derive(Debug)]
-pub struct SavedState {
+pub(crate) struct SavedState {
     pub(crate) identity: Option<Identity>,
     /// Whether the log loss marker exists.
     pub(super) suspects_log_loss: bool,
@@ -136,7 +136,11 @@ pub struct SavedState {
 ///
 /// # Errors
 /// Fails if the history file cannot be written.
-pub fn forget_starts_if_copied(disk: &dyn Disk, config: &Broker, mode: &ControllerMode) -> Result<(), StateFileError> {
+pub(crate) fn forget_starts_if_copied(
+    disk: &dyn Disk,
+    config: &Broker,
+    mode: &ControllerMode,
+) -> Result<(), StateFileError> {
     let path = ReplicaFile::History.path(&config.store.root, mode);
     let history = History::read(disk, &path);
     if history.incarnations.is_empty() || !owner::is_copy(disk, &config.store) {
@@ -156,7 +160,7 @@ pub fn forget_starts_if_copied(disk: &dyn Disk, config: &Broker, mode: &Controll
 ///
 /// # Errors
 /// Fails if a file cannot be read or written, or belongs to another broker.
-pub fn load_state(
+pub(crate) fn load_state(
     disk: &dyn Disk,
     (config, mode): (&Broker, &ControllerMode),
     may_have_lost_log: bool,

@@ -22,7 +22,7 @@ const WAITING_MAX: usize = 10_000;
 
 /// The waiting queries and offset resets, oldest first.
 #[derive(Debug, Default)]
-pub struct DeferredQueries {
+pub(crate) struct DeferredQueries {
     queries: VecDeque<DeferredQuery>,
     resets: VecDeque<DeferredReset>,
 }

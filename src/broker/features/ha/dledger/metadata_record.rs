@@ -28,7 +28,7 @@ use crate::store::NewMessage;
 
 /// The maximum size of a record body. A larger change is rejected. A topic takes a few hundred bytes unless it has
 /// many attributes.
-pub const RECORD_BYTES_MAX: usize = 64 << 10;
+pub(crate) const RECORD_BYTES_MAX: usize = 64 << 10;
 
 /// The new value of a topic or group. `None` means that it was deleted.
 #[derive(Clone, Debug, PartialEq)]

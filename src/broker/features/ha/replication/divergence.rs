@@ -22,7 +22,7 @@ const HANDSHAKES_MAX: u32 = 3;
 
 /// Tracks the other brokers with a master's `brokerName` that may have data that the master lacks.
 #[derive(Debug, Default)]
-pub struct DivergenceDetector {
+pub(crate) struct DivergenceDetector {
     /// The handshakes of each slave since it last replicated.
     handshakes: BTreeMap<BrokerId, Handshakes>,
     /// For a master that started empty, the members reported by the NameServers that have not connected yet. Empty

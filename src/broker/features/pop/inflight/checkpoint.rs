@@ -67,14 +67,14 @@ pub struct CheckpointKey {
 impl CheckpointKey {
     /// Returns the time at which the messages become visible again.
     #[must_use]
-    pub fn visible_at(&self) -> Millis {
+    pub(crate) fn visible_at(&self) -> Millis {
         self.pop_time.plus(self.invisible_time)
     }
 
     /// Returns the milliseconds until the messages become visible. The result never exceeds the invisible time, even if
     /// the clock of the broker that wrote the checkpoint was ahead.
     #[must_use]
-    pub fn remaining_millis(&self, now: Millis) -> i64 {
+    pub(crate) fn remaining_millis(&self, now: Millis) -> i64 {
         self.visible_at().since(now).min(self.invisible_time)
     }
 }
@@ -132,7 +132,7 @@ impl Checkpoint {
     /// Marks the checkpoint's ordered message as acknowledged ahead of an earlier one. The message then no longer
     /// blocks its queue, but it is redelivered if the earlier one is.
     #[must_use]
-    pub fn with_deferred_ack(self) -> Checkpoint {
+    pub(crate) fn with_deferred_ack(self) -> Checkpoint {
         Checkpoint { is_ack_deferred: true, phase: Phase::Visible, ..self }
     }
 
@@ -151,13 +151,13 @@ impl Checkpoint {
 
     /// Notes in each lease that the checkpoint's record is about to be written to its revive queue, at offset `at` or
     /// later.
-    pub fn set_revive_position(&mut self, at: QueueOffset) {
+    pub(crate) fn set_revive_position(&mut self, at: QueueOffset) {
         self.leases.iter_mut().for_each(|lease| lease.revive_position = Some((self.key.revive_queue, at)));
     }
 
     /// Returns a lower bound of the commit log offsets of the checkpoint's messages.
     #[must_use]
-    pub fn min_physical_offset(&self) -> PhysicalOffset {
+    pub(crate) fn min_physical_offset(&self) -> PhysicalOffset {
         self.leases.iter().map(|lease| lease.physical_offset).min().unwrap_or_default()
     }
 }

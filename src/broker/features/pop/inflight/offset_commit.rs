@@ -19,7 +19,7 @@ use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 
 /// The offsets that are committed together in one round.
 #[derive(Debug)]
-pub struct CommitRound {
+pub(crate) struct CommitRound {
     /// The offset to commit for each cursor that has moved.
     pub offsets: BTreeMap<GroupQueue, QueueOffset>,
     /// For each queue of the revive topic, the position at which recovery may start replaying once this round is
@@ -33,7 +33,7 @@ pub struct CommitRound {
 
 /// The commit rounds of a broker. At most one round is in progress.
 #[derive(Debug, Default)]
-pub struct OffsetCommits {
+pub(crate) struct OffsetCommits {
     /// The queues whose cursors have moved since the last round began.
     moved_queues: BTreeSet<GroupQueue>,
     /// The commit log offset of the oldest message that must be kept until the next round has finished, for example
@@ -48,7 +48,7 @@ impl OffsetCommits {
     /// Notes that a cursor has moved or a lease has ended. The offset waits for the next round if recovery would depend
     /// on a checkpoint or a message copy that may not be durable yet, or if something other than POP has changed the
     /// group's offset. Otherwise it is committed at once.
-    pub fn on_cursor_moved(
+    pub(crate) fn on_cursor_moved(
         &mut self,
         now: Millis,
         queue: &GroupQueue,
@@ -67,14 +67,14 @@ impl OffsetCommits {
     /// Keeps the message at `message_offset` available until the next round has finished: the cursor's offset is not
     /// committed before then, and retention keeps the commit log from that message on. For example, a message that was
     /// copied to a retry topic is needed until the copy is durable.
-    pub fn retain_until_next_commit_round(&mut self, cursor: &mut Cursor, message_offset: PhysicalOffset) {
+    pub(crate) fn retain_until_next_commit_round(&mut self, cursor: &mut Cursor, message_offset: PhysicalOffset) {
         cursor.copies_durable_after_round = self.rounds_started + 1;
         self.retain_log_from = Some(self.retain_log_from.map_or(message_offset, |from| from.min(message_offset)));
     }
 
     /// Drops the offset noted for a queue, because something other than POP, such as a reset, changed the group's
     /// offset.
-    pub fn discard_pending_offset(&mut self, queue: &GroupQueue) {
+    pub(crate) fn discard_pending_offset(&mut self, queue: &GroupQueue) {
         if let Some(round) = &mut self.round {
             round.offsets.remove(queue);
         }
@@ -83,32 +83,32 @@ impl OffsetCommits {
     /// Returns the commit log offset of the oldest message whose copy is not durable yet. Retention must keep the log
     /// from there on.
     #[must_use]
-    pub fn retention_pin(&self) -> Option<PhysicalOffset> {
+    pub(crate) fn retention_pin(&self) -> Option<PhysicalOffset> {
         self.retain_log_from.into_iter().chain(self.round.as_ref().and_then(|round| round.retain_log_from)).min()
     }
 
     /// Returns the number of offsets that wait for this round or the next.
     #[must_use]
-    pub fn pending_count(&self) -> usize {
+    pub(crate) fn pending_count(&self) -> usize {
         self.moved_queues.len() + self.round.as_ref().map_or(0, |round| round.offsets.len())
     }
 
     /// Returns whether a round is waiting for the commit log to become durable.
     #[must_use]
-    pub fn is_round_in_progress(&self) -> bool {
+    pub(crate) fn is_round_in_progress(&self) -> bool {
         self.round.is_some()
     }
 
     /// Returns whether there are changes for another round to commit.
     #[must_use]
-    pub fn has_changes(&self) -> bool {
+    pub(crate) fn has_changes(&self) -> bool {
         !self.moved_queues.is_empty() || self.retain_log_from.is_some()
     }
 
     /// Starts a round with the current offsets of the cursors that moved, plus the offsets of any round in progress,
     /// which it replaces. The caller must append the checkpoints and acks of these cursors before the next
     /// [`OffsetCommits::finish_if_durable`].
-    pub fn begin_round(&mut self, leases: &LeaseTable, replay_starts: Vec<RevivePosition>) {
+    pub(crate) fn begin_round(&mut self, leases: &LeaseTable, replay_starts: Vec<RevivePosition>) {
         let retain_log_from = self.retention_pin();
         let mut offsets = self.round.take().map(|round| round.offsets).unwrap_or_default();
         let moved_queues = std::mem::take(&mut self.moved_queues).into_iter();
@@ -122,7 +122,11 @@ impl OffsetCommits {
 
     /// Ends and returns the round if it may be committed. The commit log ends at `log_end`, and nothing before
     /// `durable_end` can be lost.
-    pub fn finish_if_durable(&mut self, log_end: PhysicalOffset, durable_end: PhysicalOffset) -> Option<CommitRound> {
+    pub(crate) fn finish_if_durable(
+        &mut self,
+        log_end: PhysicalOffset,
+        durable_end: PhysicalOffset,
+    ) -> Option<CommitRound> {
         let round = self.round.take_if(|round| *round.end.get_or_insert(log_end) <= durable_end)?;
         self.rounds_finished = self.rounds_started;
         Some(round)

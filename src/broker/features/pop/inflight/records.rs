@@ -24,32 +24,32 @@ use crate::protocol::record::RecordView;
 use crate::store::NewMessage;
 
 mod tag {
-    pub const CHECKPOINT: &str = "ck";
-    pub const ACK: &str = "ack";
-    pub const BATCH_ACK: &str = "bAck";
+    pub(crate) const CHECKPOINT: &str = "ck";
+    pub(crate) const ACK: &str = "ack";
+    pub(crate) const BATCH_ACK: &str = "bAck";
     // Java ignores records with the following tags.
-    pub const LONG_CHECKPOINT: &str = "longCk";
-    pub const ORDERED_CHECKPOINT: &str = "orderCk";
-    pub const RESET: &str = "reset";
-    pub const REVIVE_MARKER: &str = "revival";
+    pub(crate) const LONG_CHECKPOINT: &str = "longCk";
+    pub(crate) const ORDERED_CHECKPOINT: &str = "orderCk";
+    pub(crate) const RESET: &str = "reset";
+    pub(crate) const REVIVE_MARKER: &str = "revival";
 }
 
 /// A checkpoint whose invisible time exceeds this is also sent through a timer.
 const LONG_INVISIBLE_MILLIS: i64 = 120_000;
 
 /// The timer of a checkpoint fires this long before the timers of its acks (Java: `ackTimeInterval`).
-pub const ACK_DELAY_MILLIS: i64 = 1_000;
+pub(crate) const ACK_DELAY_MILLIS: i64 = 1_000;
 
 /// Returns whether an unordered checkpoint is invisible for longer than `LONG_INVISIBLE_MILLIS`. Only such a checkpoint
 /// and its acks may get twins, which are sent through timers.
 #[must_use]
-pub fn has_long_invisible_time(key: &CheckpointKey) -> bool {
+pub(crate) fn has_long_invisible_time(key: &CheckpointKey) -> bool {
     !key.is_ordered && key.invisible_time > LONG_INVISIBLE_MILLIS
 }
 
 /// Builds the revive records of one broker at one point in time. Records meant for timers carry their due time in
 /// `TIMER_DELIVER_MS`.
-pub struct RecordBuilder<'a> {
+pub(crate) struct RecordBuilder<'a> {
     /// The revive topic.
     pub topic: &'a Arc<str>,
     /// The broker name, which is part of a checkpoint's identity in the records.
@@ -65,7 +65,7 @@ pub struct RecordBuilder<'a> {
 impl RecordBuilder<'_> {
     /// Builds the record of a checkpoint with its current leases. `next` is the offset at which the group resumes.
     #[must_use]
-    pub fn checkpoint(&self, checkpoint: &Checkpoint, next: QueueOffset) -> NewMessage {
+    pub(crate) fn checkpoint(&self, checkpoint: &Checkpoint, next: QueueOffset) -> NewMessage {
         let Checkpoint { key, leases, .. } = checkpoint;
         // These are the fields that only mqcontainer writes. Before retention deletes an in-flight message, the broker
         // copies it to the internal topic `POP_KEPT`. `retention_copy_offsets` are the queue offsets of those copies.
@@ -93,14 +93,14 @@ impl RecordBuilder<'_> {
 
     /// Builds a checkpoint's twin: a record in Java's format, to be sent through a timer.
     #[must_use]
-    pub fn checkpoint_for_timer(&self, checkpoint: &Checkpoint) -> NewMessage {
+    pub(crate) fn checkpoint_for_timer(&self, checkpoint: &Checkpoint) -> NewMessage {
         let due_at = checkpoint.key.visible_at().plus(-ACK_DELAY_MILLIS);
         self.message(checkpoint.key.revive_queue, tag::CHECKPOINT, &self.checkpoint_body(checkpoint), due_at)
     }
 
     /// Builds the record that ends the checkpoint's leases at `offsets`.
     #[must_use]
-    pub fn ack(&self, key: &CheckpointKey, offsets: &[QueueOffset]) -> NewMessage {
+    pub(crate) fn ack(&self, key: &CheckpointKey, offsets: &[QueueOffset]) -> NewMessage {
         self.ack_at(key, offsets, self.now)
     }
 
@@ -108,7 +108,7 @@ impl RecordBuilder<'_> {
     /// retry topic, and the ack. If a crash loses only the ack, the marker followed by the copy counts as the ack, so
     /// that the message is not revived twice.
     #[must_use]
-    pub fn revive_marker(&self, key: &CheckpointKey, offset: QueueOffset) -> NewMessage {
+    pub(crate) fn revive_marker(&self, key: &CheckpointKey, offset: QueueOffset) -> NewMessage {
         let body = ReviveBody { acked_offset: Some(offset.0), ..self.key_body(key) };
         self.message(key.revive_queue, tag::REVIVE_MARKER, &body, self.now)
     }
@@ -116,14 +116,14 @@ impl RecordBuilder<'_> {
     /// Builds an ack to be sent through a timer. It is always due after the checkpoint's timer, even if that timer is
     /// already overdue.
     #[must_use]
-    pub fn ack_for_timer(&self, key: &CheckpointKey, offsets: &[QueueOffset]) -> NewMessage {
+    pub(crate) fn ack_for_timer(&self, key: &CheckpointKey, offsets: &[QueueOffset]) -> NewMessage {
         self.ack_at(key, offsets, key.visible_at().max(self.now.plus(ACK_DELAY_MILLIS)))
     }
 
     /// Builds the record of an offset reset. Each checkpoint records the offset at which its group resumes. This record
     /// invalidates that offset in the queue's earlier checkpoints, so that loading them does not undo the reset.
     #[must_use]
-    pub fn reset(&self, revive_queue: QueueId, queue: &GroupQueue) -> NewMessage {
+    pub(crate) fn reset(&self, revive_queue: QueueId, queue: &GroupQueue) -> NewMessage {
         self.message(revive_queue, tag::RESET, &self.queue_body(queue), self.now)
     }
 
@@ -197,7 +197,7 @@ fn values_unless_all_default<T: PartialEq>(leases: &[Lease], default: T, value: 
 
 /// A decoded record of the revive topic.
 #[derive(Debug, PartialEq, Eq)]
-pub enum ReviveRecord {
+pub(crate) enum ReviveRecord {
     /// Messages are in flight.
     Checkpoint {
         /// The in-flight messages.
@@ -223,7 +223,7 @@ pub enum ReviveRecord {
 
 /// The reason why a record of the revive topic is skipped.
 #[derive(Debug, thiserror::Error)]
-pub enum ReviveRecordError {
+pub(crate) enum ReviveRecordError {
     /// The body is not JSON of the expected form.
     #[error(transparent)]
     Body(#[from] JsonError),
@@ -240,7 +240,11 @@ impl ReviveRecord {
     ///
     /// # Errors
     /// [`ReviveRecordError`] if the record is malformed or belongs to another broker.
-    pub fn read(record: &RecordView<'_>, broker_name: &str, now: Now) -> Result<ReviveRecord, ReviveRecordError> {
+    pub(crate) fn read(
+        record: &RecordView<'_>,
+        broker_name: &str,
+        now: Now,
+    ) -> Result<ReviveRecord, ReviveRecordError> {
         let body: ReviveBody<'_> = json::from_java(record.body)?;
         if !body.broker_name.is_empty() && body.broker_name != broker_name {
             return Err(ReviveRecordError::OtherBroker(body.broker_name.into_owned()));

@@ -35,22 +35,22 @@ pub struct Cursor {
 impl Cursor {
     /// Returns the number of in-flight messages.
     #[must_use]
-    pub fn in_flight_count(&self) -> usize {
+    pub(crate) fn in_flight_count(&self) -> usize {
         self.leases.len()
     }
 
     /// Returns the offsets of the in-flight messages.
-    pub fn leased_offsets(&self) -> impl Iterator<Item = QueueOffset> {
+    pub(crate) fn leased_offsets(&self) -> impl Iterator<Item = QueueOffset> {
         self.leases.keys().copied()
     }
 
     /// Returns the offsets of the in-flight messages that the next pop redelivers.
-    pub fn visible_offsets(&self) -> impl Iterator<Item = QueueOffset> {
+    pub(crate) fn visible_offsets(&self) -> impl Iterator<Item = QueueOffset> {
         self.visible.iter().copied()
     }
 
     /// Returns the offsets of the in-flight messages that hold back the committed offset.
-    pub fn pinned_offsets(&self) -> impl Iterator<Item = QueueOffset> {
+    pub(crate) fn pinned_offsets(&self) -> impl Iterator<Item = QueueOffset> {
         self.pinned.iter().copied()
     }
 
@@ -68,7 +68,7 @@ impl Cursor {
 
     /// Returns the offset that may be committed once everything now in the commit log is durable.
     #[must_use]
-    pub fn committable_offset(&self) -> QueueOffset {
+    pub(crate) fn committable_offset(&self) -> QueueOffset {
         let from = self.committed.unwrap_or(QueueOffset(i64::MIN));
         self.pinned.range(from..).next().map_or(self.next, |offset| self.next.min(*offset))
     }
@@ -118,13 +118,13 @@ impl LeaseTable {
     }
 
     /// Returns the group's cursor, creating it if it is missing.
-    pub fn cursor_mut(&mut self, queue: &GroupQueue) -> &mut Cursor {
+    pub(crate) fn cursor_mut(&mut self, queue: &GroupQueue) -> &mut Cursor {
         self.cursors.entry(queue.clone()).or_default()
     }
 
     /// Returns all cursors.
     #[must_use]
-    pub fn cursors(&self) -> &BTreeMap<GroupQueue, Cursor> {
+    pub(crate) fn cursors(&self) -> &BTreeMap<GroupQueue, Cursor> {
         &self.cursors
     }
 
@@ -145,25 +145,28 @@ impl LeaseTable {
 
     /// Returns the number of messages of a topic that a group has in flight and cannot pop again yet.
     #[must_use]
-    pub fn invisible_count(&self, topic_group: &TopicGroup) -> usize {
+    pub(crate) fn invisible_count(&self, topic_group: &TopicGroup) -> usize {
         self.cursors_of(topic_group).map(|(_, cursor)| cursor.leases.len() - cursor.visible.len()).sum()
     }
 
     /// The cursors of a group in the queues of one topic.
-    pub fn cursors_of<'a>(&'a self, topic_group: &'a TopicGroup) -> impl Iterator<Item = (&'a GroupQueue, &'a Cursor)> {
+    pub(crate) fn cursors_of<'a>(
+        &'a self,
+        topic_group: &'a TopicGroup,
+    ) -> impl Iterator<Item = (&'a GroupQueue, &'a Cursor)> {
         let lower_bound = GroupQueue { topic_group: topic_group.clone(), id: QueueId(-1) };
         self.cursors.range(lower_bound..).take_while(move |(queue, _)| queue.topic_group == *topic_group)
     }
 
     /// Removes a cursor, which must have no leases.
-    pub fn remove_cursor(&mut self, queue: &GroupQueue) {
+    pub(crate) fn remove_cursor(&mut self, queue: &GroupQueue) {
         let cursor = self.cursors.remove(queue);
         debug_assert!(cursor.is_none_or(|cursor| cursor.leases.is_empty()), "a removed cursor must have no leases");
     }
 
     /// All checkpoints, the oldest first.
     #[must_use]
-    pub fn checkpoints(&self) -> &BTreeMap<CheckpointId, Box<Checkpoint>> {
+    pub(crate) fn checkpoints(&self) -> &BTreeMap<CheckpointId, Box<Checkpoint>> {
         &self.checkpoints
     }
 
@@ -182,7 +185,7 @@ impl LeaseTable {
     }
 
     /// Returns the checkpoints created by pops with this `attemptId`.
-    pub fn find_by_attempt_id<'a>(
+    pub(crate) fn find_by_attempt_id<'a>(
         &'a self,
         attempt_id: &'a Arc<str>,
     ) -> impl Iterator<Item = (CheckpointId, &'a Checkpoint)> {
@@ -192,7 +195,7 @@ impl LeaseTable {
 
     /// Returns the invisible checkpoint that expires first, with its expiry time.
     #[must_use]
-    pub fn next_to_expire(&self) -> Option<(Moment, CheckpointId)> {
+    pub(crate) fn next_to_expire(&self) -> Option<(Moment, CheckpointId)> {
         self.invisible.first().copied()
     }
 
@@ -203,7 +206,7 @@ impl LeaseTable {
 
     /// Returns the lowest offset of a revive queue that recovery must still replay, and the checkpoint that needs it.
     #[must_use]
-    pub fn oldest_in_revive_queue(&self, queue: QueueId) -> Option<(QueueOffset, CheckpointId)> {
+    pub(crate) fn oldest_in_revive_queue(&self, queue: QueueId) -> Option<(QueueOffset, CheckpointId)> {
         let lower_bound = ((queue, QueueOffset(i64::MIN)), CheckpointId::default());
         let ((found, offset), id) = self.by_revive_position.range(lower_bound..).next()?;
         (*found == queue).then_some((*offset, *id))

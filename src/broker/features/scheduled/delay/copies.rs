@@ -24,7 +24,7 @@ const SEARCHED_BYTES_MAX: usize = 64 << 20;
 ///
 /// # Errors
 /// Returns a [`ReadError`] if the store cannot be read.
-pub fn find_copied_originals(
+pub(crate) fn find_copied_originals(
     view: &View,
     level: usize,
     search_start: PhysicalOffset,

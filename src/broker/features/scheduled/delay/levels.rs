@@ -180,7 +180,7 @@ pub struct Delays {
     version: DataVersion,
     changes: ChangeCounter,
     /// The commit log offset below which retention was about to delete files, as of the last
-    /// [`Delays::wake_for_retention`].
+    /// `Delays::wake_for_retention`.
     expiring_before: Option<PhysicalOffset>,
 }
 
@@ -213,7 +213,7 @@ impl Delays {
     ///
     /// # Errors
     /// Fails if the content is not JSON in Java's format.
-    pub fn validate_file(content: &[u8]) -> Result<(), json::JsonError> {
+    pub(crate) fn validate_file(content: &[u8]) -> Result<(), json::JsonError> {
         json::from_java::<DelayFile>(content).map(drop)
     }
 
@@ -252,7 +252,7 @@ impl Delays {
     ///
     /// # Errors
     /// Fails without changing anything if the content is not JSON in Java's format.
-    pub fn adopt_offsets(&mut self, content: &[u8]) -> Result<(), json::JsonError> {
+    pub(crate) fn adopt_offsets(&mut self, content: &[u8]) -> Result<(), json::JsonError> {
         let file: DelayFile = json::from_java(content)?;
         for (index, level) in self.levels.iter_mut().enumerate() {
             let Some(saved_offset) = file.offset_table.get(&(index + 1).to_string()) else { continue };
@@ -270,7 +270,7 @@ impl Delays {
     ///
     /// # Errors
     /// Fails without changing anything if the content is not JSON in Java's format.
-    pub fn merge_offsets(&mut self, content: &[u8]) -> Result<(), json::JsonError> {
+    pub(crate) fn merge_offsets(&mut self, content: &[u8]) -> Result<(), json::JsonError> {
         let file: DelayFile = json::from_java(content)?;
         for (index, level) in self.levels.iter_mut().enumerate() {
             let saved_offset = file.offset_table.get(&(index + 1).to_string()).copied().unwrap_or(0);
@@ -306,7 +306,7 @@ impl Delays {
     /// Moves each idle level back to its durable offset when this broker becomes master or steps down. Later messages
     /// must be delivered again, because their copies may be lost in the failover or may never have been written here.
     /// Reads and deliveries in progress still complete.
-    pub fn rewind_to_durable(&mut self) {
+    pub(crate) fn rewind_to_durable(&mut self) {
         for level in &mut self.levels {
             level.pending_deliveries.clear();
             if level.is_idle() {
@@ -317,12 +317,12 @@ impl Delays {
 
     /// Whether nothing is being read or delivered.
     #[must_use]
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.levels.iter().all(Level::is_idle)
     }
 
     /// Records that another master has stored the message at `offset`, so no local flush is needed.
-    pub fn on_escaped(&mut self, now: Now, level: usize, offset: QueueOffset) {
+    pub(crate) fn on_escaped(&mut self, now: Now, level: usize, offset: QueueOffset) {
         // Treat the copy as ending at commit log offset 0, which always counts as flushed.
         self.on_delivered(now, level, offset, PhysicalOffset(0));
         self.on_flushed(PhysicalOffset(0));
@@ -330,7 +330,7 @@ impl Delays {
 
     /// Records that the message at `offset`, and possibly later ones, are missing locally and may exist on another
     /// replica.
-    pub fn mark_missing(&mut self, level: usize, offset: QueueOffset) {
+    pub(crate) fn mark_missing(&mut self, level: usize, offset: QueueOffset) {
         let Some(level) = self.level_mut(level) else { return };
         level.first_missing = Some(level.first_missing.map_or(offset, |first_missing| first_missing.min(offset)));
     }
@@ -347,7 +347,7 @@ impl Delays {
 
     /// Whether something changed since the last [`Delays::begin_persist`].
     #[must_use]
-    pub fn is_dirty(&self) -> bool {
+    pub(crate) fn is_dirty(&self) -> bool {
         self.changes.is_dirty()
     }
 
@@ -358,7 +358,7 @@ impl Delays {
     }
 
     /// Marks the start of a save, advances the data version and returns the content to write.
-    pub fn begin_persist(&mut self, now: Millis) -> Vec<u8> {
+    pub(crate) fn begin_persist(&mut self, now: Millis) -> Vec<u8> {
         self.changes.begin_save();
         self.version.next(now, 0);
         self.to_json()
@@ -366,7 +366,7 @@ impl Delays {
 
     /// Returns the number of configured levels.
     #[must_use]
-    pub fn level_count(&self) -> usize {
+    pub(crate) fn level_count(&self) -> usize {
         self.configured_count
     }
 
@@ -376,13 +376,13 @@ impl Delays {
     }
 
     /// Returns each level's queue with the offset of the first message that is not durably delivered.
-    pub fn durable_offsets(&self) -> impl Iterator<Item = (QueueId, QueueOffset)> {
+    pub(crate) fn durable_offsets(&self) -> impl Iterator<Item = (QueueId, QueueOffset)> {
         self.levels.iter().enumerate().map(|(index, level)| (queue_of(index + 1), level.durable_offset))
     }
 
     /// Makes all waiting levels read again when retention selects another file for deletion, since that file may hold
     /// their messages. `expiring_before` is the commit log offset below which retention wants to delete files.
-    pub fn wake_for_retention(&mut self, now: Now, expiring_before: Option<PhysicalOffset>) {
+    pub(crate) fn wake_for_retention(&mut self, now: Now, expiring_before: Option<PhysicalOffset>) {
         if std::mem::replace(&mut self.expiring_before, expiring_before) != expiring_before && expiring_before.is_some()
         {
             self.levels.iter_mut().filter(|level| level.has_waiting_messages()).for_each(|level| level.due = now);
@@ -390,7 +390,7 @@ impl Delays {
     }
 
     /// Returns the levels that must read their queue now, as (level, first offset), and marks them as reading.
-    pub fn start_due_reads(&mut self, now: Now) -> Vec<(usize, QueueOffset)> {
+    pub(crate) fn start_due_reads(&mut self, now: Now) -> Vec<(usize, QueueOffset)> {
         let mut reads = Vec::new();
         for (index, level) in self.levels.iter_mut().enumerate() {
             if level.has_waiting_messages() && is_due(level.due, now) {
@@ -402,7 +402,7 @@ impl Delays {
     }
 
     /// Records a new message in a level's queue. If no other message is waiting, its due time becomes the level's.
-    pub fn on_arrival(&mut self, now: Now, queue: QueueId, offset: QueueOffset, due: Millis) {
+    pub(crate) fn on_arrival(&mut self, now: Now, queue: QueueId, offset: QueueOffset, due: Millis) {
         self.ensure_levels(now, level_of(queue));
         let Some(level) = self.level_mut(level_of(queue)) else { return };
         level.sample_clocks(now, offset, due);
@@ -432,7 +432,7 @@ impl Delays {
 
     /// Completes a read. Each message below `next` is either listed in `offsets_in_delivery` or was skipped. `due` is
     /// the due time of the message at `next`, or `None` if the level may be read again at once.
-    pub fn on_read_done(
+    pub(crate) fn on_read_done(
         &mut self,
         level: usize,
         next: QueueOffset,
@@ -454,7 +454,7 @@ impl Delays {
     }
 
     /// Records that the copy of the message at `offset` was appended and ends at commit log offset `end`.
-    pub fn on_delivered(&mut self, now: Now, level: usize, offset: QueueOffset, end: PhysicalOffset) {
+    pub(crate) fn on_delivered(&mut self, now: Now, level: usize, offset: QueueOffset, end: PhysicalOffset) {
         let Some(level) = self.level_mut(level) else { return };
         if let Some((_, copy_end)) =
             level.pending_deliveries.iter_mut().find(|(pending_offset, _)| *pending_offset == offset)
@@ -465,14 +465,14 @@ impl Delays {
     }
 
     /// Records that the message at `offset` could not be delivered. The level retries it after a second.
-    pub fn on_delivery_failed(&mut self, now: Now, level: usize, offset: QueueOffset) {
+    pub(crate) fn on_delivery_failed(&mut self, now: Now, level: usize, offset: QueueOffset) {
         let Some(level) = self.level_mut(level) else { return };
         level.first_failed = Some(level.first_failed.map_or(offset, |failed| failed.min(offset)));
         level.finish_delivery(now);
     }
 
     /// Advances the durable offsets past all copies below the commit log offset `flushed`.
-    pub fn on_flushed(&mut self, flushed: PhysicalOffset) {
+    pub(crate) fn on_flushed(&mut self, flushed: PhysicalOffset) {
         for level in &mut self.levels {
             while level.remove_flushed_delivery(flushed) {
                 self.changes.record_change();

@@ -53,7 +53,7 @@ pub struct TimerDelivery {
 
 impl TimerDelivery {
     /// Switches to the delivery mode `mode`. Returns `mode` if the next batch may start now, and otherwise `None`.
-    pub fn set_mode_and_check_ready(
+    pub(crate) fn set_mode_and_check_ready(
         &mut self,
         context: &BrokerContext,
         mode: Option<DeliveryMode>,
@@ -83,7 +83,7 @@ impl TimerDelivery {
     /// Called on a leader that may have lost timers to corruption. For `SUCCESSOR_WAIT_MILLIS` from the first call, it
     /// pauses delivery and returns `true`, so that another member can take over. If this leader delivered its remaining
     /// timers, its progress record would mark the lost timers as delivered on every member.
-    pub fn pause_for_successor(&mut self, now: Moment) -> bool {
+    pub(crate) fn pause_for_successor(&mut self, now: Moment) -> bool {
         let must_wait = now.since(*self.successor_wait_start.get_or_insert(now)) < SUCCESSOR_WAIT_MILLIS;
         if must_wait {
             self.pause(now);
@@ -92,14 +92,14 @@ impl TimerDelivery {
     }
 
     /// Starts forwarding a batch to other masters.
-    pub fn begin_escape(&mut self, messages: Vec<NewMessage>, progress: TimerProgress) {
+    pub(crate) fn begin_escape(&mut self, messages: Vec<NewMessage>, progress: TimerProgress) {
         (self.unsent_messages, self.progress_after_escape) = (messages, Some(progress));
         self.finish_escape_if_complete();
     }
 
     /// Ends an expired pause, and returns the messages to forward now, or none while delivery is still paused. The
     /// caller must call [`TimerDelivery::on_escaped`] for each.
-    pub fn take_messages_to_escape(&mut self, now: Moment) -> Vec<NewMessage> {
+    pub(crate) fn take_messages_to_escape(&mut self, now: Moment) -> Vec<NewMessage> {
         self.paused_until.take_if(|until| *until <= now);
         if self.paused_until.is_some() {
             return Vec::new();
@@ -109,7 +109,7 @@ impl TimerDelivery {
     }
 
     /// Records the result of forwarding a message. A message that was not stored is retried after a pause.
-    pub fn on_escaped(&mut self, now: Moment, message: NewMessage, is_stored: bool) {
+    pub(crate) fn on_escaped(&mut self, now: Moment, message: NewMessage, is_stored: bool) {
         self.escapes_in_flight -= 1;
         if !is_stored && self.progress_after_escape.is_some() {
             self.unsent_messages.push(message);
@@ -126,23 +126,23 @@ impl TimerDelivery {
 
     /// Returns whether no message is being forwarded and all queued progress is in the timer wheel's checkpoint.
     #[must_use]
-    pub fn is_all_progress_saved(&self) -> bool {
+    pub(crate) fn is_all_progress_saved(&self) -> bool {
         self.escapes_in_flight == 0 && self.pending_progress.is_empty() && !self.has_unsaved_wheel_progress
     }
 
     /// Queues another broker's delivery progress for the timer wheel.
-    pub fn queue_external_progress(&mut self, progress: ExternalProgress) {
+    pub(crate) fn queue_external_progress(&mut self, progress: ExternalProgress) {
         self.pending_progress.push(progress);
     }
 
     /// Takes the most recently queued progress report, to pass it to the timer wheel.
-    pub fn take_pending_progress(&mut self) -> Option<ExternalProgress> {
+    pub(crate) fn take_pending_progress(&mut self) -> Option<ExternalProgress> {
         self.pending_progress.pop()
     }
 
     /// Returns whether a slave should query its master's progress now, and schedules the next query. `polls_master`
     /// says whether this broker is a slave that learns the progress by such queries.
-    pub fn take_due_master_query(&mut self, context: &BrokerContext, polls_master: bool) -> bool {
+    pub(crate) fn take_due_master_query(&mut self, context: &BrokerContext, polls_master: bool) -> bool {
         let now = context.time.steady;
         let should_query = polls_master && context.view.has_timers();
         let is_query_due = should_query && self.next_master_query.is_none_or(|at| at <= now);

@@ -33,7 +33,7 @@ impl RecentRecalls {
     }
 
     /// Records a recall that is about to be appended.
-    pub fn on_append_started(&mut self, key: &str) {
+    pub(crate) fn on_append_started(&mut self, key: &str) {
         if key.len() > KEY_BYTES_MAX {
             return;
         }
@@ -48,7 +48,7 @@ impl RecentRecalls {
     }
 
     /// Records whether the append of a recall succeeded. A failed recall is forgotten.
-    pub fn on_append_finished(&mut self, key: &str, is_stored: bool) {
+    pub(crate) fn on_append_finished(&mut self, key: &str, is_stored: bool) {
         if !is_stored {
             self.by_key.remove(key);
             self.oldest_first.retain(|other| **other != *key);

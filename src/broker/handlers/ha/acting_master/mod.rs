@@ -337,7 +337,7 @@ impl HaState {
 /// Returns whether the log may be truncated to match another broker's. Only a slave truncates: a master only fetches
 /// what it lacks. A resyncing master does not truncate either, because its store was emptied at startup.
 #[must_use]
-pub fn may_truncate(context: &BrokerContext) -> bool {
+pub(crate) fn may_truncate(context: &BrokerContext) -> bool {
     context.is_slave()
 }
 

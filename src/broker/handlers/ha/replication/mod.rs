@@ -31,7 +31,7 @@ use crate::store::Store;
 
 impl HaState {
     /// Starts a new epoch at the log's `end`, now that the store has been promoted and accepts messages.
-    pub fn on_started_leading(&mut self, context: &BrokerContext, end: PhysicalOffset) {
+    pub(crate) fn on_started_leading(&mut self, context: &BrokerContext, end: PhysicalOffset) {
         if self.controller_replica().is_some() {
             return self.open_epoch(context, end);
         }
@@ -241,7 +241,7 @@ impl HaState {
     /// Returns whether data of this epoch may be appended. The leader must have announced the epoch first, so that the
     /// epoch is saved on disk before its data.
     #[must_use]
-    pub fn knows_epoch(&self, number: i32) -> bool {
+    pub(crate) fn knows_epoch(&self, number: i32) -> bool {
         self.log.epoch_log.accepts_epoch(number)
     }
 
@@ -312,7 +312,7 @@ impl HaState {
     /// Returns whether this master started with an empty commit log and still waits for the other brokers of its group,
     /// which may have older messages. It waits until the NameServers have listed them and they have connected.
     #[must_use]
-    pub fn awaits_replicas_after_empty_start(&self) -> bool {
+    pub(crate) fn awaits_replicas_after_empty_start(&self) -> bool {
         self.divergence.is_awaiting_members()
     }
 

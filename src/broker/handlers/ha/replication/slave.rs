@@ -13,14 +13,14 @@ use crate::store::QuarantineKind;
 /// The longest range of store times that a slave truncates on the assumption that its master lost power. With
 /// ASYNC_FLUSH the master flushes every 10 s, and the kernel writes back pages that are 30 s old, so a power failure
 /// should lose less than this.
-pub const POWER_FAILURE_LOSS_MILLIS_MAX: i64 = 60_000;
+pub(crate) const POWER_FAILURE_LOSS_MILLIS_MAX: i64 = 60_000;
 
 /// The cause of divergence that a slave reports unless its master has announced a restore.
 pub(crate) const TOO_MUCH_LOST: &str = "A power failure cannot explain that much";
 
 /// The state of the local log that a replication decision depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LocalLog {
+pub(crate) struct LocalLog {
     /// The offset of the oldest byte. Only the decision on a truncation reads it.
     pub first: PhysicalOffset,
     /// The end offset.
@@ -61,7 +61,7 @@ impl HaState {
     }
 
     /// Marks the log as diverged, and logs the reason if it has changed. The broker keeps its data.
-    pub fn mark_diverged(&mut self, context: &BrokerContext, reason: String) {
+    pub(crate) fn mark_diverged(&mut self, context: &BrokerContext, reason: String) {
         if self.links.divergence_reason.as_ref() != Some(&reason) {
             tracing::warn!(broker = %context.label, "{reason}");
             self.links.divergence_reason = Some(reason);

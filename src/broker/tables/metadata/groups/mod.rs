@@ -73,7 +73,7 @@ pub struct CommittedGroups {
 impl CommittedGroups {
     /// Copies the groups of a page, or the whole table if `page` is `None`.
     #[must_use]
-    pub fn to_table(&self, page: Option<&Page>) -> SubscriptionGroupTable {
+    pub(crate) fn to_table(&self, page: Option<&Page>) -> SubscriptionGroupTable {
         let groups = self.configs.to_map(page);
         let forbidden: Vec<_> = match page {
             Some(_) => groups.keys().filter_map(|group| self.forbidden.get_key_value(group.as_str())).collect(),
@@ -86,7 +86,7 @@ impl CommittedGroups {
         }
     }
 
-    /// Like [`CommittedGroups::to_table`], but adds the change records and request modes, for a replica.
+    /// Like `CommittedGroups::to_table`, but adds the change records and request modes, for a replica.
     #[must_use]
     pub fn to_file(&self, page: Option<&Page>) -> GroupsFile {
         let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = self.to_table(page);
@@ -141,7 +141,7 @@ pub struct GroupsFile {
 
 impl GroupsFile {
     /// Adds the next page of the same table.
-    pub fn add_page(&mut self, page: GroupsFile) {
+    pub(crate) fn add_page(&mut self, page: GroupsFile) {
         self.data_version = page.data_version;
         self.subscription_group_table.extend(page.subscription_group_table);
         self.forbidden_table.extend(page.forbidden_table);
@@ -157,7 +157,7 @@ impl Groups {
     ///
     /// # Errors
     /// The content is not JSON of the expected shape.
-    pub fn validate_json(content: &[u8]) -> Result<(), json::JsonError> {
+    pub(crate) fn validate_json(content: &[u8]) -> Result<(), json::JsonError> {
         json::from_java::<GroupsFile>(content).map(drop)
     }
 
@@ -211,7 +211,7 @@ impl Groups {
 
     /// Returns a snapshot of the whole table without the uncommitted changes.
     #[must_use]
-    pub fn committed_snapshot(&self) -> CommittedGroups {
+    pub(crate) fn committed_snapshot(&self) -> CommittedGroups {
         let mut groups = CommittedGroups {
             configs: self.snapshot(),
             forbidden: self.forbidden.clone(),
@@ -238,7 +238,7 @@ impl Groups {
     /// Returns a group, first creating it with default settings if it is missing and may be created (Java:
     /// `findSubscriptionGroupConfig`). A group whose name starts with `CID_RMQ_SYS_` may be created even without
     /// `auto_create`.
-    pub fn find_or_create(
+    pub(crate) fn find_or_create(
         &mut self,
         now: Millis,
         name: &str,
@@ -257,7 +257,11 @@ impl Groups {
     /// Like [`Groups::find_or_create`], but does not insert the group. Slaves use this because their table mirrors the
     /// master's.
     #[must_use]
-    pub fn find_or_default(&self, name: &str, auto_create: bool) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
+    pub(crate) fn find_or_default(
+        &self,
+        name: &str,
+        auto_create: bool,
+    ) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
         if let Some((name, group)) = self.get(name) {
             return Some((Arc::clone(name), Arc::clone(group)));
         }
@@ -268,7 +272,7 @@ impl Groups {
 
     /// Returns whether any group other than the built-in ones exists.
     #[must_use]
-    pub fn has_user_groups(&self) -> bool {
+    pub(crate) fn has_user_groups(&self) -> bool {
         self.table.keys().any(|name| !is_built_in(name))
     }
 
@@ -297,7 +301,7 @@ impl Groups {
     }
 
     /// Removes a deleted topic from the settings of all groups.
-    pub fn remove_topic(&mut self, now: Millis, topic: &str) {
+    pub(crate) fn remove_topic(&mut self, now: Millis, topic: &str) {
         let forbidding = self.forbidden.iter().filter(|(_, topics)| topics.contains_key(topic)).map(|(name, _)| name);
         let with_mode = self.request_modes.iter().filter(|(_, modes)| modes.contains_key(topic)).map(|(name, _)| name);
         let names: BTreeSet<String> = forbidding.chain(with_mode).cloned().collect();
@@ -326,13 +330,13 @@ impl Groups {
 
     /// Returns the request modes of all groups.
     #[must_use]
-    pub fn request_modes(&self) -> &RequestModes {
+    pub(crate) fn request_modes(&self) -> &RequestModes {
         &self.request_modes
     }
 
     /// Sets the request mode of a group for a topic. A `%LMQ%` group that is not in the table is added. Returns `false`
     /// if there is no room for the mode or the group.
-    pub fn set_request_mode(&mut self, now: Millis, group: &str, topic: &str, mode: RequestMode) -> bool {
+    pub(crate) fn set_request_mode(&mut self, now: Millis, group: &str, topic: &str, mode: RequestMode) -> bool {
         let current = self.request_modes.get(group, topic);
         if current.is_none() && self.request_modes.count() >= MODES_MAX {
             return false;
@@ -351,12 +355,12 @@ impl Groups {
     /// Returns whether `messageRequestMode.json` has to be written and can be. Like the other files, it holds only
     /// committed changes.
     #[must_use]
-    pub fn is_modes_file_due(&self) -> bool {
+    pub(crate) fn is_modes_file_due(&self) -> bool {
         self.mode_changes.is_dirty() && self.is_fully_committed()
     }
 
     /// Records that a write of `messageRequestMode.json` has begun, and returns its content.
-    pub fn begin_persist_modes(&mut self) -> Computation<Vec<u8>> {
+    pub(crate) fn begin_persist_modes(&mut self) -> Computation<Vec<u8>> {
         if self.is_fully_committed() {
             self.mode_changes.begin_save();
         }
@@ -366,12 +370,12 @@ impl Groups {
     /// Whether an operator has forbidden the group to read the topic. In the `forbidden` table, a set read bit (Java:
     /// `PermName.INDEX_PERM_READ`) forbids reading instead of allowing it.
     #[must_use]
-    pub fn is_reading_forbidden(&self, group: &str, topic: &str) -> bool {
+    pub(crate) fn is_reading_forbidden(&self, group: &str, topic: &str) -> bool {
         self.forbidden.get(group).and_then(|topics| topics.get(topic)).is_some_and(|bits| perm::is_readable(*bits))
     }
 
     /// Forbids a group to read a topic, or allows it again.
-    pub fn set_reading_forbidden(&mut self, now: Millis, group: &str, topic: &str, forbidden: bool) {
+    pub(crate) fn set_reading_forbidden(&mut self, now: Millis, group: &str, topic: &str, forbidden: bool) {
         let is_unchanged = self.is_reading_forbidden(group, topic) == forbidden;
         let mut topics = self.forbidden.get(group).cloned().unwrap_or_default();
         let bits = topics.get(topic).copied().unwrap_or(0);

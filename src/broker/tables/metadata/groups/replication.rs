@@ -32,7 +32,7 @@ impl Groups {
     /// broker has at least the system groups. `differences` may hold the result of an earlier comparison of the two
     /// tables, which saves visiting every group. `is_version_reliable` is whether a lower version proves that the
     /// master has lost changes. Afterwards, `master` is only good for dropping.
-    pub fn adopt_from_master(
+    pub(crate) fn adopt_from_master(
         &mut self,
         master: &mut GroupsFile,
         differences: Option<Differences>,
@@ -67,7 +67,7 @@ impl Groups {
 
     /// Adopts the request modes of a master that runs Java or mqcontainer 0.1.0. Such a master never deletes a mode, so
     /// an empty table is ignored. The returned computation frees the table that is no longer needed.
-    pub fn adopt_request_modes(&mut self, mut master: RequestModes) -> Computation<()> {
+    pub(crate) fn adopt_request_modes(&mut self, mut master: RequestModes) -> Computation<()> {
         if master.count() > 0 && master.source_hash != self.request_modes.source_hash {
             std::mem::swap(&mut self.request_modes, &mut master);
             for (name, _) in self.versioning.entries_ahead() {
@@ -80,7 +80,7 @@ impl Groups {
     }
 
     /// Notes the groups that a DLedger leader's table lacks, without adopting that table.
-    pub fn find_entries_ahead_of(&mut self, leader: &GroupsFile, differences: Option<Differences>) {
+    pub(crate) fn find_entries_ahead_of(&mut self, leader: &GroupsFile, differences: Option<Differences>) {
         let adoption = self.plan_adoption(leader, differences, false);
         self.versioning.mark_ahead(&adoption.kept);
     }
@@ -110,7 +110,7 @@ impl Groups {
 
     /// Merges a slave's table if its version is newer, which means that this master has lost changes. Deletes nothing.
     /// Returns the number of groups that differed.
-    pub fn restore_from_slave(&mut self, mut slave: GroupsFile) -> usize {
+    pub(crate) fn restore_from_slave(&mut self, mut slave: GroupsFile) -> usize {
         let mut names = Vec::new();
         let insert = |name: Arc<str>, group| {
             names.push(Arc::clone(&name));

@@ -78,19 +78,19 @@ impl TopicStats {
     /// Returns whether the topic has its own series in the metrics. Topics beyond the series limit are reported
     /// together.
     #[must_use]
-    pub fn has_own_series(&self) -> bool {
+    pub(crate) fn has_own_series(&self) -> bool {
         self.has_own_series
     }
 
     /// Returns the recent put rates: messages per second and bytes per second.
     #[must_use]
-    pub fn recent_rates(&self, now: Moment) -> (f64, f64) {
+    pub(crate) fn recent_rates(&self, now: Moment) -> (f64, f64) {
         (self.put_nums.recent_rate(now), self.put_size.recent_rate(now))
     }
 
     /// Returns the topic's counts for one kind of message.
     #[must_use]
-    pub fn counts_for(&self, kind: MessageKind) -> KindCounts {
+    pub(crate) fn counts_for(&self, kind: MessageKind) -> KindCounts {
         self.kinds[kind as usize]
     }
 }
@@ -142,7 +142,7 @@ pub struct GroupStats {
 impl GroupStats {
     /// Returns whether the pair has its own series in the metrics. Pairs beyond the series limit are reported together.
     #[must_use]
-    pub fn has_own_series(&self) -> bool {
+    pub(crate) fn has_own_series(&self) -> bool {
         self.has_own_series
     }
 
@@ -154,7 +154,7 @@ impl GroupStats {
 
     /// Returns the recent delivery rate in messages per second.
     #[must_use]
-    pub fn recent_rate(&self, now: Moment) -> f64 {
+    pub(crate) fn recent_rate(&self, now: Moment) -> f64 {
         self.get_nums.recent_rate(now)
     }
 

@@ -212,32 +212,39 @@ pub struct DailyTotals {
 impl Stats {
     /// Records the latency of a put that waits for neither an fsync nor replicas. `elapsed` is the duration of its
     /// batch's write.
-    pub fn record_put_latency(&mut self, elapsed: Duration) {
+    pub(crate) fn record_put_latency(&mut self, elapsed: Duration) {
         self.record_put_latency_millis(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX));
     }
 
     /// Records the latency of a finished put in milliseconds.
-    pub fn record_put_latency_millis(&mut self, millis: i64) {
+    pub(crate) fn record_put_latency_millis(&mut self, millis: i64) {
         self.put_latency.add(millis);
         self.put_latency_current_minute.add(millis);
     }
 
     /// Returns the latency of all puts since startup.
     #[must_use]
-    pub fn put_latency(&self) -> &PutLatency {
+    pub(crate) fn put_latency(&self) -> &PutLatency {
         &self.put_latency
     }
 
     /// Returns the put latency of the last complete minute, as Java's `putMessageDistributeTime` and `putLatency99` do.
     /// During the first minute, it covers the puts so far.
     #[must_use]
-    pub fn put_latency_last_minute(&self) -> &PutLatency {
+    pub(crate) fn put_latency_last_minute(&self) -> &PutLatency {
         self.put_latency_last_minute.as_ref().unwrap_or(&self.put_latency_current_minute)
     }
 
     /// Counts one put of `messages` messages (at least one) with a total size of `bytes`. If `kind` is `None`, the put
     /// is left out of the metrics by message type.
-    pub fn record_put(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, messages: u64, bytes: u64) {
+    pub(crate) fn record_put(
+        &mut self,
+        now: Moment,
+        topic: &Arc<str>,
+        kind: Option<MessageKind>,
+        messages: u64,
+        bytes: u64,
+    ) {
         self.stored.add(now, messages);
         self.put_bytes += bytes;
         let stats = self.topics.entry(stats_key_name(topic)).or_insert_with_key(|name| {
@@ -254,30 +261,43 @@ impl Stats {
     }
 
     /// Counts an append as one put, however many messages it stored.
-    pub fn record_append(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, appended: &Appended) {
+    pub(crate) fn record_append(
+        &mut self,
+        now: Moment,
+        topic: &Arc<str>,
+        kind: Option<MessageKind>,
+        appended: &Appended,
+    ) {
         self.record_put(now, topic, kind, appended.physical_offsets.len() as u64, appended.bytes());
     }
 
     /// Counts messages that were delivered to a consumer.
-    pub fn record_delivery(&mut self, now: Moment, topic: &Arc<str>, group: &Arc<str>, messages: u64, bytes: u64) {
+    pub(crate) fn record_delivery(
+        &mut self,
+        now: Moment,
+        topic: &Arc<str>,
+        group: &Arc<str>,
+        messages: u64,
+        bytes: u64,
+    ) {
         let counts = self.add_group_totals(topic, group, &GroupTotals { messages, bytes, ..GroupTotals::default() });
         counts.get_nums.add(now, messages);
         counts.get_size.add(now, bytes);
     }
 
     /// Counts a message that a consumer sent back, for a retry or, if `is_dead_letter`, for the dead letter queue.
-    pub fn record_send_back(&mut self, now: Moment, topic: &Arc<str>, group: &Arc<str>, is_dead_letter: bool) {
+    pub(crate) fn record_send_back(&mut self, now: Moment, topic: &Arc<str>, group: &Arc<str>, is_dead_letter: bool) {
         let delta = GroupTotals { sent_back: 1, dead_lettered: u64::from(is_dead_letter), ..GroupTotals::default() };
         self.add_group_totals(topic, group, &delta).send_back.add(now, 1);
     }
 
     /// Counts a message that a consumer itself sent to the dead letter queue.
-    pub fn record_dead_letter(&mut self, topic: &Arc<str>, group: &Arc<str>) {
+    pub(crate) fn record_dead_letter(&mut self, topic: &Arc<str>, group: &Arc<str>) {
         self.add_group_totals(topic, group, &GroupTotals { dead_lettered: 1, ..GroupTotals::default() });
     }
 
     /// Counts a checkpoint of popped messages.
-    pub fn record_checkpoint(&mut self, now: Moment, pair: &TopicGroup) {
+    pub(crate) fn record_checkpoint(&mut self, now: Moment, pair: &TopicGroup) {
         self.add_group_totals(&pair.topic, &pair.group, &GroupTotals { checkpoints: 1, ..GroupTotals::default() })
             .checkpoints
             .add(now, 1);
@@ -285,7 +305,7 @@ impl Stats {
     }
 
     /// Counts popped messages that were acknowledged.
-    pub fn record_acks(&mut self, now: Moment, pair: &TopicGroup, acks: u64) {
+    pub(crate) fn record_acks(&mut self, now: Moment, pair: &TopicGroup, acks: u64) {
         self.add_group_totals(&pair.topic, &pair.group, &GroupTotals { acks, ..GroupTotals::default() })
             .acks
             .add(now, acks);
@@ -293,7 +313,7 @@ impl Stats {
     }
 
     /// Counts a popped message that went to its retry topic.
-    pub fn record_revive(&mut self, pair: &TopicGroup) {
+    pub(crate) fn record_revive(&mut self, pair: &TopicGroup) {
         self.add_group_totals(&pair.topic, &pair.group, &GroupTotals { revived: 1, ..GroupTotals::default() });
     }
 
@@ -312,7 +332,7 @@ impl Stats {
 
     /// Creates a topic's series before its first message, so that Prometheus sees that message as an increase from 0.
     /// Does so only if a slot is free and `is_likely_used` returns true.
-    pub fn preregister_topic(&mut self, topic: &Arc<str>, is_likely_used: impl FnOnce() -> bool) {
+    pub(crate) fn preregister_topic(&mut self, topic: &Arc<str>, is_likely_used: impl FnOnce() -> bool) {
         if self.topic_slots.len() < TOPIC_SERIES_MAX && !self.topics.contains_key(topic) && is_likely_used() {
             self.topic_names.insert(Arc::clone(topic));
             self.topics.insert(Arc::clone(topic), new_topic_stats(&mut self.topic_slots, topic));
@@ -320,7 +340,7 @@ impl Stats {
     }
 
     /// Like `preregister_topic`, for a topic and a group that consumes it.
-    pub fn preregister_pair(&mut self, pair: &TopicGroup, is_likely_used: impl FnOnce() -> bool) {
+    pub(crate) fn preregister_pair(&mut self, pair: &TopicGroup, is_likely_used: impl FnOnce() -> bool) {
         if self.pair_slots_used < TOPIC_GROUP_SERIES_MAX && !self.pairs.contains_key(pair) && is_likely_used() {
             self.pairs_by_group.insert(group_topic_key(pair));
             self.pairs.insert(pair.clone(), new_pair_stats(&mut self.pair_slots_used));
@@ -329,19 +349,19 @@ impl Stats {
 
     /// Returns the number of topics and topic-group pairs without their own series.
     #[must_use]
-    pub fn aggregated_series_count(&self) -> usize {
+    pub(crate) fn aggregated_series_count(&self) -> usize {
         self.topics.len() + self.pairs.len() - self.topic_slots.len() - self.pair_slots_used
     }
 
     /// Returns the combined counts of the topics without their own series, indexed by [`MessageKind`].
     #[must_use]
-    pub fn other_topics(&self) -> &[KindCounts; MessageKind::ALL.len()] {
+    pub(crate) fn other_topics(&self) -> &[KindCounts; MessageKind::ALL.len()] {
         &self.other_topics
     }
 
     /// Returns the combined totals of the topic-group pairs without their own series.
     #[must_use]
-    pub fn other_pairs(&self) -> GroupTotals {
+    pub(crate) fn other_pairs(&self) -> GroupTotals {
         self.other_pairs
     }
 
@@ -352,7 +372,7 @@ impl Stats {
     }
 
     /// Iterates over the topics that have their own series.
-    pub fn topics_with_own_series(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(crate) fn topics_with_own_series(&self) -> impl Iterator<Item = &Arc<str>> {
         self.topic_slots.iter()
     }
 
@@ -395,7 +415,7 @@ impl Stats {
     }
 
     /// Forgets a deleted topic.
-    pub fn remove_topic(&mut self, topic: &str) {
+    pub(crate) fn remove_topic(&mut self, topic: &str) {
         self.remove_topic_key(topic);
         let first = TopicGroup { topic: topic.into(), group: "".into() };
         let pairs = self.pairs.range(first..).map(|(pair, _)| pair).take_while(|pair| &*pair.topic == topic);
@@ -405,7 +425,7 @@ impl Stats {
     }
 
     /// Forgets a deleted group.
-    pub fn remove_group(&mut self, group: &str) {
+    pub(crate) fn remove_group(&mut self, group: &str) {
         let first: (Arc<str>, Arc<str>) = (group.into(), "".into());
         let pairs = self.pairs_by_group.range(first..).take_while(|(other, _)| **other == *group);
         for (group, topic) in pairs.cloned().collect::<Vec<_>>() {
@@ -428,7 +448,7 @@ impl Stats {
 
     /// Returns the totals at the last two midnights.
     #[must_use]
-    pub fn daily_totals(&self) -> DailyTotals {
+    pub(crate) fn daily_totals(&self) -> DailyTotals {
         self.daily_totals
     }
 
@@ -436,7 +456,7 @@ impl Stats {
     /// cover less.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "the rates are only displayed")]
-    pub fn rates(&self, now: Moment, counter: impl Fn(&Totals) -> u64) -> [f64; 3] {
+    pub(crate) fn rates(&self, now: Moment, counter: impl Fn(&Totals) -> u64) -> [f64; 3] {
         let current = counter(&self.totals());
         RATE_WINDOWS_MILLIS.map(|window| {
             let start =
@@ -449,13 +469,13 @@ impl Stats {
 
     /// Returns the broker's rates over the last 10 to 20 seconds.
     #[must_use]
-    pub fn recent_rates(&self, now: Moment) -> MessageRates {
+    pub(crate) fn recent_rates(&self, now: Moment) -> MessageRates {
         MessageRates { stored: self.stored.recent_rate(now), delivered: self.delivered.recent_rate(now) }
     }
 
     /// Returns the broker's rates in each 10-second interval of the last ten minutes, oldest first.
     #[must_use]
-    pub fn rate_history(&self) -> Vec<MessageRates> {
+    pub(crate) fn rate_history(&self) -> Vec<MessageRates> {
         let intervals = self.recent_totals.iter().zip(self.recent_totals.iter().skip(1));
         let rates = intervals.map(|((start, before), (end, after))| MessageRates {
             stored: windowed_counter::per_second(after.stored - before.stored, end.since(*start)),
@@ -483,7 +503,12 @@ impl Stats {
     /// Takes the samples that are due. `day` identifies the current calendar day in local time. `exists(topic, None)`
     /// reports whether a topic still exists, and `exists(topic, Some(pair))` whether the pair still has consumer
     /// offsets.
-    pub fn run_maintenance(&mut self, now: Moment, day: i64, exists: impl Fn(&str, Option<&TopicGroup>) -> bool) {
+    pub(crate) fn run_maintenance(
+        &mut self,
+        now: Moment,
+        day: i64,
+        exists: impl Fn(&str, Option<&TopicGroup>) -> bool,
+    ) {
         self.roll_day(day);
         if self.sampling.is_none() {
             self.start_sampling_if_due(now);

@@ -107,7 +107,7 @@ impl WindowedCounter {
 
     /// Returns the rate per second since the sample before the newest one, that is, over the last 10 to 20 seconds.
     #[must_use]
-    pub fn recent_rate(&self, now: Moment) -> f64 {
+    pub(crate) fn recent_rate(&self, now: Moment) -> f64 {
         match self.windows.as_ref().and_then(|windows| windows.minute.samples.iter().nth_back(1)) {
             Some(start) => per_second(self.value - start.value, now.since(start.at)),
             None => per_second(self.value, MINUTE_WINDOW_SAMPLE_MILLIS),

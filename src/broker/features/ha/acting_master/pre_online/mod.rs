@@ -45,7 +45,7 @@ const STEP_DOWNS_MAX: u32 = 10;
 const LINK_TIMEOUT_MILLIS: i64 = 10_000;
 
 /// How long a restarted master waits for its previous slaves. They try to connect once a second.
-pub const SLAVE_WAIT_MILLIS: i64 = 5_000;
+pub(crate) const SLAVE_WAIT_MILLIS: i64 = 5_000;
 
 /// Advice for the operator of a resyncing master whose source slave does not return.
 const CHANGE_SOURCE_HINT: &str =
@@ -108,7 +108,7 @@ pub enum Step {
         /// A description of what the broker waits for, shown to operators.
         waits_for: String,
     },
-    /// Start a new epoch, and call [`PreOnline::on_started_leading`] once it is saved.
+    /// Start a new epoch, and call `PreOnline::on_started_leading` once it is saved.
     Lead,
     /// End the pre-online phase and go online.
     Online,
@@ -208,7 +208,7 @@ impl PreOnline {
 
     /// Records a slave that connected to the HA port and accepts requests at `address`. A slave without an address
     /// cannot be queried and is no longer awaited.
-    pub fn on_slave_connected(&mut self, slave: BrokerId, address: Option<String>) {
+    pub(crate) fn on_slave_connected(&mut self, slave: BrokerId, address: Option<String>) {
         match address {
             Some(address) => drop(self.connected_slaves.insert(slave, address)),
             None => drop(self.awaited.slaves.ids.remove(&slave)),
@@ -216,18 +216,18 @@ impl PreOnline {
     }
 
     /// Records that a member is behind this master's retention, so that no replication link to it will open.
-    pub fn on_member_behind_retention(&mut self, member: BrokerId) {
+    pub(crate) fn on_member_behind_retention(&mut self, member: BrokerId) {
         self.members_behind_retention.insert(member);
     }
 
     /// Leaves out the metadata and offsets of a member, because they belong to another log than the master's.
-    pub fn skip_merge(&mut self, member: BrokerId) {
+    pub(crate) fn skip_merge(&mut self, member: BrokerId) {
         self.merged_members.insert(member);
     }
 
     /// Returns the slaves whose logs the master has compared with its own.
     #[must_use]
-    pub fn compared_slaves(&self) -> &BTreeSet<BrokerId> {
+    pub(crate) fn compared_slaves(&self) -> &BTreeSet<BrokerId> {
         &self.compared_members
     }
 
@@ -389,14 +389,14 @@ impl PreOnline {
 
     /// Returns the slave from which a resyncing master has begun to replicate.
     #[must_use]
-    pub fn resync_source(&self) -> Option<BrokerId> {
+    pub(crate) fn resync_source(&self) -> Option<BrokerId> {
         self.awaited.slaves.resync_source
     }
 
     /// Returns whether this master is resyncing and the member being queried is, or may become, its source. An empty
     /// log on that member is then an error.
     #[must_use]
-    pub fn requires_nonempty_peer_log(&self) -> bool {
+    pub(crate) fn requires_nonempty_peer_log(&self) -> bool {
         let SlavesFile { needs_resync, resync_source, .. } = self.awaited.slaves;
         let may_be_source = |member: BrokerId| resync_source.is_none_or(|source| source == member);
         needs_resync
@@ -455,13 +455,13 @@ impl PreOnline {
     }
 
     /// Records that the master's new epoch is on disk and that its log accepts messages.
-    pub fn on_started_leading(&mut self) {
+    pub(crate) fn on_started_leading(&mut self) {
         self.new_epoch = NewEpoch::Saved;
     }
 
     /// Returns whether [`Step::Lead`] was returned and [`PreOnline::on_started_leading`] has not been called yet.
     #[must_use]
-    pub fn is_about_to_lead(&self) -> bool {
+    pub(crate) fn is_about_to_lead(&self) -> bool {
         self.new_epoch == NewEpoch::Starting
     }
 
