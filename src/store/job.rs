@@ -297,12 +297,14 @@ impl Job {
                         "the log was truncated meanwhile",
                     )))
                 };
+                effects.has_sync_failed = result.is_err() && log.has_sync_failed();
                 WorkResult::Compare { effects, result }
             }
             Work::Recheck => {
                 let mut effects = RepairEffects::default();
                 let saved = shared.checksummed_file.save_ranges(log, disk);
                 let result = saved.and_then(|()| shared.repair_target().recheck(disk, &mut effects));
+                effects.has_sync_failed = result.is_err() && log.has_sync_failed();
                 WorkResult::Recheck { effects, result }
             }
             Work::TimerStep(step) => WorkResult::TimerStep(Box::new(step.run(shared.wheel_parts(), disk))),

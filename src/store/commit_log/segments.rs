@@ -248,7 +248,7 @@ impl CommitLog {
 
     /// Fsyncs the files that hold the bytes between `from` and `to`.
     ///
-    /// The flush and the timer wheel may both call this at once, and the kernel reports lost pages to only one of them.
+    /// The flush, the timer wheel and a repair may call this at once, and the kernel reports lost pages to only one of them.
     /// The calls therefore take turns, and all fail after the first failure.
     pub(crate) fn sync(&self, from: PhysicalOffset, to: PhysicalOffset) -> Result<(), Error> {
         let mut has_failed = self.has_sync_failed.lock();
@@ -261,6 +261,11 @@ impl CommitLog {
             base += self.segment_bytes();
         }
         Ok(())
+    }
+
+    /// Returns whether [`CommitLog::sync`] has ever failed. Blocks while an fsync is running.
+    pub(crate) fn has_sync_failed(&self) -> bool {
+        *self.has_sync_failed.lock()
     }
 
     /// Deletes the file that starts at `base` and fsyncs the directory, so that a power loss during several deletions

@@ -49,6 +49,8 @@ pub(super) struct RepairTarget<'a> {
 pub(super) struct RepairEffects {
     pub(super) has_rewritten_log: bool,
     pub(super) has_resolved_findings: bool,
+    /// Whether the log can no longer be fsynced, so that only a restart lets the repair continue.
+    pub(super) has_sync_failed: bool,
     /// Change in the number of queue entries in memory.
     pub(super) tail_growth: isize,
     pub(super) unsynced_files: Vec<QueueFile>,

@@ -152,6 +152,13 @@ impl Store {
                 self.truncation = None;
                 self.fail(error, &mut events);
             }
+            WorkResult::Compare { effects, result: Err(error) }
+            | WorkResult::Recheck { effects, result: Err(error) }
+                if effects.has_sync_failed =>
+            {
+                self.apply_repair_effects(effects);
+                self.fail(error, &mut events);
+            }
             WorkResult::Compare { effects, result } => events.push(self.on_compared(effects, result)),
             WorkResult::Recheck { effects, result } => self.on_rechecked(effects, result),
             WorkResult::TimerStep(step_result) => self.on_wheel_step_done(*step_result, &mut events),

@@ -70,7 +70,7 @@ impl Store {
         }
     }
 
-    fn apply_repair_effects(&mut self, mut effects: RepairEffects) {
+    pub(super) fn apply_repair_effects(&mut self, mut effects: RepairEffects) {
         self.maintenance.is_job_running = false;
         if effects.has_rewritten_log {
             self.reput.discard_buffered();

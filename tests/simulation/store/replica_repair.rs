@@ -227,6 +227,16 @@ fn a_placeholder_that_has_lost_its_mark_is_still_repaired() {
 }
 
 #[test]
+fn a_failed_fsync_of_the_log_during_a_repair_fails_the_store() {
+    let master = &mut REPLICATED.master();
+    flip_bit(master, 4, BODY_AT, 0);
+    assert!(read(master, "t0", 4).unwrap_err().is_awaiting_repair());
+    master.disk.fail_syncs(1);
+    master.run_until_idle();
+    assert!(master.events.iter().any(|event| matches!(event, Event::Failed(_))), "{:?}", master.events);
+}
+
+#[test]
 fn a_damaged_body_alone_holds_up_no_send_after_a_recovery() {
     for message in 0..10 {
         let master = &mut CHECKSUMMED.master();
