@@ -6,7 +6,7 @@
 //! message is therefore the lowest of several measurements, and each budget is about 10% above that cost.
 
 #![allow(clippy::disallowed_methods, reason = "tests use real files, sockets and clocks")]
-#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic fails the test, in shared code too")]
 
 mod support;
 
