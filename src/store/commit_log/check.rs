@@ -54,7 +54,7 @@ fn may_have_lost_checksum(record: &RecordView<'_>) -> bool {
 impl CommitLog {
     /// Verifies the checksums of a record whose framing is valid.
     pub(crate) fn condition_of(&self, record: &RecordView<'_>) -> Condition {
-        if replaces_messages(record) {
+        if replaces_messages(record) || self.has_lost_rollback_flag(record) {
             return Condition::Placeholder;
         }
         let is_checksummed = self.checksummed.covers(record.physical_offset);
@@ -65,6 +65,14 @@ impl CommitLog {
             Some(Checksum::Absent) => Condition::LacksChecksum,
             None => Condition::Intact,
         }
+    }
+
+    /// Returns whether a flipped bit has made a listed placeholder look like a half or committed message. Its body is
+    /// damaged, but matches its CRC.
+    fn has_lost_rollback_flag(&self, record: &RecordView<'_>) -> bool {
+        record.prepared_transaction_offset == record.physical_offset
+            && sys_flag::transaction(record.sys_flag) != sys_flag::TRANSACTION_NONE
+            && self.damage.at(record.physical_offset).is_some()
     }
 
     /// Returns whether `bytes`, to which a queue entry points, are a message that may be delivered.

@@ -15,6 +15,7 @@ use crate::support::rng::SeededRng;
 
 const BODY_BYTES: usize = 200;
 const FLAG_AT: i64 = 16;
+const SYS_FLAG_AT: i64 = 36;
 const PREPARED_OFFSET_AT: i64 = 76;
 /// The last character of the topics "t0" and "t1".
 const TOPIC_END_AT: i64 = BODY_AT + BODY_BYTES as i64 + 2;
@@ -221,6 +222,21 @@ fn a_placeholder_that_has_lost_its_mark_is_still_repaired() {
         flip_bit(master, 0, BODY_AT, 0);
         rebuild(master);
         flip_bit(master, 0, PREPARED_OFFSET_AT, 0);
+        repair(master, healthy);
+        assert_whole(master, healthy);
+    }
+}
+
+#[test]
+fn a_placeholder_that_has_lost_its_rollback_flag_is_not_delivered() {
+    for bit in [2, 3] {
+        let master = &mut REPLICATED.master();
+        let healthy = &REPLICATED.slave_of(master);
+        flip_bit(master, 4, BODY_AT, 0);
+        rebuild(master);
+        flip_bit(master, 4, SYS_FLAG_AT + 3, bit);
+        master.run_until_idle();
+        assert!(read(master, "t0", 4).unwrap_err().is_awaiting_repair());
         repair(master, healthy);
         assert_whole(master, healthy);
     }
