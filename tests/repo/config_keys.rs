@@ -57,12 +57,13 @@ impl<'a> Reader<'a> {
     }
 
     /// A field of the same name counts only if the file also refers to its struct: by its type, through the field that
-    /// holds it, or by belonging to the module of that name.
+    /// holds it, or by belonging to a module with either name.
     fn reads(&self, field: &Field, all_fields: &[Field]) -> bool {
+        let is_in_module = |name: &str| self.source.path.iter().any(|part| part == name);
         let mut holders = all_fields.iter().filter(|holder| has_word(holder.type_name, field.owner));
         self.accessed.contains(field.name)
             && (self.source.path.starts_with(format!("src/{}", field.owner.to_lowercase()))
-                || holders.any(|holder| self.accessed.contains(holder.name))
+                || holders.any(|holder| self.accessed.contains(holder.name) || is_in_module(holder.name))
                 || has_word(&self.source.code, field.owner))
     }
 }
