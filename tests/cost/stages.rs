@@ -96,7 +96,7 @@ fn store_stages(root: &Path, batch: usize) -> Vec<StageCost> {
     } else {
         ["append: 32 together", "reput: 32 together"]
     };
-    let budget = if batch == 1 { [(3.3, 160.0), (0.1, 340.0)] } else { [(0.11, 160.0), (0.1, 340.0)] };
+    let budget = if batch == 1 { [(3.3, 160.0), (0.1, 195.0)] } else { [(0.11, 160.0), (0.1, 195.0)] };
     let (mut arrivals, mut index) = (Vec::new(), 0);
     let append = measure_stage(names[0], budget[0], batch, || {
         let messages: Vec<Append> =

@@ -58,8 +58,8 @@ pub fn measure(root: &Path) -> [StageCost; 2] {
     batch.ext.set("m", true);
     let single = support::send_command(TOPIC, Some(PROPERTIES), body.into());
     [
-        measure_turns("turn: 64 sends", (0.1, 510.0), &root.join("sends"), &vec![single; MESSAGES]),
-        measure_turns("turn: a batch of 64", (0.1, 460.0), &root.join("batches"), &[batch]),
+        measure_turns("turn: 64 sends", (0.1, 385.0), &root.join("sends"), &vec![single; MESSAGES]),
+        measure_turns("turn: a batch of 64", (0.1, 335.0), &root.join("batches"), &[batch]),
     ]
 }
 
