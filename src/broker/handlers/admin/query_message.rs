@@ -1,6 +1,6 @@
 //! Read-only store lookups: a message by offset or key, a queue offset by time, and a queue's earliest store time.
 //!
-//! The core (the broker's state and logic, without I/O) validates the request and builds a [`Query`]. A reader task
+//! The core (the broker's state and logic, without I/O) validates the request and builds a `Query`. A reader task
 //! runs it against a read-only view of the store, first using only the page cache and then, if necessary, on the I/O
 //! pool. The reader sends the response without involving the core again.
 

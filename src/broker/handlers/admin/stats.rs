@@ -1,7 +1,7 @@
 //! Statistics requests about topics, groups and clients (Java: `AdminBrokerProcessor`).
 //!
 //! A request that needs data from the store has two steps. Its handler fills in the values that the broker has in
-//! memory and returns a [`StatsQuery`]. A reader task then runs that query, which usually reads the store times of
+//! memory and returns a `StatsQuery`. A reader task then runs that query, which usually reads the store times of
 //! messages from the commit log. Handlers that need nothing from the store return their response directly.
 
 use std::collections::BTreeSet;
