@@ -34,6 +34,8 @@ pub(crate) enum VerifyState {
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct VerifyProgress {
     pub(crate) state: VerifyState,
+    /// The commit log offset at which the verification has started.
+    pub(crate) start_offset: i64,
     pub(crate) checked_bytes: u64,
     pub(crate) total_bytes: u64,
     /// The number of records repaired since the verification started.

@@ -56,6 +56,7 @@ struct ReplicaCheck {
 #[derive(Default, Serialize)]
 struct CheckState {
     is_finished: bool,
+    start_offset: i64,
     checked_bytes: u64,
     total_bytes: u64,
     repaired: u64,
@@ -82,6 +83,7 @@ impl CheckState {
             Ok(progress) => {
                 *self = CheckState {
                     is_finished: progress.state == VerifyState::Finished && progress.error.is_none(),
+                    start_offset: progress.start_offset,
                     checked_bytes: progress.checked_bytes,
                     total_bytes: progress.total_bytes,
                     repaired: progress.repaired,
@@ -100,6 +102,12 @@ impl CheckState {
                 }
             }
         }
+    }
+
+    /// Returns by how many bytes this log starts later than the oldest of `all`, if it does.
+    fn missing_head<'a>(&self, all: impl Iterator<Item = &'a CheckState>) -> Option<i64> {
+        let oldest = all.filter(|state| state.is_finished).map(|state| state.start_offset).min()?;
+        (self.start_offset > oldest).then(|| self.start_offset.saturating_sub(oldest))
     }
 
     /// Ends the check, unless it already has a result.
@@ -189,6 +197,16 @@ fn report(name: &str, checks: &[ReplicaCheck], out: &mut Output) -> Result<(), E
     };
     out.show(&Verification { name, is_intact, replicas: checks }, |out| {
         out.line(verdict)?;
+        // This is no failure, because each replica deletes its expired files in its own time.
+        for ReplicaCheck { replica, state } in checks {
+            if let Some(bytes) = state.missing_head(checks.iter().map(|check| &check.state)) {
+                out.line(format!(
+                    "{replica} lacks the oldest {} of another replica's log. If those messages are still needed, \
+                     restore it from that replica before it becomes master.",
+                    format::size(bytes)
+                ))?;
+            }
+        }
         out.section(&table)
     })
 }
@@ -229,6 +247,17 @@ mod tests {
             state.record(action, response);
             assert!(!state.is_running() && !state.is_finished);
         }
+    }
+
+    #[test]
+    fn a_log_that_starts_later_than_a_verified_one_is_pointed_out() {
+        let finished_from = |start_offset| {
+            let mut state = CheckState::default();
+            state.record(VerifyAction::Status, Ok(VerifyProgress { start_offset, ..progress(VerifyState::Finished) }));
+            state
+        };
+        let states = [finished_from(100), finished_from(300), CheckState::default()];
+        assert_eq!(states.each_ref().map(|state| state.missing_head(states.iter())), [None, Some(200), None]);
     }
 
     #[test]

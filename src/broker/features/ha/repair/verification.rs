@@ -68,6 +68,7 @@ impl Verification {
     pub(super) fn progress(&self, damage: &DamageStatus) -> VerifyProgress {
         VerifyProgress {
             state: if self.is_finished { VerifyState::Finished } else { VerifyState::Running },
+            start_offset: self.range.start.0,
             checked_bytes: (self.next.min(self.range.end) - self.range.start).unsigned_abs(),
             total_bytes: (self.range.end - self.range.start).unsigned_abs(),
             repaired: damage.repaired_total - self.repaired_before,
