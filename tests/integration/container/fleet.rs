@@ -200,7 +200,11 @@ impl Fleet {
                 ("topicFilterType", "SINGLE_TAG"),
             ];
             fields.iter().for_each(|(key, value)| command.ext.set(key, value));
-            self.peer.call(&self.broker(group, 0), command).await?;
+            // The master waits only 3 s for its slaves, whatever `slaveTimeout` says.
+            until("the slaves confirm the topic", || async {
+                self.peer.call(&self.broker(group, 0), command.clone()).await.is_ok()
+            })
+            .await;
             for id in 1..SIZE {
                 until("the slave knows the topic", || async {
                     let mut command = Command { code: request::GET_TOPIC_CONFIG, ..Command::default() };
