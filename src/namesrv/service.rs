@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -98,6 +99,10 @@ pub struct Handle {
     networks: Arc<ClientNetworks>,
     tasks: Tasks,
 }
+
+// Released versions have these traits, which the locks of parking_lot do not pass on.
+impl UnwindSafe for Handle {}
+impl RefUnwindSafe for Handle {}
 
 /// The numbers of brokers and topics that a NameServer knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

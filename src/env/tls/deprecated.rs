@@ -2,6 +2,7 @@
 #![expect(deprecated, reason = "these types refer to each other")]
 
 use std::io;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use parking_lot::Mutex;
 
@@ -49,6 +50,10 @@ pub struct Tls {
     mode: TlsMode,
     certificate: Mutex<Certificate>,
 }
+
+// Released versions have these traits, which the locks of parking_lot do not pass on.
+impl UnwindSafe for Tls {}
+impl RefUnwindSafe for Tls {}
 
 impl Tls {
     /// Presents `certificate` to the clients that `mode` admits.
