@@ -23,7 +23,7 @@ use crate::java_commands::{self, CommandOutcome};
 use crate::observe::{build_info, catalogue, logs};
 use crate::protocol::ids::Millis;
 use crate::proxy;
-use crate::tools::commands::reload;
+use crate::tools::commands::{maintenance, reload};
 use crate::tools::connection::LocalCluster;
 use crate::tools::{archive, backup, bench, commands, import, mqadmin, secure};
 
@@ -95,6 +95,8 @@ enum Command {
     },
     #[command(arg(config_option()))]
     Reload(Box<reload::Arguments>),
+    #[command(arg(config_option()))]
+    Maintenance(Box<maintenance::Arguments>),
     #[command(flatten)]
     Shell(Box<commands::Command>),
     #[command(arg(ignored_config_option()))]
@@ -131,7 +133,12 @@ pub fn main() -> ExitCode {
         Command::Check { metrics: true, .. } => print(&catalogue::metrics_reference()),
         Command::Check { built_in: true, .. } => print(config::BUILT_IN),
         Command::Check { skip_bucket, .. } => check(file, skip_bucket),
-        Command::Reload(arguments) => run_reload(&arguments, file, log_filter),
+        Command::Reload(arguments) => run_on_container(&arguments.target, file, log_filter, |local, host_env| {
+            reload::run(&arguments, local, host_env)
+        }),
+        Command::Maintenance(arguments) => run_on_container(&arguments.target, file, log_filter, |local, host_env| {
+            maintenance::run(&arguments, local, host_env)
+        }),
         Command::Shell(command) => run_shell_command(*command, file, log_filter),
         Command::Bench(arguments) => run_bench(*arguments, file, log_filter),
         Command::Import(arguments) => import(&arguments),
@@ -198,8 +205,13 @@ fn run_shell_command(command: commands::Command, file: Option<&Path>, log_filter
     shell_exit_code(commands::run(command, &context))
 }
 
-/// Runs `reload`. Without `--container`, it addresses the container of the local configuration.
-fn run_reload(arguments: &reload::Arguments, file: Option<&Path>, log_filter: Option<&str>) -> ExitCode {
+/// Runs `reload` or `maintenance`. Without `--container`, it addresses the container of the local configuration.
+fn run_on_container(
+    target: &reload::ContainerOptions,
+    file: Option<&Path>,
+    log_filter: Option<&str>,
+    command: impl FnOnce(Option<reload::LocalContainer>, &config::HostEnv) -> Result<commands::Outcome, commands::Error>,
+) -> ExitCode {
     if let Some(log_filter) = log_filter
         && let Err(error) = logs::start_with_optional_file(None, Some(log_filter), None)
     {
@@ -207,14 +219,14 @@ fn run_reload(arguments: &reload::Arguments, file: Option<&Path>, log_filter: Op
     }
     let host_env = container::host_env();
     // The credentials of a file that merely lies in the working directory must not go to another container.
-    let uses_local_file = file.is_some() || !arguments.names_container();
+    let uses_local_file = file.is_some() || !target.names_container();
     let local_container = |(config, _): (Config, Warnings)| {
         let config::Container { bind, ports, .. } = config.container;
         let address = ports.are_enabled().then(|| local_address(bind, ports.main).to_string());
         reload::LocalContainer { address, cluster: cluster_of(&config) }
     };
     match uses_local_file.then(|| load_config(file, &host_env).map(local_container)).transpose() {
-        Ok(local) => shell_exit_code(reload::run(arguments, local, &host_env)),
+        Ok(local) => shell_exit_code(command(local, &host_env)),
         Err(errors) => report_config_errors(&errors),
     }
 }

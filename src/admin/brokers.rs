@@ -18,6 +18,7 @@ use crate::protocol::headers::broker_admin::ForgetSlaveRequest;
 use crate::protocol::headers::client::ConsumerGroupRequest;
 use crate::protocol::headers::container::PENDING_CHANGES_FIELD;
 use crate::protocol::headers::operations::{ContainerFields, ProcessStatus, runtime_key};
+use crate::protocol::headers::placement::MaintenanceFields;
 use crate::protocol::ids::BrokerId;
 use crate::protocol::properties_text;
 
@@ -211,6 +212,7 @@ pub(super) struct ProcessReport {
     pub container: ContainerFields,
     /// What the last reload has left pending.
     pub pending_changes: Option<String>,
+    pub maintenance: MaintenanceFields,
 }
 
 impl AdminClient {
@@ -314,6 +316,7 @@ impl AdminClient {
             status,
             container,
             pending_changes: response.ext.get(PENDING_CHANGES_FIELD).map(str::to_owned),
+            maintenance: MaintenanceFields::decode(&response.ext).unwrap_or_default(),
         })
     }
 

@@ -32,6 +32,9 @@ const REPLICATION_WAIT: Duration = Duration::from_secs(3);
 /// How long a container may need for the plan of a reload, for which it reads files and asks each broker.
 const RELOAD_WAIT: Duration = Duration::from_secs(15);
 
+/// How long a container may need to query all brokers of its cluster and to move masters.
+const MAINTENANCE_WAIT: Duration = Duration::from_secs(120);
+
 /// How long a query waits for the other NameServers after the first has responded. A NameServer that has just started
 /// does not know all brokers yet, so the first response is not necessarily the best.
 const NAMESRV_GRACE_PERIOD: Duration = Duration::from_millis(300);
@@ -172,6 +175,8 @@ impl AdminClient {
             // An election waits for the handover of the old master.
             request::CONTROLLER_ELECT_MASTER => REPLICATION_WAIT,
             own::PLAN_RELOAD | own::START_RELOAD | own::GET_RELOAD => RELOAD_WAIT,
+            own::SET_MAINTENANCE | own::GET_MAINTENANCE => RELOAD_WAIT,
+            own::CHECK_MAINTENANCE | own::REBALANCE_MASTERS => MAINTENANCE_WAIT,
             _ => Duration::ZERO,
         };
         match self.call_address(address, command, self.timeout.saturating_add(extra_time)).await {

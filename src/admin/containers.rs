@@ -1,14 +1,16 @@
-//! Adding brokers to a running container, removing them, and reloading the container's file.
+//! Adding brokers to a running container, removing them, reloading the container's file, and its maintenance.
 
 use super::client::{command, decode_body};
 use super::error::none_if_rejected_with;
 use super::{AdminClient, Error};
+use crate::protocol::body::maintenance::{Assessment, Duties, MasterMove};
 use crate::protocol::body::reload::Reload;
 use crate::protocol::codes::{own, request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::container::{
     AddBrokerRequest, GetReloadRequest, ID_FOR_CLIENTS_FIELD, RemoveBrokerRequest, StartReloadRequest,
 };
+use crate::protocol::headers::placement::{MaintenanceFields, RebalanceRequest};
 use crate::protocol::ids::BrokerId;
 
 impl AdminClient {
@@ -83,6 +85,32 @@ impl AdminClient {
     pub(crate) async fn reload_progress(&self, container: &str, number: i64) -> Result<Reload, Error> {
         let header = GetReloadRequest { number };
         self.call_for_reload(container, command(own::GET_RELOAD, |ext| header.encode(ext))).await
+    }
+
+    /// Returns what stopping the container at `container` would mean for its cluster.
+    pub(crate) async fn check_maintenance(&self, container: &str) -> Result<Assessment, Error> {
+        decode_body(&container, &self.call_for_maintenance(container, command(own::CHECK_MAINTENANCE, |_| ())).await?)
+    }
+
+    pub(crate) async fn set_maintenance(&self, container: &str, state: &MaintenanceFields) -> Result<(), Error> {
+        self.call_for_maintenance(container, command(own::SET_MAINTENANCE, |ext| state.encode(ext))).await.map(drop)
+    }
+
+    pub(crate) async fn duties_of(&self, container: &str) -> Result<Duties, Error> {
+        decode_body(&container, &self.call_for_maintenance(container, command(own::GET_MAINTENANCE, |_| ())).await?)
+    }
+
+    /// Makes a container rebalance the masters of the cluster that it belongs to, and returns the moves.
+    pub(crate) async fn rebalance_through(&self, container: &str, is_dry_run: bool) -> Result<Vec<MasterMove>, Error> {
+        let request = command(own::REBALANCE_MASTERS, |ext| RebalanceRequest { is_dry_run }.encode(ext));
+        decode_body(&container, &self.call_for_maintenance(container, request).await?)
+    }
+
+    async fn call_for_maintenance(&self, address: &str, command: Command) -> Result<Command, Error> {
+        let result = self.call_server("container", address, command).await;
+        none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, result)?.ok_or_else(|| {
+            Error::Invalid(format!("{address} is not a container's admin port, or runs Java or a release before 0.1.3"))
+        })
     }
 
     async fn call_for_reload(&self, address: &str, command: Command) -> Result<Reload, Error> {

@@ -70,6 +70,12 @@ impl AdminClient {
         }
     }
 
+    /// Returns how many of the Controllers at `addresses` respond and know a leader.
+    pub(crate) async fn count_working_controllers(&self, addresses: &[String]) -> usize {
+        let views = concurrently(addresses.iter().map(|address| self.leader_known_to(address)).collect()).await;
+        views.iter().flatten().filter(|view| **view != LeaderView::None).count()
+    }
+
     /// Asks one Controller who leads.
     pub(super) async fn leader_known_to(&self, address: &str) -> Result<LeaderView, Error> {
         let query = command(request::CONTROLLER_GET_METADATA_INFO, |_| ());

@@ -43,6 +43,7 @@ mod lookup;
 mod membership;
 mod message;
 mod pending_work;
+pub(crate) mod placement;
 mod producer;
 mod purge;
 mod reader;

@@ -54,6 +54,7 @@ pub use features::ha::member_group::{Members, OnlineStatus};
 pub use features::ha::replication::catch_up::{CatchUpStatus, UpstreamStatus};
 pub use features::ha::slave_sync::FetchedTable;
 pub use features::ha::upstream::MasterAddresses;
+pub(crate) use handlers::ha::placement::replicas_needed;
 pub use runtime::actor::LocalLinks;
 pub use runtime::archive::ArchiveResources;
 pub use runtime::handle::{Exit, Handle, StartedBroker};

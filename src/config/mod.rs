@@ -68,6 +68,7 @@ mod values;
 
 pub(crate) use address_server::{AddressServer, address_server_of_tools};
 pub(crate) use address_updates::contains_address_key;
+pub(crate) use checked::parse_member_number;
 pub use checked::{
     Addresses, Broker, BrokerLimits, Config, Container, ContainerLimits, ContainerPorts, Controller, DelayLevels,
     Dledger, Flush, FlushDiskType, Group, Http, KeyIndex, Lite, LogFile, Namesrv, Peer, Pop, Ports, Proxy,

@@ -7,6 +7,7 @@
 //! 26  GET_BROKER_CONFIG     immediate response from the current configuration, or about the broker that it names
 //! PLAN_RELOAD, START_RELOAD task: read the container's file, plan and start a reload (see `reload`)
 //! GET_RELOAD                immediate response with the progress of a reload
+//! *_MAINTENANCE, REBALANCE_MASTERS   task: query or move the masters (see `masters`)
 //! anything else             REQUEST_CODE_NOT_SUPPORTED (3)
 //! ```
 //!
@@ -39,6 +40,7 @@ use crate::remoting::{Connection, ReplySlot, Request, Service};
 
 use super::controller::Controller;
 use super::error::Error;
+use super::masters::Masters;
 use super::reload::{Caller, Components, Refusal, Reloader};
 use super::shared::Shared;
 use super::supervisor::Supervisor;
@@ -63,6 +65,7 @@ enum Change {
     /// The address is the caller's.
     PlanReload(IpAddr),
     StartReload(IpAddr),
+    Maintenance,
 }
 
 /// Handles requests on the container's ports. Clones are cheap and share their state.
@@ -77,6 +80,7 @@ struct AdminState {
     /// Registers the brokers with the NameServers.
     registrar: Registrar,
     reloader: Arc<Reloader>,
+    masters: Arc<Masters>,
     host_env: Arc<HostEnv>,
     env: Env,
     /// The name under which the tasks of this service appear in logs and metrics.
@@ -104,14 +108,21 @@ impl AdminService {
         let env = &shared.env;
         let version = DataVersion::new(Millis(env.clock.now_millis()));
         let current_config = Arc::new(Mutex::new(CurrentConfig { config, version }));
-        let reloader =
-            Reloader::new(Arc::clone(&shared), supervisor.clone(), Arc::clone(&host_env), Arc::clone(&current_config));
+        let masters = Arc::new(Masters::new(Arc::clone(&shared), supervisor.clone(), Arc::clone(&current_config)));
+        let reloader = Reloader::new(
+            Arc::clone(&shared),
+            supervisor.clone(),
+            Arc::clone(&host_env),
+            Arc::clone(&current_config),
+            Arc::clone(&masters),
+        );
         let pool_weight = 1;
         AdminService {
             shared: Arc::new(AdminState {
                 supervisor,
                 registrar: shared.registrar.clone(),
                 reloader: Arc::new(reloader),
+                masters,
                 host_env,
                 env: env.clone(),
                 owner: super::CONTAINER_OWNER.into(),
@@ -120,6 +131,11 @@ impl AdminService {
                 current_config,
             }),
         }
+    }
+
+    /// Restores a maintenance and begins to place the masters. It must precede the start of the brokers.
+    pub(super) async fn start_placement(&self, controller: Option<&Controller>) {
+        self.shared.masters.start(controller.map(|controller| controller.handle.clone())).await;
     }
 
     /// Begins to accept reloads, once everything that they can change has been started.
@@ -148,6 +164,7 @@ impl AdminService {
                     Ok(reload_response(shared.reloader.plan(&shared.caller(&command, source)).await))
                 }
                 Change::StartReload(source) => shared.start_reload(&command, source).await,
+                Change::Maintenance => Ok(shared.masters.respond(&command).await),
             };
             drop(permit);
             let response = outcome.unwrap_or_else(|error| {
@@ -176,6 +193,9 @@ impl Service for AdminService {
                 Ok(header) => reload_response(self.shared.reloader.progress(header.number)),
                 Err(error) => error_response(&Error::Header(error.to_string())),
             }),
+            own::CHECK_MAINTENANCE | own::SET_MAINTENANCE | own::GET_MAINTENANCE | own::REBALANCE_MASTERS => {
+                self.spawn_change(Change::Maintenance, command, reply)
+            }
             other => reply.respond(not_supported(other)),
         }
     }

@@ -12,7 +12,7 @@
 //!
 //! The requests add a broker (902), remove one (903), and update (25) or read (26) the configuration. `reload/` makes the
 //! running container match its file. `process/` runs a container as a program, and `api.rs` embeds one in another
-//! program. `controller.rs` hosts the embedded Controller.
+//! program. `controller.rs` hosts the embedded Controller. `masters/` moves masters to other containers.
 //!
 //! Startup runs in this order. If a step fails, the earlier steps are undone.
 //!
@@ -49,6 +49,7 @@ mod deprecated;
 mod dledger;
 mod error;
 mod http;
+mod masters;
 mod process;
 mod reload;
 mod shared;
@@ -248,6 +249,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         disk_shares: crate::store::DiskShares::expecting(config.brokers.iter().map(|it| it.store.commit_log.clone())),
         bind: config.container.bind,
         process_status: Arc::clone(&process_status),
+        placement_changed: tokio::sync::Notify::new(),
         lifecycle_tasks: env.tasks.child(),
     });
     let dledger_transport = shared.dledger_transport.clone();
@@ -256,6 +258,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     let http = bind_http(&config, &tls)?;
 
     let admin_service = AdminService::new(shared, supervisor.clone(), Arc::clone(&config), Arc::new(host_env));
+    admin_service.start_placement(controller.as_ref().map(|(controller, _)| controller)).await;
     let ports = open_admin_ports(&config, env, &port_table, &access, admin_service.clone())?;
 
     let proxy = match &config.proxy {

@@ -52,6 +52,8 @@ pub(crate) struct Shared {
     pub(crate) bind: IpAddr,
     /// Describes the process to admin tools.
     pub(crate) process_status: Arc<ProcessStatusSource>,
+    /// Wakes the task that tells the brokers whether they should lead (`masters`).
+    pub(crate) placement_changed: tokio::sync::Notify,
     /// The lifecycle tasks of all brokers, so that the container can wait for them to end.
     pub(crate) lifecycle_tasks: Tasks,
 }

@@ -313,6 +313,7 @@ mod tests {
             connection_state: ConnectionState::Open(1),
             log_end: LogPosition { epoch: 1, offset: 0 },
             priority: 0,
+            is_in_maintenance: false,
             report: Some(ReplicaReport { life: starts[starts.len() - 1], known_epoch, ..Default::default() }),
             incarnation_report: Some(IncarnationReport {
                 lives: starts.iter().copied().collect(),
@@ -368,7 +369,8 @@ mod tests {
         let mut liveness = GroupLiveness::default();
         for (connection_state, expected) in [(Closed, false), (ProcessEnded, true), (Closed, true), (Open(1), false)] {
             liveness.heartbeats.insert(1, Heartbeat { connection_state, ..heartbeat("a", &[1], 1) });
-            Election { group: &mut group, liveness: &mut liveness, context }.review_holder(1);
+            Election { group: &mut group, liveness: &mut liveness, context, master_counts: &Default::default() }
+                .review_holder(1);
             assert_eq!(group.replicas[0].incarnation.map(|holder| holder.has_ended), Some(expected));
         }
     }

@@ -52,9 +52,14 @@ impl Election<'_> {
     /// Returns the best candidate among the replicas known to have every acknowledged message. In a handover, the
     /// master has let its slaves catch up, so reachability matters more than the reported length of a log.
     pub(super) fn best_in_sync_candidate(&self, is_handover: bool) -> Option<i64> {
-        let best = self.in_sync_candidates().max_by_key(|candidate @ (id, heartbeat)| {
+        // The slaves' heartbeats may be older than the master's last one, which says what all of them have.
+        let confirmed = self.liveness.confirmed_by_master(self.group).filter(|_| is_handover);
+        let best = self.in_sync_candidates().max_by_key(|(id, heartbeat)| {
             let is_reachable = self.member_that_cannot_reach(*id).is_none();
-            (!heartbeat.is_unfit(), is_handover && is_reachable, heartbeat.log_end, is_reachable, rank(candidate))
+            let is_leaving = is_handover && heartbeat.is_in_maintenance && self.group.master_id() == Some(*id);
+            let log_end = confirmed.max(Some(heartbeat.log_end));
+            let preference = self.preference(*id, heartbeat);
+            (!heartbeat.is_unfit(), is_handover && is_reachable, !is_leaving, log_end, is_reachable, preference)
         });
         best.map(|(id, _)| id)
     }
@@ -90,12 +95,15 @@ impl Election<'_> {
             .all(|(_, heartbeat)| !heartbeat.report_satisfies(|report| report.known_epoch != group.master_epoch));
         let best = contenders()
             .filter(|(_, heartbeat)| heartbeat.log_end == longest && heartbeat.is_connected(self.context.now))
-            .max_by_key(|candidate| (is_member(&candidate.0), rank(candidate)));
+            .max_by_key(|candidate| (is_member(&candidate.0), self.rank(candidate)));
         best.filter(|_| all_are_back && all_stopped_writing).map(|(id, _)| id)
     }
 
     pub(super) fn best_unclean_candidate(&self) -> Option<i64> {
-        self.candidates().max_by_key(rank).filter(|_| self.context.allows_unclean_election).map(|(id, _)| id)
+        self.candidates()
+            .max_by_key(|candidate| self.rank(candidate))
+            .filter(|_| self.context.allows_unclean_election)
+            .map(|(id, _)| id)
     }
 
     /// Returns the time until which the election of `successor` waits for heartbeats that could speak against it, or
@@ -149,10 +157,16 @@ impl Election<'_> {
     pub(super) fn has_unheard_replica(&self) -> bool {
         self.group.ids().any(|id| !self.liveness.heartbeats.contains_key(&id))
     }
-}
 
-/// Returns a candidate's sort key. The candidate with the greatest key is elected: the one with the longest log, then
-/// the lowest priority value, then the lowest id.
-pub(super) fn rank((id, heartbeat): &(i64, &Heartbeat)) -> impl Ord + use<> {
-    (heartbeat.log_end, Reverse(heartbeat.priority), Reverse(*id))
+    /// Returns a candidate's sort key. The candidate with the greatest key is elected.
+    pub(super) fn rank(&self, (id, heartbeat): &(i64, &Heartbeat)) -> impl Ord + use<> {
+        (heartbeat.log_end, self.preference(*id, heartbeat))
+    }
+
+    /// Orders equally safe candidates. The best is not in maintenance, and then has the lowest priority value, the
+    /// fewest masters in its container and the lowest id.
+    fn preference(&self, id: i64, heartbeat: &Heartbeat) -> impl Ord + use<> {
+        let masters = heartbeat.open_connection().map(|it| self.master_counts.other_masters(&self.group.name, it));
+        Reverse((heartbeat.is_in_maintenance, heartbeat.priority, masters, id))
+    }
 }

@@ -17,10 +17,10 @@
 //! Java's `DefaultElectPolicy` ranks candidates the same way, but has no leases and treats every closed connection as a
 //! dead broker.
 
-use super::candidates::rank;
 use super::error::Error;
 use super::groups::{Group, LEASE_MILLIS_MAX, Master};
 use super::liveness::{ConnectionState, GroupLiveness, Heartbeat, MasterState};
+use super::master_counts::MasterCounts;
 use crate::protocol::command::Command;
 use crate::protocol::headers::incarnation::IncarnationResponse;
 use crate::protocol::headers::lease::LeaseResponse;
@@ -63,6 +63,7 @@ pub(super) struct Election<'a> {
     pub(super) group: &'a mut Group,
     pub(super) liveness: &'a mut GroupLiveness,
     pub(super) context: ElectionContext,
+    pub(super) master_counts: &'a MasterCounts,
 }
 
 impl Election<'_> {
@@ -71,8 +72,7 @@ impl Election<'_> {
         self.review_replicas();
         let Some(master) = self.group.master else { return self.elect_if_masterless() };
         let preferred = self.track_preferred_replica(master);
-        let has_fit_successor = self.liveness.heartbeats.get(&master.id).is_some_and(Heartbeat::is_unfit)
-            && self.successors().any(|(id, _)| id != master.id);
+        let has_fit_successor = self.has_fitter_successor(master);
         // A lease is granted only to the incarnation that was elected, and a Java Controller does not record
         // incarnations. A native master that a Java Controller elected therefore gets no lease. It must hand over, so
         // that a new election records an incarnation.
@@ -119,6 +119,16 @@ impl Election<'_> {
             "the group has no master until a replica of the SyncStateSet is back"
         );
         None
+    }
+
+    /// Returns whether the master should leave its role to another replica, because of its disk or of maintenance.
+    fn has_fitter_successor(&self, master: Master) -> bool {
+        let Some(current) = self.liveness.heartbeats.get(&master.id) else { return false };
+        let mut others = self.successors().filter(|(id, _)| *id != master.id);
+        if current.is_unfit() {
+            return others.next().is_some();
+        }
+        current.is_in_maintenance && others.any(|(_, other)| !other.is_in_maintenance)
     }
 
     /// Returns the replicas to which a running master may hand over: they have every acknowledged message and a healthy
@@ -207,7 +217,8 @@ impl Election<'_> {
     /// Runs the group's first election if a mqcontainer replica is a candidate. In a group of only Java brokers, a
     /// broker requests that election (see `elect_first_requester`).
     fn run_first_election(&mut self) -> Option<Moment> {
-        let (best_id, heartbeat) = self.candidates().max_by_key(rank).filter(|_| self.has_native_candidate())?;
+        let (best_id, heartbeat) =
+            self.candidates().max_by_key(|candidate| self.rank(candidate)).filter(|_| self.has_native_candidate())?;
         let wait =
             if heartbeat.log_end.offset > 0 || self.has_unheard_replica() { FIRST_ELECTION_WAIT_MILLIS } else { 0 };
         let elect_at =
@@ -260,6 +271,9 @@ impl Election<'_> {
         }
         if self.group.is_in_doubt(id) {
             return Err(Error::InDoubt(id));
+        }
+        if self.liveness.heartbeats.get(&id).is_some_and(|heartbeat| heartbeat.is_in_maintenance) {
+            return Err(Error::Invalid(format!("replica {id} is in maintenance; end that first")));
         }
         self.member_that_cannot_reach(id).map_or(Ok(()), |from| Err(Error::Unreachable { from, to: id }))
     }

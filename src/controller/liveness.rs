@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 use super::error::Error;
 use super::groups::{Group, Groups, LEASE_MILLIS_MAX, LogPosition, REPLICAS_MAX, validated_text};
 use super::machine::ProbeId;
+use super::master_counts::MasterCounts;
 use super::status::ElectionCounts;
 use crate::protocol::command::Command;
 use crate::protocol::headers::incarnation::{ConfirmedEnd, IncarnationReport, KnownAssignment};
 use crate::protocol::headers::lease::ReplicaReport;
 use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
+use crate::protocol::headers::placement::MaintenanceFields;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
 /// Maximum number of broker names whose heartbeats are kept. Heartbeats of unknown names must be kept too, because a
@@ -48,6 +50,8 @@ pub(super) struct Heartbeat {
     pub(super) log_end: LogPosition,
     /// Election priority. A smaller value is preferred.
     pub(super) priority: i32,
+    /// Whether the replica should be master only if no other can.
+    pub(super) is_in_maintenance: bool,
     /// Extra state that mqcontainer replicas report. `None` for a Java broker.
     pub(super) report: Option<ReplicaReport>,
     /// `None` for a Java broker and for mqcontainer 0.1.0, like the two fields that follow.
@@ -58,6 +62,10 @@ pub(super) struct Heartbeat {
 }
 
 impl Heartbeat {
+    pub(super) fn open_connection(&self) -> Option<u64> {
+        if let ConnectionState::Open(connection) = self.connection_state { Some(connection) } else { None }
+    }
+
     pub(super) fn expires_at(&self) -> Moment {
         self.received_at.plus(self.timeout_millis)
     }
@@ -168,9 +176,17 @@ impl GroupLiveness {
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
     pub(super) groups: BTreeMap<String, GroupLiveness>,
+    pub(super) master_counts: MasterCounts,
 }
 
 impl Liveness {
+    /// Brings `master_counts` up to date for one broker name.
+    pub(super) fn count_master(&mut self, name: &str, groups: &Groups) {
+        let master = groups.get(name).and_then(Group::master_id);
+        let connection = master.and_then(|id| self.groups.get(name)?.heartbeats.get(&id)?.open_connection());
+        self.master_counts.record(name, connection);
+    }
+
     pub(super) fn is_alive(&self, name: &str, id: i64, now: Moment) -> bool {
         self.groups.get(name).is_some_and(|liveness| liveness.live_heartbeat(id, now).is_some())
     }
@@ -201,6 +217,7 @@ impl Liveness {
                 offset: header.max_offset.unwrap_or_default().0,
             },
             priority: header.election_priority.unwrap_or(i32::MAX),
+            is_in_maintenance: MaintenanceFields::decode(&command.ext).is_ok_and(|fields| fields.is_on),
             report: ReplicaReport::decode(&command.ext).ok(),
             incarnation_report: IncarnationReport::decode(&command.ext).ok(),
             known_assignment: KnownAssignment::decode(&command.ext).ok(),
@@ -267,7 +284,9 @@ impl Liveness {
     /// Resets the state when this Controller becomes leader. Every connection that is not open becomes `Closed`, so
     /// that even a replica that was found dead is probed again. Such a replica may have restarted and contacted only
     /// other Controllers.
-    pub(super) fn begin_term(&mut self) {
+    pub(super) fn begin_term(&mut self, groups: &Groups) {
+        self.master_counts = MasterCounts::default();
+        groups.keys().for_each(|name| self.count_master(name, groups));
         for liveness in self.groups.values_mut() {
             liveness.master_state = MasterState::default();
             for heartbeat in liveness

@@ -27,7 +27,7 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::protocol::raft::{Gossip, LogEnd, MemberId, Membership, Message, Term};
 use crate::quorum::epoch_log::EpochLog;
 use crate::quorum::{Effect, LogExtent, Member, ReplicatedLog};
-use crate::raft::{Event, HardState, Options, Raft, SuspectedLogLoss};
+use crate::raft::{Event, HardState, Options, Placement, Raft, SuspectedLogLoss};
 use crate::replication::epochs::{EpochSeed, Epochs};
 
 /// Delay before an unacknowledged entry is sent again or a failed write is retried.
@@ -184,6 +184,28 @@ impl Log {
     pub(super) fn tick(&mut self) {
         self.replicated_log.tick(self.extent(), &mut self.effects);
         self.apply_effects();
+        if let Some(to) = self.successor_for_maintenance() {
+            tracing::info!(%to, "this Controller is in maintenance and hands over its leadership");
+            self.handle_event(Event::TransferLeadership { to });
+        }
+    }
+
+    pub(super) fn set_maintenance(&mut self, is_in_maintenance: bool) {
+        if let Some(member) = &mut self.replicated_log.raft_member {
+            member.set_placement(Placement { is_in_maintenance, successor: None });
+        }
+    }
+
+    /// Returns the follower to which a leader in maintenance hands over. It must have saved the newest entry, because no
+    /// lease is renewed while a transfer waits.
+    fn successor_for_maintenance(&self) -> Option<MemberId> {
+        let member = self.member();
+        if !member.is_leader() || !member.raft().placement().is_in_maintenance {
+            return None;
+        }
+        let is_current =
+            |id: &MemberId| self.followers.get(id).is_some_and(|it| it.saved == self.newest_entry.position);
+        member.ready_successors(self.end()).into_iter().find(is_current)
     }
 
     /// Appends the current state of the groups as a new entry.

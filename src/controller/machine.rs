@@ -198,7 +198,9 @@ impl<R> Machine<R> {
     /// Restarts from the state file. Keeps the configuration changes made at run time, and keeps the probe counter so
     /// that a probe in progress is not mistaken for a later one.
     pub(super) fn reopen(&mut self, file: Option<&[u8]>, now: Moment, seed: u64) -> Result<(), OpenError> {
+        let is_in_maintenance = self.log.member().raft().placement().is_in_maintenance;
         *self = Machine { probe_count: self.probe_count, ..Machine::open(self.config.clone(), file, now, seed)? };
+        self.set_maintenance(is_in_maintenance);
         Ok(())
     }
 
@@ -348,6 +350,10 @@ impl<R> Machine<R> {
         self.next_scan_at = self.now;
     }
 
+    pub(super) fn set_maintenance(&mut self, is_on: bool) {
+        self.log.set_maintenance(is_on);
+    }
+
     fn reconfigure(&mut self, text: &str, reply: R) -> Output<R> {
         let (config, changes) = match self.config.update(text) {
             Ok(updated) => updated,
@@ -420,7 +426,7 @@ impl<R> Machine<R> {
         }
         self.leadership = self.log.leader_term().map(|term| (term, self.log.end()));
         if self.leadership.is_some() {
-            self.liveness.begin_term();
+            self.liveness.begin_term(&self.log.groups);
             self.is_scan_pending = true;
         }
     }
@@ -523,6 +529,7 @@ impl<R> Machine<R> {
             context,
             can_add_replicas,
         });
+        self.liveness.count_master(name, &self.log.groups);
         if self.log.groups.get(name) != group_before.as_ref() {
             self.has_changes = true;
             self.liveness.groups.entry(name.to_owned()).or_default().master_state.last_change_index =

@@ -38,6 +38,7 @@ mod java_log;
 mod liveness;
 mod log;
 mod machine;
+mod master_counts;
 mod outbound;
 mod outdated_state;
 mod peer;

@@ -85,6 +85,7 @@ impl LeaderHandler<'_> {
             group,
             liveness: self.liveness.groups.entry(name.to_owned()).or_default(),
             context: self.context,
+            master_counts: &self.liveness.master_counts,
         })
     }
 
@@ -143,7 +144,7 @@ impl LeaderHandler<'_> {
 
     fn register(&mut self, request: &RegisterReplicaRequest<'_>) -> Result<Command, Error> {
         let RegisterReplicaRequest { cluster_name, broker_name, broker_id, broker_address } = *request;
-        let Election { group, liveness, context } = self.election(broker_name)?;
+        let Election { group, liveness, context, .. } = self.election(broker_name)?;
         let replica = group.replica_mut(broker_id.0).ok_or_else(|| Error::Unregistered(broker_name.to_owned()))?;
         let address = validated_text("brokerAddress", broker_address)?;
         // The sender may be a copy of a running replica. Its address then counts only once it is admitted.
@@ -168,7 +169,7 @@ impl LeaderHandler<'_> {
         confirmed: Option<LogPosition>,
     ) -> Result<Command, Error> {
         let election = self.election(request.broker_name);
-        let Election { group, liveness, context } =
+        let Election { group, liveness, context, .. } =
             election.map_err(|_| Error::SyncStateSetNotAltered("no such broker is known"))?;
         let (master, mut ids) = (request.master_id.0, set.sync_state_set);
         ids.sort();
@@ -263,7 +264,7 @@ impl LeaderHandler<'_> {
     /// regardless of which replicas are named. This implementation removes only the named ones.
     fn clean_broker_data(&mut self, request: &CleanBrokerDataRequest<'_>) -> Result<Command, Error> {
         let name = request.broker_name;
-        let Election { group, liveness, context } =
+        let Election { group, liveness, context, .. } =
             self.election(name).map_err(|_| Error::NotCleaned(format!("no broker {name} is known")))?;
         let ids: Vec<i64> = match request.broker_ids.map(str::trim).filter(|ids| !ids.is_empty()) {
             None => group.ids().collect(),

@@ -140,6 +140,11 @@ impl Handle {
         self.machine.lock().apply_live_values(file);
     }
 
+    /// Sets whether this Controller leads only if no other can.
+    pub(crate) fn set_maintenance(&self, is_on: bool) {
+        self.machine.lock().set_maintenance(is_on);
+    }
+
     fn now(&self) -> Moment {
         self.env.clock.monotonic().into()
     }

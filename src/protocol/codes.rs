@@ -72,6 +72,17 @@ pub mod own {
     /// Query for the progress of a reload (headers/container.rs).
     pub const GET_RELOAD: i32 = 990_452;
 
+    /// Makes a DLedger leader hand over to another member (headers/placement.rs).
+    pub const TRANSFER_LEADERSHIP: i32 = 990_465;
+    /// Asks a container whether the cluster could do without it (body/maintenance.rs).
+    pub const CHECK_MAINTENANCE: i32 = 990_466;
+    /// Begins or ends the maintenance of a container (headers/placement.rs).
+    pub const SET_MAINTENANCE: i32 = 990_467;
+    /// Query for the roles that a container still has (body/maintenance.rs).
+    pub const GET_MAINTENANCE: i32 = 990_468;
+    /// Makes a container spread the masters of its cluster evenly (headers/placement.rs).
+    pub const REBALANCE_MASTERS: i32 = 990_469;
+
     /// Starts, stops or queries the verification of a replica's commit log (body/verify.rs).
     pub const VERIFY_STORE: i32 = 990_460;
 

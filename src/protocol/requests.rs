@@ -334,6 +334,7 @@ table! {
         GET_BROKER_HA_STATUS                     | ClusterGet    | Control | Nothing;
         RESET_MASTER_FLUSH_OFFSET                | ClusterUpdate | Control | Nothing;
         own::FORGET_SLAVE                        | ClusterUpdate | Control | Nothing;
+        own::TRANSFER_LEADERSHIP                 | ClusterUpdate | Control | Nothing;
         GET_BROKER_EPOCH_CACHE                   | ClusterGet    | Control | Nothing;
         NOTIFY_BROKER_ROLE_CHANGED               | ClusterUpdate | Control | Nothing;
     }
@@ -380,6 +381,10 @@ table! {
         own::PLAN_RELOAD                   | ClusterUpdate;
         own::START_RELOAD                  | ClusterUpdate;
         own::GET_RELOAD                    | ClusterGet;
+        own::CHECK_MAINTENANCE             | ClusterUpdate;
+        own::SET_MAINTENANCE               | ClusterUpdate;
+        own::GET_MAINTENANCE               | ClusterGet;
+        own::REBALANCE_MASTERS             | ClusterUpdate;
         UPDATE_BROKER_CONFIG               | ClusterUpdate;
         GET_BROKER_CONFIG                  | ClusterGet;
     }

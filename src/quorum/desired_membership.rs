@@ -41,10 +41,8 @@ pub(super) fn next_learner_change(membership: &Membership, config: &Dledger) -> 
     added.map(|member| MemberChange::AddLearner(*member)).or(removed.map(|member| MemberChange::RemoveLearner(*member)))
 }
 
-/// Returns the possible successors of a leader whose disk is full, or whose log has lost messages to corruption: the
-/// members that pass `is_ready_successor`, the longest log first. If there are none, the leader keeps its role, so that
-/// it can serve consumers.
-pub(super) fn successors_of_unfit_leader(raft: &Raft, now: Moment, min_matched: PhysicalOffset) -> Vec<MemberId> {
+/// Returns the members that pass `is_ready_successor`, the longest log first.
+pub(super) fn ready_successors(raft: &Raft, now: Moment, min_matched: PhysicalOffset) -> Vec<MemberId> {
     let mut ready =
         Vec::from_iter(raft.progress().filter(|candidate| is_ready_successor(raft, now, min_matched, *candidate)));
     ready.sort_by_key(|(_, progress)| progress.matched);
@@ -60,24 +58,6 @@ fn is_ready_successor(
     (member, progress): (MemberId, Progress),
 ) -> bool {
     progress.matched >= min_matched && progress.has_disk_space && raft.check_transfer(now, member).is_ok()
-}
-
-/// Returns the members that `preferredLeaderId` ranks above this leader and that pass `is_ready_successor`, the most
-/// preferred first.
-pub(super) fn preferred_successors(
-    raft: &Raft,
-    now: Moment,
-    me: MemberId,
-    config: &Dledger,
-    min_matched: PhysicalOffset,
-) -> Vec<MemberId> {
-    let more_preferred = config.preferred.iter().copied().map(MemberId).take_while(|member| *member != me);
-    let is_ready = |candidate: &MemberId| {
-        raft.progress().any(|(member, progress)| {
-            member == *candidate && is_ready_successor(raft, now, min_matched, (member, progress))
-        })
-    };
-    more_preferred.filter(is_ready).collect()
 }
 
 #[cfg(test)]
@@ -185,11 +165,7 @@ mod tests {
         let check = |followers: [(bool, bool); 2], expected: Option<u32>| {
             let expected = Vec::from_iter(expected.map(MemberId));
             let raft = elected_leader(followers);
-            assert_eq!(successors_of_unfit_leader(&raft, Moment(10), PhysicalOffset(50)), expected, "{followers:?}");
-            let config = Dledger { preferred: vec![1], ..config(&[0, 1, 2], &[]) };
-            let preferred = preferred_successors(&raft, Moment(10), MemberId(0), &config, PhysicalOffset(50));
-            // Member 1 is the preferred leader, so it takes over exactly if it is caught up and has disk space.
-            assert_eq!(preferred == [MemberId(1)], followers[0] == (true, true), "{followers:?}");
+            assert_eq!(ready_successors(&raft, Moment(10), PhysicalOffset(50)), expected, "{followers:?}");
         };
         // The arguments are (is caught up, has disk space) for members 1 and 2, and the expected successor.
         check([(true, false), (true, true)], Some(2));

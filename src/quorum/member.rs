@@ -11,10 +11,11 @@ use crate::config::Dledger;
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::protocol::raft::{Gossip, LogEnd, MemberId, Membership, Message, Term};
-use crate::raft::{self, Event, HardState, MemberChange, Raft, Role, SuspectedLogLoss};
+use crate::raft::{self, Event, HardState, MemberChange, Placement, Raft, Role, SuspectedLogLoss};
 
 use super::desired_membership;
 use super::log::LogExtent;
+use super::preferences::Preferences;
 
 /// Interval at which a leader checks whether it should change the learners or transfer leadership.
 const RECONCILE_MILLIS: i64 = 1_000;
@@ -22,6 +23,17 @@ const RECONCILE_MILLIS: i64 = 1_000;
 /// Maximum lag of a member to which leadership may be transferred, for example for `preferredLeaderId`. A busy
 /// replication link carries this much in a few tenths of a second.
 const TRANSFER_LAG_BYTES_MAX: i64 = 16 << 20;
+
+/// How long an operator's choice of a leader waits until the voters can connect to that member.
+const TRANSFER_REQUEST_MILLIS: i64 = 5_000;
+
+/// An operator's choice of the next leader.
+#[derive(Clone, Copy, Debug)]
+struct TransferRequest {
+    to: MemberId,
+    term: Term,
+    expires_at: Moment,
+}
 
 /// A command or notification for the owner of the log. Effects must be handled in order.
 #[derive(Debug)]
@@ -161,7 +173,8 @@ pub struct Member {
     /// The durable offset that was last reported to Raft.
     reported_durable: PhysicalOffset,
     elections_won: u64,
-    /// Whether the disk has space and the log has no missing messages, as last reported to Raft.
+    /// Whether the disk has space, the log has no missing messages and the member is not in maintenance, as last
+    /// reported to Raft.
     is_fit_to_lead: bool,
     /// Whether corruption has removed messages from this log that other members may still have.
     has_missing_messages: bool,
@@ -178,6 +191,10 @@ pub struct Member {
     is_duplicate: bool,
     /// Whether a leadership transfer is waiting until the voters can connect to a successor.
     is_probing: bool,
+    preferences: Preferences,
+    transfer_request: Option<TransferRequest>,
+    /// The last time at which this member was the leader.
+    last_led_at: Option<Moment>,
 }
 
 impl Member {
@@ -200,6 +217,9 @@ impl Member {
             needs_all_voters: false,
             is_duplicate: false,
             is_probing: false,
+            preferences: Preferences::default(),
+            transfer_request: None,
+            last_led_at: None,
         }
     }
 
@@ -245,6 +265,21 @@ impl Member {
     /// Sets the current time for the calls that follow.
     pub(super) fn set_time(&mut self, now: Moment) {
         self.now = now;
+        if self.is_leader() {
+            self.last_led_at = Some(now);
+        }
+    }
+
+    pub(crate) fn last_led_at(&self) -> Option<Moment> {
+        self.last_led_at
+    }
+
+    pub(crate) fn is_fit_to_lead(&self) -> bool {
+        self.is_fit_to_lead
+    }
+
+    pub(crate) fn set_placement(&mut self, placement: Placement) {
+        self.raft.set_placement(placement);
     }
 
     pub(super) fn handle_event(&mut self, log_end: LogEnd, event: Event, effects: &mut Vec<Effect>) {
@@ -256,6 +291,10 @@ impl Member {
             && !std::mem::replace(&mut self.is_duplicate, true)
         {
             tracing::error!(group = %self.group, member = %self.me, %by, "the group refuses this member, because another running process has its id; {DUPLICATE_REMEDY}");
+        }
+        if let Event::Gossip { from, gossip } = &event {
+            self.preferences.record(*from, gossip.preferred.iter().copied());
+            self.preferences.retain(|member| self.raft.membership().voters.contains(&member));
         }
         let may_reveal_restore = matches!(event, Event::Gossip { .. }) && !self.raft.suspects_loss_of_any_data();
         let mut actions = Vec::new();
@@ -376,10 +415,10 @@ impl Member {
     }
 
     /// Reports a change in disk space to Raft. A leader that has just run out of space looks for a successor at once. A
-    /// log with missing messages is reported as out of space too, so that this member gives up leadership and is not
-    /// chosen as a successor.
+    /// member in maintenance or with missing messages is reported as out of space too, so that it gives up leadership
+    /// and is not chosen as a successor.
     fn report_fitness_to_lead(&mut self, log_end: LogEnd, has_disk_space: bool, effects: &mut Vec<Effect>) {
-        let is_fit_to_lead = has_disk_space && !self.has_missing_messages;
+        let is_fit_to_lead = has_disk_space && !self.has_missing_messages && !self.raft.placement().is_in_maintenance;
         if self.is_fit_to_lead != is_fit_to_lead {
             self.is_fit_to_lead = is_fit_to_lead;
             self.reconcile_at = self.now;
@@ -388,8 +427,9 @@ impl Member {
     }
 
     /// On the leader, periodically adjusts the learners to the configuration. If they need no change, transfers
-    /// leadership to a preferred leader, or away from this member if its disk is full or its log has missing messages.
+    /// leadership to a requested or preferred leader, or away from this member if it is not fit to lead.
     pub(super) fn reconcile(&mut self, log_end: LogEnd, config: &Dledger, effects: &mut Vec<Effect>) {
+        self.preferences.record(self.me, config.preferred.iter().copied().map(MemberId));
         if !self.is_leader() || self.now < self.reconcile_at {
             return;
         }
@@ -397,21 +437,64 @@ impl Member {
         let learner_change = desired_membership::next_learner_change(self.raft.membership(), config)
             .filter(|change| self.raft.check_change(*change).is_ok())
             .map(|change| Event::ChangeMembership { change });
-        if let Some(event) = learner_change.or_else(|| self.next_transfer(log_end, config, effects)) {
-            let has_disk_space = self.is_fit_to_lead;
-            tracing::info!(group = %self.group, member = %self.me, ?event, has_disk_space, "changing the leader or the learners because of the configuration or a full disk");
+        if let Some(event) = learner_change.or_else(|| self.next_transfer(log_end, effects)) {
+            tracing::info!(group = %self.group, member = %self.me, ?event, is_fit_to_lead = self.is_fit_to_lead, "changing the leader or the learners because of the configuration, an operator or the state of this member");
             self.handle_event(log_end, event, effects);
         }
     }
 
+    /// Returns the members that could take over from this leader now, the longest log first.
+    pub(crate) fn ready_successors(&self, end: PhysicalOffset) -> Vec<MemberId> {
+        desired_membership::ready_successors(&self.raft, self.now, PhysicalOffset(end.0 - TRANSFER_LAG_BYTES_MAX))
+    }
+
+    /// Returns the members that could lead now, which may include this leader.
+    fn possible_leaders(&self, end: PhysicalOffset) -> Vec<MemberId> {
+        let mut members = self.ready_successors(end);
+        members.extend(self.is_fit_to_lead.then_some(self.me));
+        members
+    }
+
+    /// Makes this leader, whose log ends at `end`, hand over to `to` as soon as the voters can connect to that member.
+    ///
+    /// # Errors
+    /// Returns a message for the operator if `to` could not take over, or would not stay the leader.
+    pub(crate) fn request_transfer(&mut self, end: PhysicalOffset, to: MemberId) -> Result<(), String> {
+        self.raft.check_transfer(self.now, to).map_err(|refusal| refusal.to_string())?;
+        let available = self.possible_leaders(end);
+        if !available.contains(&to) {
+            return Err("that member is in maintenance or catching up, or its store is full or damaged".to_owned());
+        }
+        if let Some(preferred) = self.preferences.successors_of(to, &available).first() {
+            return Err(format!("it would hand over to {preferred} at once; change preferredLeaderId instead"));
+        }
+        let expires_at = self.now.plus(TRANSFER_REQUEST_MILLIS);
+        self.transfer_request = Some(TransferRequest { to, term: self.term(), expires_at });
+        self.reconcile_at = self.now;
+        Ok(())
+    }
+
+    /// Returns the members to which this leader wants to hand over, the best first. If there are none, even an unfit
+    /// leader keeps its role, so that it can serve consumers.
+    fn wanted_successors(&self, end: PhysicalOffset) -> Vec<MemberId> {
+        let mut available = self.possible_leaders(end);
+        if let Some(TransferRequest { to, term, expires_at }) = self.transfer_request
+            && term == self.term()
+            && self.now < expires_at
+            && available.contains(&to)
+        {
+            return vec![to];
+        }
+        if self.is_fit_to_lead {
+            return self.preferences.successors_of(self.me, &available);
+        }
+        available.sort_by_key(|member| Some(*member) != self.raft.placement().successor);
+        available
+    }
+
     /// Returns a transfer to the best successor that the voters can connect to. If there is none yet, has them probe.
-    fn next_transfer(&mut self, log_end: LogEnd, config: &Dledger, effects: &mut Vec<Effect>) -> Option<Event> {
-        // Leadership is transferred only to a member that has replicated the log at least up to this offset.
-        let min_matched = PhysicalOffset(log_end.end.0 - TRANSFER_LAG_BYTES_MAX);
-        let successors = match self.is_fit_to_lead {
-            true => desired_membership::preferred_successors(&self.raft, self.now, self.me, config, min_matched),
-            false => desired_membership::successors_of_unfit_leader(&self.raft, self.now, min_matched),
-        };
+    fn next_transfer(&mut self, log_end: LogEnd, effects: &mut Vec<Effect>) -> Option<Event> {
+        let successors = self.wanted_successors(log_end.end);
         let reachable = successors.iter().copied().find(|member| self.raft.is_reachable_by_voters(self.now, *member));
         let was_probing = std::mem::replace(&mut self.is_probing, reachable.is_none() && !successors.is_empty());
         if self.is_probing {
@@ -461,7 +544,7 @@ impl Member {
     /// Returns what must accompany each message that this member sends now.
     #[must_use]
     pub fn gossip(&self) -> Gossip {
-        self.raft.gossip(self.now)
+        Gossip { preferred: self.preferences.of(self.me).to_vec(), ..self.raft.gossip(self.now) }
     }
 
     /// Returns the Raft state.

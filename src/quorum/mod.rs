@@ -33,6 +33,7 @@ mod desired_membership;
 pub mod epoch_log;
 pub mod log;
 pub mod member;
+mod preferences;
 pub mod save_tracker;
 #[cfg(test)]
 pub(crate) mod testing;

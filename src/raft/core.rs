@@ -12,6 +12,7 @@ use super::election::{Candidacy, PreVoteResponse};
 use super::leader::{LeaderState, Progress};
 use super::log_loss::LogLossRecovery;
 use super::marks::KnownMarks;
+use super::placement::Placement;
 use super::reachability::Reachability;
 use super::rng::SplitMix64;
 use super::{Action, Event, HardState, LogEnd, MemberId, Membership, Message, Options, Role, SuspectedLogLoss, Term};
@@ -84,6 +85,7 @@ pub struct Raft {
     pub(super) recovery: LogLossRecovery,
     pub(super) known_marks: KnownMarks,
     pub(super) reachability: Reachability,
+    pub(super) placement: Placement,
     pub(super) has_disk_failed: bool,
     /// Whether the disk has space for more log data. The member reports this to the leader, which uses it to choose the
     /// target of a leadership transfer.
@@ -131,6 +133,7 @@ impl Raft {
             me,
             known_marks: KnownMarks::new(hard_state.marks.clone(), now),
             reachability: Reachability::default(),
+            placement: Placement::default(),
             saved_hard_state: hard_state.clone(),
             hard_state,
             saving: None,
@@ -372,7 +375,7 @@ impl Raft {
     }
 
     pub(super) fn reset_election_timer(&mut self, now: Moment) {
-        let wait = self.rng.between(self.options.election_min_millis, self.options.election_max_millis);
+        let wait = self.draw_election_delay(self.options.election_min_millis, self.options.election_max_millis);
         self.election_at = now.plus(wait);
     }
 

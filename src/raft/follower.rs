@@ -86,7 +86,7 @@ impl Raft {
         }
         self.leader = None;
         self.last_leader_contact = None;
-        let wait = self.rng.between(0, self.options.heartbeat_millis);
+        let wait = self.draw_election_delay(0, self.options.heartbeat_millis);
         self.election_at = self.election_at.min(now.plus(wait));
     }
 

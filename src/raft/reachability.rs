@@ -53,6 +53,7 @@ impl Raft {
             marks: self.marks_to_send(),
             probe_requests: recent(&self.reachability.requested),
             reached: recent(&self.reachability.reached),
+            ..Gossip::default()
         }
     }
 

@@ -135,13 +135,17 @@ impl Raft {
         }
     }
 
-    /// Returns the other voter that has replicated the most.
+    /// Returns the other voter that has replicated the most. Among equals, it prefers one that is fit to lead, and then
+    /// the intended successor.
     fn most_advanced_voter(&self) -> Option<MemberId> {
         let State::Leader(leader_state) = &self.state else { return None };
         let voters = &self.saved_hard_state.membership.voters;
         let others = leader_state.progress.iter().filter(|(member, _)| **member != self.me && voters.contains(member));
         others
-            .max_by_key(|(_, progress)| (progress.matched, progress.acked_heartbeat_sent_at))
+            .max_by_key(|(member, progress)| {
+                let is_intended = self.placement.successor == Some(**member);
+                (progress.matched, progress.acked_heartbeat_sent_at, progress.has_disk_space, is_intended)
+            })
             .map(|(member, _)| *member)
     }
 }

@@ -6,6 +6,7 @@ mod clock;
 mod drift;
 mod finding;
 mod missing;
+mod placement;
 mod rules;
 mod store;
 #[cfg(test)]
@@ -23,6 +24,7 @@ use crate::protocol::body::controller::ReplicasInfo;
 use crate::protocol::body::route::ExtendedClusterInfo;
 use crate::protocol::body::stats::HaRuntimeInfo;
 use crate::protocol::headers::operations::{ContainerFields, ProcessStatus, runtime_key};
+use crate::protocol::headers::placement::MaintenanceFields;
 pub(crate) use archive::{ArchiveCondition, ArchiveFault};
 pub(crate) use drift::describe_drift;
 pub(crate) use finding::{Finding, FindingKind, Subject};
@@ -172,6 +174,7 @@ struct Report {
     container: ContainerFields,
     /// What the last reload of that process has left pending.
     pending_changes: Option<String>,
+    maintenance: MaintenanceFields,
 }
 
 /// What the Controllers of one or more broker names reported.
@@ -233,6 +236,7 @@ impl AdminClient {
         replicas.iter().for_each(|(name, controlled)| health.add_unregistered_name(name, controlled));
         health.add_findings(reports.iter().flat_map(store::check_store));
         health.add_findings(rules::check_processes(&reports, self.now()));
+        health.add_findings(placement::check_placement(&reports));
         Ok(health)
     }
 
@@ -290,6 +294,7 @@ impl AdminClient {
             process: None,
             container: ContainerFields::default(),
             pending_changes: None,
+            maintenance: MaintenanceFields::default(),
         };
         let Ok(runtime) = &report.runtime else { return report };
         let replication = async { if broker.is_master() { Some(self.ha_status(broker).await) } else { None } };
@@ -308,6 +313,7 @@ impl AdminClient {
         if let Some(process) = process {
             report.process = Some(process.status);
             report.pending_changes = process.pending_changes;
+            report.maintenance = process.maintenance;
             report.container = process.container;
         }
         report

@@ -22,11 +22,11 @@ const CONNECTIONS_PERCENT_MAX: i64 = 90;
 const CERTIFICATE_DAYS_MIN: i64 = 30;
 
 impl Report {
-    fn setting<T: FromStr>(&self, key: &str) -> Option<T> {
+    pub(super) fn setting<T: FromStr>(&self, key: &str) -> Option<T> {
         self.config.get(key)?.parse().ok()
     }
 
-    fn statistic<T: FromStr>(&self, key: &str) -> Option<T> {
+    pub(super) fn statistic<T: FromStr>(&self, key: &str) -> Option<T> {
         self.runtime.as_ref().ok()?.get(key)
     }
 

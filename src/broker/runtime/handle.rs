@@ -117,6 +117,8 @@ pub(crate) enum Control {
     HandOver(oneshot::Sender<()>),
     /// Changes live settings for a reload.
     Update(LiveUpdate),
+    /// Says whether the broker should lead, and who should follow the current leader.
+    SetPlacement(raft::Placement),
     /// Requests the broker-wide metrics.
     BeginMetricsSnapshot(oneshot::Sender<SnapshotStart>),
     /// Requests the next chunk of per-topic and per-group metrics.
@@ -170,6 +172,11 @@ impl Handle {
     /// messages of that member that are already queued.
     pub fn report_member_exit(&self, member: MemberId) {
         let _send_result = self.raft_events.try_send(raft::Event::ProcessEnded { member });
+    }
+
+    /// Returns false if the broker is too busy to accept the placement, so that the caller has to try again.
+    pub(crate) fn try_set_placement(&self, placement: raft::Placement) -> bool {
+        !matches!(self.control.try_send(Control::SetPlacement(placement)), Err(TrySendError::Full(_)))
     }
 
     /// Returns the cluster name, broker name and broker id.

@@ -1,8 +1,9 @@
-//! What `mqcontainer reload` asks of a running broker: its current settings and role, and the change of its live
-//! settings.
+//! What `mqcontainer reload` and `mqcontainer maintenance` ask of a running broker: its current settings and role, and
+//! the change of its live settings.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::handle::{Control, Handle};
 use crate::broker::engine::core::Core;
@@ -28,6 +29,12 @@ pub(crate) struct LiveState {
     pub(crate) duty: Duty,
     /// The voters of the DLedger group, if the broker leads one.
     pub(crate) voters: Option<BTreeSet<MemberId>>,
+    /// The time since the broker was last an elected master, if it has been one since its start.
+    pub(crate) time_since_master: Option<Duration>,
+    /// Whether a producer or consumer is registered.
+    pub(crate) has_clients: bool,
+    /// Whether the broker can give up the master role without stopping.
+    pub(crate) can_hand_over: bool,
 }
 
 /// Whether a DLedger leader changes the voters of its group to those of its new settings.
@@ -74,7 +81,19 @@ fn live_state(core: &Core) -> LiveState {
         Duty::MasterWithoutSuccessor
     };
     let voters = leader.map(|leader| leader.raft().membership().voters.clone());
-    LiveState { config: Arc::clone(&core.context.config), duty, voters }
+    let last_led_at = match core.ha.dledger_member() {
+        Some(member) => member.last_led_at(),
+        None => core.ha.controller_replica().and_then(|replica| replica.last_led_at()),
+    };
+    LiveState {
+        config: Arc::clone(&core.context.config),
+        duty,
+        voters,
+        time_since_master: last_led_at
+            .map(|at| Duration::from_millis(core.context.time.steady.since(at).unsigned_abs())),
+        has_clients: core.clients.producers.iter().next().is_some() || core.clients.consumers.iter().next().is_some(),
+        can_hand_over: core.ha.replica_fields(&core.context).id.is_some(),
+    }
 }
 
 /// Returns whether the other replicas of a master could elect a new one and accept sends without it.

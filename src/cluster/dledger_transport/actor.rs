@@ -266,6 +266,7 @@ impl TransportActor {
             greeting,
             envelopes,
             accepts_parcels: remote.accepts_parcels,
+            accepts_preferences: remote.accepts_preferences,
             roster,
             events: self.events.clone(),
         };

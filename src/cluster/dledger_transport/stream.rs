@@ -56,12 +56,18 @@ pub(super) struct RemoteGreeting {
     pub(super) container: ContainerId,
     /// False for release 0.1.0, which decodes only envelopes.
     pub(super) accepts_parcels: bool,
+    /// Whether parcels may name preferred leaders, which releases before 0.1.3 cannot decode.
+    pub(super) accepts_preferences: bool,
 }
 
 impl RemoteGreeting {
     pub(super) fn decode(bytes: &[u8; GREETING_BYTES]) -> Result<RemoteGreeting, EnvelopeError> {
         let container = ContainerId(Greeting::decode(bytes)?.container);
-        Ok(RemoteGreeting { container, accepts_parcels: Greeting::accepts_parcels(bytes) })
+        Ok(RemoteGreeting {
+            container,
+            accepts_parcels: Greeting::accepts_parcels(bytes),
+            accepts_preferences: Greeting::accepts_preferences(bytes),
+        })
     }
 }
 
@@ -114,6 +120,8 @@ pub(super) struct StreamTask {
     pub(super) envelopes: Receiver<Parcel>,
     /// Whether the other container accepts parcels.
     pub(super) accepts_parcels: bool,
+    /// Whether parcels may name preferred leaders, which releases before 0.1.3 cannot decode.
+    pub(super) accepts_preferences: bool,
     /// This container's current roster, which is sent at the start and after each change.
     pub(super) roster: watch::Receiver<Arc<Roster>>,
     pub(super) events: Sender<Event>,
@@ -124,10 +132,10 @@ impl StreamTask {
     pub(super) async fn run(self, stream: Stream) {
         let remote = stream.remote();
         let (reader, writer) = stream.into_split();
-        let StreamTask { id, greeting, envelopes, accepts_parcels, roster, events } = self;
+        let StreamTask { id, greeting, envelopes, accepts_parcels, accepts_preferences, roster, events } = self;
         let result = tokio::select! {
             result = read_frames(reader, id, &events) => result,
-            result = write_frames(writer, greeting, envelopes, accepts_parcels, roster) => result,
+            result = write_frames(writer, greeting, envelopes, accepts_parcels, accepts_preferences, roster) => result,
         };
         let Err(reason) = result;
         match reason {
@@ -202,6 +210,7 @@ async fn write_frames(
     greeting: Option<Greeting>,
     mut envelopes: Receiver<Parcel>,
     accepts_parcels: bool,
+    accepts_preferences: bool,
     mut roster: watch::Receiver<Arc<Roster>>,
 ) -> Result<std::convert::Infallible, CloseCause> {
     let mut bytes = Vec::new();
@@ -223,6 +232,9 @@ async fn write_frames(
             received = envelopes.recv_many(&mut batch, ENVELOPES_MAX) => {
                 if received == 0 {
                     return Err(CloseCause::Unwanted);
+                }
+                if !accepts_preferences {
+                    batch.iter_mut().for_each(Parcel::remove_preferences);
                 }
                 match accepts_parcels {
                     true => Parcel::encode_frames(&batch, &mut bytes),

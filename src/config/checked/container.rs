@@ -43,6 +43,10 @@ pub struct Container {
     pub limits: ContainerLimits,
     /// `[container.log]`, or `None` to log to stderr.
     pub log: Option<LogFile>,
+    /// `masters.rebalance_delay`, or `None` if masters are not rebalanced automatically.
+    pub(crate) rebalance_delay: Option<Duration>,
+    /// `masters.route_wait`: how long the routes of clients may name a former master.
+    pub(crate) route_wait: Duration,
     pub(in crate::config) values: Values,
 }
 
@@ -84,6 +88,8 @@ impl Container {
                 size: values.number("log.size"),
                 files: values.number("log.files"),
             }),
+            rebalance_delay: Some(values.duration("masters.rebalance_delay")).filter(|delay| !delay.is_zero()),
+            route_wait: values.duration("masters.route_wait"),
             values,
         }
     }

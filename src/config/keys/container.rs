@@ -80,6 +80,22 @@ pub(super) const CONTAINER: &[Key] = &[
         "Reported to admin tools on request. No files are read from this directory.",
     ),
     Key::new(
+        "masters.rebalance_delay",
+        millis(0, 86_400_000),
+        "0",
+        "Hand masters of this container to others once the spread has been uneven for this long, in DLedger and \
+         Controller mode. With 0, masters are not rebalanced automatically.",
+    )
+    .reloadable(),
+    Key::new(
+        "masters.route_wait",
+        millis(0, 3_600_000),
+        "35000",
+        "How long maintenance and reload keep a former master running, so that remoting clients can fetch their \
+         routes. It should exceed the clients' pollNameServerInterval.",
+    )
+    .reloadable(),
+    Key::new(
         "limits.connections",
         int(1, 1_000_000),
         "20000",

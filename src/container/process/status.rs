@@ -11,6 +11,7 @@ use crate::env::{Entropy, TlsFiles};
 use crate::protocol::command::Command;
 use crate::protocol::headers::container::PENDING_CHANGES_FIELD;
 use crate::protocol::headers::operations::{ContainerFields, ProcessStatus};
+use crate::protocol::headers::placement::MaintenanceFields;
 use crate::remoting::Transport;
 
 pub(crate) struct ProcessStatusSource {
@@ -21,6 +22,7 @@ pub(crate) struct ProcessStatusSource {
     tls_files: Mutex<Vec<Arc<TlsFiles>>>,
     /// What the last reload has left pending.
     pending_changes: Mutex<Option<String>>,
+    maintenance: Mutex<MaintenanceFields>,
 }
 
 impl ProcessStatusSource {
@@ -39,6 +41,7 @@ impl ProcessStatusSource {
             container,
             tls_files: Mutex::default(),
             pending_changes: Mutex::default(),
+            maintenance: Mutex::default(),
         })
     }
 
@@ -49,6 +52,19 @@ impl ProcessStatusSource {
 
     pub(crate) fn set_pending_changes(&self, description: Option<String>) {
         *self.pending_changes.lock() = description;
+    }
+
+    /// Returns the number by which admin tools recognize the brokers of this process.
+    pub(crate) fn incarnation(&self) -> i64 {
+        self.container.incarnation.unwrap_or_default()
+    }
+
+    pub(crate) fn maintenance(&self) -> MaintenanceFields {
+        self.maintenance.lock().clone()
+    }
+
+    pub(crate) fn set_maintenance(&self, state: MaintenanceFields) {
+        *self.maintenance.lock() = state;
     }
 
     pub(crate) fn response(&self, registrar: &Registrar) -> Command {
@@ -64,6 +80,7 @@ impl ProcessStatusSource {
         let mut response = Command::default();
         status.encode(&mut response.ext);
         self.container.encode(&mut response.ext);
+        self.maintenance.lock().encode(&mut response.ext);
         if let Some(description) = &*self.pending_changes.lock() {
             response.ext.set(PENDING_CHANGES_FIELD, description);
         }

@@ -1,5 +1,6 @@
 //! Runs the steps of a reload, one at a time, and records their state for GET_RELOAD, the log and the audit log.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use futures_util::future::join_all;
 use tokio::sync::OwnedRwLockWriteGuard;
 
 use super::plan::{Condition, RunningBroker, Step, Work, are_replicas};
-use super::{BROKER_TIMEOUT, Caller, Prepared, Reloader, departure};
+use super::{BROKER_TIMEOUT, Caller, Prepared, Reloader, departure, live_state};
 use crate::auth::audit::{AuditRecord, AuditVerdict};
 use crate::broker::{Duty, Voters};
 use crate::config::keys::Section;
@@ -27,6 +28,9 @@ const REPLICAS_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a step waits until the other replicas can accept sends without the broker that it is about to stop.
 const REPLICAS_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How long a reload waits for its masters to move. Those that remain hand over when they stop.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// How long a broker may take to stop before its disk is considered hung.
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -43,12 +47,14 @@ pub(super) struct Run {
     caller: Caller,
     /// The index of the current step.
     index: usize,
+    /// Whether the reload has moved its masters and waited for the routes of clients, which it does only once.
+    has_vacated: bool,
     turn: Option<OwnedRwLockWriteGuard<()>>,
 }
 
 impl Run {
     pub(super) fn new(reloader: Arc<Reloader>, turn: OwnedRwLockWriteGuard<()>, caller: Caller) -> Run {
-        Run { reloader, caller, index: 0, turn: Some(turn) }
+        Run { reloader, caller, index: 0, has_vacated: false, turn: Some(turn) }
     }
 
     pub(super) async fn apply(mut self, Prepared { file, plan, description }: Prepared) {
@@ -61,7 +67,7 @@ impl Run {
         }
         for (step, shown) in plan.steps.iter().zip(&description.steps) {
             self.record(wire::State::Running, None);
-            let result = self.run_step(step, &file).await;
+            let result = self.run_step(step, &plan.steps[self.index..], &file).await;
             let keys = shown.changes.iter().map(|change| format!("Key:{}", change.key));
             let resources = [format!("Step:{}", shown.title())].into_iter().chain(keys).collect();
             self.audit(resources, if result.is_ok() { response::SUCCESS } else { response::SYSTEM_ERROR });
@@ -79,8 +85,8 @@ impl Run {
         }
     }
 
-    /// Returns what the step has left to the operator, or the reason why it has failed.
-    async fn run_step(&self, step: &Step, file: &Config) -> Result<Option<String>, String> {
+    /// Returns what the step has left to the operator, or the reason why it has failed. `remaining` begins with `step`.
+    async fn run_step(&mut self, step: &Step, remaining: &[Step], file: &Config) -> Result<Option<String>, String> {
         let supervisor = &self.reloader.supervisor;
         if supervisor.is_stopping() {
             return Err(Error::Stopping.to_string());
@@ -95,7 +101,7 @@ impl Run {
             Work::UpdateDefaults => Arc::make_mut(&mut self.reloader.current_config.lock().config).adopt_defaults(file),
             Work::Update(new) => self.update(new, step.voters()).await?,
             Work::Add(new) => drop(supervisor.add(Broker::clone(new)).await.map_err(|error| error.to_string())?),
-            Work::Restart(new) => self.restart(new, step).await?,
+            Work::Restart(new) => self.restart(new, step, remaining).await?,
             Work::Remove(old) => return self.remove(old, file).await,
         }
         Ok(None)
@@ -167,13 +173,17 @@ impl Run {
             || !self.reloader.replicas_elsewhere(old).await.is_empty()
     }
 
-    async fn restart(&self, new: &Broker, step: &Step) -> Result<(), String> {
+    async fn restart(&mut self, new: &Broker, step: &Step, remaining: &[Step]) -> Result<(), String> {
         let identity = &new.identity;
-        let supervisor = &self.reloader.supervisor;
+        let supervisor = self.reloader.supervisor.clone();
         if self.status(identity)?.is_ready(supervisor.now()) {
             self.wait_for_unproven_replicas(identity).await?;
         }
         if !step.announces_interruption() {
+            if !self.has_vacated && self.is_in_routes(identity).await? {
+                self.has_vacated = true;
+                self.vacate(remaining).await?;
+            }
             self.wait_for_quorum(new).await?;
             self.wait_for_successor(identity).await?;
         }
@@ -190,6 +200,43 @@ impl Run {
             Err(_) if !was_ready && matches!(self.status(identity)?.state, State::Serving(_)) => Ok(()),
             Err(reason) => Err(reason),
         }
+    }
+
+    /// Returns whether clients may be using the broker as their master, and could use another replica instead.
+    async fn is_in_routes(&self, identity: &BrokerIdentity) -> Result<bool, String> {
+        let Some(state) = live_state(&self.status(identity)?).await else { return Ok(false) };
+        let can_move = state.duty == Duty::MasterWithSuccessor && state.can_hand_over;
+        Ok(state.has_clients && (can_move || !self.reloader.masters.route_wait_of(&state).is_zero()))
+    }
+
+    /// Moves the masters that `steps` restart, and waits until their clients have had time to fetch the new routes.
+    async fn vacate(&self, steps: &[Step]) -> Result<(), String> {
+        let Reloader { masters, supervisor, .. } = &*self.reloader;
+        let mut brokers = BTreeSet::new();
+        for step in steps {
+            if let Work::Restart(new) = &step.work
+                && !step.announces_interruption()
+                && self.is_in_routes(&new.identity).await?
+            {
+                brokers.insert(new.identity.clone());
+            }
+        }
+        masters.vacate(brokers.clone());
+        let moves_deadline = supervisor.now() + MOVE_TIMEOUT;
+        let deadline = moves_deadline + masters.route_wait();
+        while !supervisor.is_stopping() && supervisor.now() < deadline {
+            let duties = masters.duties(|identity| brokers.contains(identity)).await;
+            let awaited = if !duties.masters.is_empty() && supervisor.now() < moves_deadline {
+                "the masters to move"
+            } else if duties.route_wait_millis > 0 {
+                "clients to fetch their routes"
+            } else {
+                break;
+            };
+            self.record(wire::State::Running, Some(format!("waiting for {awaited}")));
+            tokio::time::sleep(REPLICAS_POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Waits until the replicas that were restarted have been ready, which shows that their settings work.
@@ -312,6 +359,7 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
+        self.reloader.masters.vacate(BTreeSet::new());
         let mut history = self.reloader.history.lock();
         // Whoever sees that this reload has finished must be able to start the next one.
         drop(self.turn.take());

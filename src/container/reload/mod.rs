@@ -33,6 +33,7 @@ use parking_lot::Mutex;
 use tokio::sync::{RwLock, RwLockReadGuard};
 
 use super::admin::CurrentConfig;
+use super::masters::Masters;
 use super::shared::Shared;
 use super::supervisor::store_dirs::check_store_dirs;
 use super::{BrokerStatus, CONTAINER_OWNER, State, Supervisor};
@@ -117,6 +118,7 @@ pub(super) struct Reloader {
     supervisor: Supervisor,
     host_env: Arc<HostEnv>,
     current_config: Arc<Mutex<CurrentConfig>>,
+    masters: Arc<Masters>,
     /// Set once the container has started its brokers.
     components: OnceLock<Components>,
     read_pool: PoolShare,
@@ -149,6 +151,7 @@ impl Reloader {
         supervisor: Supervisor,
         host_env: Arc<HostEnv>,
         current_config: Arc<Mutex<CurrentConfig>>,
+        masters: Arc<Masters>,
     ) -> Reloader {
         let pool_weight = 1;
         Reloader {
@@ -157,6 +160,7 @@ impl Reloader {
             supervisor,
             host_env,
             current_config,
+            masters,
             components: OnceLock::new(),
             hasher: RandomState::new(),
             turn: Arc::default(),
@@ -288,7 +292,7 @@ impl Reloader {
         let replicas_elsewhere = Vec::new();
         let broker = match live_state(status).await {
             // A master that serves clients keeps its duty, so that its restart still needs a handover.
-            Some(LiveState { config, duty, voters })
+            Some(LiveState { config, duty, voters, .. })
                 if !is_unproven || duty != Duty::Replica && status.state.is_ready() =>
             {
                 RunningBroker { config, condition: Condition::Serving(duty), voters, is_ready, replicas_elsewhere }
@@ -383,7 +387,7 @@ impl Reloader {
 }
 
 /// Returns `None` if the broker does not serve or does not respond.
-async fn live_state(status: &BrokerStatus) -> Option<LiveState> {
+pub(super) async fn live_state(status: &BrokerStatus) -> Option<LiveState> {
     let State::Serving(serving) = &status.state else { return None };
     tokio::time::timeout(BROKER_TIMEOUT, serving.handle.live_state()).await.ok()?
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::plan::RunningBroker;
-use crate::broker::follower_id;
-use crate::config::{Broker, Dledger, Role};
+use crate::broker::{follower_id, replicas_needed};
+use crate::config::{Broker, Dledger};
 use crate::protocol::ids::BrokerId;
 use crate::protocol::raft::MemberId;
 
@@ -42,17 +42,4 @@ impl OtherReplicas<'_> {
         let is_voter_id = |id: BrokerId| id == BrokerId::MASTER || voters.iter().any(|it| follower_id(*it) == id);
         here.count() + self.elsewhere.iter().filter(|id| is_voter_id(**id)).count()
     }
-}
-
-/// Returns the fewest replicas, including itself, with which a master outside DLedger mode acknowledges a send.
-fn replicas_needed(master: &Broker) -> usize {
-    let replication = &master.replication;
-    let needed = match &master.controller_mode {
-        Some(mode) if mode.all_ack => replication.min_in_sync,
-        Some(_) => replication.in_sync.max(replication.min_in_sync),
-        None if master.role == Role::AsyncMaster => 1,
-        None if master.group.acting_master && replication.auto_in_sync => replication.min_in_sync,
-        None => replication.in_sync,
-    };
-    needed as usize
 }

@@ -36,6 +36,7 @@ use crate::config;
 use crate::env::{Env, Panicked, TaskKind, Tasks};
 use crate::env::{ListeningSocket, sleep_or_pending};
 use crate::ports;
+use crate::raft::Placement;
 use crate::remoting::{self, BACKLOG};
 use crate::store::Progress;
 
@@ -398,6 +399,9 @@ impl LifecycleTask {
         is_online: bool,
     ) -> Result<(), String> {
         self.shared.access.set_users_loaded(&self.config.identity);
+        // An election can take place before the broker is listed as serving and gets its full placement.
+        let is_in_maintenance = self.shared.process_status.maintenance().is_on;
+        started.handle.try_set_placement(Placement { is_in_maintenance, successor: None });
         let previous_refusals = std::mem::take(&mut self.duplicate_master_refusals);
         if previous_refusals == 0 {
             gate.open(started.handle.clone());
@@ -431,6 +435,7 @@ impl LifecycleTask {
         started.raft_status.mark_changed();
         started.is_following.mark_changed();
         local_links.mark_changed();
+        self.shared.placement_changed.notify_one();
         let mut is_online = self.is_online();
         self.update_upstream();
         let failure = loop {
@@ -447,6 +452,9 @@ impl LifecycleTask {
                     if let Some(member) = &mut dledger_member {
                         member.update_peers(&self.shared.env, &self.config).await;
                     }
+                    if previous_config.dledger != self.config.dledger {
+                        self.shared.placement_changed.notify_one();
+                    }
                     // A pre-online broker, such as a DLedger member that has no role yet, is not registered (Java:
                     // `DLedgerRoleChangeHandler`). With `enableSlaveActingMaster`, the update is nevertheless passed to
                     // the registrar (the task that talks to the NameServers), marked as pre-online, so that the
@@ -461,6 +469,7 @@ impl LifecycleTask {
                 },
                 Ok(()) = started.raft_status.changed(), if dledger_member.is_some() => {
                     self.raft_status.send_replace(Some(started.raft_status.clone()));
+                    self.shared.placement_changed.notify_one();
                     match is_online {
                         // A member that loses its leader stays registered; only its status shows what it is waiting
                         // for.

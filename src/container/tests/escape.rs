@@ -85,6 +85,7 @@ impl Fixture {
                 &config.container,
                 &*env.entropy,
             ),
+            placement_changed: tokio::sync::Notify::new(),
             lifecycle_tasks: env.tasks.child(),
             env,
         });

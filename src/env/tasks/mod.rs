@@ -101,6 +101,8 @@ pub enum TaskKind {
     Supervisor,
     /// Carries out one request to the container. Cancel: ignored, it ends by itself.
     ContainerRequest,
+    /// Tells the brokers whether they should lead, and rebalances the masters. Cancel: ends. Error: logged, tried again.
+    Placement,
     /// Serves the HTTP endpoint. Cancel: closes. Error: closes that connection.
     Http,
     /// Maintains the sessions of the Proxy's clients. Cancel: ends once the brokers have responded to its pending

@@ -88,8 +88,9 @@ fn is_routine(code: i32) -> bool {
             | GET_BROKER_MEMBER_GROUP
             | CONTROLLER_GET_REPLICA_INFO
             | CONTROLLER_GET_METADATA_INFO
-            // `mqcontainer reload`, while it waits
+            // `mqcontainer reload` and `mqcontainer maintenance`, while they wait
             | own::GET_RELOAD
+            | own::GET_MAINTENANCE
     )
 }
 

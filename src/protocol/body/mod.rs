@@ -18,6 +18,7 @@ pub mod heartbeat;
 pub mod lite;
 pub mod lock;
 pub(crate) mod log_copy;
+pub(crate) mod maintenance;
 pub mod oversized;
 pub mod pop;
 pub mod progress;

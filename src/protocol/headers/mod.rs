@@ -25,6 +25,7 @@ pub mod lite;
 pub mod namesrv;
 pub mod offset;
 pub mod operations;
+pub(crate) mod placement;
 pub mod pop;
 pub mod pull;
 pub mod query;

@@ -8,6 +8,7 @@
 //! kind 0, a refusal:               no content
 //! kind 1, a message:               length u16 | message
 //! kind 2, a message with gossip:   length u16 | message | marks | probe requests | reached
+//! kind 3, with preferred leaders:  the same | preferred          (only if the handshake has announced it)
 //! marks  = count u8 | count x (member u32 | starts u64 | held i64)      the other lists: count u8 | count x member u32
 //! ```
 
@@ -28,6 +29,7 @@ const PARCELS_MAX: usize = 512;
 /// Position of the handshake's flag that announces support for parcels. Release 0.1.0 ignores the flags.
 const FLAGS_AT: usize = 7;
 const ACCEPTS_PARCELS: u8 = 1;
+const ACCEPTS_PREFERENCES: u8 = 2;
 
 /// How far a member's disk has advanced. A disk whose state is below a mark that it once reached has been set back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,6 +52,8 @@ pub struct Gossip {
     pub probe_requests: BTreeSet<MemberId>,
     /// The members to which the sender has recently been able to connect.
     pub reached: BTreeSet<MemberId>,
+    /// The sender's `preferredLeaderId`. Releases before 0.1.3 do not send it.
+    pub preferred: Vec<MemberId>,
 }
 
 /// The content of a parcel.
@@ -89,7 +93,7 @@ impl Greeting {
     /// Encodes the handshake of a container that accepts parcels.
     pub(crate) fn encode_accepting_parcels(self) -> [u8; GREETING_BYTES] {
         let mut bytes = self.encode();
-        bytes[FLAGS_AT] |= ACCEPTS_PARCELS;
+        bytes[FLAGS_AT] |= ACCEPTS_PARCELS | ACCEPTS_PREFERENCES;
         bytes
     }
 
@@ -97,9 +101,21 @@ impl Greeting {
     pub(crate) fn accepts_parcels(bytes: &[u8; GREETING_BYTES]) -> bool {
         bytes[FLAGS_AT] & ACCEPTS_PARCELS != 0
     }
+
+    /// Returns whether the sender of this handshake can decode [`Gossip::preferred`].
+    pub(crate) fn accepts_preferences(bytes: &[u8; GREETING_BYTES]) -> bool {
+        bytes[FLAGS_AT] & ACCEPTS_PREFERENCES != 0
+    }
 }
 
 impl Parcel {
+    /// Removes what releases 0.1.1 and 0.1.2 cannot decode.
+    pub(crate) fn remove_preferences(&mut self) {
+        if let Content::Message { gossip: Some(gossip), .. } = &mut self.content {
+            gossip.preferred.clear();
+        }
+    }
+
     /// Returns the part of the parcel that release 0.1.0 understands, if any.
     pub(crate) fn into_envelope(self) -> Option<Envelope> {
         let Parcel { group, from, to, content: Content::Message { message, .. } } = self else { return None };
@@ -148,7 +164,11 @@ impl Parcel {
             out.push(0);
             return true;
         };
-        out.push(if gossip.is_some() { 2 } else { 1 });
+        out.push(match gossip {
+            None => 1,
+            Some(gossip) if gossip.preferred.is_empty() => 2,
+            Some(_) => 3,
+        });
         let mut encoded = Vec::new();
         message.encode(&mut encoded);
         out.extend_from_slice(&u16::try_from(encoded.len()).unwrap_or(u16::MAX).to_be_bytes());
@@ -165,10 +185,14 @@ impl Parcel {
         let to = reader.member()?;
         let content = match reader.u8()? {
             0 => Content::Refusal,
-            kind @ (1 | 2) => {
+            kind @ 1..=3 => {
                 let length = usize::from(reader.u16()?);
                 let message = Message::decode(reader.slice(length)?)?;
-                Content::Message { message, gossip: (kind == 2).then(|| Gossip::decode(reader)).transpose()? }
+                let mut gossip = (kind >= 2).then(|| Gossip::decode(reader)).transpose()?;
+                if let Some(gossip) = gossip.as_mut().filter(|_| kind == 3) {
+                    gossip.preferred = (0..read_count(reader)?).map(|_| reader.member()).collect::<Result<_, _>>()?;
+                }
+                Content::Message { message, gossip }
             }
             other => return Err(MessageError::Kind(other).into()),
         };
@@ -188,6 +212,10 @@ impl Gossip {
         for members in [&self.probe_requests, &self.reached] {
             out.push(count(members.len()));
             out.extend(members.iter().take(MEMBERS_MAX).flat_map(|member| member.0.to_be_bytes()));
+        }
+        if !self.preferred.is_empty() {
+            out.push(count(self.preferred.len()));
+            out.extend(self.preferred.iter().take(MEMBERS_MAX).flat_map(|member| member.0.to_be_bytes()));
         }
     }
 
@@ -222,7 +250,8 @@ mod tests {
         let marks = members.iter().map(|member| (*member, mark)).collect();
         let membership = Membership::initial(members.clone());
         let message = Message::Vote { term: Term(3), log: LogEnd::default(), membership, takes_over: false };
-        let gossip = Gossip { marks, probe_requests: members.clone(), reached: members };
+        let preferred = members.iter().rev().copied().collect();
+        let gossip = Gossip { marks, probe_requests: members.clone(), reached: members, preferred };
         let parcel =
             |content| Parcel { group: "g".repeat(GROUP_BYTES_MAX).into(), from: MemberId(1), to: MemberId(2), content };
         let with_gossip = Content::Message { message: message.clone(), gossip: Some(gossip) };
@@ -238,6 +267,17 @@ mod tests {
         for end in 6..frame.len() {
             assert!(Parcel::decode_frame(&frame[..end]).is_err(), "{end}");
         }
+    }
+
+    #[test]
+    fn a_parcel_without_preferences_has_the_kind_that_older_releases_know() {
+        let [mut parcel, ..] = parcels();
+        parcel.remove_preferences();
+        let mut bytes = Vec::new();
+        parcel.encode(&mut bytes);
+        let kind_at = 2 + GROUP_BYTES_MAX + 4 + 4;
+        assert_eq!(bytes[kind_at], 2);
+        assert_eq!(Parcel::decode(&mut Reader(&bytes)), Ok(parcel));
     }
 
     #[test]

@@ -20,6 +20,7 @@ mod group;
 mod help_files;
 mod input;
 mod interruption;
+pub(crate) mod maintenance;
 mod message_json;
 mod output;
 pub(crate) mod position;

@@ -23,6 +23,13 @@ pub struct Arguments {
     /// cannot hand over
     #[arg(short, long)]
     yes: bool,
+    #[command(flatten)]
+    pub(crate) target: ContainerOptions,
+}
+
+// The options of a command that addresses one container.
+#[derive(Args)]
+pub(crate) struct ContainerOptions {
     /// The admin port of the container, such as 127.0.0.1:10811 [default: the one in the configuration]
     #[arg(long, value_name = "HOST:PORT")]
     container: Option<String>,
@@ -40,23 +47,33 @@ pub(crate) struct LocalContainer {
     pub cluster: LocalCluster,
 }
 
-impl Arguments {
+impl ContainerOptions {
     /// Returns whether `--container` is given.
     pub(crate) fn names_container(&self) -> bool {
         self.container.is_some()
     }
+
+    /// Runs `command` with the address of the container. `local` supplies the address, the credentials and the TLS
+    /// settings that the user has not given.
+    pub(super) fn run(
+        &self,
+        local: Option<LocalContainer>,
+        host_env: &HostEnv,
+        command: impl AsyncFnOnce(&str, &AdminClient, &mut Output) -> Result<(), Error>,
+    ) -> Result<Outcome, Error> {
+        const NO_PORT: &str = "this configuration is for a single server, which has no admin port; restart it instead";
+        let mut connection = self.connection.resolve(host_env)?;
+        if let Some(local) = &local {
+            connection = connection.or_local(&local.cluster)?;
+        }
+        let address = self.container.clone().or_else(|| local?.address);
+        let address = address.ok_or_else(|| Error::Failed(NO_PORT.to_owned()))?;
+        run_connected(&connection, self.json, async |admin, out| command(&address, admin, out).await)
+    }
 }
 
-/// Runs the command. `local` supplies the address, the credentials and the TLS settings that the user has not given.
 pub(crate) fn run(arguments: &Arguments, local: Option<LocalContainer>, host_env: &HostEnv) -> Result<Outcome, Error> {
-    const NO_PORT: &str = "this configuration is for a single server, which has no admin port; restart it instead";
-    let mut connection = arguments.connection.resolve(host_env)?;
-    if let Some(local) = &local {
-        connection = connection.or_local(&local.cluster)?;
-    }
-    let address = arguments.container.clone().or_else(|| local?.address);
-    let address = address.ok_or_else(|| Error::Failed(NO_PORT.to_owned()))?;
-    run_connected(&connection, arguments.json, async |admin, out| reload(arguments, &address, admin, out).await)
+    arguments.target.run(local, host_env, async |container, admin, out| reload(arguments, container, admin, out).await)
 }
 
 async fn reload(arguments: &Arguments, container: &str, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {

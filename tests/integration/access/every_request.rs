@@ -52,6 +52,7 @@ const RULES: &[(Rights, &[i32])] = &[
     (&[("Topic:*", "List"), ("Group:*", "List")], &[402]),
     (&[(CLUSTER, "Get")], &[26, 28, 43, 45, 60, 204, 315, 317, 328, 907, 1007, 3004, 3005, 3009, 3010, 200_074]),
     (&[(CLUSTER, "Get")], &[own::WATCH_TABLES, own::QUEUE_ENDS, own::GET_PROCESS_STATUS]),
+    (&[(CLUSTER, "Update")], &[own::TRANSFER_LEADERSHIP]),
     (&[(CLUSTER, "Update")], &[25, 306, 316, 329, 905, 906, 908, 1008, 3001, 3002, 3003, 3006, 3007, 3008]),
     (&[(CLUSTER, "Update")], &[own::STEP_DOWN, own::SYNC_USERS, own::RESTORE_ENTRIES, own::READ_ARCHIVE]),
     (&[(CLUSTER, "Update")], &[own::FORGET_SLAVE, own::READ_LOG, own::VERIFY_STORE, own::CLEAR_FINDINGS]),

@@ -97,6 +97,7 @@ impl Core {
             }
             request::RESET_MASTER_FLUSH_OFFSET => Ok(self.ha.reset_master_flush_offset(&self.context, command)?.into()),
             own::FORGET_SLAVE => Ok(self.ha.forget_slave(&self.context, command)?.into()),
+            own::TRANSFER_LEADERSHIP => Ok(self.ha.transfer_leadership(&self.context, command)?.into()),
             request::NOTIFY_BROKER_ROLE_CHANGED => Ok(self.ha.on_role_change_notification().into()),
             request::GET_BROKER_EPOCH_CACHE => Ok(self.ha.epoch_cache_response(&self.context).into()),
             request::GET_BROKER_CONFIG => Ok(broker_config::get_config(&self.config_version, &self.context).into()),

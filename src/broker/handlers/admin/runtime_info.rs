@@ -70,6 +70,7 @@ pub(crate) fn runtime_info(
 fn add_own_keys(ha: &HaState, context: &BrokerContext, status: &OwnStatus<'_>, table: &mut RuntimeInfoTable) {
     let mut fields = ExtFields::default();
     status.pending_work.encode(&mut fields);
+    ha.replica_fields(context).encode(&mut fields);
     context.config.retention_settings().encode(&mut fields);
     if let Some(archive) = context.view.archive_status() {
         retention_info::archive_fields(context, &archive).encode(&mut fields);

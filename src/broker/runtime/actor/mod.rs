@@ -365,6 +365,7 @@ impl Actor {
             Control::GroupView(response) => {
                 drop(response.send(group_view(&self.machine.core.ha, &self.machine.core.context)))
             }
+            Control::SetPlacement(placement) => self.machine.core.ha.set_placement(placement),
             Control::Inspect(inspect) => inspect(&self.machine.core),
             Control::ConnectionClosed(connection) => self.on_connections_closed(&[connection.id()]),
         }

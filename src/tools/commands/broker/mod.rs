@@ -3,6 +3,7 @@
 mod container;
 mod drain;
 mod findings;
+pub(super) mod masters;
 mod replicas;
 mod verify;
 
@@ -35,8 +36,17 @@ enum Action {
     Add(container::Add),
     /// Stop a broker of a running container, and keep its store
     Remove(container::Remove),
-    /// Make a replica the master, in Controller mode
+    /// Make a replica the master, in Controller or DLedger mode
     Elect(replicas::Elect),
+    /// Spread the masters evenly over the containers, in Controller and DLedger mode
+    Rebalance {
+        /// Show the moves without changing anything
+        #[arg(long)]
+        dry_run: bool,
+        /// Accepted as by the other commands; a rebalance needs no confirmation
+        #[arg(short = 'y', long = "yes", hide = true)]
+        _yes: bool,
+    },
     /// Stop reporting a broker name or a replica that is lost for good
     Forget(replicas::Forget),
     /// Stop new sends to a broker name, and show what remains on it
@@ -97,6 +107,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         Action::Add(arguments) => container::add(arguments, admin, out).await,
         Action::Remove(arguments) => container::remove(arguments, admin, out).await,
         Action::Elect(arguments) => replicas::elect(arguments, admin, out).await,
+        Action::Rebalance { dry_run, .. } => masters::rebalance(dry_run, admin, out).await,
         Action::Forget(arguments) => replicas::forget(arguments, admin, out).await,
         Action::Drain(arguments) => drain::drain(arguments, admin, out).await,
         Action::Resume { name } => drain::resume(&name, admin, out).await,

@@ -5,7 +5,7 @@ use clap::{Args, value_parser};
 use serde::Serialize;
 use serde_json::json;
 
-use super::Confirmation;
+use super::{Confirmation, masters};
 use crate::admin::{self, AdminClient, Controller, ReplicaGroup};
 use crate::protocol::body::controller::ReplicaIdentity;
 use crate::protocol::codes::response;
@@ -32,7 +32,7 @@ struct Target {
 pub(super) struct Elect {
     #[command(flatten)]
     target: Target,
-    /// The replica's id, as "broker show" lists it under REPLICA
+    /// The replica's id, as "broker show" lists it under REPLICA, or the number in a DLedger member's name
     #[arg(long)]
     id: i64,
     #[command(flatten)]
@@ -142,6 +142,12 @@ pub(super) async fn elect(
     admin: &AdminClient,
     out: &mut Output,
 ) -> Result<(), Error> {
+    if target.controller.is_none()
+        && let Ok(group) = admin.replica_group(&target.name).await
+        && matches!(admin.controller_of(&group).await, Err(admin::Error::NoController { .. }))
+    {
+        return masters::elect_member(&target.name, id, &confirmation, admin, out).await;
+    }
     let group = ControlledGroup::find(target, admin).await?;
     let name = &group.name;
     let replica = group.replica(id)?;
@@ -151,7 +157,7 @@ pub(super) async fn elect(
     }
     if !replica.is_master {
         let consequence = match has_master {
-            true => "which interrupts its sends",
+            true => "which pauses its sends briefly",
             false => "which gives up any messages that only the other replicas have",
         };
         let action = format!("make replica {id} ({}) the master of {name}, {consequence}", replica.address);

@@ -28,6 +28,7 @@ use crate::protocol::headers::incarnation::{
 };
 use crate::protocol::headers::lease::{FencingFlag, LeaseResponse, ReplicaReport};
 use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
+use crate::protocol::headers::placement::MaintenanceFields;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Moment, Now, PhysicalOffset, millis};
 use crate::protocol::raft::{LogEnd, Term};
 use crate::protocol::{json, properties_text};
@@ -111,6 +112,7 @@ pub(super) struct ControllerSession {
     broker_identity: BrokerIdentity,
     own_address: String,
     election_priority: i32,
+    is_in_maintenance: bool,
     heartbeat_timeout_millis: i64,
     heartbeat_interval_millis: i64,
     /// The addresses in `controllerAddr`, followed by the leader's address if that is not one of them.
@@ -171,6 +173,7 @@ impl ControllerSession {
             broker_identity: config.identity.clone(),
             own_address: config.client_endpoint(),
             election_priority: mode.election_priority,
+            is_in_maintenance: false,
             heartbeat_timeout_millis: timeout,
             heartbeat_interval_millis: interval.min(timeout / HEARTBEATS_PER_TIMEOUT),
             controllers: mode.controllers.iter().map(|address| address.as_str().into()).collect(),
@@ -214,6 +217,17 @@ impl ControllerSession {
 
     pub fn last_error(&self) -> Option<&str> {
         self.last_error.as_deref()
+    }
+
+    pub fn set_maintenance(&mut self, now: Moment, is_on: bool) {
+        if std::mem::replace(&mut self.is_in_maintenance, is_on) != is_on {
+            self.heartbeat_now(now);
+        }
+    }
+
+    /// Returns whether the heartbeats ask the Controller to prefer any other replica.
+    pub fn is_unfit_to_lead(&self) -> bool {
+        self.is_in_maintenance || self.last_report.unfit
     }
 
     /// Makes the next heartbeat due at once, to fetch a changed assignment.
@@ -260,11 +274,15 @@ impl ControllerSession {
             max_offset: Some(log_end.end),
             confirm_offset: Some(confirm_offset),
             heartbeat_timeout_millis: Some(if forces_expiry { 0 } else { self.heartbeat_timeout_millis }),
-            election_priority: Some(self.election_priority),
+            // The worst priority keeps every kind of Controller from moving a master here.
+            election_priority: Some(if self.is_in_maintenance { i32::MAX } else { self.election_priority }),
         }
         .encode(&mut command.ext);
         report.encode(&mut command.ext);
         incarnation_report.encode(&mut command.ext);
+        if self.is_in_maintenance {
+            MaintenanceFields { is_on: true, ..MaintenanceFields::default() }.encode(&mut command.ext);
+        }
         heartbeat.known_assignment.inspect(|known| known.encode(&mut command.ext));
         heartbeat.confirmed_end.inspect(|confirmed| confirmed.encode(&mut command.ext));
         for (index, address) in self.controllers.iter().enumerate() {

@@ -101,6 +101,8 @@ pub struct Replica {
     /// Whether this incarnation has been a slave, or a master in `Phase::Leading`. Until then, the broker is still
     /// starting.
     has_had_role: bool,
+    /// The last time at which this replica led.
+    last_led_at: Option<Moment>,
     /// This replica will not lead in this epoch or any earlier one. The value is reported to the Controller.
     last_unusable_epoch: Term,
     /// Whether the log may have lost data that this replica has acknowledged.
@@ -143,6 +145,7 @@ impl Replica {
             assignment: None,
             role_state: RoleState::Waiting,
             has_had_role: false,
+            last_led_at: None,
             last_unusable_epoch: Term(0),
             suspects_log_loss,
             confirm_offset: PhysicalOffset(0),
@@ -154,6 +157,14 @@ impl Replica {
     /// Sets the current time for the calls that follow.
     pub(in crate::broker) fn set_time(&mut self, now: Moment) {
         self.now = now;
+        if self.is_leading() {
+            self.last_led_at = Some(now);
+        }
+    }
+
+    /// Sets whether this replica should be master only if no other can.
+    pub(in crate::broker) fn set_maintenance(&mut self, is_on: bool) {
+        self.session.set_maintenance(self.now, is_on);
     }
 
     pub(crate) fn tick(&mut self, broker_state: &BrokerState<'_>, effects: &mut Vec<Effect>) {

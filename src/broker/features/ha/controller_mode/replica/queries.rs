@@ -23,6 +23,19 @@ impl Replica {
         self.session.id()
     }
 
+    /// Returns the id with which a handover names this replica. A Java Controller arranges no handovers.
+    pub(in crate::broker) fn id_for_handover(&self) -> Option<BrokerId> {
+        self.id().filter(|_| !self.mode.is_learner && !self.session.is_java_controller())
+    }
+
+    pub(in crate::broker) fn is_unfit_to_lead(&self) -> bool {
+        self.session.is_unfit_to_lead()
+    }
+
+    pub(in crate::broker) fn last_led_at(&self) -> Option<Moment> {
+        self.last_led_at
+    }
+
     /// Returns the random id of this run of the broker.
     pub(crate) fn incarnation(&self) -> i64 {
         self.incarnation

@@ -1,0 +1,57 @@
+//! Decides whether the broker names of a container can do without it.
+
+use super::{Group, Mode, Replica};
+use crate::protocol::body::maintenance::Assessment;
+
+/// Assesses the stop of the process with the incarnation `container`. `names` are those of its ready brokers.
+pub(crate) fn assess<'a>(groups: &[Group], container: i64, names: impl IntoIterator<Item = &'a String>) -> Assessment {
+    let mut assessment = Assessment::default();
+    for name in names {
+        let is_here = |replica: &Replica| replica.container == Some(container);
+        match groups.iter().find(|group| group.name == *name && group.replicas.iter().any(is_here)) {
+            Some(group) => assess_group(group, container, &mut assessment),
+            None => assessment.obstacles.push(format!(
+                "{name} cannot be checked, because this replica is not registered or does not respond at its address"
+            )),
+        }
+    }
+    assessment
+}
+
+fn assess_group(group: &Group, container: i64, assessment: &mut Assessment) {
+    let Group { name, replicas_needed, .. } = group;
+    let (here, others): (Vec<&Replica>, Vec<&Replica>) =
+        group.replicas.iter().partition(|replica| replica.container == Some(container));
+    if !here.iter().any(|replica| replica.is_in_sync) {
+        return;
+    }
+    let Some(master) = group.master() else {
+        if group.mode != Mode::Configured {
+            assessment.obstacles.push(format!("{name} has no master"));
+        }
+        return;
+    };
+    let is_master_here = master.container == Some(container);
+    let available = others.iter().filter(|replica| replica.is_available()).count();
+    // A configured master needs no particular slave unless its sends wait for one.
+    let is_needed = available < *replicas_needed && (group.mode != Mode::Configured || *replicas_needed > 1);
+    let reason = if is_master_here && group.mode == Mode::Configured {
+        "it is in neither DLedger nor Controller mode"
+    } else if here.len() >= group.size {
+        "it has no replica in another container"
+    } else if is_needed {
+        return assessment.obstacles.push(format!(
+            "{name} needs {replicas_needed} of its replicas for sends, and has {available} elsewhere that are in sync \
+             and not in maintenance"
+        ));
+    } else if !is_master_here {
+        return;
+    } else if master.id.is_none() {
+        "a Java Controller replaces a master only when it stops"
+    } else if !others.iter().any(|replica| replica.can_lead()) {
+        "the stores of its other replicas are full, stalled or damaged"
+    } else {
+        return assessment.movable.push(name.clone());
+    };
+    assessment.immovable.insert(name.clone(), reason.to_owned());
+}

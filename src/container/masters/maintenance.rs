@@ -1,0 +1,151 @@
+//! The container's side of `mqcontainer maintenance`. The command does the waiting.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::Masters;
+use crate::admin::placement::absence;
+use crate::broker::{Duty, LiveState};
+use crate::container::State;
+use crate::container::reload::live_state;
+use crate::protocol::body::maintenance::{Assessment, Duties};
+use crate::protocol::codes::{own, response};
+use crate::protocol::command::Command;
+use crate::protocol::headers::placement::{MaintenanceFields, RebalanceRequest};
+use crate::protocol::ids::{BrokerId, BrokerIdentity};
+use crate::protocol::json;
+use crate::raft::Role;
+
+impl Masters {
+    /// Handles CHECK_MAINTENANCE, SET_MAINTENANCE, GET_MAINTENANCE and REBALANCE_MASTERS.
+    pub(in crate::container) async fn respond(&self, command: &Command) -> Command {
+        self.handle(command).await.unwrap_or_else(|reason| {
+            tracing::warn!(code = command.code, reason, "request to the container refused");
+            Command { code: response::SYSTEM_ERROR, remark: Some(reason), ..Command::default() }
+        })
+    }
+
+    async fn handle(&self, command: &Command) -> Result<Command, String> {
+        let body = match command.code {
+            own::SET_MAINTENANCE => {
+                let state = MaintenanceFields::decode(&command.ext).map_err(|error| error.to_string())?;
+                return self.set_maintenance(state).await.map(|()| Command::default());
+            }
+            own::REBALANCE_MASTERS => {
+                let header = RebalanceRequest::decode(&command.ext).map_err(|error| error.to_string())?;
+                json::to_java(&self.rebalance(header.is_dry_run).await.map_err(|error| error.to_string())?)
+            }
+            own::CHECK_MAINTENANCE => json::to_java(&self.assess().await),
+            _ => json::to_java(&self.duties(|_| true).await),
+        };
+        Ok(Command { body: body.into(), ..Command::default() })
+    }
+
+    async fn set_maintenance(&self, state: MaintenanceFields) -> Result<(), String> {
+        let markers = self.markers.lock().await;
+        if !state.is_on {
+            let removed = markers.remove(self.all_store_dirs()).await;
+            removed.map_err(|reason| format!("the maintenance cannot be ended ({reason}); fix that and try again"))?;
+        } else if !state.ends_at_restart {
+            let written = markers.write(self.open_store_dirs()).await;
+            written.map_err(|reason| format!("the maintenance cannot be saved ({reason}); use --until-restart"))?;
+        } else if self.shared.process_status.maintenance().is_on {
+            // A rollout must not shorten an operator's maintenance.
+            return Ok(());
+        }
+        self.enter(state);
+        Ok(())
+    }
+
+    pub(super) fn enter(&self, state: MaintenanceFields) {
+        if state.is_on {
+            tracing::warn!(
+                until_restart = state.ends_at_restart,
+                "the container is in maintenance, so its replicas lead only if no other can"
+            );
+        } else {
+            tracing::info!("the container is in service");
+        }
+        if let Some(controller) = self.controller.get() {
+            controller.set_maintenance(state.is_on);
+        }
+        self.shared.process_status.set_maintenance(state);
+        self.place();
+    }
+
+    /// Returns the directories of the Controller and of the brokers that are working.
+    fn open_store_dirs(&self) -> Vec<PathBuf> {
+        let mut brokers = self.supervisor.brokers();
+        brokers.retain(|it| matches!(it.state, State::Serving(_)) && !it.state.is_stalled(self.supervisor.now()));
+        let controller = self.controller.get().map(|controller| controller.config().store);
+        brokers.into_iter().map(|broker| broker.store).chain(controller).collect()
+    }
+
+    /// Returns the directories of the Controller, of the current brokers and of those with which the process started.
+    pub(super) fn all_store_dirs(&self) -> Vec<PathBuf> {
+        let mut dirs = BTreeSet::from_iter(self.supervisor.brokers().into_iter().map(|broker| broker.store));
+        dirs.extend(self.current_config.lock().config.brokers.iter().map(|broker| broker.store.root.clone()));
+        dirs.extend(self.controller.get().map(|controller| controller.config().store));
+        Vec::from_iter(dirs)
+    }
+
+    async fn assess(&self) -> Assessment {
+        let admin = self.client_for_replicas();
+        let mut brokers = self.supervisor.brokers();
+        // Sends cannot depend on a broker that is down or stalled.
+        brokers.retain(|broker| broker.state.is_ready() && !broker.state.is_stalled(self.supervisor.now()));
+        let names = BTreeSet::from_iter(brokers.into_iter().map(|broker| broker.identity.name));
+        let mut assessment = Assessment::default();
+        if !names.is_empty() {
+            match admin.survey(|name| names.contains(name)).await {
+                Ok(groups) => assessment = absence::assess(&groups, self.shared.process_status.incarnation(), &names),
+                Err(error) => assessment.obstacles.push(format!("the other replicas cannot be checked: {error}")),
+            }
+        }
+        if let Some(controller) = self.controller.get() {
+            let config = controller.config();
+            let others =
+                Vec::from_iter(config.peers.iter().filter(|it| it.member != config.me).map(|it| it.address.clone()));
+            let majority = config.peers.len() / 2 + 1;
+            assessment.stops_elections = others.len() < majority;
+            if !assessment.stops_elections && admin.count_working_controllers(&others).await < majority {
+                assessment.obstacles.push("the other Controllers would lack a majority".to_owned());
+            }
+        }
+        assessment
+    }
+
+    /// Returns what the Controller and the brokers that `is_wanted` selects are still needed for.
+    pub(in crate::container) async fn duties(&self, is_wanted: impl Fn(&BrokerIdentity) -> bool) -> Duties {
+        let mut brokers = self.supervisor.brokers();
+        brokers.retain(|it| {
+            matches!(it.state, State::Serving(_)) && self.is_elected(&it.identity) && is_wanted(&it.identity)
+        });
+        let states = join_all(brokers.iter().map(live_state)).await;
+        let masters = brokers.iter().zip(&states).filter(|(broker, state)| match state {
+            Some(state) => state.duty != Duty::Replica,
+            None => broker.id_for_clients() == BrokerId::MASTER,
+        });
+        let route_wait = states.iter().flatten().map(|state| self.route_wait_of(state)).max().unwrap_or_default();
+        Duties {
+            is_in_maintenance: self.shared.process_status.maintenance().is_on,
+            masters: masters.map(|(broker, _)| broker.identity.name.clone()).collect(),
+            leads_controllers: self.controller.get().is_some_and(|it| it.status().raft.role == Role::Leader),
+            route_wait_millis: route_wait.as_millis().try_into().unwrap_or(u64::MAX),
+        }
+    }
+
+    /// Returns `masters.route_wait`.
+    pub(in crate::container) fn route_wait(&self) -> Duration {
+        self.current_config.lock().config.container.route_wait
+    }
+
+    /// Returns for how long the routes of clients may still name a slave or follower as their master.
+    pub(in crate::container) fn route_wait_of(&self, broker: &LiveState) -> Duration {
+        let elapsed = broker.time_since_master.filter(|_| broker.duty == Duty::Replica);
+        elapsed.map_or(Duration::ZERO, |elapsed| self.route_wait().saturating_sub(elapsed))
+    }
+}

@@ -1,0 +1,77 @@
+//! The files with which a maintenance survives a restart. A container has no directory of its own, so each of its stores
+//! gets one, and any of them is enough. A disk can therefore be replaced during the maintenance.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::env::{Disk, Env, PoolShare};
+
+const FILE_NAME: &str = "maintenance";
+const CONTENT: &[u8] = b"The container of this store is in maintenance until \"mqcontainer maintenance off\".\n";
+
+const DISK_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct Markers {
+    disk: Arc<dyn Disk>,
+    pool: PoolShare,
+    /// Held by the running job, so that none overtakes one that has timed out.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Markers {
+    pub(super) fn new(env: &Env) -> Markers {
+        let (weight, unfinished_jobs_max) = (1, 2);
+        Markers {
+            disk: Arc::clone(&env.disk),
+            pool: env.pool.create_share(weight, unfinished_jobs_max),
+            turn: Arc::default(),
+        }
+    }
+
+    pub(super) async fn exist(&self, dirs: Vec<PathBuf>) -> Result<bool, String> {
+        self.run(move |disk| Ok(dirs.iter().any(|dir| disk.exists(&dir.join(FILE_NAME))))).await
+    }
+
+    /// Succeeds if at least one file is written, because a failed disk is a common reason for a maintenance.
+    pub(super) async fn write(&self, dirs: Vec<PathBuf>) -> Result<(), String> {
+        self.run(move |disk| {
+            let mut result = Err("no store is open".to_owned());
+            for path in dirs.iter().map(|dir| dir.join(FILE_NAME)) {
+                let written =
+                    disk.replace(&path, CONTENT, None).map_err(|error| format!("{}: {error}", path.display()));
+                result = result.or(written);
+            }
+            result
+        })
+        .await
+    }
+
+    pub(super) async fn remove(&self, dirs: Vec<PathBuf>) -> Result<(), String> {
+        self.run(move |disk| {
+            for dir in dirs {
+                let path = dir.join(FILE_NAME);
+                if disk.exists(&path) {
+                    let removed = disk.remove(&path).and_then(|()| disk.sync_dir(&dir));
+                    removed.map_err(|error| format!("{}: {error}", path.display()))?;
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&dyn Disk) -> Result<T, String> + Send + 'static,
+    ) -> Result<T, String> {
+        const HUNG: &str = "the disk of a store does not respond";
+        let turn = Arc::clone(&self.turn).try_lock_owned().map_err(|_| HUNG)?;
+        let disk = Arc::clone(&self.disk);
+        let result = self.pool.run(move || {
+            let _turn = turn;
+            job(&*disk)
+        });
+        tokio::time::timeout(DISK_TIMEOUT, result).await.map_err(|_| HUNG)?.map_err(|error| error.to_string())?
+    }
+}
