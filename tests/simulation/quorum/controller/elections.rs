@@ -193,6 +193,26 @@ fn master_hands_over_to_the_preferred_replica_after_the_rebalance_delay() {
 }
 
 #[test]
+fn maintenance_decides_only_among_equally_long_logs() {
+    for (offset, expected) in [(10, 3), (20, 2)] {
+        let mut world = World::with_group(1, 1, &[NATIVE_HEARTBEAT; 3]);
+        world.replica(2).heartbeat_fields += &format!(" maintenance=true maxOffset={offset}");
+        world.replica(3).heartbeat_fields += " maxOffset=10";
+        world.block_heartbeats(1);
+        world.run_until("the master is replaced", |world| world.master().is_some_and(|id| id != 1));
+        assert_eq!(world.master(), Some(expected));
+    }
+}
+
+#[test]
+fn a_master_in_maintenance_stays_if_no_other_replica_can_lead() {
+    let in_maintenance = format!("{NATIVE_HEARTBEAT} maintenance=true");
+    let mut world = World::with_group(1, 1, &[in_maintenance.as_str(); 2]);
+    world.advance(30_000);
+    assert_eq!(world.groups()[0].master_epoch, 1);
+}
+
+#[test]
 fn rebalancing_skips_replicas_that_cannot_safely_take_over() {
     let preferred = format!("{NATIVE_HEARTBEAT} electionPriority=0");
     let assert_master_stays = |mut world: World, case: &str| {
