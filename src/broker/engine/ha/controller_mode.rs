@@ -16,7 +16,6 @@ use crate::broker::features::ha::controller_mode::{ALL_IN_SYNC_STATE_SET, Effect
 use crate::broker::handlers::ha::dledger::append_marker_action;
 use crate::broker::handlers::responses::DurabilityAdvanced;
 use crate::broker::messages::action::{Action, AfterCall};
-use crate::broker::tables::metadata::table::Table as _;
 use crate::config::Role;
 use crate::protocol::command::Command;
 use crate::protocol::ids::Now;
@@ -189,7 +188,7 @@ impl Core {
             self.ha.links.divergence_reason = None;
             self.ha.links.is_behind_retention = false;
             self.metadata.topics.become_master(self.context.time.wall, term.0.into());
-            self.metadata.groups.version_state_mut().begin_epoch(term.0.into());
+            self.metadata.groups.become_master(self.context.time.wall, term.0.into());
             // Consumer offsets are synced separately from the commit log, so they may be ahead of this replica's
             // queues. Clamp them to the queues' max offsets.
             let (topics, view) = (&self.metadata.topics, &self.context.view);

@@ -122,7 +122,7 @@ impl Core {
             return;
         }
         self.metadata.uncommitted.record_copied_from_leader(MetadataFile::Groups);
-        // The version of the group table has no epoch, so it does not order the tables of elected masters.
+        // Older releases put no epoch into the group table's version, so it does not order the tables of elected masters.
         let is_version_reliable = !self.context.config.uses_elections();
         let position_limit = self.ha.adopted_position_limit(&self.context, self.metadata.groups.committed_position());
         let adoption = self.metadata.groups.adopt_from_master(table, differences, is_version_reliable);

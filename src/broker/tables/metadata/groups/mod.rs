@@ -506,6 +506,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_former_master_with_more_changes_yields_to_a_later_master_that_has_lost_its_records() {
+        let load = |file: &[u8]| Groups::load(Some(file), RequestModes::default(), Millis(1)).unwrap();
+        let file_of = |groups: &Groups| json::from_java::<GroupsFile>(&groups.to_json()).unwrap();
+        let mut former = load(br#"{"dataVersion":{},"subscriptionGroupTable":{"deleted":{}}}"#);
+        former.become_master(Millis(2), 1);
+        let mut later = load(&former.to_json());
+        (0..10).for_each(|_| former.mark_changed(Millis(3)));
+        later.become_master(Millis(4), 2);
+        later.remove(Millis(5), "deleted");
+        let later = load(&json::to_java(&GroupsFile { change_records: None, ..file_of(&later) }));
+        let is_version_reliable = false;
+        former.adopt_from_master(&mut file_of(&later), None, is_version_reliable);
+        assert!(former.get("deleted").is_none());
+    }
+
+    #[test]
     fn a_table_of_an_earlier_release_gains_all_system_groups_and_keeps_its_version() {
         let entries = SYSTEM_GROUPS.map(|name| format!(r#""{name}":{{}}"#)).join(",");
         let file = format!(r#"{{"dataVersion":{{"counter":7}},"subscriptionGroupTable":{{{entries}}}}}"#);

@@ -13,6 +13,14 @@ use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::ids::Millis;
 
 impl Groups {
+    /// Records that this broker has become master in `epoch`. The epoch becomes the `state_version`, so that the table
+    /// counts as newer than that of any earlier master, however many changes that master has made.
+    pub(crate) fn become_master(&mut self, now: Millis, epoch: i64) {
+        self.versioning.version.state_version = epoch;
+        self.versioning.begin_epoch(epoch);
+        self.mark_changed(now);
+    }
+
     fn plan_adoption(
         &self,
         master: &GroupsFile,
