@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::broker::MasterAddresses;
 use crate::broker::features::ha::slave_sync::plan::{FetchedTable, Outcome, SyncPlan};
-use crate::broker::features::ha::slave_sync::watch::LONG_POLL_TIMEOUT;
+use crate::broker::features::ha::slave_sync::watch::{LONG_POLL_TIMEOUT, SLAVE_READS_FIELD};
 use crate::broker::messages::event::Event;
 use crate::broker::runtime::actor::{ActorResources, TaskResult};
 use crate::broker::tables::metadata::request_modes::RequestModes;
@@ -61,6 +61,8 @@ pub(crate) struct SlaveSyncTask {
     /// The slave's own address, from which the task never fetches. A NameServer may report it as the master's address
     /// for a moment after this broker has changed its id.
     own_address: String,
+    /// `slaveReadEnable` at the start of this slave.
+    serves_reads: bool,
     id: BrokerId,
     broker_label: Arc<str>,
 }
@@ -82,6 +84,7 @@ impl SlaveSyncTask {
             clock: Arc::clone(&resources.env.clock),
             compute_pool: resources.env.tasks.compute_pool().clone(),
             own_address: config.client_endpoint(),
+            serves_reads: config.requests.slave_read,
             id,
             broker_label: Arc::clone(&resources.broker_label),
         }
@@ -210,7 +213,10 @@ impl SlaveSyncTask {
                         self.await_users(master).await;
                         has_awaited_users = true;
                     }
-                    let long_poll = |request| Box::pin(self.client.call(master, request, WATCH_TIMEOUT));
+                    let long_poll = |mut request: Command| {
+                        request.ext.set_some(SLAVE_READS_FIELD, self.serves_reads.then_some(true));
+                        Box::pin(self.client.call(master, request, WATCH_TIMEOUT))
+                    };
                     watch = plan.due_watch_request(now).map(long_poll);
                 }
                 let next_due = if watch.is_some() { plan.next_table_due() } else { plan.next_due() };

@@ -345,6 +345,7 @@ pub fn open_with_archive(
         controller_mode::forget_starts_if_copied(&**disk, config, mode)?;
     }
     let (slaves, awaited_slaves) = load_slaves(config, &**disk)?;
+    let awaits_only_offsets = !must_compare_logs(config, &**disk, &slaves);
     let options = store::Options {
         commit_offset_source,
         owner: Some((store_owner, seed)),
@@ -355,6 +356,8 @@ pub fn open_with_archive(
     let mut store = Store::open(options, Arc::clone(disk), now, progress)?;
     store.set_space_limits(SpaceLimits::of(config));
     store.name_disk_pool(config.disk_pool());
+    // Consumer offsets are not worth staying offline until a slave returns and repairs the log.
+    let awaited_slaves = awaited_slaves.filter(|_| !(awaits_only_offsets && store.promotion_awaits_repair()));
     let starts_as_master = !is_slave && !always_starts_pre_online(config) && awaited_slaves.is_none();
     if !starts_as_master {
         store.follow_master();
@@ -367,6 +370,7 @@ pub fn open_with_archive(
     let loaded = LoadedMetadata { epochs, slaves, awaited_slaves, ..tables };
     let mut core = Core::new(Arc::clone(config), store.view(), &loaded, now, seed)
         .map_err(|(file, error)| unreadable_error(&config_dir, file, &error))?;
+    core.ha.group.awaits_only_offsets = awaits_only_offsets;
     if starts_as_master {
         start_leading(&mut core, &mut store, is_epoch_unsaved);
     }
@@ -530,7 +534,7 @@ fn new_dledger_member(
 /// Returns a master's known slaves, and those it must wait for before accepting writes.
 ///
 /// The master waits for all known slaves after an unclean shutdown, after its store was copied or restored, or if one
-/// of them may have been acting master, because the slaves may then have newer data. A master that must resync waits
+/// of them may have served consumers, because the slaves may then have newer data. A master that must resync waits
 /// even if it knows no slaves, because it needs one from which to copy the log. The list comes from a file because the
 /// NameServers may have just restarted too and may not know the slaves yet.
 fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<SlavesFile>), StartError> {
@@ -556,13 +560,19 @@ fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<S
         // Save this before the store is opened, after which it is no longer recognized as a copy.
         disk.replace(&path, slaves.to_file().as_bytes(), None).map_err(to_error)?;
     }
-    let may_be_behind = always_starts_pre_online(config)
-        || disk.exists(&store.abort())
-        || slaves.restore == Some(Restore::Pending)
-        || slaves.has_slave_ahead;
+    let may_be_behind = must_compare_logs(config, disk, &slaves) || slaves.has_readable_slave;
     let must_wait = slaves.needs_resync || !slaves.ids.is_empty() && may_be_behind;
     let awaited = must_wait.then(|| slaves.clone());
     Ok((slaves, awaited))
+}
+
+/// Returns whether a starting master needs more from its slaves than the offsets that consumers have committed there.
+fn must_compare_logs(config: &Broker, disk: &dyn Disk, slaves: &SlavesFile) -> bool {
+    always_starts_pre_online(config)
+        || disk.exists(&config.store.abort())
+        || slaves.needs_resync
+        || slaves.restore == Some(Restore::Pending)
+        || slaves.has_slave_ahead
 }
 
 /// Loads the epochs, which record which master wrote each part of the commit log.

@@ -41,7 +41,7 @@ impl Store {
     }
 
     /// Returns whether a promotion must wait, because it could assign the queue offsets of damaged records again.
-    pub(super) fn promotion_awaits_repair(&self) -> bool {
+    pub(crate) fn promotion_awaits_repair(&self) -> bool {
         let damage = &self.shared.log.damage;
         damage.unknown_queue_ends_before().is_some() || damage.dispatch_limit(self.reput.dispatched()).is_some()
     }

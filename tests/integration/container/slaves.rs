@@ -122,6 +122,39 @@ async fn a_slave_syncs_metadata_and_keeps_it_when_the_master_is_removed() -> Tes
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn offsets_committed_at_a_slave_survive_a_graceful_restart_of_the_master() -> TestResult<()> {
+    let (master_port, slave) = (free_port(), free_port());
+    let dir = tempfile::tempdir()?;
+    let tables = broker_table("a", master_port) + &slave_table("a", 1, slave, dir.path()) + "slaveReadEnable = true\n";
+    let running = TestContainer::start_in(dir, &tables, |env| env).await?;
+    let (master, slave) = (format!("127.0.0.1:{master_port}"), format!("127.0.0.1:{slave}"));
+    let offset_request = |code, offset| {
+        let mut command = Command { code, ..Command::default() };
+        for (key, value) in [("consumerGroup", "g"), ("topic", "T"), ("queueId", "0"), ("commitOffset", offset)] {
+            command.ext.set(key, value);
+        }
+        command
+    };
+    let peer = TestClient::new();
+    peer.send(&master, "T", "m").await?;
+    peer.call(&master, offset_request(request::UPDATE_CONSUMER_OFFSET, "0")).await?;
+    until_metadata_synced(&peer, &master, &slave).await;
+    // A slave watches only after its first fetch, and learns of this change from the watch.
+    peer.send(&master, "U", "m").await?;
+    until_metadata_synced(&peer, &master, &slave).await;
+    peer.remove_broker(&running.admin, "a").await?;
+    peer.call(&slave, offset_request(request::UPDATE_CONSUMER_OFFSET, "1")).await?;
+
+    let running = TestContainer::start_in(running.stop().await, &tables, |env| env).await?;
+    let peer = TestClient::new();
+    let query = || peer.call(&master, offset_request(request::QUERY_CONSUMER_OFFSET, "0"));
+    until("the master is online", || async { query().await.is_ok() }).await;
+    assert_eq!(query().await?.ext.get("offset"), Some("1"));
+    running.stop().await;
+    Ok(())
+}
+
 /// Pulls from queue offset `from`. Returns the response code, the suggested broker id and the number of messages. A
 /// `SYSTEM_BUSY` response suggests no broker, which is reported as -1.
 async fn pull_summary(peer: &TestClient, broker: &str, topic: &str, from: i64) -> TestResult<(i32, i64, usize)> {

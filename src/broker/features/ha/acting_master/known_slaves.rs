@@ -10,6 +10,8 @@
 //! it appends the end of its log, as in `restored 4231`. Release 0.1.0 ignores this line.
 //!
 //! The line `slave-ahead` means that a slave has messages which the restore has lost. Earlier releases ignore it.
+//!
+//! The line `slave-reads` means that consumers can use a slave (`slaveReadEnable`). Earlier releases ignore it too.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -26,6 +28,8 @@ const RESTORE_MARKER: &str = "restored";
 
 /// The line of the `slaves` file for [`SlavesFile::has_slave_ahead`].
 const SLAVE_AHEAD_MARKER: &str = "slave-ahead";
+/// The line of the `slaves` file for [`SlavesFile::has_readable_slave`].
+const SLAVE_READS_MARKER: &str = "slave-reads";
 
 /// The last time that a master started from a copy of a store, such as a backup. A copy can lack any number of
 /// acknowledged messages, so slaves must not truncate their logs to match it.
@@ -51,6 +55,8 @@ pub struct SlavesFile {
     /// Whether the master refuses clients because a slave has messages that it lacks. It then waits for its slaves at
     /// its next start too, so that it serves nobody before they have reported again.
     pub has_slave_ahead: bool,
+    /// Whether consumers may continue on a slave while the master is down, and commit their offsets there.
+    pub has_readable_slave: bool,
 }
 
 impl SlavesFile {
@@ -65,7 +71,15 @@ impl SlavesFile {
         let restore =
             restore.map(|end| end.trim().parse().map_or(Restore::Pending, |end| Restore::At(PhysicalOffset(end))));
         let has_slave_ahead = text.lines().any(|line| line == SLAVE_AHEAD_MARKER);
-        SlavesFile { ids, needs_resync, resync_source: source.filter(|_| needs_resync), restore, has_slave_ahead }
+        let has_readable_slave = text.lines().any(|line| line == SLAVE_READS_MARKER);
+        SlavesFile {
+            ids,
+            needs_resync,
+            resync_source: source.filter(|_| needs_resync),
+            restore,
+            has_slave_ahead,
+            has_readable_slave,
+        }
     }
 
     /// Returns the seed of the epoch numbers for a master that starts with this file.
@@ -89,6 +103,9 @@ impl SlavesFile {
         }
         if self.has_slave_ahead {
             text += &format!("{SLAVE_AHEAD_MARKER}\n");
+        }
+        if self.has_readable_slave && !self.ids.is_empty() {
+            text += &format!("{SLAVE_READS_MARKER}\n");
         }
         for id in &self.ids {
             // Writing to a string does not fail.
@@ -129,7 +146,8 @@ impl KnownSlaves {
     /// master starts its new epoch. From then on it writes new messages, so it can no longer recover lost ones from the
     /// slaves that it did not compare with.
     pub(in crate::broker) fn keep_only_compared(&mut self, compared: &BTreeSet<BrokerId>) {
-        self.current = SlavesFile { ids: compared.clone(), restore: self.current.restore, ..SlavesFile::default() };
+        let SlavesFile { restore, has_readable_slave, .. } = self.current;
+        self.current = SlavesFile { ids: compared.clone(), restore, has_readable_slave, ..SlavesFile::default() };
     }
 
     /// Completes a pending restore, because the master begins to lead with a log that ends at `end`.
@@ -145,6 +163,10 @@ impl KnownSlaves {
             Restore::Pending => None,
             Restore::At(end) => Some(end),
         }
+    }
+
+    pub(in crate::broker) fn on_readable_slave(&mut self) {
+        self.current.has_readable_slave = true;
     }
 
     pub(in crate::broker) fn set_has_slave_ahead(&mut self, has_slave_ahead: bool) {

@@ -57,6 +57,8 @@ pub struct GroupState {
     pub(crate) members: Option<Members>,
     /// Whether this master has started its own epoch (its period of writing the log) in the pre-online phase.
     pub(crate) has_own_epoch: bool,
+    /// Whether this master is pre-online only to fetch consumer offsets. It then remembers slaves that are absent.
+    pub(crate) awaits_only_offsets: bool,
     /// Whether this slave is the acting master.
     pub(crate) acting: bool,
     /// Set while this slave has stepped down as acting master, so that its returning master can take over.

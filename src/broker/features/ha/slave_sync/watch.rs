@@ -12,6 +12,8 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::slave::{OFFSET_RESETS_FIELD, WatchTablesRequest, WatchTablesResponse};
 use crate::protocol::ids::{BrokerId, Millis};
 
+/// The field of a watch request with which a slave reports `slaveReadEnable`.
+pub(crate) const SLAVE_READS_FIELD: &str = "slaveReadEnable";
 /// How long the master may hold a watch request.
 pub(crate) const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before retrying a master that does not support watches. Retrying is worthwhile because a broker that

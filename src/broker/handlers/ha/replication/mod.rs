@@ -39,7 +39,9 @@ impl HaState {
             return self.log.on_promoted(end);
         }
         self.group.has_own_epoch = true;
-        if let Some(pre_online) = &self.group.pre_online {
+        if let Some(pre_online) = &self.group.pre_online
+            && !self.group.awaits_only_offsets
+        {
             self.group.slaves.keep_only_compared(pre_online.compared_slaves());
         }
         self.group.slaves.complete_restore(end);

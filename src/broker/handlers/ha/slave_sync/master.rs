@@ -9,6 +9,7 @@ use crate::broker::basics::context::BrokerContext;
 use crate::broker::basics::error::Error;
 use crate::broker::basics::request::{RequestId, ok};
 use crate::broker::features::ha::HaState;
+use crate::broker::features::ha::slave_sync::watch::SLAVE_READS_FIELD;
 use crate::broker::features::responses::PendingResponses;
 use crate::broker::features::responses::slave_sync_waiters::Revisions;
 use crate::broker::messages::action::Action;
@@ -22,7 +23,7 @@ const WATCH_MILLIS_MAX: i64 = 30_000;
 /// table changes.
 pub(crate) fn watch_tables(
     responses: &mut PendingResponses,
-    ha: &HaState,
+    ha: &mut HaState,
     context: &BrokerContext,
     current: Revisions,
     request_id: RequestId,
@@ -30,6 +31,11 @@ pub(crate) fn watch_tables(
     actions: &mut Vec<Action>,
 ) -> Result<(), Error> {
     let header = WatchTablesRequest::decode(&command.ext)?;
+    // Fetching offsets delays this master's next start, which is needless as long as it has no consumers.
+    let serves_reads = command.ext.get(SLAVE_READS_FIELD).is_some() || context.config.requests.slave_read;
+    if serves_reads && current.consumer_offsets > 0 && !context.is_slave() && !context.config.uses_elections() {
+        ha.group.slaves.on_readable_slave();
+    }
     // `life` is the master's start time as the slave knows it. If it differs from the actual start time, this
     // broker has restarted and counts its revisions afresh, so the slave's revisions are ignored.
     let slave_revisions = if header.life == context.started.wall {

@@ -17,7 +17,7 @@
 //! `give-way` in `storePathRootDir`. That slave is called the source. The master then leads only once it has the
 //! source's whole log, however long that takes and however often it is restarted meanwhile.
 //!
-//! A master that had slaves and did not shut down gracefully goes through this phase even without
+//! A master whose slaves serve reads, or that had slaves and did not stop gracefully, goes through this phase even without
 //! `enableSlaveActingMaster`. The NameServers do not report its slaves then, but they connect to its HA port by
 //! themselves. The master waits a few seconds for them.
 //!
