@@ -236,6 +236,11 @@ impl Member {
         self.has_missing_messages = true;
     }
 
+    /// Sets whether a leadership transfer may complete. An owner withholds that until it has appended its last entries.
+    pub(crate) fn set_ready_for_take_over(&mut self, is_ready: bool) {
+        self.raft.set_ready_for_take_over(is_ready);
+    }
+
     /// Records that the log has no known damage any more.
     pub(crate) fn on_messages_repaired(&mut self) {
         self.has_missing_messages = false;

@@ -87,6 +87,8 @@ pub struct Raft {
     pub(super) reachability: Reachability,
     pub(super) placement: Placement,
     pub(super) has_disk_failed: bool,
+    /// Whether the owner of the log allows a leadership transfer to complete.
+    pub(super) is_ready_for_take_over: bool,
     /// Whether the disk has space for more log data. The member reports this to the leader, which uses it to choose the
     /// target of a leadership transfer.
     pub(super) has_disk_space: bool,
@@ -150,6 +152,7 @@ impl Raft {
             verified_end: PhysicalOffset(0),
             leader_committed: PhysicalOffset(0),
             has_disk_failed: false,
+            is_ready_for_take_over: true,
             has_disk_space: true,
             rng,
             reported_role: ReportedRole::Nothing,

@@ -84,6 +84,11 @@ impl Raft {
         }
     }
 
+    /// Sets whether `TakeOver` may be sent to a successor that has caught up.
+    pub(crate) fn set_ready_for_take_over(&mut self, is_ready: bool) {
+        self.is_ready_for_take_over = is_ready;
+    }
+
     /// Tells a successor that has caught up to start an election. A leader that is no longer a voter first chooses a
     /// successor.
     pub(super) fn advance_transfer(&mut self, now: Moment, log: LogEnd) {
@@ -97,7 +102,10 @@ impl Raft {
         let State::Leader(leader_state) = &mut self.state else { return };
         let Some(transfer) = &mut leader_state.transfer else { return };
         let matched = leader_state.progress.get(&transfer.to).map(|progress| progress.matched);
-        if !transfer.is_take_over_sent && matched.is_some_and(|matched| matched >= log.end) {
+        if !transfer.is_take_over_sent
+            && self.is_ready_for_take_over
+            && matched.is_some_and(|matched| matched >= log.end)
+        {
             transfer.is_take_over_sent = true;
             self.send_take_over();
         }

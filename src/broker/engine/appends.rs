@@ -79,6 +79,7 @@ impl Core {
                     self.respond_all(responses.into_replies(), actions);
                 }
             }
+            AfterAppend::TermState => self.on_term_state_appended(result),
             AfterAppend::LiteJournal => lite::on_journal_appended(context, result),
             AfterAppend::Floor(purge) => {
                 let reply = retention::on_appended(ha, context, purge, result, actions);

@@ -23,6 +23,7 @@ use crate::broker::features::ha::replication::catch_up::CatchUp;
 use crate::broker::features::ha::replication::links::ReplicationLinks;
 use crate::broker::features::ha::replication::queue_ends::QueueEndsFetcher;
 use crate::broker::features::ha::replication::slaves_ahead::SlavesAhead;
+use crate::broker::features::ha::term_state::TermStateTransfer;
 use crate::broker::features::lite::Lite;
 use crate::broker::features::pop::PopState;
 use crate::broker::features::pull::consumer_state::ConsumerState;
@@ -191,6 +192,7 @@ impl Core {
             repair: Repair::new(loaded.slaves.ids.len()),
             next_offsets_record_at: time.steady,
             metadata_replay: None,
+            term_state: TermStateTransfer::default(),
             pending_shutdown: None,
             log_end_at_startup,
         };
@@ -275,6 +277,7 @@ impl Core {
             Event::ConsumersFound(found) => added_queues::on_consumers_found(metadata, consumer_state, context, &found),
             Event::Flushed(flushed) => self.on_flushed(flushed, actions),
             Event::MessagesArrived(arrivals) => self.on_messages_arrived(now, arrivals, actions),
+            Event::TermStateRead(read) => self.on_term_state_read(read, actions),
             Event::MetadataReplayRead(chunk) => self.on_metadata_replay_read(*chunk),
             Event::MetadataRecordsDispatched(records) => self.on_metadata_records_dispatched(&records, actions),
             Event::MetadataFileSaved { file, result } => self.metadata_files().on_persisted(file, result, actions),
@@ -322,6 +325,8 @@ impl Core {
         advance_pre_online(&mut self.schedule, &mut self.ha, &self.context, actions);
         self.acting_master_step_down().pause_while_stepped_down(actions);
         self.continue_metadata_replay(actions);
+        self.advance_term_state(actions);
+        self.flush_delayed_before_stop(actions);
         self.tick_dledger_member(now, actions);
         self.tick_controller_replica(actions);
         self.process_deferred_queries(now, actions);
@@ -335,7 +340,7 @@ impl Core {
         self.ha.advance_repair(&self.context, actions);
         self.ha.queue_ends_fetcher.query_if_due(&self.context, actions);
         maintain_timers(&self.metadata, &mut self.schedule, &self.ha, &self.context, actions);
-        if self.ha.may_start_deliveries(&self.context) {
+        if self.ha.may_deliver_delayed(&self.context) {
             self.schedule.delays.wake_for_retention(self.context.time, self.context.view.pending_deletion_end());
             let reads = self.schedule.delays.start_due_reads(self.context.time);
             actions
@@ -389,7 +394,8 @@ impl Core {
                 self.schedule.delays.is_dirty(),
                 &self.context.config,
             ),
-            self.schedule.delays.next_deadline().filter(|_| self.ha.may_start_deliveries(&self.context)),
+            self.schedule.delays.next_deadline().filter(|_| self.ha.may_deliver_delayed(&self.context)),
+            self.term_state_deadline(),
             self.schedule.timers.next_deadline(),
             self.ha.pre_online_deadline(),
             self.ha.metadata_replay.as_ref().and_then(|replay| replay.next_deadline()),

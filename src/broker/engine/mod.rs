@@ -15,7 +15,7 @@
 //! roles.rs              the results of elections     shutdown.rs      stopping every feature
 //! metadata_records.rs   DLedger's metadata records   metrics.rs       the broker-wide metrics
 //! housekeeping.rs       expiry of inactive clients   requests/        routing requests to handlers
-//! ha/                   elections and replication
+//! ha/                   elections and replication    term_state.rs    passing state on to the next master
 //! ```
 //!
 //! Invariant: actions are carried out in the order in which they were produced.
@@ -33,3 +33,5 @@ pub mod requests;
 pub(crate) mod retention_pins;
 mod roles;
 mod shutdown;
+mod term_snapshot;
+mod term_state;

@@ -61,7 +61,7 @@ impl AfterAppend {
             // the whole batch.
             AfterAppend::Timer { .. } => Priority::Essential,
             // A tombstone marks the deletion of a topic. The lite journal records the lifecycle of lite topics.
-            AfterAppend::Tombstones { .. } | AfterAppend::LiteJournal => Priority::Essential,
+            AfterAppend::Tombstones { .. } | AfterAppend::LiteJournal | AfterAppend::TermState => Priority::Essential,
             AfterAppend::Pop(append) if append.is_allowed_on_full_disk() => Priority::Essential,
             AfterAppend::Transaction(append) if append.is_copy_forward() || append.has_only_op_records() => {
                 Priority::Essential

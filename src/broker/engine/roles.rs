@@ -3,6 +3,7 @@
 
 use super::core::Core;
 use crate::broker::basics::context::initial_role;
+use crate::broker::features::ha::term_state::Stage;
 use crate::broker::features::pull::consumer_state::ConsumerState;
 use crate::broker::features::scheduled::ScheduledMessages;
 use crate::broker::handlers::ha::acting_master::resume_delays;
@@ -11,6 +12,7 @@ use crate::broker::handlers::pull::release_pulls;
 use crate::broker::handlers::responses::DurabilityAdvanced;
 use crate::broker::messages::action::Action;
 use crate::broker::tables::clients::Clients;
+use crate::broker::tables::offsets::broadcast_resets::BroadcastResets;
 use crate::config::Role;
 use crate::protocol::ids::{BrokerId, Millis, PhysicalOffset};
 use crate::protocol::raft::Term;
@@ -18,13 +20,14 @@ use crate::protocol::raft::Term;
 impl Core {
     /// Makes this broker the master, with the metadata that the group has agreed on.
     pub(in crate::broker) fn become_master(&mut self, now: Millis, term: Term, actions: &mut Vec<Action>) {
+        self.drop_term_state(actions);
         self.context.set_role(Role::SyncMaster, BrokerId::MASTER);
         tracing::info!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "now the leader of its group");
         if self.ha.dledger_member().is_some() {
             recreate_topics_from_queues(&mut self.metadata, &self.context, now);
             self.consumer_state.offsets.set_change_logging(true);
         }
-        self.schedule.delays.rewind_to_durable();
+        self.begin_loading_term_state();
         resume_delays(&mut self.schedule, &self.ha, &self.context);
         actions.push(Action::PublishRegistration);
     }
@@ -57,33 +60,35 @@ impl Core {
                 tracing::warn!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "stepped down as leader")
             }
         }
-        self.drop_master_state(actions);
+        self.responder().release_watches(actions);
+        release_pulls(&mut self.consumer_state, &self.context, actions);
+        self.drop_term_state(actions);
         let (role, id) = initial_role(&self.context.config);
         self.context.set_role(role, self.ha.controller_replica().and_then(|replica| replica.id()).unwrap_or(id));
         actions.push(Action::PublishRegistration);
     }
 
-    /// Drops the state that is valid for only one term as master.
+    /// Drops the state that is valid for only one term, at a promotion and at a step-down. What the next master needs of
+    /// it belongs in `term_snapshot.rs`.
     ///
     /// The patterns have no `..`, so that a new field does not compile until its lifetime has been chosen here.
-    fn drop_master_state(&mut self, actions: &mut Vec<Action>) {
-        self.responder().release_watches(actions);
+    fn drop_term_state(&mut self, actions: &mut Vec<Action>) {
         let Core {
             context,
             clients,
             consumer_state,
             pop,
             schedule,
-            // The uncommitted changes and the responses that wait for the log have already been dropped.
+            lite,
+            ha,
+            // A step-down has already dropped the uncommitted changes and the responses that wait for the log.
             metadata: _,
             responses: _,
             // These check the role themselves when their work is due.
             transactions: _,
-            lite: _,
             retention_sweeps: _,
             deferred_queries: _,
             // These are local to the replica, and outlive the term.
-            ha: _,
             send: _,
             stats: _,
             turn_budget: _,
@@ -92,24 +97,29 @@ impl Core {
             store_failure: _,
             last_housekeeping: _,
         } = self;
-        release_pulls(consumer_state, context, actions);
+        ha.term_state.stage = Stage::Inactive;
         let ConsumerState {
-            // The offsets are replicated, but only a leader logs their changes.
             offsets,
-            // These were released above.
+            recent_changes,
+            added_queues,
+            broadcast_resets,
+            // A step-down has released them, and a slave's pulls may keep waiting after its promotion.
             pending_pulls: _,
             // These are local to the replica, and outlive the term.
-            recent_changes: _,
-            added_queues: _,
-            broadcast_resets: _,
             filters: _,
             throttles: _,
         } = consumer_state;
-        offsets.set_change_logging(false);
+        offsets.drop_term_state();
+        recent_changes.cancel_running_resets();
+        added_queues.clear();
+        *broadcast_resets = BroadcastResets::default();
         pop.stop_service(context, actions);
+        // Lite topics drop the rest themselves when the broker starts or stops serving, as it also does as acting master.
+        lite.snapshot_to_restore = None;
         // Clients stay connected to a slave.
-        let Clients { locks, producers: _, consumers: _, notifier: _, deferred_requests: _, lock_votes: _ } = clients;
+        let Clients { locks, lock_votes, producers: _, consumers: _, notifier: _, deferred_requests: _ } = clients;
         locks.clear();
+        lock_votes.cancel_all();
         // The delivery of timers checks the role itself.
         let ScheduledMessages { delays, timers: _, topic: _, group: _ } = schedule;
         delays.rewind_to_durable();

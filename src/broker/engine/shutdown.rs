@@ -40,7 +40,15 @@ impl Core {
             FollowerIdentity::Learner(_) | FollowerIdentity::Host(_) => false,
         };
         !self.ha.links.has_announced_stop
-            || !self.ha.log.progress.sessions().any(|(_, link)| lacks_tables(link.replica))
+            || !self.schedule.delays.has_unflushed_deliveries()
+                && !self.ha.log.progress.sessions().any(|(_, link)| lacks_tables(link.replica))
+    }
+
+    /// The delay offsets that slaves fetch cover only flushed deliveries, so an acting master would repeat the others.
+    pub(super) fn flush_delayed_before_stop(&self, actions: &mut Vec<Action>) {
+        if self.ha.links.has_announced_stop && self.schedule.delays.has_unflushed_deliveries() {
+            actions.push(Action::FlushLog);
+        }
     }
 
     /// Starts the shutdown timeouts. The broker receives no new requests from now on.

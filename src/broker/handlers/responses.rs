@@ -386,8 +386,10 @@ impl TableStatus<'_> {
     pub(crate) fn revisions(&self, ha: &HaState) -> Revisions {
         // Members of a DLedger group get all admin changes from the commit log, so those counts stay 0.
         let uses_slave_sync = ha.log.raft_member.is_none();
-        // Slaves confirm resets, but not ordinary commits. An announced stop therefore counts as a reset.
-        let offset_resets = self.consumer_state.recent_changes.count() + u64::from(ha.links.has_announced_stop);
+        // Slaves confirm resets, but not ordinary commits. An announced stop therefore counts as a reset, once the
+        // delay offsets are final.
+        let is_final = ha.links.has_announced_stop && !self.delays.has_unflushed_deliveries();
+        let offset_resets = self.consumer_state.recent_changes.count() + u64::from(is_final);
         Revisions {
             topics: if uses_slave_sync { self.metadata.topics.change_count() } else { 0 },
             groups: if uses_slave_sync { self.metadata.groups.change_count() } else { 0 },

@@ -357,6 +357,8 @@ pub enum AfterAppend {
     /// A record of the lite topic journal, a system topic that records the lifecycle of lite topics. No request waits
     /// for it.
     LiteJournal,
+    /// A record of the state that a master passes to its successor. No request waits for it.
+    TermState,
     /// A record that raises a topic's floor, for a purge or for the topic's retention.
     Floor(Option<PendingPurge>),
     /// A record that ends a transaction, or a new copy of its half message.

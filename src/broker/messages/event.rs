@@ -17,6 +17,7 @@ use crate::broker::features::ha::member_group::Members;
 use crate::broker::features::ha::repair::scans::{Completed, RepairEvent};
 use crate::broker::features::ha::replication::catch_up::UpstreamStatus;
 use crate::broker::features::ha::slave_sync::FetchedTable;
+use crate::broker::features::ha::term_state::records::SnapshotRead;
 use crate::broker::features::lite::{LiteReadResult, ReadOutcome};
 use crate::broker::features::pop::PopScanResult;
 use crate::broker::features::pull::long_poll::Pull;
@@ -132,6 +133,8 @@ pub enum Event {
     MetadataRecordsDispatched(Vec<(PhysicalOffset, Bytes)>),
     /// A DLedger member has read more of the records that it could not replay at its start.
     MetadataReplayRead(Box<ReplayChunk>),
+    /// A new master has read the state that its predecessor has passed on.
+    TermStateRead(SnapshotRead),
     /// The write of a metadata file finished.
     MetadataFileSaved {
         /// The file.
@@ -271,6 +274,12 @@ impl From<Completed> for Event {
 impl From<ReplayChunk> for Event {
     fn from(result: ReplayChunk) -> Event {
         Event::MetadataReplayRead(Box::new(result))
+    }
+}
+
+impl From<SnapshotRead> for Event {
+    fn from(result: SnapshotRead) -> Event {
+        Event::TermStateRead(result)
     }
 }
 

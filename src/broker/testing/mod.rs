@@ -291,7 +291,8 @@ impl TestBroker {
             if self.store_jobs_enabled {
                 self.jobs.drain(..).for_each(|job| self.inputs.push(Input::Job(job.run(&*self.disk))));
             }
-            if self.inputs.is_empty() && !did_work {
+            let is_step_due = self.machine.core.term_state_deadline().is_some_and(|at| at <= self.now.steady);
+            if self.inputs.is_empty() && !did_work && !is_step_due {
                 return;
             }
         }

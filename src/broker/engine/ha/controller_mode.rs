@@ -62,9 +62,6 @@ impl Core {
                     content,
                 });
             }
-            // Bumping the topic table's data version makes the slaves fetch the metadata again. A slave that confirms
-            // the new version has fetched every metadata table since the handover began.
-            Effect::FinalMetadataSync => self.metadata.topics.bump_version(now),
             Effect::FlushLog => actions.push(Action::FlushLog),
             Effect::RefreshUpstream => {
                 let (term, master) = (replica.term(), replica.master_addresses());
@@ -116,6 +113,7 @@ impl Core {
             slave_links: &links,
             has_waiting_producers: !self.responses.waiters.is_empty(),
             metadata_replicated,
+            is_term_state_written: self.ha.term_state.is_passed_on(),
         };
         self.with_replica(actions, |replica, effects| replica.tick(&broker_state, effects));
 

@@ -41,9 +41,9 @@ impl Core {
     /// adds or removes learners to match the configuration, and transfers leadership if another member is the preferred
     /// leader, the local disk is full, or the local log has lost messages.
     pub(in crate::broker) fn tick_dledger_member(&mut self, now: Millis, actions: &mut Vec<Action>) {
-        if self.ha.log.raft_member.is_none() {
-            return;
-        }
+        let is_ready_for_take_over = self.is_ready_for_take_over();
+        let Some(member) = &mut self.ha.log.raft_member else { return };
+        member.set_ready_for_take_over(is_ready_for_take_over);
         let mut effects = Vec::new();
         self.ha.log.tick(log_extent(&self.context), &mut effects);
         self.apply_quorum_effects(now, std::mem::take(&mut effects), actions);

@@ -18,6 +18,7 @@ pub(crate) mod unsupported;
 use crate::broker::basics::error::Error;
 use crate::broker::basics::request::{Client, RequestId};
 use crate::broker::engine::core::Core;
+use crate::broker::engine::term_state::needs_term_state;
 use crate::broker::features::ha::dledger::deferred_queries::defer_query;
 use crate::broker::handlers::admin::query_message::decode_query;
 use crate::broker::handlers::clients::lock::{lock_queues, unlock_queues};
@@ -97,6 +98,9 @@ impl Core {
         let requirements = Port::Broker.policy(command.code).unwrap_or_default().needs;
         check_requirements(metadata, ha, responses, context, command.code, requirements)?;
         let response = match command.code {
+            code if ha.awaits_term_state() && needs_term_state(code, requirements) => {
+                return deferred(defer_query(&mut ha.term_state.deferred, context, to, client, command));
+            }
             // After a startup or failover, offset queries wait until this broker knows the correct max offsets of its
             // queues.
             _ if must_defer_query(consumer_state, ha, context, requirements, command) => {

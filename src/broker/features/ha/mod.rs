@@ -3,6 +3,7 @@
 //!
 //! - `replication/` replicates the commit log, in every mode.
 //! - `repair/` fetches damaged records from the other replicas, in every mode.
+//! - `term_state/` passes a master's in-memory state to its successor.
 //! - `slave_sync/` copies topics, groups and offsets to a slave.
 //! - `acting_master/` applies when the role comes from the configuration. It implements the pre-online phase, in which
 //!   a starting broker catches up with its group, and the role of a slave that stands in for its master.
@@ -26,6 +27,7 @@ pub(crate) mod repair;
 pub mod replication;
 pub mod slave_sync;
 pub mod state_error;
+pub(crate) mod term_state;
 pub(crate) mod upstream;
 
 use crate::protocol::ids::{Moment, PhysicalOffset};
@@ -60,6 +62,8 @@ pub struct HaState {
     pub(crate) slaves_ahead: SlavesAhead,
     /// Fetches the max offsets ("ends") of queues whose messages expired before this replica could receive them.
     pub(crate) queue_ends_fetcher: QueueEndsFetcher,
+    /// Passes a master's in-memory state to its successor.
+    pub(crate) term_state: term_state::TermStateTransfer,
     /// Repairs and verifies the commit log.
     pub(crate) repair: Repair,
     /// When the leader of a DLedger group may append the next consumer offset record.

@@ -74,14 +74,16 @@ impl InFlightMessage {
 }
 
 /// A batch of messages from one queue that were delivered to a group together.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct QueueLease {
     /// The unacknowledged messages, in offset order.
     pub(super) unacked: Vec<InFlightMessage>,
     /// The offset after the last message of the batch.
     pub(super) end: QueueOffset,
-    /// The pop request that received the batch.
-    pub(super) pop_request_id: RequestId,
+    /// The pop request that received the batch, or `None` if the lease comes from a snapshot.
+    pub(super) pop_request_id: Option<RequestId>,
+    /// Whether the messages have yet to be read for that request.
+    pub(super) is_being_read: bool,
     /// The id of the client that sent that request.
     pub(crate) client: Arc<str>,
 }
@@ -99,6 +101,7 @@ impl QueueLease {
 
     /// Schedules redelivery at `visible_at` without counting the current delivery as an attempt.
     pub(super) fn redeliver_without_counting(&mut self, visible_at: Moment) {
+        self.is_being_read = false;
         for message in &mut self.unacked {
             (message.deliveries, message.visible_at) = (message.deliveries.saturating_sub(1), visible_at);
         }

@@ -7,8 +7,9 @@
 //!    *lease* records a delivered batch until it is acknowledged or its invisible time ends (`inflight.rs`).
 //! 4. When the lease ends, the queue is marked as ready again.
 //!
-//! As in Java, subscriptions and leases are kept in memory only. Clients repeat their subscriptions every 30 s, and
-//! after a restart or failover a group resumes from its consumer offset. The *journal* (`journal.rs`), an internal
+//! Subscriptions and leases are kept in memory, and a master that leaves on purpose passes them on (`snapshot.rs`).
+//! Clients repeat their subscriptions every 30 s.
+//! After a crash or an unplanned failover, a group resumes from its consumer offset. The *journal* (`journal.rs`), an internal
 //! topic, records what the next master must know: expired lite topics (`expiry.rs`) and clients that lost a lite topic
 //! to another client (`evictions.rs`).
 //!
@@ -32,6 +33,7 @@ pub(crate) mod journal;
 pub(crate) mod offset_reset;
 pub(crate) mod pop;
 mod ready_queues;
+pub(crate) mod snapshot;
 pub(crate) mod subscription_ctl;
 pub(crate) mod subscriptions;
 #[cfg(test)]
@@ -70,6 +72,8 @@ pub struct Lite {
     pub(crate) deferred_subscriptions: Vec<subscription_ctl::SubscriptionRequest>,
     pub(crate) evictions: evictions::Evictions,
     pub(crate) leases: inflight::Leases,
+    /// The subscriptions and leases with which the broker continues as soon as it serves.
+    pub(crate) snapshot_to_restore: Option<snapshot::LiteSnapshot>,
     /// Recognizes receipt handles that were issued before the last restart or failover.
     pub(crate) inherited_handles: ack::InheritedHandles,
     pub(crate) polls: pop::SuspendedPolls,
@@ -142,7 +146,8 @@ impl Lite {
         // handles differ from all old ones.
         let mut clock = self.leases.clock;
         clock.tick();
-        *self = Lite { generation: self.generation + 1, is_serving, ..Lite::default() };
+        let snapshot_to_restore = self.snapshot_to_restore.take();
+        *self = Lite { generation: self.generation + 1, is_serving, snapshot_to_restore, ..Lite::default() };
         self.leases.clock = clock;
         if is_serving {
             let now = context.broker.time;

@@ -223,7 +223,7 @@ impl Lite {
     pub(crate) fn register_poll(&mut self, context: &mut LiteContext<'_>, consumer: LiteConsumer, poll: LitePoll) {
         let now = context.broker.time;
         if let Some(subscriber) = self.subscriptions.subscribers.get_mut(&consumer) {
-            (subscriber.connection, subscriber.last_contact) = (poll.connection, now);
+            (subscriber.connection, subscriber.last_contact) = (Some(poll.connection), now);
             if let Some(lost_attempt) =
                 subscriber.last_attempt.take_if(|last| Some(&last.attempt_id) == poll.attempt_id.as_ref())
             {
@@ -410,7 +410,8 @@ impl Lite {
                 QueueLease {
                     unacked: in_flight,
                     end,
-                    pop_request_id: poll.request_id,
+                    pop_request_id: Some(poll.request_id),
+                    is_being_read: true,
                     client: Arc::clone(&consumer.client),
                 },
             );
@@ -471,6 +472,7 @@ impl Lite {
                     return lease.redeliver_without_counting(now.steady.plus(REPAIR_RETRY_MILLIS));
                 };
                 lease.end = lease.end.min(queue_scan.next);
+                lease.is_being_read = false;
                 lease.unacked.retain_mut(|in_flight| {
                     // Restart the invisible time, because backpressure on the connection may have delayed the read.
                     (in_flight.first_pop_time, in_flight.last_pop_time) = (pop_time, pop_time);
@@ -512,8 +514,10 @@ impl Lite {
         pop_request_id: Option<RequestId>,
         change: impl FnOnce(&mut QueueLease),
     ) {
-        let has_matching_lease =
-            self.leases.get(pair).is_some_and(|lease| pop_request_id.is_none_or(|poll| poll == lease.pop_request_id));
+        let has_matching_lease = self
+            .leases
+            .get(pair)
+            .is_some_and(|lease| pop_request_id.is_none_or(|poll| Some(poll) == lease.pop_request_id));
         let Some(mut lease) = has_matching_lease.then(|| self.leases.remove(pair)).flatten() else { return };
         let previous_offset = lease.consumer_offset();
         change(&mut lease);

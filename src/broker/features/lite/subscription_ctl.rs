@@ -160,7 +160,7 @@ impl Lite {
             if let Some(option) = change.offset_option.filter(|_| origin == SubscriptionOrigin::PartialAdd) {
                 self.apply_offset_option(context, topic_group_of(queue), option, start_offsets);
             }
-            self.subscriptions.add(&consumer, queue, origin, (connection, context.broker.time));
+            self.subscriptions.add(&consumer, queue, origin, (Some(connection), context.broker.time));
         }
         Ok(())
     }
@@ -195,7 +195,7 @@ impl Lite {
         let mut others = self.subscriptions.direct_subscribers(queue, Some(&new_owner.group));
         others.retain(|(other, _)| other != new_owner);
         for (other, _) in &others {
-            let connection = self.subscriptions.subscribers.get(other).map(|subscriber| subscriber.connection);
+            let connection = self.subscriptions.subscribers.get(other).and_then(|subscriber| subscriber.connection);
             context.effects.extend(connection.and_then(|connection| eviction_notice(connection, other, queue)));
             self.subscriptions.remove(other, queue);
             self.evictions.add(other, queue);

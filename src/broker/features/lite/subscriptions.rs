@@ -28,8 +28,9 @@ pub(crate) struct LiteConsumer {
 
 /// The state of a `LiteConsumer` that has at least one subscription.
 pub(super) struct Subscriber {
-    /// The connection of the client's most recent request, which arrived at `last_contact`.
-    pub(super) connection: ConnectionId,
+    /// The connection of the client's most recent request, which arrived at `last_contact`. `None` if the
+    /// subscriber comes from a snapshot and has sent no request since.
+    pub(super) connection: Option<ConnectionId>,
     pub(super) last_contact: Now,
     /// The names of the subscribed queues, or the name prefix of a wildcard subscription.
     pub(super) queues: QueueNames,
@@ -93,6 +94,10 @@ impl Subscriptions {
         self.subscribers.get(consumer).is_some_and(|subscriber| subscriber.queues.contains(queue))
     }
 
+    pub(super) fn origin(&self, consumer: &LiteConsumer, queue: &Arc<str>) -> Option<SubscriptionOrigin> {
+        self.by_queue.get(&(Arc::clone(queue), consumer.clone())).copied()
+    }
+
     pub(super) fn queues_of(&self, consumer: &LiteConsumer) -> Vec<Arc<str>> {
         self.subscribers.get(consumer).into_iter().flat_map(|subscriber| subscriber.queues.iter().cloned()).collect()
     }
@@ -126,7 +131,7 @@ impl Subscriptions {
     /// Records a request from a client. Does nothing if the client has no subscription.
     pub(super) fn record_contact(&mut self, consumer: &LiteConsumer, connection: ConnectionId, now: Now) {
         if let Some(subscriber) = self.subscribers.get_mut(consumer) {
-            (subscriber.connection, subscriber.last_contact) = (connection, now);
+            (subscriber.connection, subscriber.last_contact) = (Some(connection), now);
         }
     }
 
@@ -137,7 +142,7 @@ impl Subscriptions {
         consumer: &LiteConsumer,
         queue: &Arc<str>,
         origin: SubscriptionOrigin,
-        contact: (ConnectionId, Now),
+        contact: (Option<ConnectionId>, Now),
     ) {
         let (connection, last_contact) = contact;
         let new_subscriber = || Subscriber {

@@ -239,6 +239,13 @@ impl PopState {
         self.service.as_ref().is_some_and(|service| service.is_replay_complete && !service.read_results.is_empty())
     }
 
+    /// Returns whether stopping the service now would fail a request other than a waiting poll.
+    pub(crate) fn has_unfinished_requests(&self) -> bool {
+        !self.deferred_requests.is_empty()
+            || !self.admin_changes.is_empty()
+            || self.service.as_ref().is_some_and(|service| !service.write_buffer.responses.is_empty())
+    }
+
     /// Cancels the polls of a closed connection, so that they take no more messages.
     pub(crate) fn on_connection_closed(
         &mut self,

@@ -128,7 +128,8 @@ impl Transactions {
         self.table.get(offset).filter(|half| half.physical == physical).map(|half| half.offset)
     }
 
-    fn read_requested_half(&self, request: Request) -> TransactionEffect {
+    fn read_requested_half(&mut self, request: Request) -> TransactionEffect {
+        self.requests_being_read += 1;
         let open_half =
             request.end_request.as_ref().and_then(|end_request| self.table.get(end_request.half_queue_offset));
         let lookup = HalfLookup {

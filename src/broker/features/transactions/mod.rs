@@ -96,6 +96,8 @@ pub struct Transactions {
     recently_ended: RecentlyEnded,
     /// The number of half message copies that are being appended.
     copies_in_flight: usize,
+    /// The number of requests whose half message is being read.
+    requests_being_read: usize,
 }
 
 /// An append of transaction records that is in progress.
@@ -342,6 +344,7 @@ impl Transactions {
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Option<Request> {
         let is_current = result.generation == self.generation;
+        self.requests_being_read -= usize::from(matches!(result.payload, reader::ReadPayload::RequestedHalf(..)));
         match result.payload {
             reader::ReadPayload::RequestedHalf(request, _) if !is_current || !self.is_table_complete() => {
                 self.park(*request, effects)
@@ -354,6 +357,11 @@ impl Transactions {
             reader::ReadPayload::DueHalves(halves) => self.on_due_halves_read(context, halves, resolve_queue, effects),
         }
         None
+    }
+
+    /// Returns whether a commit or rollback has been accepted but not yet appended.
+    pub(crate) fn has_unfinished_requests(&self) -> bool {
+        self.requests_being_read > 0 || !self.parked.is_empty()
     }
 
     /// Returns whether the table contains every open transaction. A half message is missing from it while its copy is

@@ -68,5 +68,27 @@ pub(crate) fn check_requirements(
     ha.check_pre_online(context, requirements)?;
     ha.check_no_slave_is_ahead(requirements)?;
     check_leadership(metadata, ha, responses, context, requirements)?;
-    check_allowed_on_slave(context, code, requirements)
+    check_allowed_on_slave(context, code, requirements)?;
+    check_change_can_last(ha, context, code, requirements)
+}
+
+/// Rejects a change of offsets or locks that the next master would not get.
+fn check_change_can_last(
+    ha: &HaState,
+    context: &BrokerContext,
+    code: i32,
+    requirement: Requirement,
+) -> Result<(), Error> {
+    let would_be_lost = match code {
+        request::UPDATE_CONSUMER_OFFSET => !ha.accepts_offset_commits(context),
+        request::LOCK_BATCH_MQ | request::UNLOCK_BATCH_MQ => {
+            ha.has_left() || context.config.uses_elections() && context.is_slave()
+        }
+        _ => requirement == Requirement::Rewind && ha.has_left(),
+    };
+    match would_be_lost {
+        false => Ok(()),
+        true if context.config.uses_elections() => Err(ha.not_leader_error(context)),
+        true => Err(Error::Busy { reason: "this broker is stopping, try again".to_owned() }),
+    }
 }

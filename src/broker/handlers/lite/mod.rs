@@ -61,6 +61,7 @@ impl LiteHandler<'_> {
         if lite.is_serving != is_serving {
             lite.reset_for_serving_change(&mut context, is_serving);
         }
+        lite.restore_snapshot(&context);
         (lite, context)
     }
 

@@ -102,6 +102,7 @@ impl OffsetResets<'_> {
     }
 
     fn look_up_offsets(&mut self, lookup: ResetLookup, actions: &mut Vec<Action>) -> Outcome {
+        self.consumer_state.recent_changes.on_lookup_started(&lookup);
         look_up_reset_offsets(self.deferred_queries, self.metadata, self.ha, self.context, lookup, actions);
         Outcome::Deferred
     }

@@ -128,10 +128,16 @@ impl PullHandler<'_> {
             response_policy: response_policy_for(self.ha, self.context, &settings),
             credit: if is_exempt { PullCredit::Exempt } else { PullCredit::None },
         });
-        if header.sys_flag & sys_flag::pull::COMMIT_OFFSET != 0 && header.commit_offset.0 >= 0 {
+        if header.sys_flag & sys_flag::pull::COMMIT_OFFSET != 0
+            && header.commit_offset.0 >= 0
+            && self.ha.accepts_offset_commits(self.context)
+        {
             self.consumer_state.offsets.commit(now, &pull.topic, &pull.group, pull.queue, header.commit_offset);
         }
-        if let Some(offset) = self.consumer_state.take_reset(&pull) {
+        // A reset that was passed to the successor must not take effect here as well.
+        if !self.ha.term_state.is_frozen()
+            && let Some(offset) = self.consumer_state.take_reset(&pull)
+        {
             actions.push(Action::Reply { to, response: offset_reset_response(self.context, &pull, offset) });
             return Ok(());
         }

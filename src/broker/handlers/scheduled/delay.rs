@@ -88,7 +88,7 @@ pub(crate) fn on_delay_level_read(
             next_read_at = Some(context.time);
             break;
         }
-        if !ha.may_start_deliveries(context) {
+        if !ha.may_deliver_delayed(context) {
             break;
         }
         let to_deliver = entry.record.as_ref().map(|record| due_message(metadata, context, record));

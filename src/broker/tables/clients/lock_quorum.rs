@@ -25,6 +25,7 @@ struct LockVote {
     votes_by_queue: BTreeMap<MessageQueue, usize>,
     responses_pending: usize,
     quorum: usize,
+    is_cancelled: bool,
 }
 
 /// The outcome of a completed vote.
@@ -56,12 +57,17 @@ impl<K: Ord + Copy> LockVotes<K> {
         quorum: usize,
     ) -> Option<VoteOutcome> {
         let votes_by_queue = local_grants.into_iter().map(|queue| (queue, 1)).collect();
-        let vote = LockVote { request, votes_by_queue, responses_pending: peer_count, quorum };
+        let vote = LockVote { request, votes_by_queue, responses_pending: peer_count, quorum, is_cancelled: false };
         if peer_count == 0 {
             return Some(vote.into_outcome());
         }
         self.pending.insert(key, vote);
         None
+    }
+
+    /// Makes the votes in progress fail, because this broker has dropped the locks that it granted in them.
+    pub(crate) fn cancel_all(&mut self) {
+        self.pending.values_mut().for_each(|vote| vote.is_cancelled = true);
     }
 
     /// Records the queues that another broker granted (none if it did not respond). Returns the outcome after the last
@@ -81,8 +87,9 @@ impl<K: Ord + Copy> LockVotes<K> {
 
 impl LockVote {
     fn into_outcome(self) -> VoteOutcome {
-        let has_quorum =
-            |queue: &MessageQueue| self.votes_by_queue.get(queue).is_some_and(|votes| *votes >= self.quorum);
+        let has_quorum = |queue: &MessageQueue| {
+            !self.is_cancelled && self.votes_by_queue.get(queue).is_some_and(|votes| *votes >= self.quorum)
+        };
         let (locked, refused) = self.request.mq_set.iter().cloned().partition(has_quorum);
         VoteOutcome { request: self.request, locked, refused }
     }

@@ -1,12 +1,14 @@
 //! Queue locks of ordered consumers (Java: `RebalanceLockManager`).
 //!
-//! A lock belongs to a client id and expires 60 s after its last renewal. As in Java, locks are kept only in memory,
-//! and clients acquire them again after a broker restart.
+//! A lock belongs to a client id and expires 60 s after its last renewal. A master that leaves on purpose passes its
+//! locks on. After a crash, clients acquire them again, as they always do in Java.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
+
 use crate::protocol::body::MessageQueue;
-use crate::protocol::ids::Moment;
+use crate::protocol::ids::{Millis, Moment, Now};
 
 /// How long a lock lasts without renewal (Java: `rocketmq.broker.rebalance.lockMaxLiveTime`).
 pub(crate) const LOCK_LIFETIME_MILLIS: i64 = 60_000;
@@ -21,6 +23,16 @@ impl Lock {
     fn is_expired(&self, now: Moment) -> bool {
         now.since(self.renewed_at) > LOCK_LIFETIME_MILLIS
     }
+}
+
+/// A lock as a master passes it to its successor.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SavedLock {
+    group: String,
+    queue: MessageQueue,
+    client_id: String,
+    renewed_at: Millis,
 }
 
 /// All locks of a broker.
@@ -69,6 +81,30 @@ impl Locks {
     #[must_use]
     pub(crate) fn has_active_lock(&self, now: Moment, group: &str) -> bool {
         self.groups.get(group).is_some_and(|group_locks| group_locks.values().any(|lock| !lock.is_expired(now)))
+    }
+
+    /// Returns the unexpired locks.
+    pub(crate) fn save(&self, now: Now) -> Vec<SavedLock> {
+        let mut saved = Vec::new();
+        for (group, locks) in &self.groups {
+            saved.extend(locks.iter().filter(|(_, lock)| !lock.is_expired(now.steady)).map(|(queue, lock)| {
+                SavedLock {
+                    group: group.clone(),
+                    queue: queue.clone(),
+                    client_id: lock.client_id.clone(),
+                    renewed_at: now.wall.plus(lock.renewed_at.since(now.steady)),
+                }
+            }));
+        }
+        saved
+    }
+
+    /// Takes over the previous master's locks. None lasts longer than a new one, even if that master's clock was ahead.
+    pub(crate) fn restore(&mut self, now: Now, locks: Vec<SavedLock>) {
+        for SavedLock { group, queue, client_id, renewed_at } in locks {
+            let renewed_at = now.steady.plus(renewed_at.since(now.wall).min(0));
+            self.groups.entry(group).or_default().insert(queue, Lock { client_id, renewed_at });
+        }
     }
 
     /// Drops all locks. Used when another broker takes over granting them.

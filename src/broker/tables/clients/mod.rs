@@ -1,7 +1,7 @@
 //! Connected producers and consumers, and the queue locks of ordered consumers (Java: `ClientManageProcessor`,
 //! `ProducerManager`, `ConsumerManager`, `RebalanceLockManager`, `Broker2Client`).
 //!
-//! Nothing here is persisted: after a restart, clients register and lock again. `Clients` does not depend on topics,
+//! Nothing here has a file: after a crash, clients register and lock again. `Clients` does not depend on topics,
 //! offsets, delay levels, the broker's role or waiting responses; only `handlers/clients/` uses those.
 
 pub mod client_ids;

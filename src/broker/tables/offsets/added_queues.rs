@@ -53,6 +53,17 @@ impl AddedQueues {
         self.due.insert(topic);
     }
 
+    /// Returns the new queues of each topic whose search has not succeeded yet.
+    pub(crate) fn save(&self) -> BTreeMap<String, Range<i32>> {
+        self.wanted.iter().map(|(topic, wanted)| (topic.to_string(), wanted.queue_ids.clone())).collect()
+    }
+
+    /// Forgets all topics. A running search still ends in `on_searched`.
+    pub(crate) fn clear(&mut self) {
+        self.wanted.clear();
+        self.due.clear();
+    }
+
     /// Returns the topics of the next search, if one should start now.
     pub(crate) fn begin_search(&mut self) -> Option<Vec<Arc<str>>> {
         if self.is_searching || self.due.is_empty() {

@@ -48,6 +48,10 @@ impl BroadcastResets {
         Ok(())
     }
 
+    pub(crate) fn by_connection(&self) -> &BTreeMap<ConnectionId, BTreeMap<TopicGroup, QueueOffsets>> {
+        &self.by_connection
+    }
+
     /// Removes and returns a consumer's pending reset of one queue.
     pub fn take(&mut self, connection: ConnectionId, topic: &str, group: &str, queue: QueueId) -> Option<QueueOffset> {
         let pairs = self.by_connection.get_mut(&connection)?;

@@ -23,6 +23,7 @@ pub mod reset_order;
 pub mod reset_plan;
 pub mod rewinds;
 pub(crate) mod start;
+pub(crate) mod term_state;
 #[cfg(test)]
 mod tests;
 mod unlogged;

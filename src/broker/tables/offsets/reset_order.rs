@@ -20,6 +20,10 @@ const RECENT_CHANGES_MAX: usize = 1_000;
 pub struct RecentOffsetChanges {
     changes: VecDeque<OffsetChange>,
     count: u64,
+    /// The newest reset whose lookup has started.
+    last_started: Option<RequestId>,
+    /// This reset and all earlier ones may no longer take effect.
+    last_cancelled: Option<RequestId>,
 }
 
 /// The offsets that one request has changed. `None` stands for all groups, topics or queues.
@@ -33,6 +37,15 @@ struct OffsetChange {
 }
 
 impl RecentOffsetChanges {
+    pub(crate) fn on_lookup_started(&mut self, reset: &ResetLookup) {
+        self.last_started = self.last_started.max(Some(reset.request_id));
+    }
+
+    /// Cancels the resets that are still being looked up, because this broker does not see what another master changes.
+    pub(crate) fn cancel_running_resets(&mut self) {
+        self.last_cancelled = self.last_started;
+    }
+
     /// Remembers that `reset` has taken effect.
     pub(crate) fn record_reset(&mut self, reset: &ResetLookup) {
         let ResetLookup { request_id: request, group, topic, queues, .. } = reset.clone();
@@ -67,8 +80,12 @@ impl RecentOffsetChanges {
     /// Checks that `reset` may still take effect.
     ///
     /// # Errors
-    /// A request that arrived later has already changed the group's offset in one of the same queues.
+    /// A request that arrived later has already changed the group's offset in one of the same queues, or the
+    /// reset was cancelled.
     pub(crate) fn check_not_superseded(&self, reset: &ResetLookup) -> Result<(), Error> {
+        if Some(reset.request_id) <= self.last_cancelled {
+            return Err(Error::Busy { reason: "the broker's role has changed, try again".to_owned() });
+        }
         let supersedes = |change: &OffsetChange| {
             change.request > reset.request_id
                 && change.group.as_ref().is_none_or(|group| *group == reset.group)
@@ -90,6 +107,15 @@ mod tests {
     fn reset(request: u64, group: &str, queue: i32) -> ResetLookup {
         let queues = vec![QueueId(queue)];
         ResetLookup { request_id: RequestId(request), group: group.into(), topic: "t".into(), queues, time: None }
+    }
+
+    #[test]
+    fn a_reset_from_an_earlier_term_is_refused() {
+        let mut changes = RecentOffsetChanges::default();
+        changes.on_lookup_started(&reset(1, "g", 0));
+        changes.cancel_running_resets();
+        changes.on_lookup_started(&reset(2, "g", 0));
+        assert_eq!([1, 2].map(|id| changes.check_not_superseded(&reset(id, "g", 0)).is_ok()), [false, true]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::lite::{PopLiteRequest, PopLiteResponse};
 use mqcontainer::protocol::headers::pop::AckRequest;
-use mqcontainer::protocol::ids::QueueId;
+use mqcontainer::protocol::ids::{QueueId, QueueOffset};
 use mqcontainer::protocol::pop::Handle;
 use mqcontainer::protocol::record::{BodyCrc, records};
 use serde_json::json;
@@ -64,7 +64,17 @@ pub async fn write(client: &TestClient, broker: &str, broker_name: &str) -> Test
     client.pull_all(broker, TOPIC, 5).await?;
     let popped = pop(client, broker, "read", 2).await?;
     assert_eq!(bodies(&popped), ["acknowledged", "in-flight"]);
+    ack(client, broker, broker_name, &popped, QueueOffset(0)).await
+}
 
+/// Acknowledges a message of the lite topic `read`.
+async fn ack(
+    client: &TestClient,
+    broker: &str,
+    broker_name: &str,
+    popped: &Command,
+    offset: QueueOffset,
+) -> TestResult<()> {
     let header = PopLiteResponse::decode(&popped.ext)?;
     let mut handle = Handle::default();
     (handle.pop_time, handle.invisible_time) = (header.pop_time, header.invisible_time);
@@ -75,7 +85,7 @@ pub async fn write(client: &TestClient, broker: &str, broker_name: &str) -> Test
         topic: TOPIC,
         queue_id: QueueId(0),
         extra_info: &handle.to_string(),
-        offset: handle.offset,
+        offset,
         lite_topic: Some("read"),
     };
     header.encode(&mut command.ext);
@@ -84,7 +94,11 @@ pub async fn write(client: &TestClient, broker: &str, broker_name: &str) -> Test
 
 /// Checks that exactly the unacknowledged messages are delivered once their invisible time has passed.
 pub async fn check_delivered(client: &TestClient, broker: &str) -> TestResult<()> {
-    assert_eq!(bodies(&pop(client, broker, "read", 32).await?), ["in-flight", "not-popped"]);
+    // A store that remembers the delivery repeats that batch alone.
+    let popped = pop(client, broker, "read", 1).await?;
+    assert_eq!(bodies(&popped), ["in-flight"]);
+    ack(client, broker, "any", &popped, QueueOffset(1)).await?;
+    assert_eq!(bodies(&pop(client, broker, "read", 32).await?), ["not-popped"]);
     assert_eq!(bodies(&pop(client, broker, "unread", 32).await?), ["first", "second"]);
     Ok(())
 }

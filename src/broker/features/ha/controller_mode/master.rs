@@ -97,23 +97,23 @@ impl Master {
         self.resigns_at.is_some()
     }
 
-    /// Returns whether a handover can end. It always ends at its timeout. If no producer is waiting, it can also end
-    /// once the slaves have the whole log and the metadata, or if there is no slave to take over.
+    /// Returns whether a handover can end. It always ends at its timeout. If no producer is waiting and the term
+    /// state is written, it can also end once the slaves have the whole log and the metadata, or if there is no slave.
     pub fn is_ready_to_resign(&self, now: Moment, broker_state: &BrokerState<'_>) -> bool {
-        let is_replicated = || {
-            broker_state.metadata_replicated
-                && !broker_state.has_waiting_producers
-                && self.sync_state.confirm_offset() >= broker_state.log_ends.written
-        };
+        let is_replicated =
+            || broker_state.metadata_replicated && self.sync_state.confirm_offset() >= broker_state.log_ends.written;
         let has_successors = self.phase == Phase::Leading && !self.sync_state.agreed_slaves().is_empty();
-        self.resigns_at
-            .is_some_and(|at| now >= at || !has_successors && !broker_state.has_waiting_producers || is_replicated())
+        let is_finished = broker_state.is_term_state_written && !broker_state.has_waiting_producers;
+        self.resigns_at.is_some_and(|at| now >= at || is_finished && (!has_successors || is_replicated()))
     }
 
     pub fn may_write(&self, now: Moment) -> bool {
-        self.phase == Phase::Leading
-            && self.resigns_at.is_none()
-            && self.lease.is_valid(now, self.sync_state.electable_slaves())
+        self.resigns_at.is_none() && self.holds_lease(now)
+    }
+
+    /// Returns whether this replica is certain to be the only master, even if it is handing over its role.
+    pub fn holds_lease(&self, now: Moment) -> bool {
+        self.phase == Phase::Leading && self.lease.is_valid(now, self.sync_state.electable_slaves())
     }
 
     /// Returns whether slaves may drop their earlier promises not to become master. That is safe if this master may
@@ -145,9 +145,7 @@ impl Master {
         if self.phase != Phase::Leading {
             return;
         }
-        if self.resigns_at.is_some() && !std::mem::replace(&mut self.has_announced_handover, true) {
-            effects.push(Effect::FinalMetadataSync);
-        }
+        self.has_announced_handover = self.resigns_at.is_some();
         self.sync_state.update(now, broker_state.log_ends, broker_state.slave_links);
         // A slave may be removed from the SyncStateSet only after the master has flushed the confirmed data.
         if self.sync_state.is_shrinking() && broker_state.log_ends.flushed < broker_state.log_ends.written {

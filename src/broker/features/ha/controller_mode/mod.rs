@@ -124,8 +124,6 @@ pub(crate) enum Effect {
     FlushLog,
     /// Replicate from [`Replica::master_addresses`] from now on, or stop replicating if there is no master.
     RefreshUpstream,
-    /// Make the slaves fetch the metadata once more, because the master is handing over its role.
-    FinalMetadataSync,
     /// Append the first record of the epoch.
     AppendMarker(Term),
     /// Stop being the master of epoch `term`. `has_led` is false if the replica was elected but has not yet served as

@@ -315,6 +315,32 @@ impl Delays {
         }
     }
 
+    /// Returns whether the durable offsets lack a delivery that has started.
+    pub(crate) fn has_unflushed_deliveries(&self) -> bool {
+        self.levels.iter().any(|level| !level.pending_deliveries.is_empty())
+    }
+
+    /// Returns, for each level that has delivered anything, the first message whose copy is not in the commit log.
+    pub(crate) fn delivered_offsets(&self) -> BTreeMap<usize, i64> {
+        let delivered = |level: &Level| {
+            let appended = level.pending_deliveries.iter().take_while(|(_, copy_end)| copy_end.is_some());
+            let end = appended.last().map_or(level.durable_offset, |(offset, _)| *offset + 1);
+            level.first_missing.map_or(end, |missing| missing.min(end)).0
+        };
+        (1..).zip(self.levels.iter().map(delivered)).filter(|(_, offset)| *offset > 0).collect()
+    }
+
+    /// Continues after the previous master's `delivered_offsets`. The copies must be committed.
+    pub(crate) fn skip_delivered(&mut self, offsets: &BTreeMap<usize, i64>) {
+        for (number, offset) in offsets {
+            if let Some(level) = self.level_mut(*number).filter(|level| level.next.0 < *offset) {
+                (level.next, level.durable_offset, level.first_missing) =
+                    (QueueOffset(*offset), QueueOffset(*offset), None);
+                self.changes.record_change();
+            }
+        }
+    }
+
     /// Whether nothing is being read or delivered.
     #[must_use]
     pub(crate) fn is_idle(&self) -> bool {

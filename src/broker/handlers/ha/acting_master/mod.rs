@@ -447,12 +447,17 @@ impl HaState {
     }
 
     /// Returns whether this broker performs a master's duties, such as delivering due delayed messages and handling
-    /// open transactions. A master or acting master does, unless it is pre-online, fenced (not allowed to write in
-    /// Controller mode), or restored and behind one of its slaves.
+    /// open transactions. A master or acting master does, unless it is pre-online, lacks a lease in Controller mode,
+    /// has passed its state to an elected successor, or is restored and behind one of its slaves.
     pub(crate) fn performs_master_duties(&self, context: &BrokerContext) -> bool {
+        let has_lease = self
+            .controller_replica()
+            .is_none_or(|replica| replica.as_master().is_some_and(|master| master.holds_lease(context.time.steady)));
+        let has_left = context.config.uses_elections() && self.term_state.is_frozen();
         !self.group.is_pre_online()
             && (!context.is_slave() || self.group.is_acting_master())
-            && !self.is_fenced(context)
+            && has_lease
+            && !has_left
             && self.slaves_ahead.refusal().is_none()
     }
 

@@ -72,6 +72,12 @@ impl HaState {
     /// Returns whether this broker may start to deliver further due messages: it is the master or acting master that is
     /// responsible for them, and it has not stepped down.
     pub(in crate::broker) fn may_start_deliveries(&self, context: &BrokerContext) -> bool {
-        self.performs_master_duties(context) && self.group.stepped_down.is_none()
+        self.performs_master_duties(context) && self.group.stepped_down.is_none() && !self.term_state.is_frozen()
+    }
+
+    /// Like `may_start_deliveries`, for delay levels. Their progress must have arrived from the previous master, and must
+    /// not change once the slaves fetch it for the last time.
+    pub(in crate::broker) fn may_deliver_delayed(&self, context: &BrokerContext) -> bool {
+        self.may_start_deliveries(context) && !self.term_state.is_loading() && !self.links.has_announced_stop
     }
 }

@@ -26,6 +26,7 @@ use crate::broker::basics::context::BrokerContext;
 use crate::broker::basics::internal_messages::system_message;
 use crate::broker::features::ha::HaState;
 use crate::broker::features::ha::dledger::Member;
+use crate::broker::features::ha::term_state::Stage;
 use crate::broker::features::pull::consumer_state::ConsumerState;
 use crate::broker::messages::action::{Action, AfterAppend};
 use crate::broker::tables::offsets::{OffsetTable, table_from_file, table_to_file};
@@ -53,11 +54,7 @@ pub(crate) fn append_changed_offsets(
     }
     advance_offsets_position(consumer_state, context);
     let host = context.store_host();
-    let Some(member) = &ha.log.raft_member else { return };
-    if !member.has_leader_lease()
-        || context.time.steady < ha.next_offsets_record_at
-        || !consumer_state.offsets.has_unlogged()
-    {
+    if context.time.steady < offsets_deadline(consumer_state, ha) {
         return;
     }
     let table = consumer_state.offsets.take_unlogged(RECORD_BYTES_TARGET);
@@ -90,8 +87,13 @@ pub(in crate::broker) fn retry_offsets_append(
 
 /// Returns when the next offset record is due, or `Moment(i64::MAX)` if this member has nothing to append.
 pub(crate) fn offsets_deadline(consumer_state: &ConsumerState, ha: &HaState) -> Moment {
-    let leader_with_unlogged_offsets =
-        ha.log.raft_member.as_ref().filter(|member| member.has_leader_lease() && consumer_state.offsets.has_unlogged());
+    // A leader that transfers its role accepts no writes, but its successor waits for the last offsets.
+    let is_last_record = matches!(ha.term_state.stage, Stage::Writing { .. });
+    let leader_with_unlogged_offsets = ha
+        .log
+        .raft_member
+        .as_ref()
+        .filter(|member| (member.has_leader_lease() || is_last_record) && consumer_state.offsets.has_unlogged());
     leader_with_unlogged_offsets.map_or(Moment(i64::MAX), |_| ha.next_offsets_record_at)
 }
 

@@ -40,7 +40,7 @@ pub(in crate::broker) fn may_stop(offsets: &ConsumerOffsets, ha: &HaState, conte
     let (leader, end) = (member.raft().leader(), context.view.log_range().1);
     let is_replicated = || {
         // Unlogged consumer offsets are those that the leader has not appended to its log yet.
-        let is_committed = !offsets.has_unlogged() && member.raft().committed() >= end;
+        let is_committed = ha.term_state.is_passed_on() && !offsets.has_unlogged() && member.raft().committed() >= end;
         is_committed && !member.raft().has_lagging_follower(now, end)
     };
     now >= shutdown.deadline || leader.is_none() || leader != shutdown.leader || member.is_leader() && is_replicated()
@@ -53,6 +53,7 @@ impl HaState {
         let (end, gap_max) = (context.view.log_range().1, context.config.replication.max_gap_not_in_sync);
         let is_catching_up = |acked: PhysicalOffset| acked < end && end - acked < gap_max;
         let is_timed_out = self.links.shutdown_deadline.is_none_or(|at| context.time.steady >= at);
-        is_timed_out || !self.log.progress.replica_offsets().into_iter().any(is_catching_up)
+        is_timed_out
+            || self.term_state.is_passed_on() && !self.log.progress.replica_offsets().into_iter().any(is_catching_up)
     }
 }

@@ -54,6 +54,8 @@ pub(crate) struct BrokerState<'a> {
     pub has_waiting_producers: bool,
     /// Whether the slaves have fetched the final metadata of this master during a handover.
     pub metadata_replicated: bool,
+    /// Whether the log has the in-memory state that a successor needs.
+    pub is_term_state_written: bool,
 }
 
 #[derive(Debug)]

@@ -40,6 +40,9 @@ public final class LiteTopics {
         broker = env.firstMaster().getValue();
     }
 
+    /** The last round restarts mqcontainer, which would keep an unacknowledged message invisible. */
+    private static final long LAST_ROUND_START = 6;
+
     public static void main(String[] args) {
         try {
             new LiteTopics(new Env(new Shared(args[0]), Map.of(), "lite")).live(Long.parseLong(args[1]) * 2);
@@ -67,13 +70,17 @@ public final class LiteTopics {
         env.eventually("stored", 120, () -> env.admin.getLiteTopicInfo(broker, TOPIC, "mine").getTopicOffset().getMaxOffset() == end);
         subscribe();
         List<MessageExt> popped = pop();
-        List<Long> numbers = LongStream.range(Math.max(first - 1, 0), end).boxed().toList();
+        long oldest = first == LAST_ROUND_START ? first : Math.max(first - 1, 0);
+        List<Long> numbers = LongStream.range(oldest, end).boxed().toList();
         env.equal("bodies", numbers.stream().map(number -> "mine" + number).toList(), Env.bodies(popped));
         env.equal("numbers", numbers, popped.stream().map(MessageExt::getQueueOffset).toList());
         for (MessageExt message : popped.subList(0, popped.size() - 1)) {
             acknowledge(message);
         }
         inspect(end);
+        if (end == LAST_ROUND_START) {
+            acknowledge(popped.get(popped.size() - 1));
+        }
     }
 
     private void inspect(long end) throws Exception {
