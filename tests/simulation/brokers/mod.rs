@@ -37,6 +37,7 @@ mod invariants;
 mod lite;
 mod load;
 mod member;
+mod moves;
 mod network;
 mod older_tables;
 mod pops;

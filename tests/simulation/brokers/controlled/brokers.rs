@@ -241,6 +241,12 @@ impl World {
                 self.call_peer(broker, (&address, command, timeout_millis.cast_signed()), then);
             }
             Action::CallUpstream { command, .. } if self.copies_tables => self.call_master(broker, command),
+            // This world reads no messages for pulls.
+            Action::Pull { pull } => {
+                let response =
+                    Command { code: mqcontainer::protocol::codes::response::PULL_NOT_FOUND, ..Command::default() };
+                self.execute_action(broker, Action::Reply { to: pull.request_id, response });
+            }
             Action::FindReplicas => {
                 let addresses = (0..self.brokers.len())
                     .filter(|other| *other != broker && self.brokers[*other].group == self.brokers[broker].group)

@@ -327,14 +327,16 @@ impl World {
         let mut command = Command { code: own::WATCH_TABLES, ..Command::default() };
         WatchTablesRequest { broker_id, wait_millis: 1_000, ..WatchTablesRequest::default() }.encode(&mut command.ext);
         versions.encode(&mut command.ext);
-        self.call(broker, (&address, command, 1_200), move |world, response| {
+        self.call(broker, (&address.clone(), command, 1_200), move |world, response| {
             let pause = if response.is_some() { 3 } else { 100 };
             let versions =
                 response.and_then(|response| WatchTablesResponse::decode(&response.ext).ok()).unwrap_or(versions);
+            let tables = if versions.is_last { world.tables_fetched_at_handover } else { &[] };
+            let watch_again = Box::new(move |world: &mut World| world.watch_tables(broker, link, versions));
             world.schedule_for_process(
                 world.process_ref(broker),
                 pause,
-                Box::new(move |world| world.watch_tables(broker, link, versions)),
+                Box::new(move |world| world.fetch_tables(broker, address, tables, watch_again)),
             );
         });
     }

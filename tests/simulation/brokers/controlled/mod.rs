@@ -23,6 +23,7 @@ mod faults;
 mod kinds;
 mod links;
 mod lite;
+mod moves;
 mod network;
 mod older_tables;
 mod oracle;
@@ -92,6 +93,8 @@ struct World {
     uses_light_queues: bool,
     /// Whether the slaves of group 0 copy their master's tables (`older_tables.rs`).
     copies_tables: bool,
+    /// The request codes of the tables that slaves copy when their master hands over (`moves.rs`).
+    tables_fetched_at_handover: &'static [i32],
     /// The archive of group 0, if it has one.
     archive: Option<GroupArchive>,
     /// The original log, in the runs of `damage.rs`.
@@ -179,6 +182,7 @@ impl World {
             may_crash_in_disk_jobs: true,
             uses_light_queues: false,
             copies_tables: false,
+            tables_fetched_at_handover: &[],
             archive: None,
             reference: None,
             now: 0,

@@ -29,7 +29,7 @@ const ADMIN_OPERATIONS_UNTIL: i64 = 30_000;
 /// A master is killed only after all brokers of its group have been running for this long.
 const SETTLED_MILLIS: i64 = 1_500;
 
-fn parse_table(code: i32, body: &[u8]) -> FetchedTable {
+pub(super) fn parse_table(code: i32, body: &[u8]) -> FetchedTable {
     match code {
         request::GET_ALL_TOPIC_CONFIG => FetchedTable::Topics(json::from_java(body).unwrap()),
         request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => FetchedTable::Groups(json::from_java(body).unwrap()),

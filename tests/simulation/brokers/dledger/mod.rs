@@ -51,6 +51,7 @@ mod lite;
 mod long_outage;
 mod member;
 mod metadata;
+mod moves;
 mod older_tables;
 mod operators;
 mod oracle;
