@@ -9,8 +9,8 @@
   "DRAIN_TIMEOUT" (dig "brokerRemoval" "timeout" "2m" $values)
   "POD_CHECKSUM" (include "mqcontainer.serverPod" . | sha256sum)
   "READY_ADDRESSES" (include "mqcontainer.readyAddresses" .)
-  "STEADY_SECONDS" 30
-  "ROLLOUT_TIMEOUT_SECONDS" (dig "hooks" "rolloutTimeoutSeconds" 240 $values | int)
+  "STEADY_SECONDS" 75
+  "ROLLOUT_TIMEOUT_SECONDS" (dig "hooks" "rolloutTimeoutSeconds" 195 $values | int)
 }}
 {{- $job := dict "root" . "component" "check" "secret" $secret "env" $env }}
 {{- $files := print (include "mqcontainer.jobFiles" $job) (include "mqcontainer.configFiles" .) }}

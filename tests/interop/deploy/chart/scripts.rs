@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -113,16 +114,24 @@ fn a_stopping_pod_waits_only_while_exactly_one_other_is_ready() {
     let pod = Pod::new();
     pod.mount("config", release.server_files());
     let container = &release.server_pod()["spec"]["containers"][0];
+    // No server runs, so a program that records its arguments and fails stands in for a refused maintenance.
+    let bin = tempfile::tempdir().unwrap();
+    let program = bin.path().join("mqcontainer");
+    fs::write(&program, "#!/bin/sh\necho \"$@\" >\"$0.arguments\"\nexit 2\n").unwrap();
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
     let stop_second_pod = |state: &str, limit_seconds: u32| {
         let services = ReadyServices::new(state);
         let mut command = pod.command(container, &container["lifecycle"]["preStop"]["exec"]["command"]);
         command.env("POD_NAME", "mq-mqcontainer-1").env("READY_ADDRESSES", &services.addresses);
+        command.env("PATH", format!("{}:/usr/bin:/bin", bin.path().display()));
         duration_of(command.env("STOP_DELAY_SECONDS", limit_seconds.to_string()))
     };
     assert!(stop_second_pod("NRR", 9) >= Duration::from_secs(8));
     for state in ["RNR", "NRN"] {
         assert!(stop_second_pod(state, 600) < Duration::from_secs(599), "{state}");
     }
+    let arguments = fs::read_to_string(program.with_extension("arguments")).unwrap();
+    assert!(arguments.starts_with("maintenance on --until-restart --yes"), "{arguments}");
 }
 
 #[test]
