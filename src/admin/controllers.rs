@@ -10,6 +10,7 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::controller::{
     CleanBrokerDataRequest, ControllerMetadata, ElectMasterRequest, MasterInfo,
 };
+use crate::protocol::headers::placement::MaintenanceFields;
 use crate::protocol::ids::BrokerId;
 use crate::protocol::json;
 
@@ -70,10 +71,12 @@ impl AdminClient {
         }
     }
 
-    /// Returns how many of the Controllers at `addresses` respond and know a leader.
+    /// Returns how many of the Controllers at `addresses` respond and are not in maintenance.
     pub(crate) async fn count_working_controllers(&self, addresses: &[String]) -> usize {
-        let views = concurrently(addresses.iter().map(|address| self.leader_known_to(address)).collect()).await;
-        views.iter().flatten().filter(|view| **view != LeaderView::None).count()
+        let query = command(request::CONTROLLER_GET_METADATA_INFO, |_| ());
+        let calls = Vec::from_iter(addresses.iter().map(|it| self.call_server("Controller", it, query.clone())));
+        let responses = concurrently(calls).await;
+        responses.iter().flatten().filter(|it| !MaintenanceFields::decode(&it.ext).unwrap_or_default().is_on).count()
     }
 
     /// Asks one Controller who leads.

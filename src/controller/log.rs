@@ -190,6 +190,10 @@ impl Log {
         }
     }
 
+    pub(super) fn is_in_maintenance(&self) -> bool {
+        self.member().raft().placement().is_in_maintenance
+    }
+
     pub(super) fn set_maintenance(&mut self, is_in_maintenance: bool) {
         if let Some(member) = &mut self.replicated_log.raft_member {
             member.set_placement(Placement { is_in_maintenance, successor: None });
@@ -200,7 +204,7 @@ impl Log {
     /// lease is renewed while a transfer waits.
     fn successor_for_maintenance(&self) -> Option<MemberId> {
         let member = self.member();
-        if !member.is_leader() || !member.raft().placement().is_in_maintenance {
+        if !member.is_leader() || !self.is_in_maintenance() {
             return None;
         }
         let is_current =

@@ -23,6 +23,7 @@ use crate::protocol::codes::{own, request};
 use crate::protocol::command::Command;
 use crate::protocol::headers::controller::{ControllerMetadata, ReplicaInfoRequest};
 use crate::protocol::headers::lease::ReplicaReport;
+use crate::protocol::headers::placement::MaintenanceFields;
 use crate::protocol::ids::{Moment, PhysicalOffset, millis};
 use crate::protocol::raft::{MemberId, Term};
 use crate::protocol::requests::Port;
@@ -198,7 +199,7 @@ impl<R> Machine<R> {
     /// Restarts from the state file. Keeps the configuration changes made at run time, and keeps the probe counter so
     /// that a probe in progress is not mistaken for a later one.
     pub(super) fn reopen(&mut self, file: Option<&[u8]>, now: Moment, seed: u64) -> Result<(), OpenError> {
-        let is_in_maintenance = self.log.member().raft().placement().is_in_maintenance;
+        let is_in_maintenance = self.log.is_in_maintenance();
         *self = Machine { probe_count: self.probe_count, ..Machine::open(self.config.clone(), file, now, seed)? };
         self.set_maintenance(is_in_maintenance);
         Ok(())
@@ -394,6 +395,9 @@ impl<R> Machine<R> {
         };
         let mut response = Command::default();
         header.encode(&mut response.ext);
+        if self.log.is_in_maintenance() {
+            MaintenanceFields { is_on: true, ..MaintenanceFields::default() }.encode(&mut response.ext);
+        }
         response
     }
 

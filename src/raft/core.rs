@@ -86,6 +86,7 @@ pub struct Raft {
     pub(super) known_marks: KnownMarks,
     pub(super) reachability: Reachability,
     pub(super) placement: Placement,
+    pub(super) has_yielded_first_election: bool,
     pub(super) has_disk_failed: bool,
     /// Whether the owner of the log allows a leadership transfer to complete.
     pub(super) is_ready_for_take_over: bool,
@@ -136,6 +137,7 @@ impl Raft {
             known_marks: KnownMarks::new(hard_state.marks.clone(), now),
             reachability: Reachability::default(),
             placement: Placement::default(),
+            has_yielded_first_election: false,
             saved_hard_state: hard_state.clone(),
             hard_state,
             saving: None,

@@ -148,13 +148,13 @@ impl Raft {
         }
     }
 
-    /// Starts an election if this member has won its pre-vote. Returns whether it did.
+    /// Starts an election if this member has won its pre-vote. Returns whether the pre-vote is over.
     fn start_election_if_pre_vote_won(&mut self, now: Moment, log: LogEnd) -> bool {
         // Votes are counted against the saved membership, so no election starts while a newer one is being saved. A
         // later pre-vote starts it instead.
         let is_membership_saved = self.hard_state.membership == self.saved_hard_state.membership;
         let has_won = matches!(&self.state, State::PreCandidate(tally) if self.has_won_pre_vote(now, tally, log));
-        if has_won && is_membership_saved {
+        if has_won && is_membership_saved && !self.yield_first_election(now) {
             let is_transfer = false;
             self.start_election(now, is_transfer, log);
         }

@@ -1,7 +1,8 @@
 //! Which member should lead next. This affects only who starts an election first and who is asked to take over. The
 //! rules for votes stay the same, so wrong or outdated values cannot make an election unsafe.
 
-use super::{MemberId, Raft};
+use super::{MemberId, Raft, Term};
+use crate::protocol::ids::Moment;
 
 /// What a container wants for the leadership of one of its replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,6 +22,18 @@ impl Raft {
         self.placement = placement;
     }
 
+    /// Leaves the first election of a new group to the intended leader, once, and returns whether it has done so. All
+    /// members are waiting for the last one to start, so their election timers do not order them.
+    pub(super) fn yield_first_election(&mut self, now: Moment) -> bool {
+        let is_for_other = self.placement.successor.is_some_and(|successor| successor != self.me);
+        if self.hard_state.term != Term(0) || !is_for_other || self.has_yielded_first_election {
+            return false;
+        }
+        self.has_yielded_first_election = true;
+        self.become_follower(now, None);
+        true
+    }
+
     /// Draws the delay of an election: from the first third of the range for the intended successor, from the last third
     /// for the other members, and from beyond the range for a member in maintenance.
     pub(super) fn draw_election_delay(&mut self, min: i64, max: i64) -> i64 {
@@ -37,7 +50,7 @@ impl Raft {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::ids::{Moment, PhysicalOffset};
+    use crate::protocol::ids::PhysicalOffset;
     use crate::raft::{HardState, Options};
 
     #[test]

@@ -124,6 +124,7 @@ fn commented_lines_of_container_toml_show_defaults() {
                 "container" => (Some(Section::Container), ""),
                 "container.limits" => (Some(Section::Container), "limits."),
                 "container.log" => (Some(Section::Container), "log."),
+                "container.masters" => (Some(Section::Container), "masters."),
                 "http" => (Some(Section::Http), ""),
                 "security" => (Some(Section::Security), ""),
                 "archive" => (Some(Section::Archive), ""),

@@ -216,7 +216,8 @@ impl Run {
         for step in steps {
             if let Work::Restart(new) = &step.work
                 && !step.announces_interruption()
-                && self.is_in_routes(&new.identity).await?
+                // A slave must not become a master meanwhile, unless a master in this container may need it.
+                && (self.replicas_of(&new.identity).is_empty() || self.is_in_routes(&new.identity).await?)
             {
                 brokers.insert(new.identity.clone());
             }

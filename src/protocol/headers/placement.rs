@@ -12,7 +12,7 @@ header! {
 
 header! {
     /// Whether a container is in maintenance. This is the header of 990467 SET_MAINTENANCE, and is added to the response
-    /// to GET_PROCESS_STATUS and to heartbeats for the Controller.
+    /// to GET_PROCESS_STATUS, to heartbeats for the Controller and to a Controller's metadata.
     MaintenanceFields = "MaintenanceFields" {
         /// Whether the container's replicas lead only if no other can.
         is_on: bool => "maintenance",

@@ -116,7 +116,9 @@ async fn a_container_leads_nothing_from_maintenance_on_until_off() -> TestResult
     cluster.run(host, "maintenance on").ok();
     assert_eq!(cluster.masters()[host], 0);
     assert_ne!(cluster.controller_leader().await?, host);
-    cluster.run((host + 1) % 3, "maintenance on --yes").expect(FAILED, "d0 needs 2 of its replicas");
+    let second = cluster.run((host + 1) % 3, "maintenance on --yes");
+    assert!(second.stderr.contains("the other Controllers would lack a majority"), "{second:?}");
+    second.expect(FAILED, "d0 needs 2 of its replicas");
     cluster.shell.run(&format!("broker elect d0 --id {host} --yes")).expect(FAILED, "in maintenance");
 
     cluster.run(host, "maintenance on --until-restart").ok();
