@@ -610,3 +610,19 @@ fn a_broker_added_again_as_pre_online_keeps_querying_members() {
         assert_eq!(scenario.apply(event), expected);
     }
 }
+
+#[test]
+fn a_former_master_lets_its_successor_register_first() {
+    let mut scenario = Scenario::new();
+    scenario.apply(NameServers(&["n"]));
+    for next in [Wait(1), Update("a")] {
+        scenario.apply(Update("a"));
+        scenario.apply(succeeded("n", "a"));
+        // The periodic registration that becomes due must not claim the role again.
+        scenario.apply(Wait(29));
+        scenario.plan.update(Registration { id: BrokerId(1), ..registration("a") }, scenario.now());
+        assert!(scenario.apply(Wait(1)).is_empty());
+        assert_eq!(scenario.apply(next), ["Register a at n"]);
+        scenario.apply(succeeded("n", "a"));
+    }
+}

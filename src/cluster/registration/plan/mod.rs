@@ -31,7 +31,11 @@ use super::calls::EncodedBody;
 use super::{ActingMasterOptions, DuplicateMaster, NameServerStatus, Registration, RegistrationUpdate};
 use crate::broker::tables::metadata::snapshot::RegisteredTopics;
 use crate::broker::{MasterAddresses, Members};
-use crate::protocol::ids::{BrokerIdentity, Millis};
+use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis};
+
+/// How long a former master waits before it registers as a slave. Its successor registers meanwhile, so that no client
+/// fetches a route without a master and keeps it for 30 s.
+const DEMOTION_DELAY: Duration = Duration::from_secs(2);
 
 /// The current time on the monotonic clock and on the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,6 +131,8 @@ struct BrokerEntry {
     revision: u64,
     /// Whether this is a slave that has lost the link to its master. The master's known address may then be stale.
     is_master_lost: bool,
+    /// The broker does not register before this time (see `DEMOTION_DELAY`).
+    not_before: Duration,
 }
 
 impl BrokerEntry {
@@ -191,7 +197,14 @@ impl RegistrationPlan {
         self.last_revision += 1;
         let revision = self.last_revision;
         let is_master_lost = self.brokers.get(&identity).is_some_and(|known| known.is_master_lost);
-        let broker = BrokerEntry { payload, revision, is_master_lost };
+        let not_before = match self.brokers.get(&identity).filter(|_| payload.registration.id != BrokerId::MASTER) {
+            Some(known) if known.payload.registration.id == BrokerId::MASTER && !known.is_pre_online() => {
+                now.monotonic + DEMOTION_DELAY
+            }
+            Some(known) => known.not_before,
+            None => Duration::ZERO,
+        };
+        let broker = BrokerEntry { payload, revision, is_master_lost, not_before };
         // If the broker was removed and is now added again, its pending unregistration is cancelled. The exception is a
         // pre-online broker, which must not appear in routes.
         let is_pre_online = broker.is_pre_online();

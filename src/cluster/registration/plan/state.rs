@@ -115,7 +115,8 @@ impl RegistrationState {
         if self.pending_unregister.is_some() {
             return Some(CallKind::Unregister);
         }
-        let broker = broker.filter(|broker| !broker.is_pre_online() && self.registration_due <= now)?;
+        let broker =
+            broker.filter(|broker| !broker.is_pre_online() && self.registration_due.max(broker.not_before) <= now)?;
         let has_current_revision = self.registered_revision == Some(broker.revision);
         // A slave that is looking for its master registers instead of querying, because only the response to a
         // registration contains the master's address.
@@ -134,7 +135,8 @@ impl RegistrationState {
     /// Returns when the next call is due.
     pub fn next_due(&self, broker: &BrokerEntry) -> Option<Duration> {
         let options = broker.acting_master_options();
-        let registration_due = (self.in_flight.is_none() && !broker.is_pre_online()).then_some(self.registration_due);
+        let registration_due = (self.in_flight.is_none() && !broker.is_pre_online())
+            .then_some(self.registration_due.max(broker.not_before));
         let heartbeat_due = options.and_then(|options| self.next_heartbeat(options));
         let member_query_due = broker.member_poll_interval().and_then(|_| self.member_poll.next_due());
         [registration_due, heartbeat_due, member_query_due].into_iter().flatten().min()
