@@ -30,6 +30,7 @@ pub mod java_hash;
 pub mod json;
 pub mod lite;
 pub mod lmq;
+pub(crate) mod long_poll;
 pub mod message_id;
 pub(crate) mod metadata_rules;
 pub mod networks;

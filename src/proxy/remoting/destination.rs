@@ -1,17 +1,12 @@
 //! Routing of remoting requests to brokers. A client uses the Proxy's address for all of its brokers, and names the
 //! intended broker in a field that depends on the request, or not at all. This module does no I/O.
 
-use std::time::Duration;
-
 use serde::Deserialize;
 
 use super::error_response;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::{json, sys_flag};
-
-/// The upper limit on the wait time of a long poll, whatever the request specifies.
-const POLL_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// The server or servers that handle a request.
 #[derive(Debug, PartialEq, Eq)]
@@ -95,16 +90,6 @@ pub(super) fn resolve(command: &Command) -> Result<Destination, Box<Command>> {
 pub(super) fn broker_not_named() -> Command {
     let remark = "the request does not name its broker (field bname); Java's client does from 4.9.5 and 5.1.0 on";
     error_response(response::VERSION_NOT_SUPPORTED, remark)
-}
-
-/// Returns how long a broker may hold a long poll, or `None` for other requests.
-pub(super) fn poll_time(command: &Command) -> Option<Duration> {
-    let field = match command.code {
-        request::PULL_MESSAGE | request::LITE_PULL_MESSAGE => "suspendTimeoutMillis",
-        request::POP_MESSAGE | request::NOTIFICATION => "pollTime",
-        _ => return None,
-    };
-    Some(Duration::from_millis(command.ext.get(field)?.parse().ok()?).min(POLL_TIME_MAX))
 }
 
 /// Returns a copy of a pull or pop request with long polling switched off, so that the broker responds immediately.

@@ -20,6 +20,7 @@ use crate::auth::{ACCESS_KEY_FIELD, SIGNATURE_FIELD, require_topic_match};
 use crate::env::mailbox::Receiver;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
+use crate::protocol::long_poll;
 use crate::proxy::access::{Requester, Signing};
 use crate::proxy::api::Code;
 use crate::proxy::routes::Master;
@@ -44,6 +45,10 @@ const READ_PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 /// off while a poll holds the permit (see `forward_long_poll`), but editing this poll would invalidate its signature.
 /// The limit is short because a late response then usually means that the broker is waiting for new messages.
 const CLIENT_SIGNED_READ_PERMIT_HOLD_MAX: Duration = Duration::from_millis(20);
+
+/// How long a link waits for the responses of a former master before it sends to the new one. The connection then stays
+/// open for as long again, for polls that have found messages, and until the client is registered with the new master.
+const MASTER_CHANGE_WAIT: Duration = Duration::from_secs(1);
 
 /// A client request that is waiting to be forwarded to a broker.
 pub(super) struct ForwardRequest {
@@ -120,7 +125,7 @@ impl Link {
         let master = master.map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
         let address = Arc::clone(&master.address);
         if let Some(current) = self.broker_connection.take_if(|current| current.address != address) {
-            current.connection.close("the broker has another master");
+            self.retire(current.connection).await;
         }
         let current = match self.broker_connection.take_if(|current| !current.connection.is_closed()) {
             Some(current) => current,
@@ -147,6 +152,15 @@ impl Link {
             }
         }
         Ok((master, current.connection.clone()))
+    }
+
+    /// Closes the connection to a former master, which may still be relaying requests that must not be overtaken.
+    async fn retire(&self, connection: Connection) {
+        drop(tokio::time::timeout(MASTER_CHANGE_WAIT, self.call_permits.acquire_many(CALLS_MAX)).await);
+        self.relay.spawn(async move {
+            tokio::time::sleep(MASTER_CHANGE_WAIT).await;
+            connection.close("the broker has another master");
+        });
     }
 
     /// Forwards an unregistration and waits for the response. A heartbeat that the client sent after it may already
@@ -185,7 +199,7 @@ impl Link {
                 return reply.respond(access::refusal(shared, &error));
             }
         }
-        let poll_time = destination::poll_time(&command);
+        let poll_time = long_poll::poll_time(&command);
         let waiting_read =
             poll_time.and_then(|_| shared.access.waiting_read(&requester, &master, command.ext.get("topic")?));
         let permit = match poll_time {
@@ -199,10 +213,15 @@ impl Link {
             let mut response = match poll_time {
                 Some(poll_time) => {
                     let in_flight = relay.client_connection.in_flight();
+                    let empty_poll = long_poll::EmptyPoll::of(&command);
                     let poll = forward_long_poll(&connection, command, &signing, poll_time, &mut reply, in_flight);
                     let outcome = tokio::select! {
                         biased;
-                        response = poll => Ok(response.map_or_else(to_failure_response, attribute)),
+                        response = poll => Ok(match (response, empty_poll) {
+                            // The link has turned to another master.
+                            (Err(CallError::Closed(CloseReason::Asked)), Some(empty_poll)) => empty_poll.response(),
+                            (response, _) => response.map_or_else(to_failure_response, attribute),
+                        }),
                         refusal = shared.access.wait_until_revoked(&requester, Some(&master)) => Err(refusal),
                         // The broker would hold the poll until after the client's connection has closed.
                         () = shared.env.tasks.cancelled() => {
