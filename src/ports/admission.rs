@@ -365,6 +365,8 @@ impl Service for AdmissionService {
 /// Returns whether a request is typical of other servers or admin tools rather than of producers and consumers.
 fn is_server_or_admin_request(code: i32, permission: Permission) -> bool {
     match permission {
+        // A relay opens one connection for each client.
+        _ if code == crate::protocol::codes::own::OPEN_RELAY => false,
         Permission::ClusterGet
         | Permission::ClusterUpdate
         | Permission::List

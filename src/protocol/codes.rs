@@ -52,6 +52,8 @@ pub mod own {
     /// A replica returns to its master the topics and groups that the master has lost
     /// (broker/handlers/ha/slave_sync/restore.rs).
     pub const RESTORE_ENTRIES: i32 = 990_110;
+    /// A former master dedicates a connection to the requests that it relays for one client (protocol/forwarded.rs).
+    pub const OPEN_RELAY: i32 = 990_462;
 
     /// Removes a topic's oldest messages, or all of them (headers/topic_admin.rs).
     pub const PURGE_TOPIC: i32 = 990_430;

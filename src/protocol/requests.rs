@@ -321,6 +321,8 @@ table! {
         // READ_ARCHIVE and READ_LOG reach the messages of all topics, so the broker also requires a super user.
         own::READ_ARCHIVE                        | ClusterUpdate | Control | Nothing;
         own::READ_LOG                            | ClusterUpdate | Control | Nothing;
+        // OPEN_RELAY sets the address by which later requests are judged, so it requires a super user too.
+        own::OPEN_RELAY                          | ClusterUpdate | Control | Nothing;
         own::VERIFY_STORE                        | ClusterUpdate | Control | Nothing;
         own::RESTORE_ENTRIES                     | ClusterUpdate | Control | Tables;
         own::PURGE_TOPIC                         | Delete        | Control | Tables;

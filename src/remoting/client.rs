@@ -38,7 +38,7 @@ enum Purpose {
     /// The one connection to an address that all callers share. It is opened even above the limit, so that a flood of
     /// incoming connections cannot keep this process from reaching NameServers or other brokers.
     Shared,
-    /// A dedicated connection, over which the Proxy forwards the requests of the client at this address.
+    /// A dedicated connection, over which the Proxy or a replica relays the requests of one client.
     ForClient(SocketAddr),
 }
 

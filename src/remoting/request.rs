@@ -15,7 +15,7 @@ use super::outgoing::{EchoedFields, LazyResponse, Outgoing};
 use super::reservation::PendingReservation;
 use crate::env::mailbox::oneshot;
 use crate::protocol::codes::{language, response};
-use crate::protocol::command::Command;
+use crate::protocol::command::{Command, ExtFields};
 
 /// The memory that a server needs to hold a long poll, in addition to the request's frame.
 pub(crate) const POLL_OVERHEAD_BYTES: usize = 1024;
@@ -98,6 +98,20 @@ pub struct ReplySlot {
     target: Option<Target>,
     gate: Option<(Arc<dyn Gate>, Ticket)>,
     filter: Option<ResponseFilter>,
+    /// The request's header as it arrived, if access control has changed it.
+    original_header: Option<Box<ExtFields>>,
+    is_from_local_proxy: bool,
+}
+
+/// How the request that a service has received relates to the one that its client has signed.
+pub(crate) enum Provenance<'a> {
+    AsReceived,
+    /// Access control has changed the header.
+    Edited {
+        original: &'a ExtFields,
+    },
+    /// The Proxy of this process has checked the client, and has signed with a key that no other broker knows.
+    LocalProxy,
 }
 
 /// A callback that receives a response before it is queued, and returns the response to send.
@@ -138,6 +152,8 @@ impl ReplySlot {
             target: Some(target),
             gate: None,
             filter: None,
+            original_header: None,
+            is_from_local_proxy: false,
         }
     }
 
@@ -262,6 +278,24 @@ impl ReplySlot {
     pub(crate) fn filter_response(&mut self, filter: impl FnOnce(Command) -> Command + Send + Sync + 'static) {
         assert!(self.filter.is_none(), "a response passes one filter");
         self.filter = Some(Box::new(filter));
+    }
+
+    /// Keeps the request's header before it is changed. Only the first call has an effect.
+    pub(crate) fn keep_original_header(&mut self, request: &Command) {
+        self.original_header.get_or_insert_with(|| Box::new(request.ext.clone()));
+    }
+
+    /// Records that the request has the verified signature of this process's Proxy.
+    pub(crate) fn attribute_to_local_proxy(&mut self) {
+        self.is_from_local_proxy = true;
+    }
+
+    pub(crate) fn provenance(&self) -> Provenance<'_> {
+        match &self.original_header {
+            _ if self.is_from_local_proxy => Provenance::LocalProxy,
+            Some(original) => Provenance::Edited { original },
+            None => Provenance::AsReceived,
+        }
     }
 
     fn finish(&mut self, response: Command, was_dropped: bool, writer: Writer) {

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use super::core::Core;
 use super::retention_pins::oldest_pending_messages;
-use crate::broker::basics::request::RequestId;
+use crate::broker::basics::request::{Client, RequestId};
 use crate::broker::engine::ha::replication::slave::{ReplicationError, apply_replication};
 use crate::broker::features::ha::repair::scans::Completed;
 use crate::broker::features::pull::consumer_state::ConsumerState;
@@ -73,6 +73,11 @@ pub trait Host {
     /// Responds to a send. The host may leave building the response to another task, which saves time in the turn.
     fn respond_lazily(&mut self, core: &Core, to: RequestId, response: Box<dyn LazyResponse>) {
         self.execute(core, Action::Reply { to, response: response.build() });
+    }
+    /// Offers the host a request just before the core would handle it. A host that returns `true` responds to it, or
+    /// makes it an input again.
+    fn take_request(&mut self, _core: &Core, _id: RequestId, _from: &Client, _command: &mut Command) -> bool {
+        false
     }
     /// Returns the next result of an action that completed immediately, so that the current turn can handle it.
     fn poll_event(&mut self) -> Option<Event> {
@@ -134,6 +139,11 @@ impl Inputs {
             }
             input => self.internal_inputs.push(input),
         }
+    }
+
+    /// Adds a request that arrived before all those that are waiting.
+    pub(crate) fn push_first(&mut self, request: Event) {
+        self.client_events.push_front((request, None));
     }
 
     /// Adds a request for which `FastPathSend::prepare` has already run, normally on the connection's task. `fast_path`
@@ -217,6 +227,11 @@ impl Machine {
         while !inputs.must_yield
             && let Some((mut event, fast_path)) = inputs.client_events.pop_front()
         {
+            if let Event::Request { id, client, command } = &mut event
+                && host.take_request(&self.core, *id, client, command)
+            {
+                continue;
+            }
             if let (Event::Request { id, command, .. }, Some(fast_path)) = (&mut event, fast_path)
                 && let Some(accepted) = self.accept_fast_path_send(now, *id, fast_path, command)
             {

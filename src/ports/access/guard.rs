@@ -26,7 +26,7 @@ use crate::protocol::codes::{self, own as mqcontainer_request};
 use crate::protocol::command::Command;
 use crate::protocol::forwarded;
 use crate::protocol::requests::Port;
-use crate::remoting::{Connection, PendingReservation, Request, Service};
+use crate::remoting::{Connection, PendingReservation, ReplySlot, Request, Service};
 
 /// Maximum length of the remark of a refusal.
 const REMARK_CHARS_MAX: usize = 1_000;
@@ -146,18 +146,7 @@ impl Guard {
         if !is_supported_code {
             return Err(Box::new(not_supported(command.code)));
         }
-        // Remove an unverified access key, so that the service does not take it for the caller's identity. A request
-        // that a slave may forward keeps it for the master to verify.
-        if !allowed.caller.is_authenticated() && !forwarded::applies_to(command.code) {
-            command.ext.remove(ACCESS_KEY_FIELD);
-        }
-        if let Some(record_rights) = &allowed.record_rights {
-            record_rights.attach_to(command);
-        }
-        // The transaction's id keeps the producers of one topic from ending each other's transactions.
-        if allowed.is_authorized_by_acl_v2 && command.code == codes::request::END_TRANSACTION {
-            require_topic_match(command);
-        }
+        edit_for_service(&allowed, command, reply);
         let Some(broker) = self.broker_policy() else { return Ok(()) };
         if command.code == mqcontainer_request::EXPLAIN_ACCESS {
             return Err(Box::new(explain::explain(broker, &allowed.caller, command, connection.remote().ip())));
@@ -270,6 +259,28 @@ impl Guard {
             request: Some(name),
             ..AuditRecord::new(self.owner(), connection.remote().ip(), verdict)
         }
+    }
+}
+
+/// Writes what the guard has found out into an allowed request. That invalidates its signature, so `reply` keeps the
+/// original header in case the request is relayed.
+fn edit_for_service(allowed: &AllowedRequest, command: &mut Command, reply: &mut ReplySlot) {
+    if allowed.caller == Caller::Proxy {
+        reply.attribute_to_local_proxy();
+    }
+    // Remove an unverified access key, so that the service does not take it for the caller's identity.
+    if !allowed.caller.is_authenticated() && command.ext.get(ACCESS_KEY_FIELD).is_some() {
+        reply.keep_original_header(command);
+        command.ext.remove(ACCESS_KEY_FIELD);
+    }
+    if let Some(record_rights) = &allowed.record_rights {
+        reply.keep_original_header(command);
+        record_rights.attach_to(command);
+    }
+    // The transaction's id keeps the producers of one topic from ending each other's transactions.
+    if allowed.is_authorized_by_acl_v2 && command.code == codes::request::END_TRANSACTION {
+        reply.keep_original_header(command);
+        require_topic_match(command);
     }
 }
 

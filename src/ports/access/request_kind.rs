@@ -80,6 +80,8 @@ fn is_routine(code: i32) -> bool {
             | SEARCH_OFFSET_BY_TIMESTAMP
             | GET_MAX_OFFSET
             | GET_MIN_OFFSET
+            // A former master to its successor, for each client
+            | own::OPEN_RELAY
             // Clients and brokers to NameServers and Controllers
             | GET_ROUTEINFO_BY_TOPIC
             | GET_BROKER_CLUSTER_INFO

@@ -2,6 +2,7 @@
 //! are queued in the outbox, the connection's queue of commands to write. The opaque is RocketMQ's request id, which
 //! the response repeats.
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -67,25 +68,19 @@ impl Connection {
     /// memory when thousands of calls are waiting.
     pub(crate) fn begin_call(
         &self,
-        mut command: Command,
+        command: Command,
         timeout: Duration,
     ) -> Result<impl Future<Output = Result<Command, CallError>>, CallError> {
-        if !self.peer_may_receive(&command) {
-            // `Asked` means that this process closed the connection deliberately.
-            return Err(CallError::Closed(CloseReason::Asked));
-        }
-        command.flag = self.call_flag();
-        self.set_version_and_language(&mut command);
-        let (sender, receiver) = oneshot::channel();
-        let guard = CallGuard { connection: self, opaque: self.enqueue_call(command, sender)? };
-        Ok(async move {
-            let _guard = guard;
-            match tokio::time::timeout(timeout, receiver).await {
-                Ok(Ok(response)) => response,
-                Ok(Err(_sender_dropped)) => Err(CallError::Closed(CloseReason::Panicked)),
-                Err(_elapsed) => Err(CallError::Timeout { remote: self.remote(), timeout }),
-            }
-        })
+        begin_call_on(self, command, timeout)
+    }
+
+    /// Like `begin_call`, but the future owns the handle, so that it can move to another task.
+    pub(crate) fn into_call(
+        self,
+        command: Command,
+        timeout: Duration,
+    ) -> Result<impl Future<Output = Result<Command, CallError>>, CallError> {
+        begin_call_on(self, command, timeout)
     }
 
     /// Notes whether the peer, which sent a request with this `version`, is too old to know the language code RUST
@@ -155,14 +150,44 @@ impl Connection {
     }
 }
 
+fn begin_call_on<C: Borrow<Connection>>(
+    handle: C,
+    mut command: Command,
+    timeout: Duration,
+) -> Result<impl Future<Output = Result<Command, CallError>>, CallError> {
+    let connection: &Connection = handle.borrow();
+    if !connection.peer_may_receive(&command) {
+        // `Asked` means that this process closed the connection deliberately.
+        return Err(CallError::Closed(CloseReason::Asked));
+    }
+    command.flag = connection.call_flag();
+    connection.set_version_and_language(&mut command);
+    let (sender, receiver) = oneshot::channel();
+    let opaque = connection.enqueue_call(command, sender)?;
+    let guard = CallGuard { handle, opaque };
+    Ok(async move {
+        match tokio::time::timeout(timeout, receiver).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(_sender_dropped)) => Err(CallError::Closed(CloseReason::Panicked)),
+            Err(_elapsed) => Err(CallError::Timeout { remote: guard.connection().remote(), timeout }),
+        }
+    })
+}
+
 /// Removes a call from the connection's table of pending calls when the call's future ends or is dropped.
-struct CallGuard<'c> {
-    connection: &'c Connection,
+struct CallGuard<C: Borrow<Connection>> {
+    handle: C,
     opaque: i32,
 }
 
-impl Drop for CallGuard<'_> {
+impl<C: Borrow<Connection>> CallGuard<C> {
+    fn connection(&self) -> &Connection {
+        self.handle.borrow()
+    }
+}
+
+impl<C: Borrow<Connection>> Drop for CallGuard<C> {
     fn drop(&mut self) {
-        self.connection.shared.outbox.lock().calls.remove(&self.opaque);
+        self.connection().shared.outbox.lock().calls.remove(&self.opaque);
     }
 }

@@ -57,6 +57,8 @@ struct Shared {
     peer: SocketAddr,
     /// The client's address from a PROXY protocol header, set before the first request.
     proxy_source: OnceLock<SocketAddr>,
+    /// The client whose requests the peer relays. Boxed, because few connections have one.
+    relayed_client: OnceLock<Box<SocketAddr>>,
     local: SocketAddr,
     /// Whether the peer's requests carry a RocketMQ version before 4.9.4, which does not know the language code `RUST`.
     /// Requests to such a peer name `JAVA` instead.
@@ -150,6 +152,7 @@ impl Connection {
                 id: transport.next_connection_id(),
                 peer,
                 proxy_source: OnceLock::new(),
+                relayed_client: OnceLock::new(),
                 local,
                 peer_lacks_rust_language_code: AtomicBool::new(false),
                 push_filter: OnceLock::new(),
@@ -170,10 +173,17 @@ impl Connection {
         self.shared.id
     }
 
-    /// Returns the peer's address, or the source address in the PROXY protocol header if there was one.
+    /// Returns the peer's address, or that of the client which a PROXY protocol header or a relaying replica has named.
     #[must_use]
     pub fn remote(&self) -> SocketAddr {
-        self.shared.proxy_source.get().copied().unwrap_or(self.shared.peer)
+        let Shared { relayed_client, proxy_source, peer, .. } = &*self.shared;
+        *relayed_client.get().map(Box::as_ref).or(proxy_source.get()).unwrap_or(peer)
+    }
+
+    /// Makes `client` the remote address. The caller must have authenticated the peer. Returns `false` if the
+    /// connection already has a relayed client.
+    pub(crate) fn set_relayed_client(&self, client: SocketAddr) -> bool {
+        self.shared.relayed_client.set(Box::new(canonical_address(client))).is_ok()
     }
 
     /// The local address of the socket.

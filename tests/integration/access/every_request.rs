@@ -54,6 +54,7 @@ const RULES: &[(Rights, &[i32])] = &[
     (&[(CLUSTER, "Get")], &[own::WATCH_TABLES, own::QUEUE_ENDS, own::GET_PROCESS_STATUS]),
     (&[(CLUSTER, "Update")], &[own::TRANSFER_LEADERSHIP]),
     (&[(CLUSTER, "Update")], &[25, 306, 316, 329, 905, 906, 908, 1008, 3001, 3002, 3003, 3006, 3007, 3008]),
+    (&[(CLUSTER, "Update")], &[own::OPEN_RELAY]),
     (&[(CLUSTER, "Update")], &[own::STEP_DOWN, own::SYNC_USERS, own::RESTORE_ENTRIES, own::READ_ARCHIVE]),
     (&[(CLUSTER, "Update")], &[own::FORGET_SLAVE, own::READ_LOG, own::VERIFY_STORE, own::CLEAR_FINDINGS]),
 ];

@@ -12,6 +12,7 @@ mod closed_cluster;
 mod every_request;
 mod explain;
 mod forwarded_creation;
+mod handover;
 mod http;
 mod known_vulnerabilities;
 mod links;

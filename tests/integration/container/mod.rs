@@ -8,7 +8,7 @@ mod alerts;
 mod archive_monitoring;
 mod cluster_api;
 mod config_errors;
-mod controller_mode;
+pub mod controller_mode;
 mod controllers;
 mod deleted_topics;
 mod dledger;

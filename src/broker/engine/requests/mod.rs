@@ -22,7 +22,7 @@ use crate::broker::engine::term_state::needs_term_state;
 use crate::broker::features::ha::dledger::deferred_queries::defer_query;
 use crate::broker::handlers::admin::query_message::decode_query;
 use crate::broker::handlers::clients::lock::{lock_queues, unlock_queues};
-use crate::broker::handlers::clients::{check_client_config, consumer_list, heartbeat};
+use crate::broker::handlers::clients::{check_client_config, consumer_list, heartbeat, open_relay};
 use crate::broker::handlers::ha::requirements::{check_requirements, is_for_master};
 use crate::broker::handlers::ha::slave_sync::master::watch_tables;
 use crate::broker::handlers::ha::slave_sync::restore::restore_entries;
@@ -163,6 +163,7 @@ impl Core {
             request::HEART_BEAT | request::UNREGISTER_CLIENT => {
                 return heartbeat::handle(metadata, clients, context, to, client, command, actions);
             }
+            own::OPEN_RELAY => Ok(open_relay(clients, client)),
             request::CHECK_CLIENT_CONFIG => check_client_config(consumer_state, context, command),
             request::GET_CONSUMER_LIST_BY_GROUP => consumer_list(clients, &mut self.turn_budget, command),
             request::UNLOCK_BATCH_MQ => unlock_queues(clients, ha, context, command, actions),

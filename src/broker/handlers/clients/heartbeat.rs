@@ -24,7 +24,7 @@ use crate::broker::tables::metadata::Metadata;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::client::HeartbeatResponse;
-use crate::protocol::{sys_flag, topic_name};
+use crate::protocol::{forwarded, sys_flag, topic_name};
 
 /// Handles HEART_BEAT or UNREGISTER_CLIENT. A large heartbeat is decoded outside the actor first.
 pub(in crate::broker) fn handle(
@@ -109,12 +109,14 @@ fn register(
         remote: client.remote,
         last_heartbeat: context.time,
     };
+    let is_replay = forwarded::is_replay(command) && clients.consumers.is_relayed(client.connection);
     for group_heartbeat in heartbeat.consumer_groups {
         let Ok((group, settings)) = metadata.get_or_create_group(context, &group_heartbeat.data.group_name) else {
             continue;
         };
         create_retry_topic(metadata, context, &group, settings.retry_queue_nums, &group_heartbeat);
-        let needs_rebalance = clients.consumers.register(&group, group_heartbeat, client.connection, member.clone());
+        let has_changed = clients.consumers.register(&group, group_heartbeat, client.connection, member.clone());
+        let needs_rebalance = has_changed && !is_replay;
         clients.notifier.on_changed(needs_rebalance.then_some(group), context.time.steady);
     }
     for data in &heartbeat.producer_groups {

@@ -40,6 +40,12 @@ fn unregister_client(
     Ok(ok())
 }
 
+/// Handles an OPEN_RELAY that the runtime has accepted.
+pub(crate) fn open_relay(clients: &mut Clients, client: &Client) -> Command {
+    clients.consumers.mark_as_relayed(client.connection);
+    ok()
+}
+
 /// Handles CHECK_CLIENT_CONFIG: checks that the broker supports the client's filter expression.
 pub(crate) fn check_client_config(
     consumer_state: &mut ConsumerState,

@@ -22,6 +22,42 @@ use crate::protocol::command::Command;
 use crate::protocol::forwarded;
 use crate::protocol::requests::Requirement;
 
+/// Whether a broker can serve the requests that need a master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mastership {
+    Serving,
+    /// The broker is still the master, but has begun a planned handover.
+    HandingOver,
+    /// The broker is the master, but lacks its lease or the replicas that a send needs.
+    Waiting,
+    Slave,
+}
+
+impl HaState {
+    pub(crate) fn mastership(&self, context: &BrokerContext) -> Mastership {
+        let wait_store_ok = true;
+        let has_lease =
+            !self.is_fenced(context) && self.dledger_member().is_none_or(|member| member.has_leader_lease());
+        if context.is_slave() {
+            Mastership::Slave
+        } else if self.is_in_planned_handover() {
+            Mastership::HandingOver
+        } else if has_lease && self.required_durability(context, wait_store_ok).is_ok() {
+            Mastership::Serving
+        } else {
+            Mastership::Waiting
+        }
+    }
+
+    /// Returns whether this master has stopped accepting requests in order to pass its role to another replica.
+    pub(crate) fn is_in_planned_handover(&self) -> bool {
+        match self.controller_replica() {
+            Some(replica) => replica.as_master().is_some_and(|master| master.is_handing_over()),
+            None => self.dledger_member().is_some_and(|member| member.raft().transfer_target().is_some()),
+        }
+    }
+}
+
 /// Returns whether this broker passes the request on to its master. A request is forwarded only once, because two
 /// replicas may each take the other for the master during a failover.
 pub(crate) fn is_for_master(context: &BrokerContext, command: &Command) -> bool {

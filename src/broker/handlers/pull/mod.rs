@@ -185,7 +185,9 @@ impl PullHandler<'_> {
         if subscription.sub_version < header.sub_version {
             let last_heartbeat =
                 consumer_group.members.get(&client.connection).map(|member| member.last_heartbeat.steady);
+            // A relay opens with an old heartbeat, which is no sign that a newer one is in transit.
             let within_grace_period = last_heartbeat
+                .filter(|_| !self.clients.consumers.is_relayed(client.connection))
                 .is_some_and(|last_heartbeat| self.context.time.steady.since(last_heartbeat) < HEARTBEAT_GRACE_MILLIS);
             // Clients filter by tag again but do not evaluate SQL92, so an SQL92 pull must never be served unfiltered.
             if within_grace_period || (is_sql_enabled && !filter::is_tag_type(Some(expression_type))) {

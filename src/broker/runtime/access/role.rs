@@ -226,9 +226,13 @@ impl UserService {
         let is_broker_key = |key: &str| {
             self.context.container_credentials.iter().chain([own_credentials]).any(|known| known.access_key == key)
         };
+        // Delayed requests may be reordered, so a relay waits before it sends any.
         self.is_collecting()
             && command.code != own::SYNC_USERS
-            && command.ext.get(ACCESS_KEY_FIELD).is_some_and(|key| !is_broker_key(key))
+            && command
+                .ext
+                .get(ACCESS_KEY_FIELD)
+                .is_some_and(|key| !is_broker_key(key) || command.code == own::OPEN_RELAY)
     }
 
     pub(super) fn is_collecting(&self) -> bool {

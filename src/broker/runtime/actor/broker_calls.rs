@@ -1,35 +1,22 @@
 //! Requests to other servers: calls to members of this broker's group (its master or slaves) or to a Controller, and
-//! requests and messages forwarded to masters.
+//! messages forwarded to masters.
 
 use std::time::Duration;
 
-use tokio::sync::watch;
-
 use super::{ActorHost, TaskResult};
-use crate::broker::basics::error::Error;
-use crate::broker::basics::request::RequestId;
 use crate::broker::features::ha::acting_master::escape::EscapeRequest;
-use crate::broker::features::ha::upstream::MasterAddresses;
 use crate::broker::messages::action::{AfterCall, AfterEscape};
 use crate::broker::messages::event::Event;
 use crate::broker::runtime::replicas::registered_replicas;
 use crate::config::Broker;
 use crate::env::TaskKind;
 use crate::env::mailbox::oneshot;
-use crate::protocol::body::stats::KvTable;
-use crate::protocol::codes::request;
 use crate::protocol::command::Command;
-use crate::protocol::headers::operations::runtime_key;
-use crate::protocol::json;
-use crate::remoting::{CallError, Client};
+use crate::remoting::CallError;
 use crate::store::NewMessage;
 
 /// The timeout for requests to the broker that this one replicates from.
 const UPSTREAM_TIMEOUT_MILLIS: u64 = 10_000;
-
-/// How long a forwarded request waits for the master's address. A slave that has just started asks for it every second,
-/// and Java's admin tools wait 5 s for a response.
-const MASTER_ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl ActorHost {
     /// Sends a request to another broker of the group, or to a Controller. `then` says how the Core handles the
@@ -89,23 +76,6 @@ impl ActorHost {
         self.call_member_or_controller(address, command, UPSTREAM_TIMEOUT_MILLIS, then);
     }
 
-    /// Responds to `original_request` with the master's response to `command`.
-    pub(super) fn forward_to_master(&mut self, command: Command, original_request: RequestId) {
-        let Some(slot) = self.reply_slots.remove(&original_request) else { return };
-        let client = self.resources.peers.client.clone();
-        let upstream = self.resources.replication.upstream.subscribe();
-        let task = async move {
-            slot.respond(call_master(&client, upstream, command).await.unwrap_or_else(|cause| {
-                let reason = format!(
-                    "Can't modify topic or subscription group from slave broker: {cause}. Send the request to \
-                     the master."
-                );
-                Error::Failed { reason }.to_response()
-            }));
-        };
-        drop(self.resources.env.tasks.spawn(TaskKind::RemoteCall, &self.resources.broker_label, task));
-    }
-
     /// Queues a message for the task that forwards messages to other masters (Java: `EscapeBridge`). `write_queues` is
     /// the number of write queues of its topic.
     pub(super) fn escape(&self, message: NewMessage, write_queues: i32, then: AfterEscape) {
@@ -127,30 +97,6 @@ impl ActorHost {
         };
         drop(self.resources.env.tasks.spawn(TaskKind::RemoteCall, &self.resources.broker_label, task));
     }
-}
-
-async fn call_master(
-    client: &Client,
-    mut upstream: watch::Receiver<MasterAddresses>,
-    command: Command,
-) -> Result<Command, String> {
-    let known_address = async { upstream.wait_for(|master| master.address.is_some()).await.ok()?.address.clone() };
-    let address = tokio::time::timeout(MASTER_ADDRESS_TIMEOUT, known_address).await.ok().flatten();
-    let address = address.ok_or("it has no master")?;
-    let call = async |client: &Client, command| {
-        let response = client.call(&address, command, Duration::from_millis(UPSTREAM_TIMEOUT_MILLIS)).await;
-        response.map_err(|error| format!("its master at {address} did not respond ({error})"))
-    };
-    // Any other master would grant the caller the rights of this slave's address.
-    let info = call(client, Command { code: request::GET_BROKER_RUNTIME_INFO, ..Command::default() }).await?;
-    let info: KvTable = json::from_java(&info.body.to_bytes()).unwrap_or_default();
-    if !info.table.contains_key(runtime_key::CHECKS_FORWARDED_CALLER) {
-        return Err(format!(
-            "its master at {address} accepts no forwarded requests, as with Java or mqcontainer 0.1.1"
-        ));
-    }
-    // The broker's own credentials must not replace the caller's.
-    call(&client.with_credentials(None), command).await
 }
 
 /// Returns whether to close the connection and clear its reconnect backoff after a failed call. This applies only to

@@ -41,6 +41,7 @@ impl Actor {
     pub(super) fn on_connections_closed(&mut self, connections: &[ConnectionId]) {
         for connection in connections {
             self.host.connections.remove(connection);
+            self.host.relay.on_connection_closed(*connection);
             self.inputs.push(Input::Event(Event::ConnectionClosed(*connection)));
         }
     }

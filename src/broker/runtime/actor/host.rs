@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::ActorHost;
-use crate::broker::basics::request::RequestId;
+use crate::broker::basics::request::{Client, RequestId};
 use crate::broker::engine::core::Core;
 use crate::broker::engine::machine::{Host, LogWrite, PrePersistHook};
 use crate::broker::messages::action::Action;
@@ -58,6 +58,10 @@ impl Host for ActorHost {
         }
     }
 
+    fn take_request(&mut self, core: &Core, id: RequestId, from: &Client, command: &mut Command) -> bool {
+        self.relay_if_needed(core, id, from, command)
+    }
+
     fn poll_event(&mut self) -> Option<Event> {
         self.low_load.take_event()
     }
@@ -103,9 +107,7 @@ impl Host for ActorHost {
             }
             Action::SaveEpochs { content } => self.save_epochs(content),
             Action::SaveSlaves { content } => self.save_slaves(content),
-            Action::PublishRegistration => {
-                drop(self.resources.status.registration.send_replace(core.registration_info()))
-            }
+            Action::PublishRegistration => self.publish_registration(core),
             Action::SetOnlineStatus(online_status) => drop(self.resources.status.online.send_replace(online_status)),
             Action::SetUpstream(upstream) => self.set_upstream(upstream),
             Action::FollowMember { term, leader, request_address } => {
@@ -148,7 +150,7 @@ impl Host for ActorHost {
 }
 
 impl ActorHost {
-    fn reply(&mut self, to: RequestId, response: Command) {
+    pub(super) fn reply(&mut self, to: RequestId, response: Command) {
         let slot = self.reply_slots.remove(&to);
         debug_assert!(slot.is_some(), "a request gets exactly one response");
         let Some(slot) = slot else { return };

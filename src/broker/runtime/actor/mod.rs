@@ -5,7 +5,7 @@
 //! carries out the turn's actions (`host.rs`) and repeats until it is stopped or the store fails (`shutdown.rs`).
 //!
 //! Jobs for the I/O pool are in `io_jobs.rs`, requests to clients in `client_calls.rs`, requests to other brokers in
-//! `broker_calls.rs`, and the I/O of a DLedger member in `dledger.rs`.
+//! `broker_calls.rs`, relayed requests in `relay/`, and the I/O of a DLedger member in `dledger.rs`.
 //!
 //! The core decides what a request means, the store decides what happens on disk, and the machine decides the order of
 //! the steps. The actor decides none of these.
@@ -24,6 +24,7 @@ mod host;
 mod io_jobs;
 mod live_update;
 mod low_load_path;
+mod relay;
 mod replication;
 mod shutdown;
 mod time_slice;
@@ -93,6 +94,8 @@ pub(crate) enum TaskResult {
     CongestionCleared { connection: ConnectionId, permit: Option<ReadPermit> },
     /// A pull found no messages. The reader task hands back `slot`, through which the response will be sent.
     PullEmpty { pull: Box<Pull>, read: ReadResult, slot: ReplySlot },
+    /// A task of the relay has ended.
+    Relay(Box<relay::Report>),
     /// A read has met a record that awaits repair.
     DamageFound,
     /// A store job on the I/O pool has ended.
@@ -125,6 +128,7 @@ struct ActorHost {
     reply_slots: HashMap<RequestId, ReplySlot>,
     connections: HashMap<ConnectionId, Connection>,
     backpressure: Backpressure,
+    relay: relay::Relay,
     next_request_id: u64,
     /// Tracks whether recent requests came from many connections, in which case yielding may enlarge a batch.
     recent_connections: RecentConnections,
@@ -142,6 +146,8 @@ struct ActorHost {
     /// The catch-up status last published to the container.
     published_catch_up_status: Option<CatchUpStatus>,
     followed_leader: FollowedLeader,
+    /// Set while a new master postpones its registration, to the latest time for it.
+    registration_postponed_until: Option<Moment>,
     /// Notified when this master has handed over its role, or its latest tables, before a shutdown.
     handover_waiter: Option<oneshot::Sender<()>>,
     /// Notified when topics and groups are on disk.
@@ -172,9 +178,11 @@ impl Actor {
             time_slice: TimeSlice::default(),
             low_load: LowLoadPath::default(),
             followed_leader: FollowedLeader::default(),
+            registration_postponed_until: None,
             handover_waiter: None,
             metadata_save_waiter: None,
             snapshot_waiter: None,
+            relay: relay::Relay::new(&machine.core, &resources),
             resources,
             reply_slots: HashMap::new(),
             connections: HashMap::new(),
@@ -204,7 +212,7 @@ impl Actor {
         let mut local_links_changed = std::pin::pin!(wait_for_change(self.host.resources.raft.local_links.clone()));
         let (mut timer_deadline, mut stop_waiter) = (None, None);
         loop {
-            let deadline = self.machine.next_deadline();
+            let deadline = self.machine.next_deadline().min(self.host.relay.next_deadline());
             if timer_deadline.is_none_or(|at| at > deadline) {
                 timer_deadline = Some(deadline);
                 timer.set(tokio::time::sleep(self.host.time_until(deadline)));
@@ -216,6 +224,7 @@ impl Actor {
                 Some(control) = resources.control.recv() => match control {
                     Control::Stop(done) => {
                         resources.mailbox.close();
+                        self.host.relay.stop();
                         self.machine.core.begin_ha_shutdown(self.host.now());
                         stop_waiter = Some(done);
                     }
@@ -328,7 +337,13 @@ impl Actor {
         let env = &self.host.resources.env;
         self.machine.core.context.memory_shortage = env.memory.recent_shortage(|| env.clock.monotonic());
         self.machine.turn(now, day, &mut self.inputs, &mut self.host);
+        while self.host.advance_relay(&self.machine.core, &mut self.inputs) {
+            self.machine.turn(now, day, &mut self.inputs, &mut self.host);
+        }
         self.host.submit_jobs();
+        if self.host.registration_postponed_until.is_some() {
+            self.host.publish_registration(&self.machine.core);
+        }
         self.host.publish_log_state(&self.machine);
         self.host.publish_catch_up_status(&mut self.machine.core);
         self.host.publish_raft_status(&self.machine.core);
@@ -351,6 +366,7 @@ impl Actor {
         match control {
             Control::Stop(_) => unreachable!("the run loop handles Control::Stop"),
             Control::HandOver(done) => {
+                self.host.relay.stop();
                 self.machine.core.begin_handover(self.host.now());
                 self.host.handover_waiter = Some(done);
             }
@@ -474,6 +490,10 @@ impl ActorHost {
             }
             TaskResult::SnapshotTables(response) => {
                 self.snapshot_waiter = Some(response);
+                None
+            }
+            TaskResult::Relay(report) => {
+                self.relay.on_report(self.now().steady, *report);
                 None
             }
             // Every turn looks at the store's list of damage.

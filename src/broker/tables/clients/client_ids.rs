@@ -13,9 +13,28 @@ use crate::protocol::json;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientIds {
     /// The distinct ids in ascending order, each with the number of members (connections) that use it.
-    sorted: Vec<(Arc<str>, usize)>,
+    sorted: Vec<(Arc<str>, MemberCount)>,
     /// The result of `ClientIds::json_body`, until the next change.
     cached_json: Option<Bytes>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct MemberCount {
+    direct: u32,
+    /// The members that a former master has registered.
+    relayed: u32,
+}
+
+impl MemberCount {
+    fn of_kind(&mut self, is_relayed: bool) -> &mut u32 {
+        if is_relayed { &mut self.relayed } else { &mut self.direct }
+    }
+
+    /// Returns how often the id is listed. A client that is also relayed counts once, because nobody would consume the
+    /// queues of its second entry.
+    fn listed(self) -> usize {
+        self.direct.max(1) as usize
+    }
 }
 
 /// The response body of GET_CONSUMER_LIST_BY_GROUP. It serializes like `ConsumerIdList`, but borrows the ids.
@@ -26,21 +45,34 @@ struct BorrowedIdList<'a> {
 }
 
 impl ClientIds {
-    /// Adds the id of a new member.
+    /// Adds the id of a new member that has its own connection.
     pub fn add(&mut self, id: &Arc<str>) {
+        let is_relayed = false;
+        self.add_member(id, is_relayed);
+    }
+
+    /// Reverses [`ClientIds::add`].
+    pub fn remove(&mut self, id: &str) {
+        let is_relayed = false;
+        self.remove_member(id, is_relayed);
+    }
+
+    /// Adds the id of a new member.
+    pub(crate) fn add_member(&mut self, id: &Arc<str>, is_relayed: bool) {
         self.cached_json = None;
-        match self.search(id) {
-            Ok(index) => self.sorted[index].1 += 1,
-            Err(index) => self.sorted.insert(index, (Arc::clone(id), 1)),
-        }
+        let index = self.search(id).unwrap_or_else(|index| {
+            self.sorted.insert(index, (Arc::clone(id), MemberCount::default()));
+            index
+        });
+        *self.sorted[index].1.of_kind(is_relayed) += 1;
     }
 
     /// Removes the id of a member that has left. The id stays as long as another member uses it.
-    pub fn remove(&mut self, id: &str) {
+    pub(crate) fn remove_member(&mut self, id: &str, is_relayed: bool) {
         let Ok(index) = self.search(id) else { return };
         self.cached_json = None;
-        self.sorted[index].1 -= 1;
-        if self.sorted[index].1 == 0 {
+        *self.sorted[index].1.of_kind(is_relayed) -= 1;
+        if self.sorted[index].1 == MemberCount::default() {
             self.sorted.remove(index);
         }
     }
@@ -65,7 +97,7 @@ impl ClientIds {
 
     /// Returns the response body of GET_CONSUMER_LIST_BY_GROUP. As in Java, it lists an id once for each member.
     pub(crate) fn json_body(&mut self) -> Bytes {
-        let ids = self.sorted.iter().flat_map(|(id, members)| std::iter::repeat_n(&**id, *members));
+        let ids = self.sorted.iter().flat_map(|(id, members)| std::iter::repeat_n(&**id, members.listed()));
         let encode = || json::to_java(&BorrowedIdList { consumer_id_list: ids.collect() }).into();
         self.cached_json.get_or_insert_with(encode).clone()
     }

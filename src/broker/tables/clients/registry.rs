@@ -192,6 +192,8 @@ pub struct Consumers {
     /// The last state of groups whose members have all left. It is kept so that the metrics can go on reporting the lag
     /// in the topics to which they subscribed.
     offline: BTreeMap<Arc<str>, ConsumerGroup>,
+    /// The connections over which a former master relays for a client, which may also have a connection of its own.
+    relayed: BTreeSet<ConnectionId>,
     memberships: Memberships,
 }
 
@@ -235,10 +237,11 @@ impl Consumers {
         let previous_id = consumer_group.members.insert(connection, member).map(|previous| previous.client_id);
         let joined = previous_id.as_ref() != Some(&client_id);
         if joined {
+            let is_relayed = self.relayed.contains(&connection);
             if let Some(previous_id) = previous_id {
-                consumer_group.client_ids.remove(&previous_id);
+                consumer_group.client_ids.remove_member(&previous_id, is_relayed);
             }
-            consumer_group.client_ids.add(&client_id);
+            consumer_group.client_ids.add_member(&client_id, is_relayed);
             self.memberships.0.insert((connection, Arc::clone(group)));
         }
         let topics_changed = heartbeat
@@ -251,7 +254,7 @@ impl Consumers {
     pub fn unregister(&mut self, name: &str, connection: ConnectionId) -> Option<Arc<str>> {
         let group = self.groups.get_mut(name)?;
         let member = group.members.remove(&connection)?;
-        group.client_ids.remove(&member.client_id);
+        group.client_ids.remove_member(&member.client_id, self.relayed.contains(&connection));
         if group.members.is_empty() {
             let emptied = self.groups.remove_entry(name);
             self.offline.extend(emptied.filter(|_| self.offline.len() < GROUPS_MAX));
@@ -261,7 +264,21 @@ impl Consumers {
 
     /// Removes a closed connection from all consumer groups and returns those groups.
     pub(crate) fn on_connection_closed(&mut self, connection: ConnectionId) -> Vec<Arc<str>> {
-        self.memberships.groups_of(connection).iter().filter_map(|group| self.unregister(group, connection)).collect()
+        let groups = self.memberships.groups_of(connection);
+        let changed = groups.iter().filter_map(|group| self.unregister(group, connection)).collect();
+        self.relayed.remove(&connection);
+        changed
+    }
+
+    /// Records that a former master relays over this connection. It has no effect once the connection is in a group.
+    pub(crate) fn mark_as_relayed(&mut self, connection: ConnectionId) {
+        if self.memberships.groups_of(connection).is_empty() {
+            self.relayed.insert(connection);
+        }
+    }
+
+    pub(crate) fn is_relayed(&self, connection: ConnectionId) -> bool {
+        self.relayed.contains(&connection)
     }
 
     /// Removes consumers whose heartbeats have timed out. Returns their groups and their connections.
