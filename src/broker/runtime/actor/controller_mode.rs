@@ -9,31 +9,12 @@ use super::ActorHost;
 use crate::broker::engine::core::Core;
 use crate::broker::features::ha::controller_mode::{Replica, ReplicaFile};
 use crate::broker::features::ha::upstream::MasterAddresses;
-use crate::broker::handlers::ha::requirements::Mastership;
 use crate::broker::messages::event::Event;
-use crate::config::Role;
 use crate::env::Disk;
 use crate::protocol::raft::Term;
 use crate::replication::follower_task::LeaderEndpoint;
 
-/// How long a new master postpones its registration while it would refuse sends.
-const REGISTRATION_DELAY_MILLIS_MAX: i64 = 1_000;
-
 impl ActorHost {
-    /// Publishes what to register with the NameServers. A new master first gives the slaves that `minInSyncReplicas`
-    /// requires time to join, while its predecessor holds the requests of clients.
-    pub(super) fn publish_registration(&mut self, core: &Core) {
-        let now = core.context.time.steady;
-        let is_premature = core.ha.controller_replica().is_some()
-            && self.resources.status.registration.borrow().role == Role::Slave
-            && core.ha.mastership(&core.context) == Mastership::Waiting;
-        let latest = self.registration_postponed_until.unwrap_or(now.plus(REGISTRATION_DELAY_MILLIS_MAX));
-        self.registration_postponed_until = (is_premature && now < latest).then_some(latest);
-        if self.registration_postponed_until.is_none() {
-            self.resources.status.registration.send_replace(core.registration_info());
-        }
-    }
-
     /// Writes one of the replica's state files, or deletes it if `content` is `None`.
     pub(super) fn save_replica_file(&mut self, file: ReplicaFile, path: PathBuf, content: Option<String>) {
         let write = move |disk: &dyn Disk| {

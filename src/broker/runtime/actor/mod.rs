@@ -24,6 +24,7 @@ mod host;
 mod io_jobs;
 mod live_update;
 mod low_load_path;
+mod registration;
 mod relay;
 mod replication;
 mod shutdown;
@@ -146,8 +147,7 @@ struct ActorHost {
     /// The catch-up status last published to the container.
     published_catch_up_status: Option<CatchUpStatus>,
     followed_leader: FollowedLeader,
-    /// Set while a new master postpones its registration, to the latest time for it.
-    registration_postponed_until: Option<Moment>,
+    postponement: registration::Postponement,
     /// Notified when this master has handed over its role, or its latest tables, before a shutdown.
     handover_waiter: Option<oneshot::Sender<()>>,
     /// Notified when topics and groups are on disk.
@@ -178,7 +178,7 @@ impl Actor {
             time_slice: TimeSlice::default(),
             low_load: LowLoadPath::default(),
             followed_leader: FollowedLeader::default(),
-            registration_postponed_until: None,
+            postponement: registration::Postponement::default(),
             handover_waiter: None,
             metadata_save_waiter: None,
             snapshot_waiter: None,
@@ -341,9 +341,7 @@ impl Actor {
             self.machine.turn(now, day, &mut self.inputs, &mut self.host);
         }
         self.host.submit_jobs();
-        if self.host.registration_postponed_until.is_some() {
-            self.host.publish_registration(&self.machine.core);
-        }
+        self.host.update_postponement(&self.machine.core);
         self.host.publish_log_state(&self.machine);
         self.host.publish_catch_up_status(&mut self.machine.core);
         self.host.publish_raft_status(&self.machine.core);
