@@ -141,8 +141,12 @@ pub(super) struct ControllerSession {
     election_candidate: Option<BrokerId>,
     /// Whether a Java Controller must be queried for the current master.
     needs_master_query: bool,
-    /// The Java Controller's `enableElectUncleanMaster`, once it has been fetched from the leader.
+    /// The Java Controller's `enableElectUncleanMaster`, once it has been fetched from the leader. Until then it counts
+    /// as set, which fences a master sooner.
     allows_unclean_election: Option<bool>,
+    /// Whether that key has been requested since the last query for the master. A Controller that does not reveal it is
+    /// asked once before each such query.
+    has_requested_config: bool,
     next_heartbeat_at: Moment,
     /// The reports in the last heartbeat. A changed report is sent at once.
     last_report: ReplicaReport,
@@ -190,6 +194,7 @@ impl ControllerSession {
             election_candidate: None,
             needs_master_query: false,
             allows_unclean_election: None,
+            has_requested_config: false,
             next_heartbeat_at: now,
             last_report: ReplicaReport::default(),
             last_incarnation_report: IncarnationReport::default(),
@@ -323,7 +328,9 @@ impl ControllerSession {
             RegistrationStep::GetNextId => Some(code::CONTROLLER_GET_NEXT_BROKER_ID),
             RegistrationStep::ApplyForId(_) => Some(code::CONTROLLER_APPLY_BROKER_ID),
             RegistrationStep::Register => Some(code::CONTROLLER_REGISTER_BROKER),
-            RegistrationStep::Done if self.needs_master_query && self.allows_unclean_election.is_none() => {
+            RegistrationStep::Done
+                if self.needs_master_query && self.allows_unclean_election.is_none() && !self.has_requested_config =>
+            {
                 Some(code::GET_CONTROLLER_CONFIG)
             }
             RegistrationStep::Done if self.needs_master_query && self.election_candidate.is_some() => {
@@ -360,6 +367,7 @@ impl ControllerSession {
             }
             (code::CONTROLLER_GET_REPLICA_INFO, ..) => {
                 self.needs_master_query = false;
+                self.has_requested_config = false;
                 ReplicaInfoRequest { broker_name }.encode(ext);
             }
             _ => {}
@@ -526,8 +534,10 @@ impl ControllerSession {
             (code::GET_CONTROLLER_CONFIG, ..) => {
                 let keys =
                     properties_text::parse(&String::from_utf8_lossy(&response.body.to_bytes())).unwrap_or_default();
+                let setting = keys.iter().find(|(key, _)| key == "enableElectUncleanMaster");
                 self.allows_unclean_election =
-                    Some(keys.iter().any(|(key, value)| key == "enableElectUncleanMaster" && value == "true"));
+                    setting.filter(|_| response.code == response::SUCCESS).map(|(_, value)| value != "false");
+                self.has_requested_config = true;
             }
             // The result of the election is fetched by the CONTROLLER_GET_REPLICA_INFO request that follows.
             (code::CONTROLLER_ELECT_MASTER, ..) => {}
@@ -539,7 +549,7 @@ impl ControllerSession {
                     master: header.master_id.zip(header.master_address.map(Arc::from)),
                     sync_state_set: json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?,
                     lease: (sent_at, self.heartbeat_timeout_millis),
-                    allows_unclean_election: self.allows_unclean_election == Some(true),
+                    allows_unclean_election: self.allows_unclean_election.unwrap_or(true),
                     ..Assignment::default()
                 }))));
             }
@@ -591,4 +601,39 @@ fn is_unknown_replica(response: &Command) -> bool {
         response.code,
         response::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED | response::CONTROLLER_BROKER_METADATA_NOT_EXIST
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::testing::broker_config;
+
+    /// Responds to the session's next request, which must have this `code`.
+    fn respond(session: &mut ControllerSession, code: i32, status: i32, body: &str) -> Option<SessionUpdate> {
+        assert_eq!(session.next_request_code(), Some(code));
+        session.build_request(code);
+        let request = SentRequest { code, controller_index: 0, sent_at: Moment(0) };
+        let response = Command { code: status, body: body.as_bytes().to_vec().into(), ..Command::default() };
+        session.on_request_response(Now::default(), request, Ok(response), &mut Vec::new())
+    }
+
+    #[test]
+    fn unclean_elections_are_assumed_until_a_java_controller_denies_them() {
+        let config =
+            broker_config("/store".as_ref(), "enableControllerMode = true\ncontrollerAddr = \"127.0.0.1:9878\"");
+        let mut session = ControllerSession::new((&config, config.controller_mode.as_ref().unwrap()), None, Moment(0));
+        session.registration = RegistrationStep::Done;
+        session.leader = Some(0);
+        for (status, body, expected) in [
+            (response::SYSTEM_BUSY, "", true),
+            (response::SUCCESS, "", true),
+            (response::SUCCESS, "enableElectUncleanMaster=false", false),
+        ] {
+            session.on_heartbeat_response(Now::default(), (0, Moment(0)), Some(Command::default()));
+            respond(&mut session, code::GET_CONTROLLER_CONFIG, status, body);
+            let update = respond(&mut session, code::CONTROLLER_GET_REPLICA_INFO, response::SUCCESS, "{}");
+            let Some(SessionUpdate::Assigned(assignment)) = update else { panic!("no assignment") };
+            assert_eq!(assignment.allows_unclean_election, expected, "{status} {body}");
+        }
+    }
 }
