@@ -127,7 +127,7 @@ impl Responder<'_> {
         let topics = &self.metadata.topics;
         let is_topic_saved = || topics.revision_of(&topic).is_some_and(|revision| topics.is_revision_saved(revision));
         if durability.is_immediate()
-            && required_slaves(self.context, ChangeKind::TopicOfSend(None)) == 0
+            && required_slaves(self.ha, self.context, ChangeKind::TopicOfSend(None)) == 0
             && (self.is_saved(MetadataFile::Topics) || is_topic_saved())
         {
             return actions.push(Action::RespondLazily { to, lazy_response: response });
@@ -234,7 +234,7 @@ impl Responder<'_> {
             };
         }
         let options = &self.context.config.replication;
-        let slaves = required_slaves(self.context, change);
+        let slaves = required_slaves(self.ha, self.context, change);
         let revisions = match change {
             ChangeKind::TopicOfSend(Some(revision)) => Revisions { topics: revision, ..Revisions::default() },
             ChangeKind::TopicOfSend(None) => Revisions { offset_resets: 0, ..self.tables().revisions(self.ha) },
@@ -434,12 +434,17 @@ pub(crate) fn duplicate_response(
 }
 
 /// Returns how many slaves must have the metadata before this kind of change is acknowledged.
-fn required_slaves(context: &BrokerContext, change: ChangeKind) -> usize {
+fn required_slaves(ha: &HaState, context: &BrokerContext, change: ChangeKind) -> usize {
     let slaves = match context.role {
         // `in_sync` includes the master.
         Role::SyncMaster => (context.config.replication.in_sync as usize).saturating_sub(1),
         Role::AsyncMaster | Role::Slave | Role::Dledger => 0,
     };
+    // With `enableAutoInSyncReplicas`, a change does not wait for slaves that a message no longer needs.
+    if context.config.replication.auto_in_sync && !context.config.uses_elections() {
+        let wait_store_ok = true;
+        return ha.required_durability(context, wait_store_ok).map_or(slaves, |needed| needed.replicas.min(slaves));
+    }
     // Controller mode may have its own requirement, which takes precedence.
     controller_mode_required_slaves(context, matches!(change, ChangeKind::TopicOfSend(_))).unwrap_or(slaves)
 }

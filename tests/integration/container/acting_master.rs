@@ -19,7 +19,9 @@ use mqcontainer::protocol::json;
 use mqcontainer::protocol::message_id;
 
 use crate::container::fleet::{Fleet, FleetSettings, SIZE, commit_offset, group_name, query_offset};
-use crate::support::{TestResult, send_command, until};
+use crate::support::{
+    TestClient, TestContainer, TestResult, broker_table, free_port, send_command, slave_table, until,
+};
 
 /// The fleet's settings with `enableAutoInSyncReplicas` and `enableRemoteEscape`.
 const AUTO_IN_SYNC: FleetSettings = FleetSettings { auto_in_sync: true, remote_escape: true };
@@ -354,4 +356,31 @@ async fn locks_need_a_majority_and_sends_need_enough_in_sync_replicas() -> TestR
     })
     .await;
     fleet.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_topic_does_not_wait_for_a_slave_that_messages_no_longer_need() -> TestResult<()> {
+    let slave_dir = tempfile::tempdir()?;
+    let port = free_port();
+    let running = TestContainer::start(&format!(
+        "enableSlaveActingMaster = true\ntotalReplicas = 2\ninSyncReplicas = 2\nenableAutoInSyncReplicas = true\n\
+         {}brokerRole = \"SYNC_MASTER\"\n{}",
+        broker_table("a", port),
+        slave_table("a", 1, free_port(), slave_dir.path())
+    ))
+    .await?;
+    let (peer, master) = (TestClient::new(), format!("127.0.0.1:{port}"));
+    for slaves in [1, 0] {
+        until(&format!("{slaves} slaves are in sync"), || async {
+            peer.send(&master, "old", "m").await.is_ok()
+                && peer.ha_status(&master).await.is_ok_and(|status| status.in_sync_slave_nums == slaves)
+        })
+        .await;
+        peer.send(&master, &format!("new-{slaves}"), "first").await?;
+        if slaves > 0 {
+            peer.remove_broker_id(&running.admin, "a", 1).await?;
+        }
+    }
+    running.stop().await;
+    Ok(())
 }
