@@ -223,6 +223,12 @@ impl Sender {
             out.note("No broker confirmed the last message, but one may have stored it.");
         }
         let receipt = self.last_receipt.insert(result??);
+        if self.producer.may_have_stored() {
+            out.note(format_args!(
+                "warning: message {} was sent again after an attempt failed, so it may be stored twice",
+                receipt.id
+            ));
+        }
         self.sent_count += 1;
         self.unconfirmed_count += u64::from(!receipt.is_confirmed());
         out.progress().set(self.sent_count);

@@ -13,9 +13,11 @@ use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::{Command, FLAG_RESPONSE};
 use mqcontainer::protocol::frame;
 use mqcontainer::protocol::headers::namesrv::RegisterBrokerRequest;
+use mqcontainer::protocol::headers::send::SendResponse;
 use serde_json::{Value, json};
 
 use super::{FAILED, INCOMPLETE, UNHEALTHY, column, numbers, one_master, start};
+use crate::support::remoting::Server;
 use crate::support::shell::Shell;
 use crate::support::{TestClient, TestResult, broker_table, free_port, member_tables, until};
 
@@ -212,5 +214,28 @@ async fn a_generated_password_is_printed_if_the_change_is_unconfirmed() -> TestR
     std::thread::spawn(move || serve_until_user_creation(&listener));
     let stdout = shell.run("user create app --broker b").expect(FAILED, "the change may have been applied");
     assert!(stdout.starts_with("Password: "), "{stdout}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_send_outwaits_the_broker_and_reports_a_possible_duplicate() -> TestResult<()> {
+    let (running, shell, _) = one_master("").await?;
+    let (broker, peer) = (Server::start(Default::default()), TestClient::new());
+    register_broker(&peer, &running.namesrv, &broker.address().to_string()).await?;
+    let command = std::thread::spawn(move || shell.run("send t x"));
+    let next_attempt = async || {
+        until("a send arrives", || async { broker.service.held() > 0 }).await;
+        broker.service.held.lock().unwrap().remove(0)
+    };
+    let first = next_attempt().await;
+    first.connection.close("the response is lost");
+    let second = next_attempt().await;
+    // This is longer than the default `slaveTimeout`.
+    tokio::time::sleep(Duration::from_millis(3_200)).await;
+    let mut stored = Command::default();
+    SendResponse::default().encode(&mut stored.ext);
+    second.reply.respond(stored);
+    command.join().unwrap().expect(0, "may be stored twice");
+    assert_eq!(broker.service.held(), 0);
     Ok(())
 }
