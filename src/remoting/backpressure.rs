@@ -7,18 +7,19 @@
 //!
 //! Peers that have stopped reading can use up the budget until they are disconnected. So that they do not stop everyone
 //! else, a peer for which nothing is held may overdraw the budget for one small response. If the response turns out to
-//! be large, it is discarded and read again when the budget has room ([`ReadThrottle::admit`]).
+//! be large, it is discarded and read again when the budget has room ([`ReadThrottle::admit`]). Large
+//! responses may overdraw it too, but only one at a time for each port, and not at a port whose peers have used it up.
 
 use std::collections::VecDeque;
 
-use super::budget::Budget;
+use super::budget::{Budget, PortBudget};
 use crate::env::mailbox::oneshot;
 
 /// Minimum estimate of a response's size. It bounds the number of concurrent store reads for one peer.
 const RESPONSE_ESTIMATE_MIN: usize = 64 * 1024;
 
-/// The largest response that may overdraw the budget. By default, a pull returns at most 256 KiB unless it returns a
-/// single message.
+/// The largest response with which any peer may overdraw the budget. By default, a pull returns at most 256 KiB unless
+/// it returns a single message.
 const SMALL_RESPONSE_BYTES_MAX: usize = 512 * 1024;
 
 /// Throttles the store reads for one peer.
@@ -44,7 +45,7 @@ pub(super) struct ReadLimits<'b> {
     pub(super) per_peer_bytes: usize,
     /// The budget that all peers share. A peer must wait if the bytes held for it exceed the budget's free bytes. This
     /// leaves room for the other peers.
-    pub(super) shared: &'b Budget,
+    pub(super) shared: PortBudget<'b>,
 }
 
 /// Whether a read may begin.
@@ -72,16 +73,22 @@ impl Default for ReadThrottle {
 impl ReadThrottle {
     /// Returns whether a read may begin for a peer that has `queued_bytes` waiting to be written.
     pub(super) fn permission(&self, queued_bytes: usize, limits: ReadLimits<'_>) -> ReadPermission {
-        let (held, available) = (queued_bytes + self.reserved + self.charged_bytes, limits.shared.available());
+        let (held, available) = (queued_bytes + self.reserved + self.charged_bytes, limits.shared.budget.available());
         if held >= limits.per_peer_bytes {
             ReadPermission::WaitForPeer
-        } else if held == 0 && self.response_bytes_estimate <= SMALL_RESPONSE_BYTES_MAX && !limits.shared.is_overdrawn()
-        {
+        } else if held == 0 && self.may_overdraw(limits.shared) {
             ReadPermission::Granted
         } else if available == 0 || held > available {
             ReadPermission::WaitForOthers
         } else {
             ReadPermission::Granted
+        }
+    }
+
+    fn may_overdraw(&self, shared: PortBudget<'_>) -> bool {
+        match self.response_bytes_estimate {
+            ..=SMALL_RESPONSE_BYTES_MAX => !shared.budget.is_overdrawn(),
+            bytes => shared.may_overdraw(bytes),
         }
     }
 
@@ -123,7 +130,7 @@ impl ReadThrottle {
     /// Ends a read and releases its reservation. Reservations are not tracked per read, so the amount released is the
     /// average over all reads in progress. `bytes_read` is the size of the response, if any. It only updates the
     /// estimate for the next read; this method does not charge it to the budget.
-    pub(super) fn end(&mut self, bytes_read: Option<usize>, shared: &Budget) {
+    pub(super) fn end(&mut self, bytes_read: Option<usize>, shared: PortBudget<'_>) {
         let reserved = self.reserved / self.in_flight;
         self.in_flight -= 1;
         self.reserved -= reserved;
@@ -145,12 +152,12 @@ impl ReadThrottle {
     }
 
     /// Charges the budget for a response that has been read but is not in the outbox yet. `refund` reverses this.
-    pub(super) fn charge(&mut self, bytes: usize, shared: &Budget) {
+    pub(super) fn charge(&mut self, bytes: usize, shared: PortBudget<'_>) {
         self.charged_bytes += bytes;
         shared.acquire(bytes);
     }
 
-    pub(super) fn refund(&mut self, bytes: usize, shared: &Budget) {
+    pub(super) fn refund(&mut self, bytes: usize, shared: PortBudget<'_>) {
         self.charged_bytes -= bytes;
         shared.release(bytes);
     }
@@ -167,6 +174,8 @@ impl ReadThrottle {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::AtomicUsize;
+
     use super::*;
 
     const MIB: usize = 1 << 20;
@@ -175,7 +184,8 @@ mod tests {
     /// bytes.
     fn peak_queued_bytes(response_bytes: usize, budget_bytes: usize) -> usize {
         let budget = Budget::new(budget_bytes);
-        let limits = ReadLimits { per_peer_bytes: MIB, shared: &budget };
+        let shared = PortBudget { budget: &budget, port_used: &AtomicUsize::new(0) };
+        let limits = ReadLimits { per_peer_bytes: MIB, shared };
         let (mut throttle, mut queued_bytes, mut peak) = (ReadThrottle::default(), 0, 0);
         let mut grants: Vec<_> = (0..40).map(|_| throttle.begin(queued_bytes, limits)).collect();
         for _ in 0..40 {
@@ -183,8 +193,8 @@ mod tests {
             grants.retain_mut(|grant| {
                 let is_granted = grant.as_mut().is_none_or(|grant| grant.try_recv().is_ok());
                 if is_granted {
-                    throttle.end(Some(response_bytes), &budget);
-                    budget.acquire(response_bytes);
+                    throttle.end(Some(response_bytes), shared);
+                    shared.acquire(response_bytes);
                     queued_bytes += response_bytes;
                 }
                 !is_granted
@@ -192,11 +202,29 @@ mod tests {
             peak = peak.max(queued_bytes);
             assert!(queued_bytes > 0, "deadlock: no read is granted and no response is queued");
             queued_bytes -= response_bytes;
-            budget.release(response_bytes);
+            shared.release(response_bytes);
             throttle.grant_waiting(queued_bytes, limits).into_iter().for_each(|grant| grant.send(()).unwrap());
         }
         assert_eq!(budget.used(), 0);
         peak
+    }
+
+    #[test]
+    fn each_port_without_stalled_peers_overdraws_the_budget_for_one_large_response() {
+        let budget = Budget::new(32 * MIB).with_overdraft(16 * MIB);
+        let ports = [(); 3].map(|()| AtomicUsize::new(0));
+        let [stalled, first, second] = ports.each_ref().map(|port_used| PortBudget { budget: &budget, port_used });
+        let begins = |shared, response_bytes_estimate| {
+            let mut throttle = ReadThrottle { response_bytes_estimate, ..ReadThrottle::default() };
+            throttle.try_begin(0, ReadLimits { per_peer_bytes: MIB, shared })
+        };
+        stalled.acquire(34 * MIB);
+        assert!(!begins(stalled, 4 * MIB));
+        assert!(begins(first, 4 * MIB));
+        assert!(!begins(first, 4 * MIB));
+        assert!(!begins(second, 7 * MIB), "room must be left for small responses");
+        assert!(begins(second, 6 * MIB));
+        assert!(begins(stalled, SMALL_RESPONSE_BYTES_MAX));
     }
 
     #[test]

@@ -158,6 +158,19 @@ impl PortBudget<'_> {
         acquired
     }
 
+    /// Accounts for `bytes` regardless of the port's share.
+    pub(super) fn acquire(self, bytes: usize) {
+        self.port_used.fetch_add(bytes, Ordering::SeqCst);
+        self.budget.acquire(bytes);
+    }
+
+    /// Returns whether the port may overdraw the budget by a large amount. It must hold less than that amount, so a
+    /// port that has exhausted the budget gets nothing more. A quarter of the overdraft is left for small amounts.
+    pub(super) fn may_overdraw(self, bytes: usize) -> bool {
+        let ceiling = self.budget.limit.saturating_add(self.budget.overdraft / 4 * 3);
+        self.port_used.load(Ordering::SeqCst) < bytes && self.budget.used() + bytes <= ceiling
+    }
+
     pub(super) fn release(self, bytes: usize) {
         self.port_used.fetch_sub(bytes, Ordering::SeqCst);
         self.budget.release(bytes);

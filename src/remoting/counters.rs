@@ -56,7 +56,7 @@ impl CloseReason {
     }
 }
 
-/// Counters of one port, or of all outgoing connections of a client. All but `active` and `partial_frame_bytes` only
+/// Counters of one port, or of all outgoing connections of a client. All but `active` and the bytes held now only
 /// increase.
 ///
 /// `frames_in / reads` and `frames_out / writes` show how well batching works.
@@ -85,6 +85,8 @@ pub struct Counters {
     /// Bytes held now for frames that have not arrived completely.
     pub(super) partial_frame_bytes: AtomicUsize,
     /// Connections that have ended, indexed by `CloseReason`.
+    /// Bytes of the outbound budget held now.
+    pub(super) outbound_bytes: AtomicUsize,
     closed: [AtomicU64; CloseReason::ALL.len()],
 }
 

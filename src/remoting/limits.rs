@@ -35,7 +35,7 @@ pub struct Limits {
     /// from the store only after the peer has received its earlier responses.
     pub outbox_bytes: usize,
     /// Maximum bytes waiting to be written in the process. At the limit, connections whose peers do not read are
-    /// closed. Small responses to the other peers may exceed the limit by 16 MiB.
+    /// closed. Responses to the other peers may exceed the limit by 16 MiB.
     pub outbound_bytes: usize,
     /// Maximum number of outgoing requests per connection that await a response.
     pub calls_per_connection: usize,

@@ -229,7 +229,7 @@ impl Connection {
         let bytes = command.charged_bytes();
         outbox.bytes += bytes;
         outbox.unthrottled_bytes += if is_throttled { 0 } else { bytes };
-        self.shared.transport.outbound_budget.acquire(bytes);
+        self.outbound_budget().acquire(bytes);
         if outbox.commands.capacity() == 0 {
             // The responses of a batch arrive together, so preallocate to avoid repeated reallocation.
             outbox.commands.reserve(1 + self.in_flight().min(PREALLOCATED_SLOTS_MAX));
@@ -295,7 +295,7 @@ impl Connection {
         let in_flight_before = self.shared.inflight.fetch_sub(1, Ordering::SeqCst);
         assert!(in_flight_before > 0, "a request ended that had not begun");
         if is_throttled {
-            outbox.throttle.end(response.as_ref().map(Outgoing::charged_bytes), &self.shared.transport.outbound_budget);
+            outbox.throttle.end(response.as_ref().map(Outgoing::charged_bytes), self.outbound_budget());
         }
         match response {
             Some(response) if !outbox.closed => {
@@ -378,9 +378,13 @@ impl Connection {
         grant.await.is_ok()
     }
 
+    fn outbound_budget(&self) -> PortBudget<'_> {
+        PortBudget { budget: &self.shared.transport.outbound_budget, port_used: &self.shared.counters.outbound_bytes }
+    }
+
     fn read_limits(&self) -> ReadLimits<'_> {
         let transport = &self.shared.transport;
-        ReadLimits { per_peer_bytes: transport.limits().outbox_pause_bytes, shared: &transport.outbound_budget }
+        ReadLimits { per_peer_bytes: transport.limits().outbox_pause_bytes, shared: self.outbound_budget() }
     }
 
     /// Passes a response to its waiting call. Returns `false` if the call has already ended.
@@ -489,7 +493,7 @@ impl Connection {
         if written > 0 {
             outbox.bytes -= written;
             outbox.unthrottled_bytes = outbox.unthrottled_bytes.min(outbox.bytes);
-            self.shared.transport.outbound_budget.release(written);
+            self.outbound_budget().release(written);
         }
     }
 
@@ -506,7 +510,7 @@ impl Connection {
             let commands = std::mem::take(&mut outbox.commands);
             (reason, calls, commands, std::mem::take(&mut outbox.bytes), outbox.socket.take())
         };
-        self.shared.transport.outbound_budget.release(bytes);
+        self.outbound_budget().release(bytes);
         drop((commands, socket));
         for sender in calls.into_values() {
             // The caller may have just stopped waiting.

@@ -41,7 +41,7 @@ impl Connection {
     /// Charges bytes that are already in memory to this peer. The charge always succeeds, even if it exceeds the
     /// limits.
     pub(crate) fn charge(&self, bytes: usize) -> OutboundCharge {
-        self.shared.outbox.lock().throttle.charge(bytes, &self.shared.transport.outbound_budget);
+        self.shared.outbox.lock().throttle.charge(bytes, self.outbound_budget());
         OutboundCharge { connection: self.clone(), bytes }
     }
 
@@ -65,7 +65,7 @@ impl Connection {
 
     /// Ends a store read. `bytes_read` is the size of its response, if it has one.
     pub(in crate::remoting) fn end_store_read(&self, bytes_read: Option<usize>) {
-        self.shared.outbox.lock().throttle.end(bytes_read, &self.shared.transport.outbound_budget);
+        self.shared.outbox.lock().throttle.end(bytes_read, self.outbound_budget());
         self.wake_waiting_reads();
     }
 
@@ -99,7 +99,7 @@ impl Drop for ReadPermit {
 impl Drop for OutboundCharge {
     fn drop(&mut self) {
         let connection = &self.connection;
-        connection.shared.outbox.lock().throttle.refund(self.bytes, &connection.shared.transport.outbound_budget);
+        connection.shared.outbox.lock().throttle.refund(self.bytes, connection.outbound_budget());
         connection.wake_waiting_reads();
     }
 }
