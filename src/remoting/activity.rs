@@ -15,4 +15,6 @@ pub(super) struct Activity {
     pub(super) is_write_blocked: AtomicBool,
     /// Whether writes are blocked and no bytes were transferred between the last two sweeps. The sweep sets this flag.
     pub(super) is_stalled: AtomicBool,
+    /// 0 unless a response is due. It then starts at 1 and grows with each sweep, until any response arrives.
+    pub(super) silent_sweeps: AtomicU32,
 }

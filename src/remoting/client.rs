@@ -173,6 +173,13 @@ impl Client {
         response.await
     }
 
+    /// Like [`Client::call`], for a request to which a healthy server responds at once. A hung server is then detected
+    /// even if the caller stops waiting before `timeout`.
+    pub(crate) async fn query(&self, address: &str, command: Command, timeout: Duration) -> Result<Command, CallError> {
+        self.existing_connection(address).inspect(Connection::expect_response);
+        self.call(address, command, timeout).await
+    }
+
     /// Sends a oneway request, connecting first if necessary.
     ///
     /// # Errors
@@ -399,7 +406,10 @@ async fn run_timeout_sweeps(connections: Arc<OpenConnections>, transport: Arc<Tr
     loop {
         tokio::select! {
             () = &mut cancelled => break,
-            _ = interval.tick() => connections.sweep(&transport),
+            _ = interval.tick() => {
+                connections.sweep(&transport);
+                connections.sweep_silent_servers(transport.limits());
+            }
         }
     }
     let drain_timeout = transport.limits().drain;

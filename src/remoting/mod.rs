@@ -45,6 +45,7 @@ mod counters;
 mod deprecated;
 mod driver;
 mod greeting;
+mod hedged;
 mod inbound;
 mod limits;
 mod listener;
@@ -67,6 +68,7 @@ pub use counters::{CloseReason, Counters};
 #[expect(deprecated, reason = "the former names stay reachable")]
 pub use deprecated::{Left, Unbuilt, Unsent};
 pub use greeting::{Greeter, PortTls, handshake};
+pub(crate) use hedged::HedgedCalls;
 pub use limits::Limits;
 pub use listener::{BACKLOG, Listener, bind};
 pub(crate) use local_ports::PortAlias;

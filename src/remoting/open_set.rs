@@ -22,6 +22,9 @@ const CONSUMER_LINGER: Duration = Duration::from_millis(250);
 /// The interval at which a closing port checks whether a consumer is still busy.
 const IN_FLIGHT_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
+/// How long a server may respond to nothing once a response is due.
+const SERVER_SILENCE_MAX: Duration = Duration::from_secs(10);
+
 /// The connections of one port, or the outgoing ones of a client. A set has one timer, so ten thousand idle connections
 /// cost one scan every few seconds instead of a timer each.
 #[derive(Debug, Default)]
@@ -176,6 +179,20 @@ impl OpenConnections {
         let suppressed = transport.log_limiter.begin_interval();
         if suppressed > 0 {
             tracing::warn!(suppressed, "log lines about further misbehaving connections were suppressed");
+        }
+    }
+
+    /// Closes the outgoing connections whose server hangs, because its address may lead to another server by now.
+    /// Neither TCP nor the idle timeout ends such a connection while the server's kernel accepts the requests.
+    pub(super) fn sweep_silent_servers(&self, limits: &Limits) {
+        let sweeps_max = sweep_count(SERVER_SILENCE_MAX.min(limits.idle), limits.sweep_interval());
+        for connection in self.connections() {
+            let activity = connection.activity();
+            let count = |sweeps: u32| (sweeps > 0).then(|| sweeps.saturating_add(1));
+            let sweeps = activity.silent_sweeps.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count).unwrap_or(0);
+            if sweeps >= sweeps_max && !activity.has_partial_frame.load(Ordering::Relaxed) {
+                connection.close("the server has stopped responding; the next request opens a new connection");
+            }
         }
     }
 

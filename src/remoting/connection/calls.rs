@@ -83,6 +83,11 @@ impl Connection {
         begin_call_on(self, command, timeout)
     }
 
+    /// Notes that a response is due. An outgoing connection is closed if its server then stays silent.
+    pub(in crate::remoting) fn expect_response(&self) {
+        self.shared.activity.silent_sweeps.fetch_max(1, Ordering::Relaxed);
+    }
+
     /// Notes whether the peer, which sent a request with this `version`, is too old to know the language code RUST
     /// (before RocketMQ 4.9.4). Requests to such a peer name JAVA as their language instead.
     pub(in crate::remoting) fn observe_peer_version(&self, version: i32) {
@@ -169,7 +174,10 @@ fn begin_call_on<C: Borrow<Connection>>(
         match tokio::time::timeout(timeout, receiver).await {
             Ok(Ok(response)) => response,
             Ok(Err(_sender_dropped)) => Err(CallError::Closed(CloseReason::Panicked)),
-            Err(_elapsed) => Err(CallError::Timeout { remote: guard.connection().remote(), timeout }),
+            Err(_elapsed) => {
+                guard.connection().expect_response();
+                Err(CallError::Timeout { remote: guard.connection().remote(), timeout })
+            }
         }
     })
 }

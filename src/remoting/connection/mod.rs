@@ -389,6 +389,7 @@ impl Connection {
 
     /// Passes a response to its waiting call. Returns `false` if the call has already ended.
     pub(super) fn complete_call(&self, response: Command) -> bool {
+        self.shared.activity.silent_sweeps.store(0, Ordering::Relaxed);
         let waiting = self.shared.outbox.lock().calls.remove(&response.opaque);
         waiting.is_some_and(|sender| sender.send(Ok(response)).is_ok())
     }

@@ -182,3 +182,20 @@ async fn idle_outgoing_connections_are_closed() {
     until("the idle connection is closed", || client.counters().closed(CloseReason::Idle) == 1).await;
     assert_eq!(transport.open_connections(), 0);
 }
+
+#[tokio::test]
+async fn a_connection_to_a_server_that_responds_to_nothing_is_replaced() {
+    let server = Server::start(Limits::default());
+    let (client, tasks, _) = client(Limits { idle: Duration::from_millis(400), ..Limits::default() }, None);
+    let address = server.address().to_string();
+    // The requests keep the connection from being closed as idle.
+    with_deadline(async {
+        while client.counters().closed(CloseReason::Asked) == 0 {
+            client.call(&address, request(HOLD, 0, b""), Duration::from_millis(20)).await.unwrap_err();
+        }
+    })
+    .await;
+    client.call(&address, request(ECHO, 0, b""), DEADLINE).await.unwrap();
+    assert!(server.count(|c| &c.accepted) > 1);
+    tasks.cancel();
+}

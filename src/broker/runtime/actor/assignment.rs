@@ -12,7 +12,7 @@ use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::headers::namesrv::route_query;
 use crate::protocol::json;
-use crate::remoting::Client;
+use crate::remoting::{Client, HedgedCalls};
 
 /// The timeout for each NameServer. It is short because the consumer waits only 3 s for its assignment.
 const ROUTE_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -32,10 +32,10 @@ impl ActorHost {
 
 /// Returns the route from the first NameServer that knows the topic.
 async fn fetch_route(client: &Client, servers: &[String], topic: &str) -> Option<TopicRouteData> {
-    for server in servers {
-        if let Ok(response @ Command { code: response::SUCCESS, .. }) =
-            client.call(server, route_query(topic), ROUTE_QUERY_TIMEOUT).await
-        {
+    let mut calls =
+        HedgedCalls::new(servers.iter().map(|server| client.query(server, route_query(topic), ROUTE_QUERY_TIMEOUT)));
+    while let Some(result) = calls.next_result().await {
+        if let Ok(response @ Command { code: response::SUCCESS, .. }) = result {
             return json::from_java(&response.body.to_bytes()).ok();
         }
     }
