@@ -20,12 +20,12 @@ use crate::config;
 use crate::env::mailbox::{self, Receiver, Sender};
 use crate::env::{Env, TaskKind, Tasks};
 use crate::protocol::body::route::TopicRouteData;
-use crate::protocol::codes::response;
+use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::namesrv::route_query;
 use crate::protocol::ids::{BrokerIdentity, QueueId};
-use crate::protocol::{json, topic_name};
-use crate::remoting::Client;
+use crate::protocol::{json, properties_text, topic_name};
+use crate::remoting::{Client, HedgedCalls};
 
 /// Maximum number of queued messages per broker.
 const QUEUED_MAX: usize = 256;
@@ -37,6 +37,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const ROUTE_AGE_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of cached routes; the cache is cleared when it is full.
 const ROUTES_MAX: usize = 1_024;
+/// How long a master that has not responded is tried last.
+const SILENT_MASTER_BACKOFF: Duration = Duration::from_secs(30);
 /// The queue id that lets the receiving master choose the queue.
 const ANY_QUEUE: QueueId = QueueId(-1);
 
@@ -71,6 +73,7 @@ pub(crate) fn start(
             remote_escape: config.group.remote_escape,
             round_robin_counter: AtomicUsize::new(0),
             routes: Mutex::default(),
+            silent_until: Mutex::default(),
         });
         let (task_group, task_label) = (tasks.clone(), Arc::clone(broker_label));
         drop(tasks.spawn(TaskKind::Escape, broker_label, async move {
@@ -90,6 +93,8 @@ struct Bridge {
     remote_escape: bool,
     round_robin_counter: AtomicUsize,
     routes: Mutex<HashMap<String, CachedRoute>>,
+    /// The addresses of the masters that have not responded, each with the end of its `SILENT_MASTER_BACKOFF`.
+    silent_until: Mutex<HashMap<String, Duration>>,
 }
 
 /// The masters that accept messages of one topic.
@@ -102,7 +107,19 @@ struct CachedRoute {
 #[derive(Default)]
 struct Attempts {
     tried_broker_names: BTreeSet<String>,
+    /// The masters that are tried after all others, because they have not responded recently.
+    postponed: Vec<Candidate>,
     last_error: Option<String>,
+}
+
+impl Attempts {
+    /// Records the result of an attempt, and returns whether it succeeded.
+    fn record(&mut self, candidate: &Candidate, result: Result<(), String>) -> bool {
+        if let Err(reason) = &result {
+            self.last_error = Some(format!("{} at {}: {reason}", candidate.name, candidate.address));
+        }
+        result.is_ok()
+    }
 }
 
 impl Bridge {
@@ -120,11 +137,14 @@ impl Bridge {
         }
     }
 
-    async fn handle_message(&self, EscapeRequest { message, write_queues, result_sender }: EscapeRequest) {
+    async fn handle_message(
+        &self,
+        EscapeRequest { message, write_queues, topic_config, result_sender }: EscapeRequest,
+    ) {
         if result_sender.is_closed() {
             return;
         }
-        let message = EscapeMessage::new(&message, &self.identity, write_queues);
+        let message = EscapeMessage::new(&message, &self.identity, write_queues).with_type_of(topic_config.as_deref());
         let outcome = self.deliver(&message).await;
         if let Err(reason) = &outcome {
             tracing::debug!(broker = %self.identity, topic = message.topic, reason, "no other master accepted the message");
@@ -152,6 +172,11 @@ impl Bridge {
             // All candidates failed, so the cached route may be stale.
             self.routes.lock().remove(&message.topic);
         }
+        for candidate in std::mem::take(&mut attempts.postponed) {
+            if attempts.record(&candidate, self.try_candidate(message, &candidate).await) {
+                return Ok(());
+            }
+        }
         Err(self.no_master_error(message, &attempts))
     }
 
@@ -166,11 +191,11 @@ impl Bridge {
             if !attempts.tried_broker_names.insert(candidate.name.clone()) {
                 continue;
             }
-            match self.try_candidate(message, &candidate).await {
-                Ok(()) => return true,
-                Err(reason) => {
-                    attempts.last_error = Some(format!("{} at {}: {reason}", candidate.name, candidate.address))
-                }
+            let now = self.context.env.clock.monotonic();
+            if self.silent_until.lock().get(&candidate.address).is_some_and(|until| now < *until) {
+                attempts.postponed.push(candidate);
+            } else if attempts.record(&candidate, self.try_candidate(message, &candidate).await) {
+                return true;
             }
         }
         false
@@ -191,12 +216,43 @@ impl Bridge {
 
     /// Sends the message to one queue of a master. An error holds the kind of failure and its description.
     async fn send(&self, message: &EscapeMessage, to: &Candidate, queue: QueueId) -> Result<(), (SendOutcome, String)> {
-        let response = self.context.client.call(&to.address, message.command(queue), REQUEST_TIMEOUT).await;
-        let response = response.map_err(|error| (SendOutcome::Refused, error.to_string()))?;
+        let refused = |reason| (SendOutcome::Refused, reason);
+        let mut response = self.call(to, message.command(queue)).await.map_err(refused)?;
+        if let Some(creation) = message.topic_creation.as_ref().filter(|_| response.code == response::TOPIC_NOT_EXIST) {
+            self.create_topic(to, creation).await.map_err(refused)?;
+            response = self.call(to, message.command(queue)).await.map_err(refused)?;
+        }
         match candidates::classify_response(response.code) {
             SendOutcome::Stored => Ok(()),
             outcome => Err((outcome, describe_response(&response))),
         }
+    }
+
+    /// Creates a topic on a master, provided that a send could have created it there.
+    async fn create_topic(&self, to: &Candidate, creation: &Command) -> Result<(), String> {
+        let successful = |response: Command| match response.code {
+            response::SUCCESS => Ok(response),
+            _ => Err(format!("the topic cannot be created there: {}", describe_response(&response))),
+        };
+        let query = Command { code: request::GET_BROKER_CONFIG, ..Command::default() };
+        let config = successful(self.call(to, query).await?)?.body.to_bytes();
+        let keys = properties_text::parse(&String::from_utf8_lossy(&config)).unwrap_or_default();
+        if !keys.iter().any(|(key, value)| key == "autoCreateTopicEnable" && value == "true") {
+            return Err("it has neither the topic nor autoCreateTopicEnable; create the topic there".to_owned());
+        }
+        successful(self.call(to, creation.clone()).await?).map(drop)
+    }
+
+    /// Sends a request to a master, and records whether it responded.
+    async fn call(&self, to: &Candidate, command: Command) -> Result<Command, String> {
+        let result = self.context.client.call(&to.address, command, REQUEST_TIMEOUT).await;
+        let now = self.context.env.clock.monotonic();
+        let mut silent_until = self.silent_until.lock();
+        silent_until.retain(|address, until| *address != to.address && now < *until);
+        if result.is_err() {
+            silent_until.insert(to.address.clone(), now + SILENT_MASTER_BACKOFF);
+        }
+        result.map_err(|error| error.to_string())
     }
 
     /// Returns the masters that have the topic or, if there are none, those that would auto-create it.
@@ -229,16 +285,19 @@ impl Bridge {
         }
     }
 
-    /// Fetches a topic's route from the NameServers one by one, beginning with those that responded to their last
+    /// Fetches a topic's route from one of the NameServers, beginning with those that responded to their last
     /// request. Returns the masters in the route. `is_message_topic` is false if `topic` is the auto-create topic
     /// (TBW102). The route's queue counts are then ignored, because they are not those of the message's topic.
     async fn fetch_route(&self, topic: &str, is_message_topic: bool) -> Result<Vec<Candidate>, String> {
         let mut servers = self.context.registrar.status();
         servers.sort_by_key(|server| server.reachable != Some(true));
         let mut last_error = "there is no NameServer to query for the route; check namesrvAddr".to_owned();
-        for server in servers {
-            let query = route_query(topic);
-            let response = match self.context.namesrv_client.call(&server.address, query, REQUEST_TIMEOUT).await {
+        let mut calls = HedgedCalls::new(servers.into_iter().map(|server| async move {
+            let result = self.context.namesrv_client.query(&server.address, route_query(topic), REQUEST_TIMEOUT).await;
+            (server, result)
+        }));
+        while let Some((server, result)) = calls.next_result().await {
+            let response = match result {
                 Ok(response) => response,
                 Err(error) => {
                     last_error = format!("NameServer {}: {error}", server.address);

@@ -2,9 +2,12 @@
 
 use bytes::Bytes;
 
+use crate::admin::MESSAGE_TYPE;
+use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::send::SendRequest;
+use crate::protocol::headers::topic_admin::CreateTopicRequest;
 use crate::protocol::ids::{BrokerIdentity, Millis, QueueId};
 use crate::protocol::properties::{self, key};
 use crate::protocol::{sys_flag, topic_name};
@@ -21,6 +24,8 @@ pub(crate) struct EscapeMessage {
     pub topic: String,
     /// The queue id on the originating broker.
     pub queue: QueueId,
+    /// The request that creates the topic, if the send must not create it.
+    pub topic_creation: Option<Command>,
     producer_group: String,
     write_queue_count: i32,
     sys_flag: i32,
@@ -69,6 +74,7 @@ impl EscapeMessage {
         EscapeMessage {
             topic,
             queue,
+            topic_creation: None,
             producer_group,
             write_queue_count,
             // Clear the IPv6 flags. They describe the host fields of the stored record, and the new record has other
@@ -81,6 +87,27 @@ impl EscapeMessage {
             reconsume_times: message.reconsume_times,
             body: message.body.clone(),
         }
+    }
+
+    /// Makes a copy of the topic on another master get the message type in `config`. A send would create a NORMAL
+    /// topic, and a Proxy that reads the type there would refuse the topic's producers.
+    pub fn with_type_of(self, config: Option<&TopicConfig>) -> EscapeMessage {
+        let Some(config) = config.filter(|config| config.topic_name == self.topic) else { return self };
+        let Some(kind) = config.attributes.get(MESSAGE_TYPE).filter(|kind| *kind != "NORMAL") else { return self };
+        let mut creation = Command { code: request::UPDATE_AND_CREATE_TOPIC, ..Command::default() };
+        let queues = config.write_queue_nums.max(1);
+        CreateTopicRequest {
+            topic: &self.topic,
+            default_topic: Some(topic_name::AUTO_CREATE),
+            read_queue_nums: queues,
+            write_queue_nums: queues,
+            perm: sys_flag::perm::READ | sys_flag::perm::WRITE,
+            topic_filter_type: "SINGLE_TAG",
+            attributes: Some(&format!("+{MESSAGE_TYPE}={kind}")),
+            ..CreateTopicRequest::default()
+        }
+        .encode(&mut creation.ext);
+        EscapeMessage { topic_creation: Some(creation), ..self }
     }
 
     /// Builds the SEND_MESSAGE_V2 (310) request; a negative `queue` lets the master choose.
@@ -96,7 +123,8 @@ impl EscapeMessage {
         let header = SendRequest {
             producer_group: &self.producer_group,
             topic: &self.topic,
-            default_topic: topic_name::AUTO_CREATE,
+            // A topic that is its own template cannot be created automatically.
+            default_topic: if self.topic_creation.is_some() { &self.topic } else { topic_name::AUTO_CREATE },
             default_topic_queue_nums: self.write_queue_count,
             queue_id: queue,
             sys_flag: self.sys_flag,

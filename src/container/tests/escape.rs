@@ -16,6 +16,7 @@ use crate::container::shared::Shared;
 use crate::container::supervisor::lifecycle::{FirstFailurePolicy, LifecycleHandle};
 use crate::env::mailbox::oneshot;
 use crate::ports::PortTable;
+use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::offset::OffsetResponse;
@@ -100,12 +101,17 @@ impl Fixture {
 
     /// Starts the slave's escape bridge, passes it one message, and returns the result of forwarding it to a master.
     async fn escape(&self, message: NewMessage) -> Result<(), String> {
+        self.escape_from(None, message).await
+    }
+
+    /// Like `escape`, with the settings that the topic has on the slave.
+    async fn escape_from(&self, topic_config: Option<Arc<TopicConfig>>, message: NewMessage) -> Result<(), String> {
         let tasks = self.shared.lifecycle_tasks.child();
         let bridge_mailbox =
             escape::start(|| self.shared.escape_context(&self.brokers[0]), &self.brokers[0], &tasks, &"a".into());
         let (result_sender, outcome) = oneshot::channel();
         bridge_mailbox
-            .send(EscapeRequest { message, write_queues: 8, result_sender })
+            .send(EscapeRequest { message, write_queues: 8, topic_config, result_sender })
             .await
             .unwrap_or_else(|_| panic!("the escape bridge closed its mailbox"));
         let outcome = outcome.await.unwrap();
@@ -212,4 +218,26 @@ async fn remote_master_stores_the_message_when_remote_escape_is_enabled() {
     check("enableRemoteEscape = true", Ok(()), 1).await;
     check("enableRemoteEscape = true", Ok(()), 2).await;
     container.stop().await;
+}
+
+#[tokio::test]
+async fn a_topic_is_created_with_its_message_type_and_only_where_a_send_could_create_it() {
+    let attributes = [("message.type".to_owned(), "DELAY".to_owned())].into();
+    let topic =
+        Arc::new(TopicConfig { topic_name: "T".to_owned(), write_queue_nums: 4, attributes, ..TopicConfig::default() });
+    for may_create in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let fixture =
+            Fixture::start(dir.path(), "", &[("b", &format!("autoCreateTopicEnable = {may_create}"))], &[]).await;
+        let outcome = fixture.escape_from(Some(Arc::clone(&topic)), message("T", &[])).await;
+        assert_eq!(outcome.is_ok(), may_create, "{outcome:?}");
+        let mut query = Command { code: request::GET_TOPIC_CONFIG, ..Command::default() };
+        query.ext.set("topic", "T");
+        let master = &fixture.brokers[1];
+        let response =
+            fixture.shared.client.call(&master.client_endpoint(), query, Duration::from_secs(60)).await.unwrap();
+        assert_eq!(String::from_utf8_lossy(&response.body.to_bytes()).contains("DELAY"), may_create);
+        assert_eq!(fixture.max_offset(master.ports.main, "T", 2).await, i64::from(may_create));
+        fixture.stop().await;
+    }
 }

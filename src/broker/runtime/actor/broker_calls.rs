@@ -1,9 +1,11 @@
 //! Requests to other servers: calls to members of this broker's group (its master or slaves) or to a Controller, and
 //! messages forwarded to masters.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{ActorHost, TaskResult};
+use crate::broker::engine::core::Core;
 use crate::broker::features::ha::acting_master::escape::EscapeRequest;
 use crate::broker::messages::action::{AfterCall, AfterEscape};
 use crate::broker::messages::event::Event;
@@ -78,10 +80,15 @@ impl ActorHost {
 
     /// Queues a message for the task that forwards messages to other masters (Java: `EscapeBridge`). `write_queues` is
     /// the number of write queues of its topic.
-    pub(super) fn escape(&self, message: NewMessage, write_queues: i32, then: AfterEscape) {
+    pub(super) fn escape(&self, core: &Core, message: NewMessage, write_queues: i32, then: AfterEscape) {
+        let topic_config = core.metadata.topics.get(&message.topic).map(|(_, config)| Arc::clone(config));
         let (result_sender, result_receiver) = oneshot::channel();
-        let enqueue_error =
-            self.resources.peers.escapes.try_send(EscapeRequest { message, write_queues, result_sender }).err();
+        let enqueue_error = self
+            .resources
+            .peers
+            .escapes
+            .try_send(EscapeRequest { message, write_queues, topic_config, result_sender })
+            .err();
         let (task_result_sender, limit) =
             (self.resources.task_result_sender.clone(), self.resources.peers.escapes.max_capacity());
         let task = async move {

@@ -1,7 +1,10 @@
 //! Escaped messages: messages that a slave must not store itself and forwards to the master of another broker group
 //! (Java: `EscapeBridge`).
 
+use std::sync::Arc;
+
 use crate::env::mailbox::oneshot;
+use crate::protocol::body::topic::TopicConfig;
 use crate::store::NewMessage;
 
 /// A request to store one message on another master.
@@ -11,6 +14,8 @@ pub struct EscapeRequest {
     pub message: NewMessage,
     /// The topic's number of write queues on this broker, in case the other master has to create the topic.
     pub write_queues: i32,
+    /// The topic's settings on this broker, if it has the topic.
+    pub(crate) topic_config: Option<Arc<TopicConfig>>,
     /// Receives `Ok` once a master has stored the message, or the reason why none did. A dropped sender counts as an
     /// error.
     pub result_sender: oneshot::Sender<Result<(), String>>,
