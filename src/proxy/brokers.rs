@@ -12,13 +12,14 @@ use tokio::sync::Semaphore;
 use super::Error;
 use super::access::{Access, Requester};
 use super::api::Code;
+use super::failures::{Failure, Health, RecentFailures};
 use super::own_credentials::OwnCredentialRefusals;
 use super::routes::{Master, Routes};
 use crate::env::Clock;
 use crate::protocol::codes::response;
 use crate::protocol::command::{Command, ExtFields};
 use crate::protocol::json;
-use crate::remoting::{CallError, Client, Connection, Service};
+use crate::remoting::{Client, Connection, Service};
 
 /// How long the Proxy waits for a response from a broker or NameServer.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -40,9 +41,6 @@ const CALLS_PER_CONNECTION: usize = 512;
 /// A request takes `1 + body length / BODY_BYTES_PER_PERMIT` of a connection's `CALLS_PER_CONNECTION` permits. Large
 /// messages thus spread over the pool instead of overflowing the first connection's queue.
 const BODY_BYTES_PER_PERMIT: usize = 64 * 1024;
-
-/// How long sends avoid a broker that has failed.
-const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
 
 const CREDENTIALS_REMEDY: &str = "give the Proxy the keys of a super user or ACL 1.0 administrator of this broker, in \
                                   innerClientAuthenticationCredentials or [security]; the Proxy uses them only with \
@@ -72,8 +70,7 @@ pub(super) struct Brokers {
     permits: Mutex<HashMap<Arc<str>, Arc<Pools<Semaphore>>>>,
     /// The remoting client that opens links: broker connections that are each dedicated to one client of the Proxy.
     link_client: Client,
-    /// The addresses of recently failed brokers, each with the time until which it is avoided.
-    failed_until: Mutex<Vec<(Arc<str>, Duration)>>,
+    failures: Mutex<RecentFailures>,
     pub(super) refusals: OwnCredentialRefusals,
     routes: Arc<Routes>,
     access: Arc<Access>,
@@ -92,7 +89,7 @@ impl Brokers {
             clients: new_pools(new_client),
             permits: Mutex::default(),
             link_client: new_client(),
-            failed_until: Mutex::default(),
+            failures: Mutex::default(),
             refusals: OwnCredentialRefusals::new(CREDENTIALS_REMEDY, &clock),
             routes,
             access: Arc::clone(access),
@@ -146,13 +143,8 @@ impl Brokers {
         )
     }
 
-    /// Returns whether no call to `master` has failed within the last `FAILURE_BACKOFF` (see `record_outcome`).
-    pub(super) fn is_healthy(&self, master: &Master) -> bool {
-        !self
-            .failed_until
-            .lock()
-            .iter()
-            .any(|(address, until)| *address == master.address && self.clock.monotonic() < *until)
+    pub(super) fn health(&self, master: &Master) -> Health {
+        self.failures.lock().health(&master.address, || self.clock.monotonic())
     }
 
     /// Returns whether the Proxy has called a broker with this name. Once `BROKER_NAMES_MAX` names are recorded, the
@@ -201,7 +193,11 @@ impl Brokers {
             self.access.audit_if_refused(requester, response);
             charges.charge(response);
         }
-        self.record_outcome(master, result.map_err(Error::from).and_then(|response| self.accept(master, response)))
+        let outcome = result.map_err(Error::from).and_then(|response| self.accept(master, response));
+        match kind {
+            CallKind::Send => outcome.inspect_err(|error| self.record_failure(master, Failure::of_send(error))),
+            CallKind::Other => self.record_outcome(master, outcome),
+        }
     }
 
     /// Returns the response to a request that the Proxy has built itself, or an error unless its code is SUCCESS.
@@ -211,20 +207,15 @@ impl Brokers {
 
     /// Returns `outcome` unchanged. If it is a connection failure, a timeout, or a response code that may mean that the
     /// broker is no longer the master, marks the broker as failed and makes routes refresh sooner.
-    fn record_outcome<T>(&self, master: &Master, outcome: Result<T, Error>) -> Result<T, Error> {
-        use response::{NO_PERMISSION, SERVICE_NOT_AVAILABLE, SLAVE_NOT_AVAILABLE};
-        let has_failed = matches!(
-            outcome,
-            Err(Error::Call(CallError::Connect { .. } | CallError::Closed(_) | CallError::Timeout { .. })
-                | Error::Broker { code: SERVICE_NOT_AVAILABLE | SLAVE_NOT_AVAILABLE | NO_PERMISSION, .. })
-        );
-        if has_failed {
-            let (now, mut failed_until) = (self.clock.monotonic(), self.failed_until.lock());
-            failed_until.retain(|(address, until)| *address != master.address && now < *until);
-            failed_until.push((Arc::clone(&master.address), now + FAILURE_BACKOFF));
+    pub(super) fn record_outcome<T>(&self, master: &Master, outcome: Result<T, Error>) -> Result<T, Error> {
+        outcome.inspect_err(|error| self.record_failure(master, Failure::of_request(error)))
+    }
+
+    fn record_failure(&self, master: &Master, failure: Option<Failure>) {
+        if let Some(failure) = failure {
+            self.failures.lock().record(&master.address, failure, self.clock.monotonic());
             self.routes.shorten_cache_max_age();
         }
-        outcome
     }
 }
 

@@ -22,6 +22,9 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// timeout of three seconds.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long the next refresh is put off after one has timed out, so that few requests wait for a hung server.
+const REFRESH_BACKOFF: Duration = Duration::from_secs(5);
+
 /// A lookup in progress. Lookups are rare, so the future is boxed to keep it from enlarging the future of every caller.
 pub(super) type LoadFuture<'a, V> = Pin<Box<dyn Future<Output = Result<V, Error>> + Send + 'a>>;
 
@@ -33,7 +36,8 @@ pub(super) struct Cache<V> {
 struct Entry<V> {
     /// Empty until the first lookup has succeeded. Concurrent callers wait on this cell and so share that lookup.
     value: Arc<OnceCell<V>>,
-    last_load_started_at: Duration,
+    /// The time from which the age of the value counts: the start of the last lookup, plus any `REFRESH_BACKOFF`.
+    ages_from: Duration,
 }
 
 impl<V> Default for Cache<V> {
@@ -55,7 +59,7 @@ impl<V: Clone> Cache<V> {
         let (cell, needs_refresh) = self.cell_and_claim_refresh(name, now, max_age);
         match cell.get() {
             Some(cached) if !needs_refresh => Ok(cached.clone()),
-            _ => Box::pin(self.load_or_refresh(name, &cell, load())).await,
+            _ => Box::pin(self.load_or_refresh(name, now, &cell, load())).await,
         }
     }
 
@@ -66,12 +70,24 @@ impl<V: Clone> Cache<V> {
 
     /// Runs the lookup and caches its result. If a refresh fails or times out, returns the stale value. If the result
     /// is "not found", or the first lookup fails, removes the entry and returns the error.
-    async fn load_or_refresh(&self, name: &str, cell: &OnceCell<V>, load: LoadFuture<'_, V>) -> Result<V, Error> {
+    async fn load_or_refresh(
+        &self,
+        name: &str,
+        now: Duration,
+        cell: &OnceCell<V>,
+        load: LoadFuture<'_, V>,
+    ) -> Result<V, Error> {
         let outcome = match cell.get() {
             Some(cached) => match timeout(REFRESH_TIMEOUT, load).await {
                 Ok(Ok(value)) => Ok(value),
                 Ok(Err(error)) if error.is_not_found() => Err(error),
-                _ => return Ok(cached.clone()),
+                Ok(Err(_)) => return Ok(cached.clone()),
+                Err(_elapsed) => {
+                    if let Some(entry) = self.entries.lock().get_mut(name) {
+                        entry.ages_from = now + REFRESH_BACKOFF;
+                    }
+                    return Ok(cached.clone());
+                }
             },
             None => match timeout(LOAD_TIMEOUT, cell.get_or_try_init(|| load)).await {
                 Ok(loaded) => loaded.cloned(),
@@ -94,11 +110,10 @@ impl<V: Clone> Cache<V> {
             // Evict an arbitrary entry.
             entries.extract_if(|_, _| true).next();
         }
-        let entry =
-            entries.entry_ref(name).or_insert_with(|| Entry { value: Arc::default(), last_load_started_at: now });
-        let needs_refresh = now.saturating_sub(entry.last_load_started_at) >= max_age;
+        let entry = entries.entry_ref(name).or_insert_with(|| Entry { value: Arc::default(), ages_from: now });
+        let needs_refresh = now.saturating_sub(entry.ages_from) >= max_age;
         if needs_refresh {
-            entry.last_load_started_at = now;
+            entry.ages_from = now;
         }
         (Arc::clone(&entry.value), needs_refresh)
     }
@@ -111,6 +126,15 @@ mod tests {
     /// Reads the cache at time `second`, with a maximum age of 5 s. `loaded` is the result of a lookup, if one is made.
     async fn get_at(cache: &Cache<u8>, second: u64, loaded: Result<u8, Error>) -> Option<u8> {
         cache.get("t", Duration::from_secs(second), Duration::from_secs(5), || Box::pin(async { loaded })).await.ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refresh_that_hangs_puts_off_the_next_one() {
+        let (cache, max_age) = (Cache::default(), Duration::from_secs(5));
+        assert_eq!(get_at(&cache, 0, Ok(1)).await, Some(1));
+        assert_eq!(cache.get("t", max_age, max_age, || Box::pin(std::future::pending())).await.ok(), Some(1));
+        assert_eq!(get_at(&cache, 14, Ok(2)).await, Some(1));
+        assert_eq!(get_at(&cache, 15, Ok(3)).await, Some(3));
     }
 
     #[tokio::test]

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::access::Requester;
 use super::api::MessageType;
 use super::brokers::{RESPONSE_TIMEOUT, SHORT_TIMEOUT, command, command_with_body, decode_body};
@@ -21,6 +23,7 @@ use crate::protocol::headers::group_admin::{GroupLookup, GroupRequest};
 use crate::protocol::headers::topic_admin::{CreateTopicRequest, TopicConfigRequest};
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name::AUTO_CREATE;
+use crate::remoting::HedgedCalls;
 
 /// The number of queues per broker for a topic that the Proxy creates. A topic auto-created by a remoting producer gets
 /// the same number.
@@ -113,15 +116,19 @@ pub(super) async fn create_topic(shared: &Shared, requester: &Requester, topic: 
         topic_filter_type: "SINGLE_TAG",
         ..CreateTopicRequest::default()
     };
-    for master in shared.routes.topic(AUTO_CREATE).await.map_err(|_| no_route_error())?.masters() {
-        // Check with the broker first. A NameServer that has just started may not know an existing topic, whose
-        // configuration must not be overwritten.
-        if let Err(Error::Broker { code: response::TOPIC_NOT_EXIST, .. }) =
-            shared.brokers.request(&Requester::Proxy, &master, topic_config_request(topic)).await
-        {
+    let masters = shared.routes.topic(AUTO_CREATE).await.map_err(|_| no_route_error())?.masters();
+    // Check with the brokers first. A NameServer that has just started may not know an existing topic, whose
+    // configuration must not be overwritten.
+    let timeout = if masters.len() > 1 { SHORT_TIMEOUT } else { RESPONSE_TIMEOUT };
+    let lookups = masters.iter().map(|master| {
+        shared.brokers.request_with_timeout(&Requester::Proxy, master, topic_config_request(topic), timeout)
+    });
+    let lookups = join_all(lookups).await;
+    for (master, lookup) in masters.iter().zip(lookups) {
+        if let Err(Error::Broker { code: response::TOPIC_NOT_EXIST, .. }) = lookup {
             shared
                 .brokers
-                .request(&requester, &master, command(request::UPDATE_AND_CREATE_TOPIC, |ext| header.encode(ext)))
+                .request(&requester, master, command(request::UPDATE_AND_CREATE_TOPIC, |ext| header.encode(ext)))
                 .await?;
         }
     }
@@ -142,9 +149,8 @@ pub(super) fn topic_config_request(topic: &str) -> Command {
 
 async fn load_message_types(shared: &Shared, topic: &str, route: &Route) -> Result<&'static [MessageType], Error> {
     use MessageType::{Delay, Fifo, Lite, Normal, Priority, Transaction};
-    let config: TopicConfig = decode_body(
-        request_any_master(shared, &Requester::Proxy, &route.masters(), &topic_config_request(topic)).await?,
-    )?;
+    let config: TopicConfig =
+        decode_body(query_any_master(shared, &route.masters(), &topic_config_request(topic)).await?)?;
     Ok(match config.attributes.get("message.type").map(String::as_str) {
         Some("FIFO") => &[Fifo],
         Some("DELAY") => &[Delay],
@@ -175,10 +181,10 @@ async fn load_group(
     });
     let is_unknown =
         |response: &_| matches!(response, Err(Error::Broker { code: response::SUBSCRIPTION_GROUP_NOT_EXIST, .. }));
-    let mut response = request_any_master(shared, &Requester::Proxy, &masters, &request).await;
+    let mut response = query_any_master(shared, &masters, &request).await;
     if is_unknown(&response) {
         trigger_group_creation(shared, requester, &masters, name).await?;
-        response = request_any_master(shared, &Requester::Proxy, &masters, &request).await;
+        response = query_any_master(shared, &masters, &request).await;
     }
     if is_unknown(&response) {
         return Err(Error::NoGroup(name.to_owned()));
@@ -209,6 +215,39 @@ async fn trigger_group_creation(
         .map(drop)
 }
 
+/// Returns the masters in the order in which to try them, each with its timeout. The Proxy gives up on a master early
+/// as long as there is another one to try.
+fn healthiest_first<'m>(shared: &Shared, masters: &'m [Master]) -> Vec<(&'m Master, Duration)> {
+    let mut attempts: Vec<_> = masters.iter().map(|master| (master, SHORT_TIMEOUT)).collect();
+    attempts.sort_by_cached_key(|(master, _)| shared.brokers.health(master));
+    if let Some((_, timeout)) = attempts.last_mut() {
+        *timeout = RESPONSE_TIMEOUT;
+    }
+    attempts
+}
+
+fn no_master_error() -> Error {
+    Error::Unreachable("the NameServers know no master to query".to_owned())
+}
+
+/// Like `request_any_master`, for a query of the Proxy's own. It changes nothing, so a slow master need not be awaited.
+async fn query_any_master(shared: &Shared, masters: &[Master], query: &Command) -> Result<Command, Error> {
+    let mut calls = HedgedCalls::new(healthiest_first(shared, masters).into_iter().map(|(master, timeout)| {
+        shared.brokers.request_with_timeout(&Requester::Proxy, master, query.clone(), timeout)
+    }));
+    let mut failure = no_master_error();
+    loop {
+        let has_response = matches!(failure, Error::Broker { .. });
+        let max_wait = if has_response { SHORT_TIMEOUT } else { Duration::MAX };
+        match tokio::time::timeout(max_wait, calls.next_result()).await {
+            Ok(Some(Ok(response))) => return Ok(response),
+            Ok(Some(Err(_))) if has_response => {}
+            Ok(Some(Err(error))) => failure = error,
+            Ok(None) | Err(_) => return Err(failure),
+        }
+    }
+}
+
 /// Tries the masters one by one, healthy ones first, and returns the first successful response. If all fail, returns
 /// the first error response from a broker, or else the last failure.
 async fn request_any_master(
@@ -217,11 +256,8 @@ async fn request_any_master(
     masters: &[Master],
     request: &Command,
 ) -> Result<Command, Error> {
-    let (healthy, others): (Vec<_>, Vec<_>) = masters.iter().partition(|master| shared.brokers.is_healthy(master));
-    let mut failure = Error::Unreachable("the NameServers know no master to query".to_owned());
-    for (master, attempt) in healthy.into_iter().chain(others).zip(1..) {
-        // Give up on a master early as long as there is another one to try.
-        let timeout = if attempt < masters.len() { SHORT_TIMEOUT } else { RESPONSE_TIMEOUT };
+    let mut failure = no_master_error();
+    for (master, timeout) in healthiest_first(shared, masters) {
         match shared.brokers.request_with_timeout(requester, master, request.clone(), timeout).await {
             Ok(response) => return Ok(response),
             Err(_) if matches!(failure, Error::Broker { .. }) => {}

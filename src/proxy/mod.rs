@@ -33,6 +33,7 @@ mod budget;
 mod cache;
 mod certificate;
 mod error;
+mod failures;
 pub mod grpc;
 mod message;
 mod metadata;

@@ -206,7 +206,7 @@ impl<'a> Delivery<'a> {
         if !shared.access.requires_credentials() || self.receipt.physical_offset.0 < 0 {
             return Ok(());
         }
-        let master = shared.routes.master_or_acting(self.receipt.handle.broker_name, self.topic).await;
+        let master = shared.routes.master(self.receipt.handle.broker_name).await;
         let master = master.map_err(|error| self.error_for_client(shared, error, None))?;
         if !shared.access.must_verify_offset_topic(&master) {
             return Ok(());
@@ -286,7 +286,7 @@ impl<'a> Delivery<'a> {
             _ => None,
         };
         let call = async {
-            let master = shared.routes.master_or_acting(self.receipt.handle.broker_name, self.topic).await?;
+            let master = shared.routes.master(self.receipt.handle.broker_name).await?;
             shared.brokers.request(self.requester, &master, request).await
         };
         call.await.map_err(|error| self.error_for_client(shared, error, error_prefix))

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 
 use super::brokers::{RESPONSE_TIMEOUT, SHORT_TIMEOUT, command, decode_body, ensure_success};
 use super::cache::Cache;
+use super::failures::Health;
 use super::own_credentials::OwnCredentialRefusals;
 use super::{Error, NameServerAddresses};
 use crate::env::Clock;
@@ -18,10 +19,14 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::namesrv::RouteRequest;
 use crate::protocol::ids::{BrokerId, QueueId};
 use crate::protocol::sys_flag::perm;
-use crate::remoting::Client;
+use crate::remoting::{Client, HedgedCalls};
 
 /// How long a cached lookup result is used before it is refreshed.
 pub(super) const CACHE_MAX_AGE: Duration = Duration::from_secs(5);
+
+/// The cache lifetime of the masters' addresses. It is short, because a master that hangs causes no error that would
+/// prompt a refresh, and one lookup covers all brokers.
+const MASTERS_MAX_AGE: Duration = Duration::from_secs(1);
 
 /// The shorter cache lifetime that applies for a while after a broker has failed, when a failover may be in progress.
 const MAX_AGE_AFTER_FAILURE: Duration = Duration::from_millis(200);
@@ -44,8 +49,14 @@ pub(super) struct Routes {
     fast_refresh_until: AtomicU64,
 }
 
-/// The cluster name and master of each broker name.
-type Masters = BTreeMap<Arc<str>, (String, Master)>;
+/// The master or acting master of each broker name.
+type Masters = BTreeMap<Arc<str>, ListedMaster>;
+
+struct ListedMaster {
+    cluster: String,
+    master: Master,
+    is_acting: bool,
+}
 
 /// The brokers and queues of a topic.
 pub(super) struct Route {
@@ -56,7 +67,7 @@ pub(super) struct Route {
     round_robin: AtomicUsize,
 }
 
-/// A broker name and the address of its current master.
+/// A broker name and the address of its current master or acting master.
 #[derive(Clone, Debug)]
 pub(super) struct Master {
     pub(super) name: Arc<str>,
@@ -104,41 +115,53 @@ impl Routes {
     /// the cached list is used.
     pub(super) async fn fetch_masters_preferring(&self, preferred_cluster: &str) -> Result<Vec<Master>, Error> {
         let masters = self.cached_masters(Duration::ZERO).await?;
-        let (preferred, others): (Vec<_>, Vec<_>) =
-            masters.values().partition(|(cluster, _)| cluster == preferred_cluster);
-        Ok(preferred.into_iter().chain(others).map(|(_, master)| master.clone()).collect())
+        let mut masters: Vec<_> = masters.values().collect();
+        masters.sort_by_key(|listed| (listed.cluster != preferred_cluster, listed.is_acting));
+        Ok(masters.into_iter().map(|listed| listed.master.clone()).collect())
+    }
+
+    /// Refreshes the list of masters, and returns it without the acting ones, whose tables may be incomplete.
+    pub(super) async fn fetch_masters_without_acting(&self) -> Result<Vec<Master>, Error> {
+        let masters = self.cached_masters(Duration::ZERO).await?;
+        Ok(masters.values().filter(|listed| !listed.is_acting).map(|listed| listed.master.clone()).collect())
     }
 
     /// Returns all masters, refreshing a cached list that is at least `max_age` old.
     pub(super) async fn all_masters(&self, max_age: Duration) -> Result<Vec<Master>, Error> {
-        Ok(self.cached_masters(max_age).await?.values().map(|(_, master)| master.clone()).collect())
+        Ok(self.cached_masters(max_age).await?.values().map(|listed| listed.master.clone()).collect())
     }
 
-    /// Like [`Routes::master`], but falls back to a slave that acts as master. Only the route of a topic names one.
-    pub(super) async fn master_or_acting(&self, name: &str, topic: &str) -> Result<Master, Error> {
-        let error = match self.master(name).await {
-            Err(error @ Error::NoMaster(_)) => error,
-            result => return result,
-        };
-        let Ok(route) = self.topic(topic).await else { return Err(error) };
-        let acts = route.data.broker_datas.iter().any(|it| it.broker_name == name && it.enable_acting_master);
-        let acting = route.brokers.iter().find(|broker| acts && &*broker.master.name == name);
-        acting.map(|broker| broker.master.clone()).ok_or(error)
-    }
-
-    /// Returns the master of a broker name.
+    /// Returns the master of a broker name, or the slave that acts for it.
     pub(super) async fn master(&self, name: &str) -> Result<Master, Error> {
         // A name that is missing from the cache may belong to a new broker, so the second attempt normally forces a
         // refresh. Shortly after a broker failure, the name is more likely missing because a failover is in progress.
         // The second attempt then uses the cache too. Otherwise every ack for that broker would query the NameServers.
         let usual_max_age = self.max_age();
-        for max_age in [usual_max_age, if usual_max_age == CACHE_MAX_AGE { Duration::ZERO } else { usual_max_age }] {
-            if let Some((_, master)) = self.cached_masters(max_age).await?.get(name) {
-                return Ok(master.clone());
+        let second_max_age = if usual_max_age == CACHE_MAX_AGE { Duration::ZERO } else { usual_max_age };
+        for max_age in [usual_max_age.min(MASTERS_MAX_AGE), second_max_age] {
+            if let Some(listed) = self.cached_masters(max_age).await?.get(name) {
+                return Ok(listed.master.clone());
             }
         }
         self.shorten_cache_max_age();
         Err(Error::NoMaster(name.to_owned()))
+    }
+
+    /// Awaits `call`, which depends on `master`. Returns `None` if it is slow and the broker has another master by now.
+    pub(super) async fn unless_replaced<T>(&self, master: &Master, call: impl Future<Output = T>) -> Option<T> {
+        let replacement = async {
+            loop {
+                tokio::time::sleep(MASTERS_MAX_AGE).await;
+                if Box::pin(self.master(&master.name)).await.is_ok_and(|current| current.address != master.address) {
+                    break;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            result = call => Some(result),
+            () = replacement => None,
+        }
     }
 
     /// Makes routes refresh more often for a while. This is called after a broker has failed.
@@ -155,17 +178,19 @@ impl Routes {
 
     /// Like `sign_and_send_to_any_namesrv`, but does not sign the request, so that a client's own signature is kept.
     pub(super) async fn forward_to_any_namesrv(&self, command: Command) -> Result<Command, Error> {
-        let (client, servers) = (self.client.with_credentials(None), self.servers());
+        let (client, servers, command) = (&self.client.with_credentials(None), &self.servers(), &command);
         let (mut failure, mut not_found) = ("none is configured".to_owned(), None);
         let first = self.preferred_server.load(Relaxed);
-        for step in 0..servers.len() {
+        let mut calls = HedgedCalls::new((0..servers.len()).map(|step| async move {
             let index = (first + step) % servers.len();
-            let is_last_candidate = step + 1 == servers.len() && not_found.is_none();
-            let timeout = if is_last_candidate { RESPONSE_TIMEOUT } else { SHORT_TIMEOUT };
-            let mut guard = PreferredServerGuard { preferred: &self.preferred_server, index: index + 1 };
-            match client.call(&servers[index], command.clone(), timeout).await {
+            (index, client.query(&servers[index], command.clone(), RESPONSE_TIMEOUT).await)
+        }));
+        let mut max_wait = Duration::MAX;
+        while let Ok(Some((index, result))) = tokio::time::timeout(max_wait, calls.next_result()).await {
+            match result {
                 Ok(response) => {
-                    guard.index = index;
+                    self.preferred_server.store(index, Relaxed);
+                    max_wait = SHORT_TIMEOUT;
                     if !matches!(response.code, response::TOPIC_NOT_EXIST | response::QUERY_NOT_FOUND) {
                         return Ok(response);
                     }
@@ -204,9 +229,7 @@ impl Routes {
             let info: ClusterInfo = decode_body(
                 self.sign_and_send_to_any_namesrv(command(request::GET_BROKER_CLUSTER_INFO, |_| ())).await?,
             )?;
-            let with_master = |(name, broker): (String, BrokerData)| {
-                Master::from_broker_data(&broker).map(|master| (name.into(), (broker.cluster, master)))
-            };
+            let with_master = |(name, broker): (String, BrokerData)| Some((name.into(), ListedMaster::new(broker)?));
             Ok(Arc::new(info.broker_addr_table.into_iter().filter_map(with_master).collect()))
         };
         // This cache has a single entry, so its key is a constant.
@@ -227,16 +250,17 @@ impl Routes {
     }
 }
 
-/// On drop, makes `index` the NameServer to query first. Until a request gets its response, `index` names the next
-/// NameServer, so a hung one is skipped next time even if the caller cancels the request.
-struct PreferredServerGuard<'a> {
-    preferred: &'a AtomicUsize,
-    index: usize,
-}
-
-impl Drop for PreferredServerGuard<'_> {
-    fn drop(&mut self) {
-        self.preferred.store(self.index, Relaxed);
+impl ListedMaster {
+    /// Unlike a route, the cluster's list shows an acting master under its own id, which is the lowest of its group.
+    fn new(broker: BrokerData) -> Option<ListedMaster> {
+        let (id, address) = broker.broker_addrs.range(BrokerId::MASTER.0..).next()?;
+        let is_acting = *id != BrokerId::MASTER.0;
+        let master = Master { name: broker.broker_name.into(), address: address.as_str().into() };
+        (!is_acting || broker.enable_acting_master).then_some(ListedMaster {
+            cluster: broker.cluster,
+            master,
+            is_acting,
+        })
     }
 }
 
@@ -289,10 +313,12 @@ impl Route {
         self.brokers.iter().filter(|queues| queues.write_queues > 0)
     }
 
-    /// Returns the next writable queue in round-robin order, preferring healthy brokers.
-    pub(super) fn next_queue(&self, is_healthy: &dyn Fn(&Master) -> bool) -> Option<(&Master, QueueId)> {
+    /// Returns the next writable queue in round-robin order among the healthiest brokers.
+    pub(super) fn next_queue(&self, health: &dyn Fn(&Master) -> Health) -> Option<(&Master, QueueId)> {
         let round_robin = self.round_robin.fetch_add(1, Relaxed);
-        self.nth_eligible_queue(is_healthy, round_robin).or_else(|| self.nth_eligible_queue(&|_| true, round_robin))
+        [Health::Healthy, Health::Refusing, Health::Unresponsive]
+            .into_iter()
+            .find_map(|worst| self.nth_eligible_queue(&|master| health(master) <= worst, round_robin))
     }
 
     /// Returns the writable queue at position `round_robin` among those of the eligible brokers, wrapping around.

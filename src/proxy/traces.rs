@@ -206,7 +206,7 @@ impl Batch {
     async fn send(self, shared: &Shared) -> Result<(), Error> {
         let topic = shared.options.trace_topic.as_str();
         let route = shared.routes.topic(topic).await?;
-        let queue = route.next_queue(&|master| shared.brokers.is_healthy(master));
+        let queue = route.next_queue(&|master| shared.brokers.health(master));
         let (master, queue_id) = queue.ok_or_else(|| Error::refused(Code::Forbidden, "no queue is writable"))?;
         let keys = Vec::from_iter(self.keys).join(" ");
         // A trace is not worth waiting for an fsync or a slave.

@@ -1,4 +1,5 @@
-//! The `grpc.health.v1` service. The Proxy reports SERVING if it knows at least one master and is not shutting down.
+//! The `grpc.health.v1` service. The Proxy reports SERVING if it knows a master or an acting master and is not
+//! shutting down.
 
 use std::time::Duration;
 

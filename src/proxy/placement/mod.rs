@@ -102,7 +102,7 @@ async fn update_watched_layouts(shared: &Arc<Shared>) {
     if topics.is_empty() {
         return;
     }
-    let Ok(masters) = shared.routes.fetch_masters_preferring(&shared.options.cluster).await else { return };
+    let Ok(masters) = shared.routes.fetch_masters_without_acting().await else { return };
     for topic in topics {
         match shared.routes.topic(&topic).await {
             Ok(route) => {
@@ -157,7 +157,7 @@ async fn newly_absent_brokers_without_topic(
         return Vec::new();
     }
     let check = async {
-        let masters = shared.routes.fetch_masters_preferring(&shared.options.cluster).await.unwrap_or_default();
+        let masters = shared.routes.fetch_masters_without_acting().await.unwrap_or_default();
         brokers_without_topic(shared, topic, &masters, &missing).await
     };
     timeout(max_wait, check).await.unwrap_or_default()

@@ -146,7 +146,9 @@ impl Link {
             && let Some(latest) = self.relay.heartbeat()
             && !current.heartbeat.ptr_eq(&Arc::downgrade(&latest))
         {
-            let is_final = replay_heartbeat(&self.relay, &master, &current.connection, &latest).await;
+            let replay = Box::pin(replay_heartbeat(&self.relay, &master, &current.connection, &latest));
+            let is_final =
+                self.relay.shared.routes.unless_replaced(&master, replay).await.ok_or_else(replaced_response)?;
             if is_final.map_err(|error| failure_response(&self.relay, &error))? {
                 current.heartbeat = Arc::downgrade(&latest);
             }
@@ -169,8 +171,8 @@ impl Link {
     async fn unregister(&mut self, master: Master, connection: Connection, forward_request: ForwardRequest) {
         let (reply, pending_response) = ReplySlot::local(&forward_request.command);
         let client_reply = forward_request.reply;
-        self.forward(master, connection, ForwardRequest { reply, ..forward_request }).await;
-        if let Ok(response) = pending_response.await {
+        self.forward(master.clone(), connection, ForwardRequest { reply, ..forward_request }).await;
+        if let Some(Ok(response)) = self.relay.shared.routes.unless_replaced(&master, pending_response).await {
             client_reply.respond(response);
         }
         if let Some(current) = &mut self.broker_connection {
@@ -204,7 +206,12 @@ impl Link {
             poll_time.and_then(|_| shared.access.waiting_read(&requester, &master, command.ext.get("topic")?));
         let permit = match poll_time {
             Some(_) => None,
-            None => Arc::clone(&self.call_permits).acquire_owned().await.ok(),
+            None => {
+                match shared.routes.unless_replaced(&master, Arc::clone(&self.call_permits).acquire_owned()).await {
+                    Some(permit) => permit.ok(),
+                    None => return reply.respond(replaced_response()),
+                }
+            }
         };
         let relay = Arc::clone(&self.relay);
         self.relay.spawn_in_order(async move {
@@ -244,6 +251,10 @@ impl Link {
                     response.map_or_else(to_failure_response, attribute)
                 }
             };
+            if matches!(response.code, response::SERVICE_NOT_AVAILABLE | response::SLAVE_NOT_AVAILABLE) {
+                // The broker may no longer be the master.
+                shared.routes.shorten_cache_max_age();
+            }
             shared.access.audit_if_refused(&requester, &mut response);
             charges.charge(&response);
             reply.respond(response);
@@ -343,6 +354,13 @@ fn failure_response(relay: &Relay, error: &CallError) -> Command {
         relay.shared.routes.shorten_cache_max_age();
     }
     error_response(response::SYSTEM_ERROR, format_args!("the Proxy got no response from the broker: {error}"))
+}
+
+fn replaced_response() -> Command {
+    error_response(
+        response::SYSTEM_ERROR,
+        "the request was not forwarded, because the master hangs and has been replaced; try again",
+    )
 }
 
 /// Forwards a broker's requests and notifications to the client.

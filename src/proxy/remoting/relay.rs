@@ -27,7 +27,7 @@ use crate::protocol::headers::client::HeartbeatResponse;
 use crate::protocol::{json, topic_name};
 use crate::proxy::access::Requester;
 use crate::proxy::{Error, Shared};
-use crate::remoting::{Client, Connection, ReplySlot};
+use crate::remoting::{Client, Connection, HedgedCalls, ReplySlot};
 
 /// The maximum number of links of one client. There is one link per broker name.
 const LINKS_MAX: usize = 1024;
@@ -289,23 +289,24 @@ impl Relay {
         }
     }
 
-    /// Tries the brokers in order until one succeeds. The last broker's response goes to the client even if it is an
-    /// error.
+    /// Tries the brokers in order until one succeeds, without waiting for a slow one. Only queries have several brokers
+    /// to choose from. If all fail, the client gets the last error.
     async fn forward_until_success(self: &Arc<Self>, brokers: &[String], forward_request: ForwardRequest) {
-        let Some((last, others)) = brokers.split_last() else {
-            return forward_request
-                .reply
-                .respond(error_response(response::SYSTEM_ERROR, "no broker has a topic of this request"));
-        };
-        for broker in others {
-            if let Ok(response) =
-                self.call_broker(broker, forward_request.command.clone(), &forward_request.requester).await
-                && response.code == response::SUCCESS
-            {
-                return forward_request.reply.respond(response);
-            }
+        if let [only] = brokers {
+            return self.forward(only, forward_request);
         }
-        self.forward(last, forward_request);
+        let ForwardRequest { command, reply, requester } = forward_request;
+        let (command, requester) = (&command, &requester);
+        let mut calls = HedgedCalls::new(
+            brokers.iter().map(|broker| async move { self.call_broker(broker, command.clone(), requester).await }),
+        );
+        let mut response = error_response(response::SYSTEM_ERROR, "no broker has a topic of this request");
+        while response.code != response::SUCCESS
+            && let Some(result) = calls.next_result().await
+        {
+            response = result.unwrap_or(response);
+        }
+        reply.respond(response);
     }
 
     /// Returns the names of the brokers that have `topic`, sorted.

@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use futures_util::future::join_all;
+
 use super::rights::{group_consume_right, topic_consume_right};
 use super::{required_group, required_topic};
 use crate::protocol::body::lite::{LiteAction, LiteSubscription, LiteSubscriptions, OffsetKind, OffsetOption};
@@ -102,13 +104,11 @@ async fn send_to_brokers(
     let route = shared.routes.topic(&change.topic).await?;
     let command =
         command_with_body(request::LITE_SUBSCRIPTION_CTL, &LiteSubscriptions { subscription_set: vec![change] });
-    let mut outcome = Ok(());
-    for broker_queues in route.readable_brokers() {
-        outcome = outcome.and(
-            session.call(shared, requester, &broker_queues.master, command.clone(), RESPONSE_TIMEOUT).await.map(drop),
-        );
-    }
-    outcome
+    let calls: Vec<_> = route
+        .readable_brokers()
+        .map(|broker_queues| session.call(shared, requester, &broker_queues.master, command.clone(), RESPONSE_TIMEOUT))
+        .collect();
+    join_all(calls).await.into_iter().try_for_each(|response| response.map(drop))
 }
 
 fn offset_option(requested: OffsetType) -> OffsetOption {

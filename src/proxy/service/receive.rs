@@ -36,6 +36,7 @@ use crate::proxy::api::receive_message_response::Content;
 use crate::proxy::api::{self, Code, ReceiveMessageRequest, ReceiveMessageResponse, Resource};
 use crate::proxy::brokers::command;
 use crate::proxy::error::require;
+use crate::proxy::failures::Health;
 use crate::proxy::grpc::{Call, Caller, GrpcFailure, Responses, frames};
 use crate::proxy::metadata::{self, Group};
 use crate::proxy::receipts::{Delivery, Receipt, VisibilityChange};
@@ -170,6 +171,12 @@ impl<'a> ReceivePoll<'a> {
                 .map_or(master, |broker_queues| &broker_queues.master);
             poll_time /= broker_count as u32;
         }
+        let responds = |master: &Master| shared.brokers.health(master) != Health::Unresponsive;
+        if !request.auto_renew && !responds(master) {
+            // A simple consumer takes messages from any broker.
+            master =
+                route.readable_brokers().map(|queues| &queues.master).find(|other| responds(other)).unwrap_or(master);
+        }
         let others = route
             .readable_brokers()
             .map(|broker_queues| &broker_queues.master)
@@ -288,7 +295,8 @@ impl<'a> ReceivePoll<'a> {
             };
             let call = call.map_err(Error::from).map_err(map_error)?;
             let response = call.await.inspect(|response| charges.charge(response)).map_err(Error::from);
-            match response.and_then(|response| self.caller.shared().brokers.accept(master, response)) {
+            let brokers = &self.caller.shared().brokers;
+            match brokers.record_outcome(master, response.and_then(|response| brokers.accept(master, response))) {
                 // The broker considers the pop expired although the client is still waiting, so the Proxy's clock must
                 // be behind the broker's. Retry without a timestamp.
                 Err(error) if is_late_pop(&error) && born_time != 0 && !self.is_abandoned.load(Relaxed) => {

@@ -112,7 +112,7 @@ async fn send_to_broker(
     let shared = caller.shared();
     let queue = match message.order_key {
         Some(key) => placement::queue_of(shared, topic, route, key).await?,
-        None => route.next_queue(&|master| shared.brokers.is_healthy(master)),
+        None => route.next_queue(&|master| shared.brokers.health(master)),
     };
     let (master, queue_id) = queue.ok_or_else(|| no_queue_error_with_java_prefix(shared, topic, "writable"))?;
     let is_transaction = message.kind == MessageType::Transaction;

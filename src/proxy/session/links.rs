@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::Session;
 use super::relay::TelemetryRelay;
 use crate::auth::Right;
@@ -74,7 +76,8 @@ impl Session {
         timeout: Duration,
     ) -> Result<Command, Error> {
         shared.access.authorize_and_sign(requester, master, &mut command).await?;
-        shared.brokers.accept(master, self.link(shared, master).await?.call(command, timeout).await?)
+        let response = self.link(shared, master).await?.call(command, timeout).await.map_err(Error::from);
+        shared.brokers.record_outcome(master, response.and_then(|response| shared.brokers.accept(master, response)))
     }
 
     /// Returns the client's dedicated connection to `master`, opening it if necessary.
@@ -178,9 +181,8 @@ impl Session {
             }
             tokio::task::consume_budget().await;
         }
-        for master in &masters {
-            has_failed |= !self.send_heartbeat(&shared, master, profile.clone()).await;
-        }
+        let heartbeats = masters.iter().map(|master| self.send_heartbeat(&shared, master, profile.clone()));
+        has_failed |= join_all(heartbeats).await.contains(&false);
         let mut state = self.state.lock();
         state.is_sending_heartbeat = false;
         if state.is_unregistered && state.outbox().is_none() {

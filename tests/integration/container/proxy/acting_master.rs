@@ -1,6 +1,7 @@
-//! A gRPC consumer whose broker name has only a slave that acts as master.
+//! Consumers whose broker name has only a slave that acts as master.
 
 use mqcontainer::proxy::api::Code;
+use mqcontainer::proxy::api::health::{HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus};
 
 use super::client::*;
 use super::*;
@@ -8,14 +9,14 @@ use crate::support::configuration;
 use crate::support::slave_table;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_from_an_acting_master_can_be_acknowledged() {
+async fn an_acting_master_serves_the_consumers_of_both_ports() {
     let dir = tempfile::tempdir().unwrap();
-    let [admin, namesrv, master, slave] = [(); 4].map(|()| free_port());
+    let [admin, namesrv, master, slave, remoting] = [(); 5].map(|()| free_port());
     let tables = format!(
         "enableSlaveActingMaster = true\ncompatibleWithOldNameSrv = false\nslaveReadEnable = true\ntotalReplicas = 2\n{}{}{}",
         broker_table("a", master),
         slave_table("a", 1, slave, dir.path()),
-        proxy_table(NO_MINIMUM_TIMEOUTS)
+        proxy_table(NO_MINIMUM_TIMEOUTS).replace("remotingListenPort = 0", &format!("remotingListenPort = {remoting}"))
     );
     let text = configuration(dir.path(), admin, namesrv, &tables)
         .replace("[namesrv]", "[namesrv]\nsupportActingMaster = true");
@@ -46,5 +47,8 @@ async fn a_message_from_an_acting_master_can_be_acknowledged() {
     let client = Client::connect(&running.container, "c").await;
     let message = client.next_message(&simple_poll(60_000)).await;
     assert_eq!(client.ack(&message).await, Code::Ok);
+    let health: HealthCheckResponse = client.call("grpc.health.v1.Health/Check", &HealthCheckRequest::default()).await;
+    assert_eq!(health.status(), ServingStatus::Serving);
+    assert_eq!(peer.pull_all(&format!("127.0.0.1:{remoting}"), TOPIC, 1).await.unwrap(), ["m"]);
     running.stop().await;
 }

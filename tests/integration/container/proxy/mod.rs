@@ -6,6 +6,7 @@ mod bad_input;
 mod compression;
 mod consuming;
 mod error_texts;
+mod failing_brokers;
 mod limits;
 mod lite;
 mod parsers;
