@@ -2,6 +2,7 @@
 //
 //	interop namesrvAddr topic count [transactions | kinds]
 //	interop keys ...   (see keys.go)
+//	interop steady namesrvAddr name password   (see steady.go)
 //
 // Sends count messages synchronously, count asynchronously, count one way and count in one batch, consumes all with a
 // push consumer (tags a || b), then lets one message be delivered again. Prints PASS name or FAIL name reason; the
@@ -48,6 +49,10 @@ func main() {
 	rlog.SetLogLevel("error")
 	if os.Args[1] == "keys" {
 		os.Exit(withKeys(os.Args[2:]))
+	}
+	if os.Args[1] == "steady" {
+		steady(os.Args[2], os.Args[3], os.Args[4])
+		return
 	}
 	count, err := strconv.Atoi(os.Args[3])
 	if err == nil && os.Args[len(os.Args)-1] == "transactions" {

@@ -1,0 +1,4 @@
+//! What applications with stock clients see when masters move between three containers.
+
+mod cluster;
+mod rolling_restart;

@@ -1,0 +1,128 @@
+//! Three secured containers are restarted in turn with `mqcontainer maintenance`. No client may see an error, a lost
+//! message or a duplicate. Each client has a topic, a group and a user of its own name.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+use std::{fs, thread};
+
+use super::cluster::{Cluster, HOSTS, Mode, Settings, addresses};
+use crate::access::closed_cluster::{generate_certificate, password};
+use crate::grpc::client::ClientProcess;
+use crate::grpc::language::Language;
+use crate::run::{ClientProgram, jvm};
+use crate::server::skip_with_java_peer;
+use crate::toolchain;
+
+/// Clients fetch routes every 30 s from their start, so this pause between their starts makes their routes differ.
+const START_INTERVAL: Duration = Duration::from_secs(6);
+
+const SEND_INTERVAL: Duration = Duration::from_millis(50);
+
+#[test]
+fn no_client_notices_in_controller_mode() {
+    restart_under_load(Mode::Controller);
+}
+
+#[test]
+fn no_client_notices_in_dledger_mode() {
+    restart_under_load(Mode::Dledger);
+}
+
+fn restart_under_load(mode: Mode) {
+    let Some(java) = toolchain::java().filter(|_| !skip_with_java_peer()) else { return };
+    let (Some(go), Some(grpc)) = (toolchain::go(), Language::Java.command()) else { return };
+    let dir = tempfile::tempdir().unwrap();
+    generate_certificate(dir.path());
+    let secrets = dir.path().join("secrets");
+    let mut cluster = start_cluster(mode, &secrets);
+    let mut go = Command::new(go);
+    go.arg("steady").env("HOME", dir.path());
+    let commands = [
+        ("java4", java_client(&java.client_4_9_8, dir.path(), &secrets)),
+        ("java5", java_client(&java.client_5_5_0, dir.path(), &secrets)),
+        ("go", go),
+    ];
+    let mut programs = commands.map(|(name, mut command)| {
+        create_application(&cluster, name);
+        command.args([&cluster.clients.namesrv, name, &password(name)]);
+        let mut program = ClientProgram::start(command, &cluster.clients);
+        program.await_step("restarts", &[]);
+        thread::sleep(START_INTERVAL);
+        program
+    });
+
+    create_application(&cluster, "grpc");
+    let grpc =
+        ClientProcess::start_in(dir.path(), Language::Java, grpc, addresses(&cluster.hosts, |host| host.grpc_port))
+            .with_defaults(&[("user", "grpc"), ("secret", &password("grpc")), ("timeout", "default")]);
+    let consumer = grpc.client("push", "grpc", &[("group", "grpc")]);
+    let producer = grpc.client("producer", "grpc", &[]);
+    producer.send("first", &[]);
+    consumer.await_callbacks(1);
+    let mut sent = BTreeSet::new();
+    thread::scope(|scope| {
+        let restarts = scope.spawn(|| restart_in_turn(&mut cluster));
+        while !restarts.is_finished() {
+            let body = sent.len().to_string();
+            producer.send(&body, &[]);
+            sent.insert(body);
+            thread::sleep(SEND_INTERVAL);
+        }
+    });
+
+    programs.iter_mut().for_each(ClientProgram::confirm_step);
+    for program in programs {
+        program.expect_pass(&[]);
+    }
+    for message in consumer.await_callbacks(sent.len()) {
+        assert!(sent.remove(&message["body"]), "the gRPC consumer received a duplicate: {message:?}");
+    }
+    producer.send("last", &[]);
+    assert_eq!(&consumer.await_callbacks(1)[0]["body"], "last", "the gRPC consumer received a duplicate");
+}
+
+fn restart_in_turn(cluster: &mut Cluster) {
+    for number in 0..HOSTS {
+        let host = &mut cluster.hosts[number];
+        host.run("maintenance on --yes");
+        host.server.take().unwrap().stop();
+        host.start();
+        host.run("maintenance off --yes");
+        cluster.await_health();
+    }
+}
+
+fn start_cluster(mode: Mode, secrets: &Path) -> Cluster {
+    // With DLedger's default timeout, a busy machine causes unplanned elections.
+    let broker_keys = match mode {
+        Mode::Controller => "",
+        Mode::Dledger => "raft.election_timeout_millis = \"3000;4000\"\n",
+    };
+    // Go's client and the test's readiness probe have no TLS.
+    let tables = &format!(
+        "[security]\ndirectory = {secrets:?}\n[tls]\nserver.mode = \"permissive\"\nhttp.mode = \"permissive\"\n"
+    );
+    Cluster::start(&Settings { mode, broker_names: &["a", "b", "c"], broker_keys, proxy_keys: "", tables })
+}
+
+fn create_application(cluster: &Cluster, name: &str) {
+    let password_file = cluster.clients.directory().join("password");
+    fs::write(&password_file, password(name)).unwrap();
+    cluster.run(&format!("topic create {name} --queues 2"));
+    cluster.run(&format!("group create {name}"));
+    cluster.run(&format!("user create {name} --password-file {}", password_file.display()));
+    cluster.run(&format!("acl create {name} Topic:{name} Pub,Sub"));
+    cluster.run(&format!("acl create {name} Group:{name} Sub"));
+}
+
+fn java_client(class_path: &str, home: &Path, secrets: &Path) -> Command {
+    let mut command = jvm(class_path);
+    command
+        .arg(format!("-Duser.home={}", home.display()))
+        .args(["-Dtls.enable=true", "-Dtls.test.mode.enable=false", "-Dtls.client.authServer=true"])
+        .arg(format!("-Dtls.client.trustCertPath={}", secrets.join("ca.crt").display()))
+        .arg("Steady");
+    command
+}
