@@ -1,4 +1,5 @@
 //! What applications with stock clients see when masters move between three containers.
 
 mod cluster;
+mod outage;
 mod rolling_restart;
