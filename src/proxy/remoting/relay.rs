@@ -57,6 +57,9 @@ pub(super) struct Relay {
     state: Mutex<State>,
     /// `None` unless a request is waiting for an access check or for the decoding of a heartbeat.
     backlog: Mutex<Option<Backlog>>,
+    /// Keeps the requests that name no broker in order. The one that refreshes a route would otherwise be overtaken by
+    /// those that use the cached route meanwhile.
+    lookup_order: tokio::sync::Mutex<()>,
 }
 
 /// A client's requests, and possibly its disconnection, that wait while `Relay::prepare` works on an earlier request of
@@ -92,7 +95,14 @@ type ResponseResult = Result<Command, Command>;
 impl Relay {
     pub(super) fn new(shared: &Arc<Shared>, broker_client: &Client, client_connection: Connection) -> Arc<Relay> {
         let (shared, broker_client) = (Arc::clone(shared), broker_client.clone());
-        Arc::new(Relay { shared, broker_client, client_connection, state: Mutex::default(), backlog: Mutex::default() })
+        Arc::new(Relay {
+            shared,
+            broker_client,
+            client_connection,
+            state: Mutex::default(),
+            backlog: Mutex::default(),
+            lookup_order: tokio::sync::Mutex::new(()),
+        })
     }
 
     /// Checks a client request and forwards it to its destination.
@@ -259,6 +269,11 @@ impl Relay {
         destination: Destination,
         ForwardRequest { command, reply, requester }: ForwardRequest,
     ) {
+        let _in_order = match destination {
+            // The task must not yield before it has its place in the lock's queue.
+            Destination::OnlyBrokerOf(_) => Some(tokio::task::coop::unconstrained(self.lookup_order.lock()).await),
+            _ => None,
+        };
         let candidates = match destination {
             Destination::RouteQuery => {
                 return reply.respond(self.fetch_and_rewrite_route(command).await.unwrap_or_else(identity));
