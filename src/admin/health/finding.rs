@@ -15,6 +15,8 @@ pub(crate) struct Finding {
     pub(crate) next_step: Option<String>,
     /// The host of the failed servers that explain the finding, if they are all on one.
     pub(crate) failed_host: Option<String>,
+    /// Whether the finding only suggests an improvement. `doctor` leaves it out, because it fails on every warning.
+    pub(crate) is_suggestion: bool,
 }
 
 /// The kinds of findings, from the least to the most severe.
@@ -55,7 +57,14 @@ impl From<&Broker> for Subject {
 
 impl Finding {
     pub(crate) fn new(kind: FindingKind, subject: impl Into<Subject>, description: impl Into<String>) -> Finding {
-        Finding { kind, subject: subject.into(), description: description.into(), next_step: None, failed_host: None }
+        Finding {
+            kind,
+            subject: subject.into(),
+            description: description.into(),
+            next_step: None,
+            failed_host: None,
+            is_suggestion: false,
+        }
     }
 
     pub(crate) fn problem(subject: impl Into<Subject>, description: impl Into<String>) -> Finding {
@@ -64,6 +73,10 @@ impl Finding {
 
     pub(crate) fn warning(subject: impl Into<Subject>, description: impl Into<String>) -> Finding {
         Finding::new(FindingKind::Warning, subject, description)
+    }
+
+    pub(crate) fn suggestion(subject: impl Into<Subject>, description: impl Into<String>) -> Finding {
+        Finding { is_suggestion: true, ..Finding::warning(subject, description) }
     }
 
     pub(crate) fn not_checked(subject: impl Into<Subject>, description: impl Into<String>) -> Finding {

@@ -107,14 +107,14 @@ pub(super) fn check_placement(reports: &[Report]) -> Vec<Finding> {
     let groups = groups(reports);
     for Group { name, .. } in groups.iter().filter(|group| group.has_conflicting_preferences) {
         let description = format!("the members of {name} disagree on preferredLeaderId; give them all the same value");
-        findings.push(Finding::warning(Subject::BrokerName(name.clone()), description));
+        findings.push(Finding::suggestion(Subject::BrokerName(name.clone()), description));
     }
     if let Some(counts) = spread::uneven_counts(&groups) {
         let counts = Vec::from_iter(counts.iter().map(usize::to_string)).join(", ");
         let description = format!(
             "the masters are spread unevenly over the containers ({counts}); run \"mqcontainer broker rebalance\""
         );
-        findings.push(Finding::warning(Subject::Cluster, description));
+        findings.push(Finding::suggestion(Subject::Cluster, description));
     }
     findings
 }

@@ -140,6 +140,7 @@ async fn an_uneven_spread_is_reported_and_one_key_evens_it_out() -> TestResult<(
     cluster.shell.ok("broker elect d0 --id 0 --yes");
     cluster.shell.ok("broker elect d1 --id 0 --yes");
     assert!(cluster.warnings().contains("spread unevenly over the containers (2, 0, 0)"));
+    cluster.shell.ok("doctor --skip file-limit,disk,inodes,clock,authentication");
     assert_eq!(cluster.shell.json("broker rebalance --dry-run")[0]["name"], "d0");
     assert_eq!(cluster.masters(), [2, 0, 0]);
     cluster.reload(0, "[container]", "masters.rebalance_delay = 1")?.ok();

@@ -27,7 +27,7 @@ const DEFAULT_DISK_USED_PERCENT_MAX: f64 = 75.0;
 
 pub(in crate::tools::commands) fn diagnose(facts: &Facts) -> Report {
     let mut report = Report::default();
-    for finding in facts.health.findings() {
+    for finding in facts.health.findings().iter().filter(|finding| !finding.is_suggestion) {
         let (check, general_step) = match finding.kind {
             FindingKind::Problem => {
                 (Check::Health, "Read the log of that server. Start it if it is down, or give it space if it is full.")
