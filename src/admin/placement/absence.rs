@@ -32,7 +32,8 @@ fn assess_group(group: &Group, container: i64, assessment: &mut Assessment) {
         return;
     };
     let is_master_here = master.container == Some(container);
-    let available = others.iter().filter(|replica| replica.is_available()).count();
+    // A slave whose store is full or stalled stops confirming messages.
+    let available = others.iter().filter(|it| it.can_lead() || it.broker.is_master() && it.is_available()).count();
     // A configured master needs no particular slave unless its sends wait for one.
     let is_needed = available < *replicas_needed && (group.mode != Mode::Configured || *replicas_needed > 1);
     let reason = if is_master_here && group.mode == Mode::Configured {
@@ -41,15 +42,13 @@ fn assess_group(group: &Group, container: i64, assessment: &mut Assessment) {
         "it has no replica in another container"
     } else if is_needed {
         return assessment.obstacles.push(format!(
-            "{name} needs {replicas_needed} of its replicas for sends, and has {available} elsewhere that are in sync \
-             and not in maintenance"
+            "{name} needs {replicas_needed} of its replicas for sends, and has {available} elsewhere that are in sync, \
+             have a healthy store and are not in maintenance"
         ));
     } else if !is_master_here {
         return;
     } else if master.id.is_none() {
         "a Java Controller replaces a master only when it stops"
-    } else if !others.iter().any(|replica| replica.can_lead()) {
-        "the stores of its other replicas are full, stalled or damaged"
     } else {
         return assessment.movable.push(name.clone());
     };

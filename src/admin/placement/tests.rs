@@ -86,6 +86,9 @@ fn a_container_is_spared_only_if_sends_do_not_need_it() {
     assert_eq!(outcome(changed(|it| it.replicas.truncate(1)), 0), [0, 0, 1]);
     assert_eq!(outcome(changed(|it| it.replicas[2].is_in_maintenance = true), 1), [0, 0, 1]);
     assert_eq!(outcome(changed(|it| it.replicas[2].is_in_sync = false), 0), [0, 0, 1]);
+    assert_eq!(outcome(changed(|it| it.replicas[2].is_unfit = true), 0), [0, 0, 1]);
+    assert_eq!(outcome(changed(|it| it.replicas[2].is_unfit = true), 1), [0, 0, 1]);
+    assert_eq!(outcome(changed(|it| it.replicas[2].is_unfit = true), 2), [0, 0, 0]);
     let pair = |replicas_needed| Group { mode: Mode::Configured, replicas_needed, ..group(&[0, 1]) };
     assert_eq!(outcome(pair(2), 0), [0, 1, 0]);
     assert_eq!(outcome(pair(2), 1), [0, 0, 1]);
