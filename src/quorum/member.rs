@@ -5,6 +5,7 @@
 //! and the marker is appended. The marker is the first entry of the term (Raft's no-op entry). An epoch is the range of
 //! the log that one leader wrote.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::config::Dledger;
@@ -176,6 +177,10 @@ pub struct Member {
     /// Whether the disk has space, the log has no missing messages and the member is not in maintenance, as last
     /// reported to Raft.
     is_fit_to_lead: bool,
+    /// Whether only maintenance keeps this member from being fit to lead.
+    is_last_resort: bool,
+    /// The other voters that report the same.
+    last_resorts: BTreeSet<MemberId>,
     /// Whether corruption has removed messages from this log that other members may still have.
     has_missing_messages: bool,
     /// When the leader next checks whether it should change the learners or transfer leadership, because of its
@@ -211,6 +216,8 @@ impl Member {
             reported_durable: PhysicalOffset(0),
             elections_won: 0,
             is_fit_to_lead: true,
+            is_last_resort: false,
+            last_resorts: BTreeSet::new(),
             has_missing_messages: false,
             reconcile_at: now,
             is_discarding_log: false,
@@ -300,6 +307,8 @@ impl Member {
         if let Event::Gossip { from, gossip } = &event {
             self.preferences.record(*from, gossip.preferred.iter().copied());
             self.preferences.retain(|member| self.raft.membership().voters.contains(&member));
+            self.last_resorts.retain(|member| member != from && self.raft.membership().voters.contains(member));
+            self.last_resorts.extend(gossip.is_last_resort.then_some(*from));
         }
         let may_reveal_restore = matches!(event, Event::Gossip { .. }) && !self.raft.suspects_loss_of_any_data();
         let mut actions = Vec::new();
@@ -423,7 +432,10 @@ impl Member {
     /// member in maintenance or with missing messages is reported as out of space too, so that it gives up leadership
     /// and is not chosen as a successor.
     fn report_fitness_to_lead(&mut self, log_end: LogEnd, has_disk_space: bool, effects: &mut Vec<Effect>) {
-        let is_fit_to_lead = has_disk_space && !self.has_missing_messages && !self.raft.placement().is_in_maintenance;
+        let is_store_healthy = has_disk_space && !self.has_missing_messages;
+        let is_in_maintenance = self.raft.placement().is_in_maintenance;
+        self.is_last_resort = is_store_healthy && is_in_maintenance;
+        let is_fit_to_lead = is_store_healthy && !is_in_maintenance;
         if self.is_fit_to_lead != is_fit_to_lead {
             self.is_fit_to_lead = is_fit_to_lead;
             self.reconcile_at = self.now;
@@ -493,6 +505,14 @@ impl Member {
         if self.is_fit_to_lead {
             return self.preferences.successors_of(self.me, &available);
         }
+        if available.is_empty() && !self.is_last_resort {
+            let usable = self.raft.progress().filter(|(member, progress)| {
+                self.last_resorts.contains(member)
+                    && progress.matched.0 >= end.0 - TRANSFER_LAG_BYTES_MAX
+                    && self.raft.check_transfer(self.now, *member).is_ok()
+            });
+            available.extend(usable.map(|(member, _)| member));
+        }
         available.sort_by_key(|member| Some(*member) != self.raft.placement().successor);
         available
     }
@@ -549,7 +569,11 @@ impl Member {
     /// Returns what must accompany each message that this member sends now.
     #[must_use]
     pub fn gossip(&self) -> Gossip {
-        Gossip { preferred: self.preferences.of(self.me).to_vec(), ..self.raft.gossip(self.now) }
+        Gossip {
+            preferred: self.preferences.of(self.me).to_vec(),
+            is_last_resort: self.is_last_resort,
+            ..self.raft.gossip(self.now)
+        }
     }
 
     /// Returns the Raft state.
@@ -613,5 +637,33 @@ impl Member {
             needs_all_voters: self.needs_all_voters,
             is_duplicate: self.is_duplicate,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::quorum::testing::elected_leader;
+
+    #[test]
+    fn only_a_leader_with_an_unhealthy_store_hands_over_to_a_member_in_maintenance() {
+        let (now, from) = (Moment(1_000_000), MemberId(1));
+        let successors = |has_disk_space: bool, is_last_resort: bool| {
+            let mut leader = elected_leader(now, 3).0.raft_member.unwrap();
+            let (term, membership) = (leader.term(), leader.raft.membership().id);
+            let log_end = LogEnd { epoch: term, end: PhysicalOffset(1) };
+            let gossip = Gossip { is_last_resort, ..Gossip::default() };
+            let message = Message::HeartbeatAnswer { term, sent: now, membership, has_room: false };
+            for event in [Event::Gossip { from, gossip }, Event::Message { from, message }] {
+                leader.handle_event(log_end, event, &mut Vec::new());
+            }
+            leader.set_placement(Placement { is_in_maintenance: true, successor: None });
+            leader.report_fitness_to_lead(log_end, has_disk_space, &mut Vec::new());
+            assert_eq!(leader.gossip().is_last_resort, has_disk_space);
+            leader.wanted_successors(log_end.end)
+        };
+        assert_eq!(successors(false, true), [from]);
+        assert!(successors(false, false).is_empty(), "the follower's disk is full too");
+        assert!(successors(true, true).is_empty(), "two members in maintenance must not take turns");
     }
 }

@@ -8,7 +8,7 @@
 //! kind 0, a refusal:               no content
 //! kind 1, a message:               length u16 | message
 //! kind 2, a message with gossip:   length u16 | message | marks | probe requests | reached
-//! kind 3, with preferred leaders:  the same | preferred          (only if the handshake has announced it)
+//! kind 3, with preferences:        the same | preferred | is last resort u8     (only if the handshake has announced it)
 //! marks  = count u8 | count x (member u32 | starts u64 | held i64)      the other lists: count u8 | count x member u32
 //! ```
 
@@ -54,6 +54,8 @@ pub struct Gossip {
     pub reached: BTreeSet<MemberId>,
     /// The sender's `preferredLeaderId`. Releases before 0.1.3 do not send it.
     pub preferred: Vec<MemberId>,
+    /// Whether only maintenance keeps the sender from leading. Releases before 0.1.3 do not send it.
+    pub is_last_resort: bool,
 }
 
 /// The content of a parcel.
@@ -102,7 +104,7 @@ impl Greeting {
         bytes[FLAGS_AT] & ACCEPTS_PARCELS != 0
     }
 
-    /// Returns whether the sender of this handshake can decode [`Gossip::preferred`].
+    /// Returns whether the sender of this handshake can decode [`Gossip::preferred`] and [`Gossip::is_last_resort`].
     pub(crate) fn accepts_preferences(bytes: &[u8; GREETING_BYTES]) -> bool {
         bytes[FLAGS_AT] & ACCEPTS_PREFERENCES != 0
     }
@@ -113,6 +115,7 @@ impl Parcel {
     pub(crate) fn remove_preferences(&mut self) {
         if let Content::Message { gossip: Some(gossip), .. } = &mut self.content {
             gossip.preferred.clear();
+            gossip.is_last_resort = false;
         }
     }
 
@@ -166,8 +169,8 @@ impl Parcel {
         };
         out.push(match gossip {
             None => 1,
-            Some(gossip) if gossip.preferred.is_empty() => 2,
-            Some(_) => 3,
+            Some(gossip) if gossip.has_preferences() => 3,
+            Some(_) => 2,
         });
         let mut encoded = Vec::new();
         message.encode(&mut encoded);
@@ -191,6 +194,7 @@ impl Parcel {
                 let mut gossip = (kind >= 2).then(|| Gossip::decode(reader)).transpose()?;
                 if let Some(gossip) = gossip.as_mut().filter(|_| kind == 3) {
                     gossip.preferred = (0..read_count(reader)?).map(|_| reader.member()).collect::<Result<_, _>>()?;
+                    gossip.is_last_resort = reader.u8()? != 0;
                 }
                 Content::Message { message, gossip }
             }
@@ -201,6 +205,10 @@ impl Parcel {
 }
 
 impl Gossip {
+    fn has_preferences(&self) -> bool {
+        !self.preferred.is_empty() || self.is_last_resort
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         let count = |len: usize| u8::try_from(len.min(MEMBERS_MAX)).unwrap_or(u8::MAX);
         out.push(count(self.marks.len()));
@@ -213,9 +221,10 @@ impl Gossip {
             out.push(count(members.len()));
             out.extend(members.iter().take(MEMBERS_MAX).flat_map(|member| member.0.to_be_bytes()));
         }
-        if !self.preferred.is_empty() {
+        if self.has_preferences() {
             out.push(count(self.preferred.len()));
             out.extend(self.preferred.iter().take(MEMBERS_MAX).flat_map(|member| member.0.to_be_bytes()));
+            out.push(u8::from(self.is_last_resort));
         }
     }
 
@@ -251,7 +260,8 @@ mod tests {
         let membership = Membership::initial(members.clone());
         let message = Message::Vote { term: Term(3), log: LogEnd::default(), membership, takes_over: false };
         let preferred = members.iter().rev().copied().collect();
-        let gossip = Gossip { marks, probe_requests: members.clone(), reached: members, preferred };
+        let gossip =
+            Gossip { marks, probe_requests: members.clone(), reached: members, preferred, is_last_resort: true };
         let parcel =
             |content| Parcel { group: "g".repeat(GROUP_BYTES_MAX).into(), from: MemberId(1), to: MemberId(2), content };
         let with_gossip = Content::Message { message: message.clone(), gossip: Some(gossip) };
