@@ -4,8 +4,9 @@
 //! A session is the Proxy's state for one gRPC client, and its profile lists the client's group and topics.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use super::rights::{group_consume_right, topic_consume_right};
 use super::{required_group, required_topic};
@@ -13,7 +14,7 @@ use crate::protocol::body::lite::{LiteAction, LiteSubscription, LiteSubscription
 use crate::protocol::codes::request;
 use crate::proxy::access::Requester;
 use crate::proxy::api::{self, Code, LiteSubscriptionAction as Action, offset_option::OffsetType};
-use crate::proxy::brokers::{RESPONSE_TIMEOUT, command_with_body};
+use crate::proxy::brokers::{RESPONSE_TIMEOUT, SHORT_TIMEOUT, command_with_body};
 use crate::proxy::error::require;
 use crate::proxy::grpc::Caller;
 use crate::proxy::metadata::{self, Group};
@@ -102,13 +103,34 @@ async fn send_to_brokers(
     change: LiteSubscription,
 ) -> Result<(), Error> {
     let route = shared.routes.topic(&change.topic).await?;
+    // Clients repeat their subscriptions periodically, which updates a broker that has missed a change. They do not
+    // repeat a start offset, so every broker must confirm that.
+    let grace_period = if change.offset_option.is_some() { Duration::MAX } else { SHORT_TIMEOUT };
     let command =
         command_with_body(request::LITE_SUBSCRIPTION_CTL, &LiteSubscriptions { subscription_set: vec![change] });
     let calls: Vec<_> = route
         .readable_brokers()
         .map(|broker_queues| session.call(shared, requester, &broker_queues.master, command.clone(), RESPONSE_TIMEOUT))
         .collect();
-    join_all(calls).await.into_iter().try_for_each(|response| response.map(drop))
+    await_responsive(calls, grace_period).await
+}
+
+/// Runs `calls` concurrently, and returns the first error. Once one has succeeded, it gives up on the rest if none of
+/// them finishes within `grace_period`.
+async fn await_responsive<T>(
+    calls: Vec<impl Future<Output = Result<T, Error>>>,
+    grace_period: Duration,
+) -> Result<(), Error> {
+    let mut calls: FuturesUnordered<_> = calls.into_iter().collect();
+    let mut outcome = Ok(());
+    let mut max_wait = Duration::MAX;
+    while let Ok(Some(result)) = tokio::time::timeout(max_wait, calls.next()).await {
+        if result.is_ok() {
+            max_wait = grace_period;
+        }
+        outcome = outcome.and(result.map(drop));
+    }
+    outcome
 }
 
 fn offset_option(requested: OffsetType) -> OffsetOption {
@@ -119,4 +141,23 @@ fn offset_option(requested: OffsetType) -> OffsetOption {
         OffsetType::Timestamp(time) => (OffsetKind::Timestamp, time),
     };
     OffsetOption { kind, value }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn respond_after(seconds: u64, succeeds: bool) -> Result<(), Error> {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        if succeeds { Ok(()) } else { Err(Error::NoRoute("t".to_owned())) }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hung_broker_is_left_behind_only_after_another_has_confirmed() {
+        let failing_after = |seconds| vec![respond_after(seconds, false), respond_after(0, true)];
+        assert!(await_responsive(failing_after(30), SHORT_TIMEOUT).await.is_ok());
+        assert!(await_responsive(failing_after(1), SHORT_TIMEOUT).await.is_err());
+        assert!(await_responsive(failing_after(30), Duration::MAX).await.is_err());
+        assert!(await_responsive(vec![respond_after(30, false)], SHORT_TIMEOUT).await.is_err());
+    }
 }
