@@ -130,8 +130,9 @@ resources:
 # The pods of the Jobs that check a change and apply the definitions. Use the labels and annotations, for example, to
 # exclude them from a service mesh.
 hooks:
-  # How long a change that replaces the pods waits for a pod that is not ready. Keep Helm's --timeout 105 s longer.
-  rolloutTimeoutSeconds: 195
+  # How long a change that replaces the pods waits for a pod that is not ready. Helm's --timeout must also cover
+  # the 75 seconds for which the pods must then stay ready.
+  rolloutTimeoutSeconds: 240
   resources: {}  # defaults to requests of 100m and 128Mi, and the servers' limits
   podAnnotations: {}
   podLabels: {}

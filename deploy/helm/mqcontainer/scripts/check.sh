@@ -86,7 +86,9 @@ await_safe_rollout() {
     fi
     # All pods also appear ready between two steps of a rollout, for minReadySeconds and the pause in pre-stop.sh.
     [[ $state = *NR* ]] || ((SECONDS - since < STEADY_SECONDS)) || return 0
-    ((SECONDS < ROLLOUT_TIMEOUT_SECONDS + STEADY_SECONDS)) ||
+    # Only a safe state that began in time may outlast the timeout.
+    [[ $state != *NR* ]] || since=$SECONDS
+    ((since < ROLLOUT_TIMEOUT_SECONDS)) ||
       fail "this change could stop a ready pod while another is not ready, so nothing was changed. Repeat it when" \
         "the rollout has finished. If a pod stays down, see \"A pod is stuck\" in docs/deployment/kubernetes-upgrades.md." \
         "${REMOVED_BROKERS:+Brokers to be removed stay drained until you run \"mqcontainer broker resume NAME\".}"

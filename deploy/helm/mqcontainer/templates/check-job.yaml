@@ -10,7 +10,7 @@
   "POD_CHECKSUM" (include "mqcontainer.serverPod" . | sha256sum)
   "READY_ADDRESSES" (include "mqcontainer.readyAddresses" .)
   "STEADY_SECONDS" 75
-  "ROLLOUT_TIMEOUT_SECONDS" (dig "hooks" "rolloutTimeoutSeconds" 195 $values | int)
+  "ROLLOUT_TIMEOUT_SECONDS" (dig "hooks" "rolloutTimeoutSeconds" 240 $values | int)
 }}
 {{- $job := dict "root" . "component" "check" "secret" $secret "env" $env }}
 {{- $files := print (include "mqcontainer.jobFiles" $job) (include "mqcontainer.configFiles" .) }}
