@@ -128,7 +128,9 @@ async fn fifty_random_reloads_lose_no_message_and_no_connection_of_an_unchanged_
              controllerStorePath = {:?}\n",
             dir.join("controller")
         );
-        configuration(dir, admin, namesrv, &rest).replace("127.0.0.1:0", &format!("127.0.0.1:{http}"))
+        configuration(dir, admin, namesrv, &rest)
+            .replace("127.0.0.1:0", &format!("127.0.0.1:{http}"))
+            .replace("[container]\n", "[container]\nmasters.route_wait = \"200ms\"\n")
     };
     let mut tables = tables(dir, controller);
     let masters = ["a", "b", "c", "d", OPTIONAL].map(|name| Broker::new(name, dir)).into();
