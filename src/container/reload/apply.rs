@@ -204,9 +204,18 @@ impl Run {
 
     /// Returns whether clients may be using the broker as their master, and could use another replica instead.
     async fn is_in_routes(&self, identity: &BrokerIdentity) -> Result<bool, String> {
-        let Some(state) = live_state(&self.status(identity)?).await else { return Ok(false) };
+        let status = self.status(identity)?;
+        let Some(state) = live_state(&status).await else { return Ok(false) };
         let can_move = state.duty == Duty::MasterWithSuccessor && state.can_hand_over;
-        Ok(state.has_clients && (can_move || !self.reloader.masters.route_wait_of(&state).is_zero()))
+        let is_routed_to = can_move || !self.reloader.masters.route_wait_of(&state).is_zero();
+        // A producer can send long before its first heartbeat registers it.
+        Ok(is_routed_to && (state.has_clients || self.may_have_served_sends(&status).await))
+    }
+
+    async fn may_have_served_sends(&self, status: &BrokerStatus) -> bool {
+        let State::Serving(serving) = &status.state else { return false };
+        let metrics = serving.handle.metrics(&self.reloader.shared.env).await;
+        metrics.is_none_or(|metrics| metrics.put_latency.count() > 0)
     }
 
     /// Moves the masters that `steps` restart, and waits until their clients have had time to fetch the new routes.

@@ -175,6 +175,16 @@ async fn a_reload_waits_once_for_the_routes_of_its_clients() -> TestResult<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reload_waits_for_a_producer_that_has_sent_no_heartbeat() -> TestResult<()> {
+    let cluster = Cluster::start(&["c0"], "masters.route_wait = \"2s\"").await?;
+    cluster.shell.ok("send t hello");
+    let host = cluster.masters().iter().position(|count| *count == 1).unwrap();
+    cluster.reload(host, "[defaults]", "enableLmq = true")?.expect(0, "waiting for clients to fetch their routes");
+    cluster.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_cannot_move_needs_a_confirmation_and_only_a_saved_maintenance_returns() -> TestResult<()> {
     let table = broker_table("a", free_port());
     let running = TestContainer::start(&table).await?;

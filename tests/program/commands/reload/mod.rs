@@ -31,7 +31,8 @@ impl Site {
     async fn start(tables: &str) -> TestResult<Site> {
         let dir = tempfile::tempdir()?;
         let ports = (free_port(), free_port());
-        let head = configuration(dir.path(), ports.0, ports.1, "");
+        let head = configuration(dir.path(), ports.0, ports.1, "")
+            .replace("[container]\n", "[container]\nmasters.route_wait = 0\n");
         let text = head.clone() + &tables.replace("DIR", &dir.path().display().to_string());
         let running = TestContainer::from_text(dir, &text, ports, |env| env).await?;
         running.container.settled().await;
