@@ -170,16 +170,25 @@ async fn pop_until(is_done: &Cell<bool>, group: &Group) {
     }
 }
 
-/// `stale` has sent its only heartbeat to replica 0, before the master moved.
-async fn check_registration(stale: &User, master: &str) -> TestResult<()> {
+fn list_consumers() -> Command {
+    request_with_fields(request::GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "examples")])
+}
+
+/// The client `stale` has sent its only heartbeat to replica 0, before the master moved.
+async fn check_registration(master: &str) -> TestResult<()> {
     let current = tls_client("ann");
-    let list = || request_with_fields(request::GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "examples")]);
-    until("the master knows the client", || async { current.call(master, list()).await.is_ok() }).await;
+    until("the master knows the client", || async { current.call(master, list_consumers()).await.is_ok() }).await;
     let reply = send_command("replies", Some("REPLY_TO_CLIENT\u{1}stale\u{2}"), "reply".into());
     current.call(master, Command { code: request::SEND_REPLY_MESSAGE_V2, ..reply }).await?;
-    // A consumer also sends its heartbeats to the other replicas.
+    Ok(())
+}
+
+/// A consumer also sends its heartbeats to the other replicas. The second connection stays registered and rejects
+/// replies, so [`check_registration`] must not run afterwards.
+async fn check_client_is_listed_once(stale: &User, master: &str) -> TestResult<()> {
+    let current = tls_client("ann");
     current.call(master, heartbeat("stale")).await?;
-    for response in [current.call(master, list()).await?, stale.call(list()).await?] {
+    for response in [current.call(master, list_consumers()).await?, stale.call(list_consumers()).await?] {
         assert_eq!(response.body.to_bytes(), r#"{"consumerIdList":["stale"]}"#);
     }
     Ok(())
@@ -236,8 +245,9 @@ async fn check_handovers(group: Group) -> TestResult<()> {
     let moves = async {
         for number in [1, 2] {
             group.move_master(number).await.unwrap();
-            check_registration(&stale, &group.replicas[number]).await.unwrap();
+            check_registration(&group.replicas[number]).await.unwrap();
         }
+        check_client_is_listed_once(&stale, &group.replicas[2]).await.unwrap();
         check_transaction_and_pull(&stale).await.unwrap();
         check_only_replicas_may_relay(&group.replicas[2]).await.unwrap();
         group.move_master(0).await.unwrap();
