@@ -5,8 +5,10 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use futures_util::future::join_all;
 use mqcontainer::Credentials;
+use mqcontainer::protocol::batch::{self, BatchMessage};
 use mqcontainer::protocol::codes::{own, request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::send::SendResponse;
@@ -25,7 +27,7 @@ use crate::support::{
     pull_command, send_command, tls, until,
 };
 
-const TOPICS: [&str; 5] = ["direct", "proxied", "replies", "transactions", grpc::TOPIC];
+const TOPICS: [&str; 7] = ["batches", "delayed", "direct", "proxied", "replies", "transactions", grpc::TOPIC];
 
 struct Group {
     first: AccessFixture,
@@ -211,6 +213,25 @@ async fn check_transaction_and_pull(stale: &User) -> TestResult<()> {
     Ok(())
 }
 
+async fn check_batched_and_delayed_sends(stale: &User) -> TestResult<()> {
+    let mut body = BytesMut::new();
+    for text in ["a", "b"] {
+        batch::encode(&BatchMessage { flag: 0, body: text.as_bytes(), properties: b"" }, &mut body).unwrap();
+    }
+    let mut send = Command { code: request::SEND_BATCH_MESSAGE, ..send_command("batches", None, body.freeze()) };
+    // `m` is the header's batch flag.
+    send.ext.set_text("m", "true");
+    for expected in [0, 2] {
+        let response = stale.call(send.clone()).await?;
+        assert_eq!(SendResponse::decode(&response.ext)?.queue_offset.0, expected);
+    }
+    stale.call(send_command("delayed", Some("DELAY\u{1}1\u{2}"), "late".into())).await?;
+    let pull = || stale.call(pull_command("delayed", QueueOffset(0)));
+    until("the delayed message is delivered", || async { pull().await.is_ok() }).await;
+    assert_eq!(records(&pull().await?.body.to_bytes(), BodyCrc::Check).count(), 1);
+    Ok(())
+}
+
 async fn check_only_replicas_may_relay(master: &str) -> TestResult<()> {
     let open = |name| {
         let fields = [("clusterName", "DefaultCluster"), ("brokerName", name), ("clientAddress", "127.0.0.2:1")];
@@ -249,6 +270,7 @@ async fn check_handovers(group: Group) -> TestResult<()> {
         }
         check_client_is_listed_once(&stale, &group.replicas[2]).await.unwrap();
         check_transaction_and_pull(&stale).await.unwrap();
+        check_batched_and_delayed_sends(&stale).await.unwrap();
         check_only_replicas_may_relay(&group.replicas[2]).await.unwrap();
         group.move_master(0).await.unwrap();
         is_done.set(true);
