@@ -84,9 +84,9 @@ pub struct Counters {
     pub writes: AtomicU64,
     /// Bytes held now for frames that have not arrived completely.
     pub(super) partial_frame_bytes: AtomicUsize,
-    /// Connections that have ended, indexed by `CloseReason`.
     /// Bytes of the outbound budget held now.
     pub(super) outbound_bytes: AtomicUsize,
+    /// Connections that have ended, indexed by `CloseReason`.
     closed: [AtomicU64; CloseReason::ALL.len()],
 }
 
