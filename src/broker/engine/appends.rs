@@ -113,6 +113,7 @@ impl Core {
                 self.respond_all(to.map(|to| GatedReply { to, response }), actions);
             }
             AfterAppend::Recall { recall, durability } => {
+                ha.term_state.pending_writes.remove(&recall.request_id);
                 let reply = recall::on_appended(schedule, context, &recall, durability, result);
                 self.respond(reply.to, reply.response, actions);
             }

@@ -252,6 +252,7 @@ impl Core {
             Event::PopScanned(scanned) => self.pop_handler().on_scan_result(scanned, actions),
             Event::PullEmpty { pull, read } => on_empty_pull(consumer_state, ha, stats, context, pull, &read, actions),
             Event::SendBackRead { send_back, lookup } => {
+                ha.term_state.pending_writes.remove(&send_back.request_id);
                 self.send_back_handler().on_send_back_read(&send_back, lookup, actions)
             }
             Event::DirectMessageRead { consumption, record } => consumption.forward(record, actions),
@@ -261,6 +262,9 @@ impl Core {
             }
             Event::RecallLookedUp { recall, status } => {
                 let reply = recall::on_lookup_done(metadata, schedule, responses, ha, context, recall, status, actions);
+                if let Some(reply) = &reply {
+                    ha.term_state.pending_writes.remove(&reply.to);
+                }
                 self.respond_all(reply, actions);
             }
             Event::TraceScanned(result) => actions.push(self.tracer().on_scanned(*result)),

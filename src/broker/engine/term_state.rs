@@ -77,6 +77,7 @@ impl Core {
 
     fn has_unfinished_requests(&self) -> bool {
         self.transactions.has_unfinished_requests()
+            || !self.ha.term_state.pending_writes.is_empty()
             || self.pop.has_unfinished_requests()
             || !self.lite.deferred_subscriptions.is_empty()
     }

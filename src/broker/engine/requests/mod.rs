@@ -16,7 +16,7 @@ mod tests;
 pub(crate) mod unsupported;
 
 use crate::broker::basics::error::Error;
-use crate::broker::basics::request::{Client, RequestId};
+use crate::broker::basics::request::{Client, RequestId, ok};
 use crate::broker::engine::core::Core;
 use crate::broker::engine::term_state::needs_term_state;
 use crate::broker::features::ha::dledger::deferred_queries::defer_query;
@@ -126,6 +126,7 @@ impl Core {
             }
             request::RECALL_MESSAGE => {
                 actions.push(recall(metadata, context, to, client, command)?);
+                ha.term_state.pending_writes.insert(to);
                 return Ok(Outcome::Deferred);
             }
             // A slave's long poll for changes of the metadata tables.
@@ -135,7 +136,10 @@ impl Core {
                 return deferred(watch_tables(responses, ha, context, revisions, to, command, actions));
             }
             request::CONSUMER_SEND_MSG_BACK => {
-                return deferred(self.send_back_handler().send_back(to, command, actions));
+                let Some(read) = self.send_back_handler().send_back(to, command)? else { return Ok(ok().into()) };
+                actions.push(read);
+                self.ha.term_state.pending_writes.insert(to);
+                return Ok(Outcome::Deferred);
             }
             request::LOCK_BATCH_MQ => {
                 return deferred(lock_queues(clients, ha, context, to, command, actions));

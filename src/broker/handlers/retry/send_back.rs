@@ -134,13 +134,13 @@ pub(crate) struct SendBackHandler<'a> {
 }
 
 impl SendBackHandler<'_> {
-    /// Validates a send-back and starts to read its message from the commit log. `on_send_back_read` continues.
+    /// Validates a send-back and returns the action that reads its message, or `None` if there is nothing to store.
+    /// `on_send_back_read` continues.
     pub(in crate::broker) fn send_back(
         &mut self,
         request_id: RequestId,
         command: &Command,
-        actions: &mut Vec<Action>,
-    ) -> Result<(), Error> {
+    ) -> Result<Option<Action>, Error> {
         let header = SendBackRequest::decode(&command.ext)?;
         let (group, settings) = self.metadata.get_or_create_group_despite_low_memory(self.context, header.group)?;
         // The name of a `%LMQ%` group may contain characters that are illegal in the name of its retry topic.
@@ -150,8 +150,7 @@ impl SendBackHandler<'_> {
         // A group without retry queues gets no retries. A negative delay level requests a dead letter, which needs no
         // retry queue.
         if settings.retry_queue_nums <= 0 && header.delay_level >= 0 {
-            actions.push(Action::Reply { to: request_id, response: crate::broker::basics::request::ok() });
-            return Ok(());
+            return Ok(None);
         }
         let send_back = SendBack {
             request_id,
@@ -164,8 +163,7 @@ impl SendBackHandler<'_> {
             delay_level: header.delay_level,
             max_reconsume_times: reconsume_times_max(command, header.max_reconsume_times, &settings),
         };
-        actions.push(Action::Scan(Arc::new(send_back)));
-        Ok(())
+        Ok(Some(Action::Scan(Arc::new(send_back))))
     }
 
     /// Continues a send-back once the store has looked up its offset.

@@ -12,9 +12,12 @@ pub(crate) mod records;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use super::HaState;
 use super::dledger::deferred_queries::DeferredQueries;
 use crate::broker::basics::context::BrokerContext;
+use crate::broker::basics::request::RequestId;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
 /// How long a replica must have been without a master before it accepts consumer offsets. A handover takes less.
@@ -48,6 +51,8 @@ pub(crate) struct TermStateTransfer {
     pub(crate) read_count: u64,
     /// The requests that wait for the term state.
     pub(crate) deferred: DeferredQueries,
+    /// The send-backs and recalls that read the store before they append. Admission control limits their number.
+    pub(crate) pending_writes: BTreeSet<RequestId>,
     /// When this broker last was a master or replicated from one.
     pub(crate) master_seen_at: Option<Moment>,
 }

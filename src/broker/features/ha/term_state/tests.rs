@@ -2,10 +2,12 @@
 
 use crate::broker::engine::core::LoadedMetadata;
 use crate::broker::tables::metadata::table::Table as _;
-use crate::broker::testing::{TestBroker, response_parts};
+use crate::broker::testing::messages::{broker_with_topic, send};
+use crate::broker::testing::{TestBroker, command, response_parts};
 use crate::protocol::codes::request;
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use crate::protocol::properties::key;
 
 /// Returns how many of 100 queues the client can lock.
 fn lock(broker: &mut TestBroker, client: &str) -> usize {
@@ -79,6 +81,26 @@ fn a_pending_reset_survives_a_graceful_restart_unless_the_offset_has_changed() {
         ["same", "changed"].map(|group| offsets.take_reset("t", group, QueueId(0))),
         [Some(QueueOffset(3)), None]
     );
+}
+
+#[test]
+fn a_leaving_master_waits_for_a_send_back_or_recall_that_reads_the_store() {
+    for code in [request::CONSUMER_SEND_MSG_BACK, request::RECALL_MESSAGE] {
+        let mut broker = broker_with_topic("recallMessageEnable = true");
+        send(&mut broker, "t", "a", &[]);
+        let timer = send(&mut broker, "t", "b", &[(key::TIMER_DELAY_MS, "3000"), (key::UNIQ_KEY, "b")]);
+        let fields = match code {
+            request::RECALL_MESSAGE => vec![("topic", "t"), ("recallHandle", timer.ext.get("recallHandle").unwrap())],
+            _ => vec![("offset", "0"), ("group", "g"), ("delayLevel", "-1")],
+        };
+        let (id, read_results) = broker.send_in_single_turn(command(code, &fields, ""));
+        broker.machine.core.begin_ha_shutdown(broker.now);
+        broker.advance_millis(0);
+        assert!(!broker.machine.core.ha.term_state.is_frozen(), "{code}");
+        read_results.into_iter().for_each(|event| broker.handle_event(event));
+        assert_eq!(broker.take_response(id).unwrap().code, 0, "{code}");
+        assert!(broker.machine.core.ha.term_state.is_passed_on(), "{code}");
+    }
 }
 
 #[test]
