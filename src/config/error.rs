@@ -87,8 +87,10 @@ pub enum Error {
         /// Description of the accepted values.
         expected: String,
     },
-    /// A `${...}` placeholder other than the three supported ones.
-    #[error("{place}: {key} = {value}: only ${{brokerName}}, ${{brokerId}} and ${{brokerClusterName}} are filled in")]
+    /// A `${...}` placeholder that is not supported.
+    #[error(
+        "{place}: {key} = {value}: only ${{env:NAME}}, ${{brokerName}}, ${{brokerId}} and ${{brokerClusterName}} are filled in"
+    )]
     BadSubstitution {
         /// Location of the key.
         place: SourceLocation,

@@ -18,7 +18,7 @@ use super::proxy_json::read_json;
 use super::raw::{Document, RawEntry, RawTable, RawValue};
 use super::resolve::Diagnostics;
 use super::tls::properties_entry;
-use super::{controller, proxy, tls};
+use super::{controller, proxy, tls, variables};
 
 /// Shown in place of the file name in errors and warnings if the command was given no file.
 pub(super) const NO_FILE: &str = "command line";
@@ -137,7 +137,7 @@ fn read_table(file: Option<&Path>, is_json: bool, host_env: &HostEnv, errors: &m
     let content = (host_env.read)(file).map_err(|error| errors.0.extend(Errors::unreadable(file, &error).0)).ok()?;
     let text = decode_properties_text(&content);
     if is_json {
-        return read_json(&location.file, &text, errors);
+        return read_json(&location.file, &text, host_env, errors);
     }
     // Reject TOML and JSON. Read as properties, they would yield only unknown keys, and the server would start with its
     // defaults.
@@ -146,7 +146,7 @@ fn read_table(file: Option<&Path>, is_json: bool, host_env: &HostEnv, errors: &m
         errors.push(Error::Syntax { place: location, message });
         return None;
     }
-    Some(read_properties(&location.file, &text))
+    Some(variables::expand(read_properties(&location.file, &text), host_env))
 }
 
 fn apply_overrides(overrides: &[Override], table: &mut RawTable) {

@@ -28,7 +28,9 @@ use super::rules::{
     warn_broker, warn_unreachable_brokers, wildcard_address_error, wildcard_address_keys,
 };
 use super::values::{Entry, Value, Values};
-use super::{access, archive, controller, memory_limit, proxy, secrets, security, security_directory, time_zone, tls};
+use super::{
+    access, archive, controller, memory_limit, proxy, secrets, security, security_directory, time_zone, tls, variables,
+};
 
 /// The key of a `[[broker]]` table that names a `.conf` file. The path is relative to the file that contains the key.
 pub(super) const INCLUDE: &str = "include";
@@ -64,9 +66,9 @@ impl Config {
         let document = if proxy::is_json(&file, &text) {
             proxy::document_from_json(&file, &text, host_env, &mut diagnostics.errors).map(with_tls_keys)
         } else if is_toml(&file, &text) {
-            read_toml(&file, content, &mut diagnostics.errors)
+            read_toml(&file, content, host_env, &mut diagnostics.errors)
         } else {
-            let document = document_from_properties(read_properties(&file, &text));
+            let document = document_from_properties(variables::expand(read_properties(&file, &text), host_env));
             document.map_err(|error| diagnostics.errors.push(error)).ok().map(with_tls_keys)
         };
         let document = document.map(controller::split_from_namesrv);
@@ -127,7 +129,7 @@ fn read_requested_conf(path: &Path, host_env: &HostEnv) -> Result<RawTable, Erro
         let place = table.location;
         return Err(Error::Syntax { place, message: "this is not a broker's configuration file".to_owned() });
     }
-    Ok(table)
+    Ok(variables::expand(table, host_env))
 }
 
 /// Converts a properties file into the equivalent `container.toml` document.
@@ -456,7 +458,9 @@ pub(super) fn read_conf(
     errors: &mut Errors,
 ) -> Option<RawTable> {
     match (host_env.read)(path) {
-        Ok(content) => Some(read_properties(&path.into(), &decode_properties_text(&content))),
+        Ok(content) => {
+            Some(variables::expand(read_properties(&path.into(), &decode_properties_text(&content)), host_env))
+        }
         Err(error) => {
             errors.push(Error::Unreadable {
                 place: referenced_at.cloned(),

@@ -65,6 +65,7 @@ pub mod units;
 mod update;
 mod update_request;
 mod values;
+mod variables;
 
 pub(crate) use address_server::{AddressServer, address_server_of_tools};
 pub(crate) use address_updates::contains_address_key;
@@ -90,12 +91,14 @@ pub use properties::properties_text;
 pub use reference_docs::{document, ignored_keys};
 pub(crate) use risks::Risk;
 pub(crate) use rules::normalize_path;
+pub(crate) use secrets::is_reference as is_secret_reference;
 pub use summary::summary;
 pub use tls::Tls;
 pub(crate) use update::rewrite_content;
 pub use update::{Change, rewrite};
 pub(crate) use update_request::BrokerUpdate;
 pub(crate) use values::Value;
+pub(crate) use variables::has_shell_substitution;
 
 /// The configuration used when there is no `container.toml`: a NameServer, a master with its slave and a DLedger group
 /// on loopback.

@@ -45,7 +45,7 @@ pub(crate) fn document_from_json(
     host_env: &HostEnv,
     errors: &mut Errors,
 ) -> Option<Document> {
-    let table = read_json(file, text, errors)?;
+    let table = read_json(file, text, host_env, errors)?;
     let mut document = Document::default();
     if is_local_mode(&table) {
         let home = PathBuf::from((host_env.var)("ROCKETMQ_HOME").unwrap_or_default());
@@ -148,7 +148,7 @@ pub fn build(
 fn read_include(location: &SourceLocation, path: &str, host_env: &HostEnv, errors: &mut Errors) -> Option<RawTable> {
     let path = resolve_relative_to(location, path);
     match (host_env.read)(&path) {
-        Ok(content) => read_json(&path.into(), &decode_properties_text(&content), errors),
+        Ok(content) => read_json(&path.into(), &decode_properties_text(&content), host_env, errors),
         Err(error) => {
             errors.push(Error::Unreadable { place: Some(location.clone()), path, reason: error.to_string() });
             None

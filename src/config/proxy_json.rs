@@ -7,12 +7,14 @@ use std::sync::Arc;
 use serde_json::{Map, Value as Json};
 
 use super::error::{Error, Errors, SourceLocation};
+use super::host_env::HostEnv;
 use super::keys::{Key, Kind, Section};
 use super::raw::{PropertiesEntryInfo, RawEntry, RawTable, RawValue, line_number_at};
+use super::variables;
 use crate::protocol::json;
 
 /// Parses the text of an `rmq-proxy.json`.
-pub(super) fn read_json(file: &Arc<Path>, text: &str, errors: &mut Errors) -> Option<RawTable> {
+pub(super) fn read_json(file: &Arc<Path>, text: &str, host_env: &HostEnv, errors: &mut Errors) -> Option<RawTable> {
     let location = |line: usize| SourceLocation { file: Arc::clone(file), line: line.max(1) };
     let text = without_comments(text);
     // If both parsers fail, the error of the strict one is reported, because it has the line.
@@ -35,7 +37,7 @@ pub(super) fn read_json(file: &Arc<Path>, text: &str, errors: &mut Errors) -> Op
             properties_info: Some(PropertiesEntryInfo::default()),
         })
     });
-    Some(RawTable { location: location(1), entries: entries.collect() })
+    Some(variables::expand(RawTable { location: location(1), entries: entries.collect() }, host_env))
 }
 
 /// Finds a key of the Proxy. Java's JSON parser has long ignored case, dashes and underscores in keys, and Java's
@@ -55,7 +57,9 @@ fn raw_value(key: Option<&Key>, value: &Json) -> Option<RawValue> {
     Some(match (key.map(|key| key.kind), value) {
         (Some(Kind::Bool), _) if matches!(text.as_str(), "1" | "Y") => RawValue::Bool(true),
         (Some(Kind::Bool), _) if matches!(text.as_str(), "0" | "N") => RawValue::Bool(false),
-        _ if key.is_some_and(|key| key.name == "proxyMode") => RawValue::Text(text.to_ascii_uppercase()),
+        _ if key.is_some_and(|key| key.name == "proxyMode") && !text.contains("${") => {
+            RawValue::Text(text.to_ascii_uppercase())
+        }
         // Java expects credentials as JSON within a string. A plain object is accepted too, because that is the
         // obvious way to write them.
         (Some(Kind::Secret), Json::Object(_))

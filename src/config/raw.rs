@@ -10,8 +10,10 @@ use toml::de::{DeInteger, DeString, DeTable, DeValue};
 
 use super::encoding::decode;
 use super::error::{Error, Errors, SourceLocation};
+use super::host_env::HostEnv;
 use super::java_server::JavaOptions;
 use super::keys::nearest;
+use super::variables;
 
 /// A value as it was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,7 +131,7 @@ const TABLES: [&str; 10] =
     ["container", "http", "namesrv", "defaults", "broker", "proxy", "controller", "security", "tls", "archive"];
 
 /// Splits a TOML file into its tables and adds any problems to `errors`. Returns `None` on a syntax error.
-pub(crate) fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -> Option<Document> {
+pub(crate) fn read_toml(file: &Arc<Path>, content: &[u8], host_env: &HostEnv, errors: &mut Errors) -> Option<Document> {
     let text = match decode(content) {
         Ok(text) => text,
         Err(valid_up_to) => {
@@ -139,7 +141,7 @@ pub(crate) fn read_toml(file: &Arc<Path>, content: &[u8], errors: &mut Errors) -
         }
     };
     let text = &*text;
-    let source = TomlSource { file, text };
+    let source = TomlSource { file, text, host_env };
     let (root, parse_errors) = DeTable::parse_recoverable(text);
     if !parse_errors.is_empty() {
         // Stop here: checking what the parser recovered after a syntax error would only produce spurious errors.
@@ -188,6 +190,7 @@ pub(super) fn line_number_at(content: &[u8], offset: usize) -> usize {
 struct TomlSource<'a> {
     file: &'a Arc<Path>,
     text: &'a str,
+    host_env: &'a HostEnv,
 }
 
 impl TomlSource<'_> {
@@ -234,7 +237,7 @@ impl TomlSource<'_> {
         let mut entries = Vec::new();
         self.flatten("", table, &mut entries);
         entries.sort_by_key(|entry| entry.location.line);
-        RawTable { location: self.location(start), entries }
+        variables::expand(RawTable { location: self.location(start), entries }, self.host_env)
     }
 
     /// Appends the keys of `table` and of its sub-tables to `entries`, as dotted keys that start with `prefix`.

@@ -12,7 +12,7 @@ use super::java_store::LAYOUT_KEYS;
 use super::keys::{Default, Key, Kind, Section};
 use super::raw::{RawEntry, RawValue};
 use super::values::{Entry, Value, Values};
-use super::{access, address_server, archive, secrets, security};
+use super::{access, address_server, archive, secrets, security, variables};
 
 /// Java keys that 0.1.1 ignored, whatever their value was. A file that it accepted must still start.
 const FORMERLY_IGNORED_KEYS: [&str; 7] = [
@@ -68,6 +68,11 @@ pub fn resolve<'a>(
                 if let (true, Some(location)) = (was_clamped, &entry.location) {
                     const WARNING: &str = "the value is out of range and is clamped to the nearest bound, as in Java";
                     diagnostics.warnings.push(location, key.name, WARNING);
+                }
+                if let Some(location) = &entry.location
+                    && let Some(warning) = variables::literal_warning(key.name, &entry.value)
+                {
+                    diagnostics.warnings.push(location, key.name, warning);
                 }
                 values.entries.insert(key.name, entry);
             }
@@ -188,10 +193,16 @@ fn resolve_entry(
         };
     };
     let is_secret = key.kind == Kind::Secret;
+    // A literal secret is not expanded, because it may contain `${`. A reference to a secret (`file:PATH` or
+    // `env:NAME`) is expanded like any other text.
+    let is_expanded = !is_secret || matches!(&entry.value, RawValue::Text(text) if secrets::is_reference(text));
+    if is_expanded && let Some(name) = variables::first_unexpanded(&entry.value) {
+        let what =
+            format!("{}: the environment variable {name} is unset or empty, or is used outside a file", entry.key);
+        return Err(Error::Contradiction { place: entry.location.clone(), what });
+    }
     let raw = match &entry.value {
-        // A literal secret is not expanded, because it may contain `${`. A reference to a secret (`file:PATH` or
-        // `env:NAME`) is expanded like any other text.
-        RawValue::Text(text) if !is_secret || secrets::is_reference(text) => {
+        RawValue::Text(text) if is_expanded => {
             let expanded = substitutions.expand(text).ok_or_else(|| Error::BadSubstitution {
                 place: entry.location.clone(),
                 key: entry.key.clone(),

@@ -19,7 +19,7 @@ const MISTYPED_REFERENCE_WARNING: &str =
     "looks like a reference, but this text itself is used as the secret; write file:PATH or env:NAME";
 
 /// Returns whether `text` names the source of a secret instead of being one.
-pub(super) fn is_reference(text: &str) -> bool {
+pub(crate) fn is_reference(text: &str) -> bool {
     text.starts_with(FILE_PREFIX) || text.starts_with(ENV_PREFIX)
 }
 

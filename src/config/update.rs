@@ -16,7 +16,7 @@ use super::checked::{Broker, Container, Controller, Namesrv};
 use super::encoding;
 use super::error::{Error, Errors};
 use super::java_server::NO_FILE;
-use super::keys::{Key, Kind};
+use super::keys::{Key, Kind, Section};
 use super::properties::{read_properties, with_value};
 use super::raw::RawEntry;
 use super::rules::{check_broker, wildcard_address_error, wildcard_address_keys};
@@ -220,8 +220,9 @@ fn validate_change(
             }
         });
     };
-    // Reject a value with `${` if there is a `.conf` file, because the next start would read it as a placeholder.
-    let is_storable = conf_file.is_none() || !request.value.to_string().contains("${");
+    // Reject a value with `${` if it may be saved, because the next start would read it as a placeholder.
+    let may_be_saved = conf_file.is_some() || section == Section::Controller;
+    let is_storable = !may_be_saved || !request.value.to_string().contains("${");
     let value = key.kind.read(&request.value).filter(|_| is_storable).ok_or_else(|| Error::BadValue {
         place: None,
         key: name.to_owned(),

@@ -10,6 +10,7 @@ use super::model::{Definition, Definitions, Key, Kind, Snapshot, User};
 use crate::admin::Broker;
 use crate::admin::topic_kind::is_internal;
 use crate::auth::Secret;
+use crate::config;
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::json;
@@ -106,6 +107,15 @@ impl Document {
             document.add(Variant { definition, brokers: None })?;
         }
         Ok(document)
+    }
+
+    /// Returns the users whose password looks as if it should have been replaced, such as `${PASSWORD}`.
+    pub fn users_with_placeholders(&self) -> impl Iterator<Item = &Key> {
+        let has_placeholder = |variant: &Variant| {
+            let password = variant.definition.password().map_or("", Secret::expose);
+            config::has_shell_substitution(password) || config::is_secret_reference(password)
+        };
+        self.variants.iter().filter(move |(_, variants)| variants.iter().any(has_placeholder)).map(|(key, _)| key)
     }
 
     fn add(&mut self, variant: Variant) -> Result<(), String> {
@@ -342,6 +352,14 @@ pub(super) mod tests {
         ] {
             let error = Document::parse(text).unwrap_err();
             assert!(error.contains(reason) && !error.contains("7654321"), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn placeholders_in_passwords_are_found() {
+        for (password, count) in [("${PASSWORD}", 1), ("env:PASSWORD", 1), ("k3Jx9-7Qp2", 0)] {
+            let document = Document::parse(&format!("[[user]]\nname = 'billing'\npassword = '{password}'")).unwrap();
+            assert_eq!(document.users_with_placeholders().count(), count, "{password}");
         }
     }
 }

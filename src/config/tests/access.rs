@@ -52,7 +52,7 @@ authenticationMetadataProvider=org.apache.rocketmq.auth.authentication.provider.
 authorizationStrategy=org.apache.rocketmq.auth.authorization.strategy.StatefulAuthorizationStrategy
 authenticationWhitelist=34, apache.rocketmq.v2.HeartbeatRequest
 initAuthenticationUser={"username":"root","password":12345678}
-innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"a${b}"}
+innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"a{b}"}
 security.access_key=node
 security.secret_key=env:SECRET
 security.ha.require_credentials=true
@@ -69,7 +69,7 @@ security.ha.unsigned_addresses=10.0.0.0/8;::1
     );
     assert_eq!(access.initial_user, Some(Credentials::new("root", "12345678")));
     assert_eq!(access.acl_file, Path::new("/mq/conf/plain_acl.yml"));
-    assert_eq!(security.credentials_for_brokers(access), Some(Credentials::new("inner", "a${b}")));
+    assert_eq!(security.credentials_for_brokers(access), Some(Credentials::new("inner", "a{b}")));
     assert_eq!(security.credentials_for_namesrv_and_controller(access), Some(Credentials::new("node", "s3cr3t-env")));
     assert!(security.ha.requires_credentials && !security.raft.requires_credentials);
     assert!(security.ha.unsigned_addresses.contains([10, 1, 2, 3].into()));

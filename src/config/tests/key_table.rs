@@ -157,7 +157,7 @@ fn commented_lines_of_container_toml_show_defaults() {
 fn toml_value(value: &str) -> RawValue {
     let mut errors = Errors::default();
     let text = format!("[defaults]\nkey = {value}");
-    let document = read_toml(&std::path::Path::new("x").into(), text.as_bytes(), &mut errors);
+    let document = read_toml(&std::path::Path::new("x").into(), text.as_bytes(), &fake_host(&[], &[]), &mut errors);
     assert_eq!(errors, Errors::default(), "{value}");
     document.and_then(|document| document.defaults).expect("a table").entries.remove(0).value
 }

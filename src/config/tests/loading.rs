@@ -116,8 +116,8 @@ listenPort = 20911
     assert_eq!(roots, [PathBuf::from("/d/c/a-0"), PathBuf::from("/d/c/b-0")]);
     assert_diagnostics(
         "[[broker]]\nbrokerName = \"a\"\nstorePathRootDir = \"${user.home}/store\"",
-        &["container.toml:3: storePathRootDir = \"${user.home}/store\": only ${brokerName}, ${brokerId} and \
-           ${brokerClusterName} are filled in"],
+        &["container.toml:3: storePathRootDir = \"${user.home}/store\": only ${env:NAME}, ${brokerName}, \
+           ${brokerId} and ${brokerClusterName} are filled in"],
     );
 }
 

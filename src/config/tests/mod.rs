@@ -13,6 +13,7 @@ mod name_servers;
 mod proxy;
 mod tls;
 mod updates;
+mod variables;
 
 use std::collections::BTreeMap;
 use std::io;

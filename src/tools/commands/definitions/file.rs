@@ -9,8 +9,9 @@ use serde_json::{Map, Value, json};
 use crate::admin::definitions::Document;
 use crate::config::decode_text;
 use crate::env::{Disk, SystemDisk};
+use crate::observe::logs;
 use crate::protocol::safe_text::SafeJson;
-use crate::tools::commands::{Error, Output};
+use crate::tools::commands::{Error, Output, escape};
 
 /// Maximum size of a document on stdin. `Disk::read` has the same limit for a file.
 const STDIN_BYTES_MAX: u64 = 256 << 20;
@@ -29,6 +30,10 @@ pub(super) fn read(path: &Path) -> Result<Document, Error> {
     // This is also what a failed export leaves in a pipe or a file.
     if document.kinds.is_empty() {
         return Err(invalid("it has no definitions"));
+    }
+    for user in document.users_with_placeholders() {
+        let warning = format!("{name}: the password of {user} looks like a placeholder, but is used as it is written");
+        logs::print_warning(&escape(&warning));
     }
     Ok(document)
 }
@@ -89,7 +94,6 @@ fn inline_toml(value: &Value) -> Result<String, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tools::commands::escape::escape;
 
     #[test]
     fn any_value_survives_printing_and_parsing() {
