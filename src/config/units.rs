@@ -35,7 +35,7 @@ impl TimeUnit {
     }
 }
 
-const SIZE_UNITS: [(&str, i64); 8] = [
+const SIZE_UNITS: [(&str, i64); 9] = [
     ("B", 1),
     ("KiB", 1 << 10),
     ("MiB", 1 << 20),
@@ -44,6 +44,7 @@ const SIZE_UNITS: [(&str, i64); 8] = [
     ("KB", 1_000),
     ("MB", 1_000_000),
     ("GB", 1_000_000_000),
+    ("TB", 1_000_000_000_000),
 ];
 
 const TIME_UNITS: [(&str, i64); 5] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
@@ -57,25 +58,37 @@ pub fn parse_bytes(text: &str) -> Option<i64> {
     number.checked_mul(factor)
 }
 
-/// Parses a time such as "72h", "200ms" or "3d" into `unit`s. A plain number is already in `unit`s. Returns `None` if
-/// the text is invalid or not a whole number of `unit`s, such as "90s" for a key in hours.
+/// Parses a time such as "72h", "200ms" or "1d12h" into `unit`s. A plain number is already in `unit`s. Returns `None`
+/// if the text is invalid or not a whole number of `unit`s, such as "90s" for a key in hours.
 #[must_use]
 pub fn parse_time(text: &str, unit: TimeUnit) -> Option<i64> {
     let (number, suffix) = split_number_and_unit(text)?;
     if suffix.is_empty() {
         return Some(number);
     }
-    let millis = number.checked_mul(TIME_UNITS.iter().find(|(name, _)| *name == suffix)?.1)?;
+    let millis = parse_millis(text).or_else(|| i64::try_from(parse_duration(text)?.as_millis()).ok())?;
     (millis % unit.millis() == 0).then(|| millis / unit.millis())
 }
 
 /// Parses one or more numbers with units, such as "1h30m", and adds them up.
 pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
-    let unit_start = text.find(char::is_alphabetic)?;
-    let unit_end = text[unit_start..].find(|c: char| !c.is_alphabetic()).map_or(text.len(), |end| unit_start + end);
-    let (first, rest) = text.split_at(unit_end);
-    let first = Duration::from_millis(parse_time(first, TimeUnit::Millis)?.try_into().ok()?);
-    if rest.is_empty() { Some(first) } else { first.checked_add(parse_duration(rest)?) }
+    let mut total = Duration::ZERO;
+    let mut rest = text.trim();
+    loop {
+        let unit_start = rest.find(char::is_alphabetic)?;
+        let unit_end = rest[unit_start..].find(|c: char| !c.is_alphabetic()).map_or(rest.len(), |end| unit_start + end);
+        total = total.checked_add(Duration::from_millis(parse_millis(&rest[..unit_end])?.try_into().ok()?))?;
+        rest = &rest[unit_end..];
+        if rest.is_empty() {
+            return Some(total);
+        }
+    }
+}
+
+/// Parses one number, which may be negative, with its unit.
+fn parse_millis(text: &str) -> Option<i64> {
+    let (number, suffix) = split_number_and_unit(text)?;
+    number.checked_mul(TIME_UNITS.iter().find(|(name, _)| *name == suffix)?.1)
 }
 
 /// Parses a delay level such as "30s" or "2h" into milliseconds. The suffixes are s, m, h and d (Java:
@@ -116,6 +129,7 @@ mod tests {
             ("1GiB", Some(1 << 30)),
             ("64 KiB", Some(65536)),
             ("5MB", Some(5_000_000)),
+            ("1TB", Some(1_000_000_000_000)),
             ("-1", Some(-1)),
             ("1 gib", None),
             ("GiB", None),
@@ -135,6 +149,10 @@ mod tests {
             ("10s", TimeUnit::Millis, Some(10_000)),
             ("72", TimeUnit::Hours, Some(72)),
             ("3d", TimeUnit::Hours, Some(72)),
+            ("1d12h", TimeUnit::Hours, Some(36)),
+            ("1h30m", TimeUnit::Hours, None),
+            ("1d12", TimeUnit::Hours, None),
+            ("-1s", TimeUnit::Millis, Some(-1_000)),
             ("90m", TimeUnit::Hours, None),
             ("2m", TimeUnit::Seconds, Some(120)),
             ("200ms", TimeUnit::Seconds, None),
