@@ -13,6 +13,7 @@ use super::error::{Error, Errors, SourceLocation};
 use super::host_env::HostEnv;
 use super::java_server::JavaOptions;
 use super::keys::nearest;
+use super::toml_memory::check_toml_memory;
 use super::variables;
 
 /// A value as it was written.
@@ -142,6 +143,10 @@ pub(crate) fn read_toml(file: &Arc<Path>, content: &[u8], host_env: &HostEnv, er
     };
     let text = &*text;
     let source = TomlSource { file, text, host_env };
+    if let Err(message) = check_toml_memory(text) {
+        errors.push(Error::Syntax { place: source.location(0), message });
+        return None;
+    }
     let (root, parse_errors) = DeTable::parse_recoverable(text);
     if !parse_errors.is_empty() {
         // Stop here: checking what the parser recovered after a syntax error would only produce spurious errors.

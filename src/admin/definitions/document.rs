@@ -56,6 +56,7 @@ impl Document {
     /// The text is malformed or has an invalid definition. The reason never quotes a line, which may hold a password.
     pub fn parse(text: &str) -> Result<Document, String> {
         if !text.trim_start().starts_with('{') {
+            config::check_toml_memory(text)?;
             return Document::from_table(text.parse().map_err(|error: toml::de::Error| {
                 let before = text.bytes().take(error.span().map_or(0, |span| span.start));
                 format!("line {}: {}", 1 + before.filter(|byte| *byte == b'\n').count(), error.message())

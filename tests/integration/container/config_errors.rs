@@ -50,3 +50,19 @@ fn a_refused_store_setting_says_what_to_do() {
         assert!(error.contains(advice), "{error}");
     }
 }
+
+/// Runs a command beside a `container.toml`, with one limit of the shell's `ulimit`.
+fn run_with_limit(limit: &str, command: &str, toml: &str) -> Exited {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("container.toml"), toml).unwrap();
+    let mut sh = Command::new("sh");
+    sh.arg("-c").arg(format!("ulimit {limit} && exec \"$0\" {command}")).arg(env!("CARGO_BIN_EXE_mqcontainer"));
+    Exited::run(sh.current_dir(dir.path()).env("HOME", dir.path()), b"")
+}
+
+#[test]
+fn a_file_that_needs_too_much_memory_is_refused() {
+    let toml = format!("a = [{}]", "{a.a.a.a=1},".repeat(300_000));
+    run_with_limit("-v 1048576", "check", &toml).expect(1, "the file is too large");
+    run_with_limit("-v 1048576", "definitions check container.toml", &toml).expect(2, "the file is too large");
+}
