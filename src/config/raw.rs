@@ -131,6 +131,20 @@ pub struct Document {
 const TABLES: [&str; 10] =
     ["container", "http", "namesrv", "defaults", "broker", "proxy", "controller", "security", "tls", "archive"];
 
+/// Returns the table that the author of an unknown one probably means.
+fn suggest_table(unknown: &str) -> Option<&'static str> {
+    match unknown.to_lowercase().replace(['_', '-'], "").as_str() {
+        "metrics" | "prometheus" | "monitoring" | "ui" => Some("http"),
+        "nameserver" | "nameservers" => Some("namesrv"),
+        "log" | "logging" => Some("container.log"),
+        "acl" | "auth" => Some("security"),
+        "grpc" => Some("proxy"),
+        "ssl" => Some("tls"),
+        "s3" => Some("archive"),
+        _ => nearest(unknown, TABLES.into_iter()),
+    }
+}
+
 /// Splits a TOML file into its tables and adds any problems to `errors`. Returns `None` on a syntax error.
 pub(crate) fn read_toml(file: &Arc<Path>, content: &[u8], host_env: &HostEnv, errors: &mut Errors) -> Option<Document> {
     let text = match decode(content) {
@@ -173,7 +187,7 @@ pub(crate) fn read_toml(file: &Arc<Path>, content: &[u8], host_env: &HostEnv, er
                 errors.push(Error::UnknownTable {
                     place: source.location(name.span().start),
                     name: unknown.to_owned(),
-                    nearest: nearest(unknown, TABLES.into_iter()),
+                    nearest: suggest_table(unknown),
                 });
                 continue;
             }

@@ -144,12 +144,13 @@ fn select_implemented_entries<'a>(
             const WARNING: &str = "Java ignores this key too";
             diagnostics.warnings.push_with_suggestion(&entry.location, name, WARNING, section.nearest(name));
         } else {
+            let synonym = section.synonym(name);
             diagnostics.errors.push(Error::UnknownKey {
                 place: entry.location.clone(),
                 key: name.to_owned(),
                 section: section.title(),
-                nearest: section.nearest(name),
-                elsewhere: section.other_section_with(name),
+                nearest: synonym.or_else(|| section.nearest(name)),
+                elsewhere: section.other_section_with(name).filter(|_| synonym.is_none()),
             });
         }
     }

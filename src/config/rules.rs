@@ -312,26 +312,43 @@ pub(crate) fn check_broker_conflicts<'a>(
 ) {
     let bind = config.container.bind;
     let mut ports = process_ports(config);
+    let mut conflicts = Errors::default();
     for other in others {
-        if other.identity == new.identity {
-            errors.push(duplicate_identity_error(other, new));
-            // Their ports and directories most likely collide too; one error is enough.
-            continue;
+        // A forgotten key makes all brokers conflict, which must not give an error for each pair.
+        if conflicts.0.is_empty() {
+            check_pair(&config.current_dir, other, new, &mut conflicts);
         }
-        if (&other.identity.name, other.identity.id) == (&new.identity.name, new.identity.id) {
-            let (name, cluster) = (&new.identity.name, &other.identity.cluster);
-            let message =
-                format!("brokerName = {name} is taken in {cluster} too: NameServers know brokers by name and id only");
-            errors.push(Error::Contradiction { place: new.values.location("brokerName"), what: message });
+        if other.identity != new.identity {
+            ports.extend(broker_ports(other, bind));
         }
-        check_group_consistency(other, new, errors);
-        ports.extend(broker_ports(other, bind));
-        check_directories(&config.current_dir, other, new, errors);
     }
+    let mut collisions = Errors::default();
     for claim in broker_ports(new, bind) {
-        check_port_is_free(&ports, &claim, errors);
+        check_port_is_free(&ports, &claim, &mut collisions);
         ports.push(claim);
     }
+    errors.0.extend(conflicts.0);
+    errors.0.extend(collisions.0.into_iter().take(PORT_ERRORS_MAX));
+}
+
+/// Maximum number of port collisions that are reported for one broker. One `listenPort` usually causes all of them.
+const PORT_ERRORS_MAX: usize = 2;
+
+/// Checks the identities, groups and directories of two brokers.
+fn check_pair(current_dir: &Path, other: &Broker, new: &Broker, errors: &mut Errors) {
+    if other.identity == new.identity {
+        errors.push(duplicate_identity_error(other, new));
+        // Their directories most likely collide too; one error is enough.
+        return;
+    }
+    if (&other.identity.name, other.identity.id) == (&new.identity.name, new.identity.id) {
+        let (name, cluster) = (&new.identity.name, &other.identity.cluster);
+        let message =
+            format!("brokerName = {name} is taken in {cluster} too: NameServers know brokers by name and id only");
+        errors.push(Error::Contradiction { place: new.values.location("brokerName"), what: message });
+    }
+    check_group_consistency(other, new, errors);
+    check_directories(current_dir, other, new, errors);
 }
 
 fn duplicate_identity_error(other: &Broker, new: &Broker) -> Error {

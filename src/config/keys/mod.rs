@@ -160,6 +160,18 @@ impl Section {
         others.find(|other| other.key(name).is_some()).map(Section::title)
     }
 
+    /// Returns this section's own key for a setting that other sections or programs call `name`.
+    pub(super) fn synonym(self, name: &str) -> Option<&'static str> {
+        match (self, name) {
+            (Section::Http, "listenPort" | "bindAddress" | "port" | "address") => Some("listen"),
+            (Section::Proxy, "listenPort" | "port") => Some("grpcServerPort"),
+            (Section::Controller, "listenPort" | "port") => Some("controllerDLegerPeers"),
+            (Section::Container | Section::Namesrv | Section::Broker, "listen" | "port") => Some("listenPort"),
+            (Section::Tls, "useTLS") => Some("enable"),
+            _ => None,
+        }
+    }
+
     /// Returns the known key closest to `name`, ignoring case, if at most a third of its characters differ.
     #[must_use]
     pub fn nearest(self, name: &str) -> Option<&'static str> {

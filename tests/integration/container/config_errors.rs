@@ -66,3 +66,23 @@ fn a_file_that_needs_too_much_memory_is_refused() {
     run_with_limit("-v 1048576", "check", &toml).expect(1, "the file is too large");
     run_with_limit("-v 1048576", "definitions check container.toml", &toml).expect(2, "the file is too large");
 }
+
+#[test]
+fn a_name_from_elsewhere_leads_to_the_right_table_or_key() {
+    for (mistake, advice) in [
+        ("[metrics]", "did you mean http?"),
+        ("[nameserver]", "did you mean namesrv?"),
+        ("[http]\nlistenPort = 5557", "did you mean listen?"),
+    ] {
+        let [error] = errors(&format!("[namesrv]\n{mistake}\n")).try_into().unwrap();
+        assert!(error.ends_with(advice), "{error}");
+    }
+}
+
+#[test]
+fn a_forgotten_key_is_not_reported_for_each_pair_of_brokers() {
+    for (only_key, errors_per_broker) in [("listenPort", 1), ("storePathRootDir", 2)] {
+        let brokers = [1, 2, 3, 4, 5].map(|id| format!("[[broker]]\nbrokerName = 'b{id}'\n{only_key} = '70{id}0'\n"));
+        assert_eq!(errors(&brokers.concat()).len(), 4 * errors_per_broker, "{only_key}");
+    }
+}
