@@ -434,6 +434,9 @@ fn check(file: Option<&Path>, skips_bucket: bool) -> ExitCode {
             for warning in &warnings.0 {
                 logs::print_warning(warning);
             }
+            for warning in &container::machine_warnings(&config) {
+                logs::print_warning(warning);
+            }
             let mut problems: Vec<_> =
                 container::check_store_dirs(&config, &SystemDisk).iter().map(ToString::to_string).collect();
             problems.extend(tls_problem(&config));

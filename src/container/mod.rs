@@ -90,6 +90,7 @@ pub use deprecated::{FolderError, check_folders, outside};
 pub use error::{Error, StartError, StoreDirError};
 pub(crate) use process::health::check_health;
 pub use process::host::{environment, host_env};
+pub(crate) use process::preflight::machine_warnings;
 pub(crate) use process::{Announcer, ProcessOptions, run_with_options};
 pub use process::{Exit, Outcome, run, run_to_end};
 pub use supervisor::Supervisor;

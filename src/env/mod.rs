@@ -88,7 +88,7 @@ pub use tls::{
 };
 pub(crate) use usage::ProcessInfo;
 pub use usage::ProcessUsage;
-pub(crate) use write_access::with_write_access_hint;
+pub(crate) use write_access::{dir_write_problem, file_write_problem, with_write_access_hint};
 
 /// The operating system services that every component doing I/O receives at startup.
 #[derive(Clone)]

@@ -19,14 +19,43 @@ const DEPTH_MAX: usize = 2;
 #[must_use]
 pub(crate) fn with_write_access_hint(error: impl ToString, dirs: &[&Path]) -> String {
     let error = error.to_string();
-    match dirs.iter().find_map(|dir| advice(dir)) {
+    match dirs.iter().find_map(|dir| advice(dir, DEPTH_MAX)) {
         Some(advice) => format!("{error}; {advice}"),
         None => error,
     }
 }
 
-/// Returns advice on how to make `dir` writable, or `None` if no problem is found.
-fn advice(dir: &Path) -> Option<String> {
+/// Returns why this process could not keep data in `dir`, which need not exist yet. Nothing is written.
+pub(crate) fn dir_write_problem(dir: &Path) -> Option<String> {
+    file_in_the_way(dir).or_else(|| advice(dir, DEPTH_MAX))
+}
+
+/// Like [`dir_write_problem`], for one file in a directory that other programs may use too.
+pub(crate) fn file_write_problem(file: &Path) -> Option<String> {
+    if file.exists() {
+        return advice(file, 0);
+    }
+    let file = std::path::absolute(file).ok()?;
+    let dir = file.parent()?;
+    if !dir.is_dir() {
+        return dir_write_problem(dir);
+    }
+    // The usual advice would change the owner of a directory such as /var/log.
+    first_unwritable(dir, 0)?;
+    Some(format!(
+        "user {} cannot create files in {}: allow that, or choose another path",
+        geteuid().as_raw(),
+        dir.display()
+    ))
+}
+
+fn file_in_the_way(dir: &Path) -> Option<String> {
+    let existing = dir.ancestors().find(|ancestor| ancestor.exists())?;
+    (!existing.is_dir()).then(|| format!("{} is not a directory: choose another path", existing.display()))
+}
+
+/// Returns advice on how to make `dir` and `depth` levels below it writable, or `None` if no problem is found.
+fn advice(dir: &Path, depth: usize) -> Option<String> {
     let dir = std::path::absolute(dir).ok()?;
     if let Some(home) = hidden_home(&dir) {
         return Some(format!(
@@ -42,7 +71,7 @@ fn advice(dir: &Path) -> Option<String> {
         let parent = shell_quote(nearest_existing);
         return Some(format!("user {user} may not enter {parent}: allow that, for example with: chmod a+x {parent}"));
     }
-    let (path, cause) = first_unwritable(nearest_existing, if dir_exists { DEPTH_MAX } else { 0 })?;
+    let (path, cause) = first_unwritable(nearest_existing, if dir_exists { depth } else { 0 })?;
     let shown = path.display();
     // The advised command changes the owner of only the data directory, never of a parent such as /var/lib.
     let quoted_dir = shell_quote(&dir);

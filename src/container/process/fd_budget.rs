@@ -76,6 +76,19 @@ pub(crate) fn raise_limit(broker_count: usize, connections: usize) {
     }
 }
 
+/// Describes the shortage if `limit` leaves less than half of the connections, or only the minimum of store files.
+pub(super) fn shortage(limit: u64, broker_count: usize, connections: usize) -> Option<String> {
+    let budget = allocate(Some(limit), broker_count, connections);
+    let is_short = budget.connections < connections as u64 / 2 || budget.store_files == STORE_OPEN_FILES_MIN;
+    is_short.then(|| {
+        format!(
+            "the limit of {limit} open files allows {} of the {connections} connections of limits.connections, and {} \
+             of {STORE_OPEN_FILES_MAX} files for each store; raise it for the server (ulimit -Hn, LimitNOFILE)",
+            budget.connections, budget.store_files
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -103,5 +116,13 @@ mod tests {
         assert_budget(Some(1_024), 5, (1_024 - 96 - 5 * 112 - 46, 46), 96);
         assert_budget(Some(300), 2, (66, 9), 48);
         assert_budget(Some(64), 5, (14, 2), 8);
+    }
+
+    #[test]
+    fn a_shortage_of_connections_or_of_store_files_is_reported() {
+        assert_eq!(shortage(65_536, 200, 20_000), None);
+        assert_eq!(shortage(1_024, 5, 100), None);
+        assert!(shortage(1_024, 5, 20_000).unwrap().contains("322 of the 20000 connections"));
+        assert!(shortage(1_024, 128, 100).unwrap().contains("8 of 96 files"));
     }
 }

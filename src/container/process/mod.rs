@@ -18,6 +18,7 @@ pub(super) mod health;
 pub(super) mod host;
 mod notifications;
 mod orphans;
+pub(super) mod preflight;
 mod reporter;
 pub(super) mod shutdown_deadline;
 pub(super) mod status;

@@ -76,7 +76,8 @@ async fn the_printed_settings_close_a_container() -> TestResult<()> {
     };
     assert_eq!(warnings(&open_config)?.1.matches("run `mqcontainer secure`").count(), 2);
     let (summary, remaining_warnings) = warnings(&closed_config)?;
-    assert_eq!(remaining_warnings, "");
+    // The limit on open files depends on the machine.
+    assert!(remaining_warnings.lines().all(|line| line.contains("ulimit -Hn")), "{remaining_warnings}");
     fs::copy(dir.join("ca.key"), dir.join("secrets/ca.key"))?;
     assert!(warnings(&closed_config)?.1.contains("contains ca.key"));
     fs::remove_file(dir.join("secrets/ca.key"))?;

@@ -86,3 +86,15 @@ fn a_forgotten_key_is_not_reported_for_each_pair_of_brokers() {
         assert_eq!(errors(&brokers.concat()).len(), 4 * errors_per_broker, "{only_key}");
     }
 }
+
+#[test]
+fn unwritable_paths_and_a_low_file_limit_get_warnings() {
+    // Not even root can create a directory below a file.
+    let toml = "[namesrv]\nkvConfigPath = 'container.toml/kv.json'\n[controller]\ncontrollerStorePath = 'container.toml/c'\n\
+                [[broker]]\nbrokerName = 'a'\nstorePathRootDir = 'new/store'";
+    let checked = run_with_limit("-n 256", "check", toml);
+    assert_eq!(checked.stderr.matches("cannot be written").count(), 2, "{checked:?}");
+    checked.expect(0, "warning: the limit of 256 open files allows");
+    let checked = run_with_limit("-n 256", "check", &toml.replace("new/", "container.toml/"));
+    assert!(checked.stderr.contains("a_0 cannot be written: container.toml is not a directory"), "{checked:?}");
+}

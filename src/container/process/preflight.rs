@@ -1,0 +1,29 @@
+//! What `mqcontainer check` finds out about this machine. These are only warnings, because the server may run as
+//! another user, with other limits or elsewhere.
+
+use rustix::process::{Resource, getrlimit};
+
+use super::fd_budget;
+use crate::config::Config;
+use crate::env::{dir_write_problem, file_write_problem};
+
+/// Returns warnings about paths that this user cannot write, and about too low a limit on open files.
+pub(crate) fn machine_warnings(config: &Config) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let mut warn = |subject: &str, problem: Option<String>| {
+        warnings.extend(problem.map(|problem| format!("{subject} cannot be written: {problem}")));
+    };
+    for broker in &config.brokers {
+        let problem = dir_write_problem(&broker.store.root).or_else(|| dir_write_problem(&broker.store.commit_log));
+        warn(&format!("the store of {}", broker.identity), problem);
+    }
+    warn("controllerStorePath", config.controller.as_ref().and_then(|it| dir_write_problem(&it.store)));
+    warn("kvConfigPath", config.namesrv.as_ref().and_then(|it| file_write_problem(&it.kv_config)));
+    warn("log.file", config.container.log.as_ref().and_then(|it| file_write_problem(&it.path)));
+    warn("audit.file", config.security.audit.as_ref().and_then(|it| file_write_problem(&it.path)));
+    // The server raises its soft limit to the hard limit.
+    if let Some(limit) = getrlimit(Resource::Nofile).maximum {
+        warnings.extend(fd_budget::shortage(limit, config.brokers.len(), config.container.limits.connections));
+    }
+    warnings
+}
