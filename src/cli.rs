@@ -4,6 +4,7 @@
 //! `container::host_env()` returns, gives the configuration loader access to the host's files, environment variables
 //! and IP address.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -16,7 +17,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand, value_parser};
 
 use crate::admin;
-use crate::config::{self, Config, HostEnv, Warnings};
+use crate::config::{self, ClusterFile, Config, HostChoice, HostEnv, Warnings};
 use crate::container::{self, Configuration, Outcome};
 use crate::env::{Bucket, Clock, HandshakeLimiter, SystemClock, SystemDisk, SystemEntropy, TlsMode, probe_bucket};
 use crate::java_commands::{self, CommandOutcome};
@@ -46,6 +47,7 @@ const EXIT_FORCED: u8 = 130;
 const DEFAULT_CONFIG_FILE: &str = "container.toml";
 const CONFIG_HELP: &str = "The configuration: container.toml, the properties file of a Java container, broker, NameServer or Controller, \
      or a Proxy's rmq-proxy.json";
+const HOST_HELP: &str = "The host of a cluster file [default: MQCONTAINER_HOST, else the name of this machine]";
 /// The clap argument id of `-c` after the `bench` subcommand, where the option is accepted but ignored.
 const IGNORED_CONFIG_ARG_ID: &str = "ignored_config";
 
@@ -65,17 +67,37 @@ struct Arguments {
     /// Log filter: a level or target=level,... (default: RUST_LOG if set, otherwise info, or warn on a terminal)
     #[arg(long, global = true, value_name = "FILTER")]
     log: Option<String>,
+    #[arg(long, value_name = "NAME", help = HOST_HELP)]
+    host: Option<String>,
     #[command(subcommand)]
     command: Option<Command>,
+}
+
+/// The configuration that `-c` and `--host` select.
+#[derive(Clone, Copy)]
+struct ConfigFile<'a> {
+    path: Option<&'a Path>,
+    host: HostChoice<'a>,
+}
+
+impl<'a> ConfigFile<'a> {
+    fn path(self) -> &'a Path {
+        self.path.unwrap_or(Path::new(DEFAULT_CONFIG_FILE))
+    }
+
+    /// Lets a command that only needs to reach the cluster run on a machine that is none of its hosts.
+    fn or_any_host(self) -> Self {
+        if matches!(self.host, HostChoice::Local) { Self { host: HostChoice::Any, ..self } } else { self }
+    }
 }
 
 #[derive(Subcommand)]
 enum Command {
     /// Start and serve until SIGTERM, SIGINT or SIGHUP (the default)
-    #[command(arg(config_option()))]
+    #[command(arg(config_option()), arg(host_option()))]
     Run,
     /// Validate the configuration, test the archive's bucket and show what would run; exit code 0 or 1
-    #[command(arg(config_option()))]
+    #[command(arg(config_option()), arg(host_option()))]
     Check {
         /// Make no request to the archive's bucket; use this before a start, which must work during an outage
         #[arg(long)]
@@ -92,10 +114,13 @@ enum Command {
         /// Instead of validating, print the built-in configuration, as a starting point for your own file
         #[arg(long, conflicts_with_all = ["keys", "ignored_keys", "metrics"])]
         built_in: bool,
+        /// Print what a cluster file means for one host, as an ordinary file without secrets
+        #[arg(long, conflicts_with_all = ["keys", "ignored_keys", "metrics", "built_in"])]
+        expand: bool,
     },
-    #[command(arg(config_option()))]
+    #[command(arg(config_option()), arg(host_option()))]
     Reload(Box<reload::Arguments>),
-    #[command(arg(config_option()))]
+    #[command(arg(config_option()), arg(host_option()))]
     Maintenance(Box<maintenance::Arguments>),
     #[command(flatten)]
     Shell(Box<commands::Command>),
@@ -103,11 +128,11 @@ enum Command {
     Bench(Box<bench::Arguments>),
     #[command(arg(config_option()))]
     Import(import::Arguments),
-    #[command(arg(config_option()))]
+    #[command(arg(config_option()), arg(host_option()))]
     Backup(Box<backup::BackupArguments>),
-    #[command(arg(config_option()))]
+    #[command(arg(config_option()), arg(host_option()))]
     Restore(backup::RestoreArguments),
-    #[command(arg(config_option()))]
+    #[command(arg(config_option()), arg(host_option()))]
     Archive(archive::Arguments),
     Secure(secure::Arguments),
     Mqadmin(mqadmin::Arguments),
@@ -125,13 +150,16 @@ pub fn main() -> ExitCode {
     if matches.subcommand_matches("bench").is_some_and(|bench| bench.contains_id(IGNORED_CONFIG_ARG_ID)) {
         logs::print_stderr("warning: -c after bench has no effect; name the cluster with --namesrv");
     }
-    let (file, log_filter) = (arguments.config.as_deref(), arguments.log.as_deref());
+    let host = arguments.host.as_deref().map_or(HostChoice::Local, HostChoice::Named);
+    let file = ConfigFile { path: arguments.config.as_deref(), host };
+    let log_filter = arguments.log.as_deref();
     match arguments.command.unwrap_or(Command::Run) {
         Command::Run => run(file, log_filter),
         Command::Check { keys: true, .. } => print(&config::document()),
         Command::Check { ignored_keys: true, .. } => print(&config::ignored_keys()),
         Command::Check { metrics: true, .. } => print(&catalogue::metrics_reference()),
         Command::Check { built_in: true, .. } => print(config::BUILT_IN),
+        Command::Check { expand: true, .. } => expand(file),
         Command::Check { skip_bucket, .. } => check(file, skip_bucket),
         Command::Reload(arguments) => run_on_container(&arguments.target, file, log_filter, |local, host_env| {
             reload::run(&arguments, local, host_env)
@@ -139,8 +167,8 @@ pub fn main() -> ExitCode {
         Command::Maintenance(arguments) => run_on_container(&arguments.target, file, log_filter, |local, host_env| {
             maintenance::run(&arguments, local, host_env)
         }),
-        Command::Shell(command) => run_shell_command(*command, file, log_filter),
-        Command::Bench(arguments) => run_bench(*arguments, file, log_filter),
+        Command::Shell(command) => run_shell_command(*command, file.or_any_host(), log_filter),
+        Command::Bench(arguments) => run_bench(*arguments, file.or_any_host(), log_filter),
         Command::Import(arguments) => import(&arguments),
         Command::Backup(arguments) => run_store_command(file, |context| backup::run_backup(&arguments, context)),
         Command::Restore(arguments) => run_store_command(file, |context| backup::run_restore(&arguments, context)),
@@ -148,7 +176,7 @@ pub fn main() -> ExitCode {
         Command::Secure(arguments) => secure(&arguments),
         Command::Mqadmin(arguments) => run_mqadmin(&arguments, log_filter),
         Command::Health => health(),
-        Command::Java(_) if file.is_some() => fail(&"write -c after the command", EXIT_CONFIG),
+        Command::Java(_) if file.path.is_some() => fail(&"write -c after the command", EXIT_CONFIG),
         Command::Java(command) => run_java_command(command, log_filter),
     }
 }
@@ -171,13 +199,18 @@ fn config_option() -> Arg {
     option.global(true).help(CONFIG_HELP)
 }
 
+/// Builds the `--host` option of a subcommand. It is not a program-wide option, because `secure` has one of its own.
+fn host_option() -> Arg {
+    Arg::new("host").long("host").value_name("NAME").global(true).help(HOST_HELP)
+}
+
 /// `-c` after `bench` is accepted and ignored, so that scripts written for earlier releases keep working.
 fn ignored_config_option() -> Arg {
     config_option().id(IGNORED_CONFIG_ARG_ID).hide(true)
 }
 
 /// Runs a shell command. If its arguments name no NameServer, it uses the cluster of the local configuration.
-fn run_shell_command(command: commands::Command, file: Option<&Path>, log_filter: Option<&str>) -> ExitCode {
+fn run_shell_command(command: commands::Command, file: ConfigFile<'_>, log_filter: Option<&str>) -> ExitCode {
     if let Some(log_filter) = log_filter
         && let Err(error) = logs::start_with_optional_file(None, Some(log_filter), None)
     {
@@ -198,7 +231,7 @@ fn run_shell_command(command: commands::Command, file: Option<&Path>, log_filter
     let context = commands::CommandContext {
         host_env: &host_env,
         local_cluster: &local_cluster,
-        is_config_named: file.is_some(),
+        is_config_named: file.path.is_some(),
         local_bucket: &local_bucket,
         command_line: Arguments::command,
     };
@@ -208,7 +241,7 @@ fn run_shell_command(command: commands::Command, file: Option<&Path>, log_filter
 /// Runs `reload` or `maintenance`. Without `--container`, it addresses the container of the local configuration.
 fn run_on_container(
     target: &reload::ContainerOptions,
-    file: Option<&Path>,
+    file: ConfigFile<'_>,
     log_filter: Option<&str>,
     command: impl FnOnce(Option<reload::LocalContainer>, &config::HostEnv) -> Result<commands::Outcome, commands::Error>,
 ) -> ExitCode {
@@ -219,7 +252,8 @@ fn run_on_container(
     }
     let host_env = container::host_env();
     // The credentials of a file that merely lies in the working directory must not go to another container.
-    let uses_local_file = file.is_some() || !target.names_container();
+    let uses_local_file = file.path.is_some() || !target.names_container();
+    let file = if target.names_container() { file.or_any_host() } else { file };
     let local_container = |(config, _): (Config, Warnings)| {
         let config::Container { bind, ports, .. } = config.container;
         let address = ports.are_enabled().then(|| local_address(bind, ports.main).to_string());
@@ -261,7 +295,7 @@ fn shell_exit_code(result: Result<commands::Outcome, commands::Error>) -> ExitCo
 }
 
 /// Runs `bench`. Without `--namesrv`, it uses the cluster that `mqcontainer` would use with the same configuration.
-fn run_bench(mut arguments: bench::Arguments, file: Option<&Path>, log_filter: Option<&str>) -> ExitCode {
+fn run_bench(mut arguments: bench::Arguments, file: ConfigFile<'_>, log_filter: Option<&str>) -> ExitCode {
     if !arguments.names_cluster() {
         match load_config(file, &container::host_env()) {
             Ok((config, _)) => arguments.set_local_cluster(cluster_of(&config)),
@@ -299,12 +333,14 @@ fn cluster_of(config: &Config) -> LocalCluster {
 }
 
 /// Returns the address at which local clients reach the embedded NameServer or, without one, the addresses of the
-/// external NameServers or the URL of their address server.
+/// external NameServers or the URL of their address server. A cluster file yields all its NameServers, because
+/// the chosen host may be down or on another machine.
 fn namesrv_address(config: &Config) -> Option<String> {
     let embedded = config.namesrv.as_ref().map(|namesrv| local_address(namesrv.bind, namesrv.port));
     let external = &config.container.namesrv_addrs;
     let address_server = config.container.address_server.as_ref().map(|server| server.url.clone());
     embedded
+        .filter(|_| config.cluster_host.is_none())
         .map(|address| address.to_string())
         .or_else(|| (!external.is_empty()).then(|| external.join(";")))
         .or(address_server)
@@ -334,7 +370,7 @@ fn import(arguments: &import::Arguments) -> ExitCode {
 
 /// Runs `backup`, `restore` or `archive`, which work on the stores of the configured brokers.
 fn run_store_command(
-    file: Option<&Path>,
+    file: ConfigFile<'_>,
     command: impl FnOnce(&backup::Context<'_>) -> Result<commands::Outcome, commands::Error>,
 ) -> ExitCode {
     let host_env = container::host_env();
@@ -362,7 +398,7 @@ fn secure(arguments: &secure::Arguments) -> ExitCode {
 }
 
 /// Runs the `run` subcommand, which starts the container and serves until a signal stops it.
-fn run(file: Option<&Path>, log_filter: Option<&str>) -> ExitCode {
+fn run(file: ConfigFile<'_>, log_filter: Option<&str>) -> ExitCode {
     let env_filter = std::env::var("RUST_LOG").ok();
     let host_env = container::host_env();
     let (config, warnings) = match load_config(file, &host_env) {
@@ -428,8 +464,26 @@ fn report_config_errors(errors: &config::Errors) -> ExitCode {
 
 /// Runs the `check` subcommand, which validates the configuration, its store directories, its TLS files and the
 /// archive's bucket.
-fn check(file: Option<&Path>, skips_bucket: bool) -> ExitCode {
-    match load_config(file, &container::host_env()) {
+fn check(file: ConfigFile<'_>, skips_bucket: bool) -> ExitCode {
+    let host_env = host_env_for_check(file);
+    if let Some(cluster) = read_cluster_file(file, &host_env) {
+        let has_host = matches!(file.host, HostChoice::Named(_)) || cluster.has_local_host(&host_env);
+        let warnings = match check_hosts(&cluster, file, has_host, &host_env) {
+            Ok(warnings) => warnings,
+            Err(code) => return code,
+        };
+        let code = print(&format!("{}\n", cluster.placement()));
+        if !has_host {
+            for warning in &warnings {
+                logs::print_warning(warning);
+            }
+            logs::print_stderr(
+                "The stores, TLS files and bucket were not checked; run check with --host on each host.",
+            );
+            return code;
+        }
+    }
+    match load_config(file, &host_env) {
         Ok((config, warnings)) => {
             for warning in &warnings.0 {
                 logs::print_warning(warning);
@@ -448,6 +502,64 @@ fn check(file: Option<&Path>, skips_bucket: bool) -> ExitCode {
         }
         Err(errors) => report_config_errors(&errors),
     }
+}
+
+/// Validates every host, and returns their warnings or reports their errors. If the command `has_host`, this machine
+/// need not have the files, such as secrets, that only other hosts use.
+fn check_hosts(
+    cluster: &ClusterFile,
+    file: ConfigFile<'_>,
+    has_host: bool,
+    host_env: &HostEnv,
+) -> Result<BTreeSet<String>, ExitCode> {
+    let mut all_warnings = BTreeSet::new();
+    let mut hosts_by_error: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for name in cluster.host_names() {
+        match load_config(ConfigFile { host: HostChoice::Named(name), ..file }, host_env) {
+            Ok((_, warnings)) => all_warnings.extend(warnings.0.iter().map(ToString::to_string)),
+            Err(errors) => {
+                for error in errors.0 {
+                    if has_host && matches!(error, config::Error::Unreadable { .. }) {
+                        logs::print_warning(&format!("the host {name} was not fully checked: {error}"));
+                    } else {
+                        hosts_by_error.entry(error.to_string()).or_default().push(name);
+                    }
+                }
+            }
+        }
+    }
+    for (error, hosts) in &hosts_by_error {
+        logs::print_error(&format!("{error} (on {})", hosts.join(", ")));
+    }
+    if hosts_by_error.is_empty() { Ok(all_warnings) } else { Err(ExitCode::from(EXIT_CONFIG)) }
+}
+
+/// Runs `check --expand`.
+fn expand(file: ConfigFile<'_>) -> ExitCode {
+    let host_env = host_env_for_check(file);
+    let config = match load_config(file, &host_env) {
+        Ok((config, _)) => config,
+        Err(errors) => return report_config_errors(&errors),
+    };
+    match read_cluster_file(file, &host_env).and_then(|cluster| cluster.expanded_text(&config, &host_env)) {
+        Some(text) => print(&text),
+        None => fail(&"--expand needs a cluster file, which has a table [hosts]", EXIT_CONFIG),
+    }
+}
+
+fn read_cluster_file(file: ConfigFile<'_>, host_env: &HostEnv) -> Option<ClusterFile> {
+    let path = file.path();
+    ClusterFile::read(path, &(host_env.read)(path).ok()?, host_env)
+}
+
+/// Returns an environment that reads `file` only once, because it may be a pipe.
+fn host_env_for_check(file: ConfigFile<'_>) -> HostEnv {
+    let host_env = container::host_env();
+    let main_path = file.path().to_owned();
+    let Ok(content) = (host_env.read)(&main_path) else { return host_env };
+    let original = host_env.read;
+    let read = move |path: &Path| if path == main_path.as_path() { Ok(content.clone()) } else { original(path) };
+    HostEnv { read: Box::new(read), ..host_env }
 }
 
 /// Loads the TLS files in the same way as at startup, and returns the first problem.
@@ -475,13 +587,23 @@ fn print(text: &str) -> ExitCode {
 }
 
 /// Loads the given configuration file, or else `DEFAULT_CONFIG_FILE`, or else the built-in configuration.
-fn load_config(file: Option<&Path>, host_env: &HostEnv) -> Result<(Config, Warnings), config::Errors> {
-    let path = file.unwrap_or(Path::new(DEFAULT_CONFIG_FILE));
+fn load_config(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<(Config, Warnings), config::Errors> {
+    let path = file.path();
     let Configuration { config, warnings } = match (host_env.read)(path) {
-        Err(error) if file.is_none() && error.kind() == io::ErrorKind::NotFound => {
-            Configuration::read(Path::new(config::BUILT_IN_NAME), config::BUILT_IN.as_bytes(), host_env)?
+        Err(error) if file.path.is_none() && error.kind() == io::ErrorKind::NotFound => {
+            Configuration::read(Path::new(config::BUILT_IN_NAME), config::BUILT_IN.as_bytes(), file.host, host_env)?
         }
-        read => Configuration::read(path, &read.map_err(|error| config::Errors::unreadable(path, &error))?, host_env)?,
+        read => Configuration::read(
+            path,
+            &read.map_err(|error| config::Errors::unreadable(path, &error))?,
+            file.host,
+            host_env,
+        )?,
     };
+    if matches!(file.host, HostChoice::Named(_)) && config.cluster_host.is_none() {
+        let place = config::SourceLocation { file: config.main_file().into(), line: 1 };
+        let what = "--host needs a cluster file, which has a table [hosts]; name one with -c".to_owned();
+        return Err(config::Errors(vec![config::Error::Contradiction { place, what }]));
+    }
     Ok((config, warnings))
 }

@@ -17,14 +17,14 @@ use super::resolve::{Diagnostics, resolve};
 use super::values::{Value, Values};
 
 /// The port in Java's `controller-standalone.conf`.
-const DEFAULT_PORT: u16 = 9878;
+pub(super) const DEFAULT_PORT: u16 = 9878;
 
 /// Maximum size of a Controller group. It is limited because every change is replicated to all members.
 const PEERS_MAX: usize = 15;
 
-const PEERS_KEY: &str = "controllerDLegerPeers";
+pub(super) const PEERS_KEY: &str = "controllerDLegerPeers";
 const CONFIG_STORE_PATH_KEY: &str = "configStorePath";
-const SELF_ID_KEY: &str = "controllerDLegerSelfId";
+pub(super) const SELF_ID_KEY: &str = "controllerDLegerSelfId";
 
 /// Moves the Controller's keys out of the NameServer's table. With `enableControllerInNamesrv`, one table configures
 /// both, as in Java. Keys in `[controller]` take precedence.

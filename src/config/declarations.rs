@@ -10,7 +10,7 @@ use super::host_env::HostEnv;
 use super::java_server::JavaOptions;
 use super::raw::{Document, RawTable};
 use super::rules::normalize_path;
-use super::{BUILT_IN_NAME, Config};
+use super::{BUILT_IN_NAME, Config, HostChoice};
 use crate::protocol::ids::BrokerIdentity;
 
 /// The key that lists the broker files in a Java container's configuration.
@@ -106,11 +106,14 @@ impl Config {
         }
         let file = &declarations.file;
         let content = (host_env.read)(file).map_err(|error| Errors::unreadable(file, &error));
-        Some(content.and_then(|content| Config::load(file, &content, host_env)).map(|(config, mut warnings)| {
-            config.warn_unregistered(&mut warnings);
-            config.warn_unauthenticated_ports(&mut warnings);
-            (config, warnings)
-        }))
+        let host = self.cluster_host.as_ref().map_or(HostChoice::Local, |host| HostChoice::Named(&host.name));
+        Some(content.and_then(|content| Config::load_host(file, &content, host, host_env)).map(
+            |(config, mut warnings)| {
+                config.warn_unregistered(&mut warnings);
+                config.warn_unauthenticated_ports(&mut warnings);
+                (config, warnings)
+            },
+        ))
     }
 
     /// Records that the configuration was not read from a file, so that no file of the same name is taken for it.
@@ -139,7 +142,9 @@ impl Config {
                 }
                 false => {
                     let (conf, file) = (conf.display(), declarations.file_to_edit());
-                    format!("add a table [[broker]] with the line include = \"{conf}\" to {file}")
+                    let hosts = self.cluster_host.as_ref().map(|host| format!(" and hosts = [\"{}\"]", host.name));
+                    let hosts = hosts.unwrap_or_default();
+                    format!("add a table [[broker]] with the line include = \"{conf}\"{hosts} to {file}")
                 }
             };
             return format!("only until the container's next start; to make it permanent, {remedy}");
@@ -179,6 +184,7 @@ impl Config {
         };
         let removal = match declarations.config_paths_location.as_ref() == Some(location) {
             true => format!("its file from {CONFIG_PATHS_KEY}"),
+            false if self.cluster_host.is_some() => "this host from the hosts of the table [[broker]]".to_owned(),
             false => "the table [[broker]]".to_owned(),
         };
         let messages_location = match self.store_root(broker) {

@@ -89,7 +89,7 @@ pub enum Error {
     },
     /// A `${...}` placeholder that is not supported.
     #[error(
-        "{place}: {key} = {value}: only ${{env:NAME}}, ${{brokerName}}, ${{brokerId}} and ${{brokerClusterName}} are filled in"
+        "{place}: {key} = {value}: only ${{env:NAME}}, ${{brokerName}}, ${{brokerId}} and ${{brokerClusterName}} are filled in, and ${{host}} in a cluster file"
     )]
     BadSubstitution {
         /// Location of the key.

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::checked::{ArchiveTable, Broker, Config, Container, ContainerPorts, Controller, Http, Namesrv};
+use super::cluster_file::{self, HostChoice};
 use super::declarations::{BrokerDeclaration, BrokerDeclarations};
 use super::diff::WrittenKeys;
 use super::encoding::decode_properties_text;
@@ -58,6 +59,16 @@ impl Config {
     /// # Errors
     /// Returns every problem found, sorted by file and line.
     pub fn load(file: &Path, content: &[u8], host_env: &HostEnv) -> Result<(Config, Warnings), Errors> {
+        Config::load_host(file, content, HostChoice::Local, host_env)
+    }
+
+    /// Like [`Config::load`], for a chosen host of a cluster file.
+    pub(crate) fn load_host(
+        file: &Path,
+        content: &[u8],
+        host: HostChoice<'_>,
+        host_env: &HostEnv,
+    ) -> Result<(Config, Warnings), Errors> {
         let mut diagnostics = Diagnostics::default();
         let file: Arc<Path> = file.into();
         let text = decode_properties_text(content);
@@ -72,6 +83,8 @@ impl Config {
             document.map_err(|error| diagnostics.errors.push(error)).ok().map(with_tls_keys)
         };
         let document = document.map(controller::split_from_namesrv);
+        let document = document
+            .and_then(|document| cluster_file::expand(document, content, host, host_env, &mut diagnostics.errors));
         let config = document.and_then(|document| build(&file_start, &document, host_env, &mut diagnostics));
         let config = diagnostics.errors.into_result(config)?;
         Ok((config, diagnostics.warnings))
@@ -233,6 +246,7 @@ pub(super) fn build(
         archive: archive.options,
         archive_times: archive.times,
         brokers,
+        cluster_host: document.cluster_host.clone(),
         declarations,
         defaults,
         written_keys: WrittenKeys::new(document),
@@ -259,7 +273,8 @@ fn check_not_empty(file_start: &SourceLocation, document: &Document, config: &Co
     // As in Java, `mqbrokercontainer` may start empty and get its brokers later.
     let may_be_empty = document.java_options.as_ref().is_some_and(|options| options.server == JavaServer::Container);
     let has_server = document.proxy.is_some() || config.namesrv.is_some() || document.controller.is_some();
-    if !declares_brokers && !has_server && !may_be_empty {
+    // A host that is being retired is in no list of its cluster file.
+    if !declares_brokers && !has_server && !may_be_empty && document.cluster_host.is_none() {
         let file = file_start.file.display().to_string();
         let is_java_container_file = document.container.as_ref().is_some_and(is_properties_file);
         let advice = if is_java_container_file {

@@ -15,6 +15,8 @@
 //! docs/reference/configuration.md are based on those declarations. Loading does not stop at the first problem, but
 //! reports each one with its file and line. Options are immutable once built.
 //!
+//! `cluster_file` first turns a file with `[hosts]` into the tables of one host.
+//!
 //! `diff` compares a running configuration with its file for `mqcontainer reload`, and `risks` lists the changes that
 //! need a confirmation.
 //!
@@ -27,6 +29,7 @@ mod address_server;
 mod address_updates;
 mod archive;
 mod checked;
+mod cluster_file;
 mod controller;
 mod data_dirs;
 mod declarations;
@@ -79,6 +82,7 @@ pub use checked::{
 };
 pub use checked::{ArchiveOptions, ArchiveTimes, BrokerAccess, PortAccess, Security, Whitelist};
 pub use checked::{ClientNetworks, ControllerMode};
+pub(crate) use cluster_file::{ClusterFile, ClusterHost, HostChoice, MACHINE_NAME_VARIABLE};
 pub(crate) use data_dirs::DefaultDataDir;
 #[expect(deprecated, reason = "the former names stay reachable")]
 pub use deprecated::{Outside, Place, STORE_FILES, text_of_properties};

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use toml::Spanned;
 use toml::de::{DeInteger, DeString, DeTable, DeValue};
 
+use super::cluster_file::ClusterHost;
 use super::encoding::decode;
 use super::error::{Error, Errors, SourceLocation};
 use super::host_env::HostEnv;
@@ -102,6 +103,10 @@ impl RawTable {
 /// The tables of `container.toml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Document {
+    /// `[hosts]`, until the cluster file has been expanded.
+    pub hosts: Option<RawTable>,
+    /// The host for which a cluster file has been expanded.
+    pub(crate) cluster_host: Option<ClusterHost>,
     /// `[container]`.
     pub container: Option<RawTable>,
     /// `[http]`.
@@ -128,8 +133,19 @@ pub struct Document {
     pub java_options: Option<JavaOptions>,
 }
 
-const TABLES: [&str; 10] =
-    ["container", "http", "namesrv", "defaults", "broker", "proxy", "controller", "security", "tls", "archive"];
+const TABLES: [&str; 11] = [
+    "container",
+    "http",
+    "namesrv",
+    "defaults",
+    "broker",
+    "proxy",
+    "controller",
+    "security",
+    "tls",
+    "archive",
+    "hosts",
+];
 
 /// Returns the table that the author of an unknown one probably means.
 fn suggest_table(unknown: &str) -> Option<&'static str> {
@@ -171,6 +187,7 @@ pub(crate) fn read_toml(file: &Arc<Path>, content: &[u8], host_env: &HostEnv, er
     for (name, value) in root.get_ref() {
         let slot = match name.get_ref().as_ref() {
             "container" => &mut document.container,
+            "hosts" => &mut document.hosts,
             "http" => &mut document.http,
             "proxy" => &mut document.proxy,
             "namesrv" => &mut document.namesrv,

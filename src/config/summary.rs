@@ -86,7 +86,7 @@ fn broker_row(broker: &Broker) -> [String; 8] {
 }
 
 /// Appends a table in which each column is as wide as its widest cell.
-fn write_columns<const N: usize>(out: &mut String, rows: &[[String; N]]) {
+pub(super) fn write_columns<const N: usize>(out: &mut String, rows: &[[String; N]]) {
     let widths: [usize; N] =
         std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
     for row in rows {

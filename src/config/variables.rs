@@ -43,7 +43,7 @@ pub(super) fn expand(mut table: RawTable, host_env: &HostEnv) -> RawTable {
 }
 
 /// The key may still have the prefix of its table, as `security.secret_key` has in a Java file.
-fn is_secret_key(name: &str) -> bool {
+pub(super) fn is_secret_key(name: &str) -> bool {
     Section::ALL.into_iter().flat_map(Section::keys).any(|key| key.kind == Kind::Secret && name.ends_with(key.name))
 }
 

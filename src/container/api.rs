@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::config::{Config, Errors, HostEnv, Warning, Warnings};
+use crate::config::{Config, Errors, HostChoice, HostEnv, Warning, Warnings};
 
 use super::process::fd_budget;
 use super::{BrokerStatus, Container, NameServer, StartError, State, environment, host_env};
@@ -39,7 +39,7 @@ impl Configuration {
     pub fn from_file(path: impl AsRef<Path>) -> Result<Configuration, Errors> {
         let (path, host_env) = (path.as_ref(), host_env());
         let content = (host_env.read)(path).map_err(|error| Errors::unreadable(path, &error))?;
-        Configuration::read(path, &content, &host_env)
+        Configuration::read(path, &content, HostChoice::Local, &host_env)
     }
 
     /// Parses a configuration from text in the format of `container.toml`.
@@ -47,15 +47,21 @@ impl Configuration {
     /// # Errors
     /// Returns every problem found, with its line.
     pub fn from_text(text: &str) -> Result<Configuration, Errors> {
-        let mut configuration = Configuration::read(Path::new("container.toml"), text.as_bytes(), &host_env())?;
+        let mut configuration =
+            Configuration::read(Path::new("container.toml"), text.as_bytes(), HostChoice::Local, &host_env())?;
         configuration.config.mark_as_text();
         Ok(configuration)
     }
 
     /// Parses `content`, which was read from `path`, and also warns about brokers without a NameServer and about ports
     /// that are exposed without authentication.
-    pub(crate) fn read(path: &Path, content: &[u8], host_env: &HostEnv) -> Result<Configuration, Errors> {
-        let (config, mut warnings) = Config::load(path, content, host_env)?;
+    pub(crate) fn read(
+        path: &Path,
+        content: &[u8],
+        host: HostChoice<'_>,
+        host_env: &HostEnv,
+    ) -> Result<Configuration, Errors> {
+        let (config, mut warnings) = Config::load_host(path, content, host, host_env)?;
         config.warn_unregistered(&mut warnings);
         config.warn_unauthenticated_ports(&mut warnings);
         Ok(Configuration { config, warnings })

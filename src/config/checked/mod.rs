@@ -71,6 +71,8 @@ pub struct Config {
     pub archive_times: ArchiveTimes,
     /// The brokers: first the `[[broker]]` tables in file order, then the files in `brokerConfigPaths`.
     pub brokers: Vec<Broker>,
+    /// The host, if the file is a cluster file.
+    pub(crate) cluster_host: Option<super::ClusterHost>,
     /// The locations at which the brokers are declared, used to advise operators who add or remove a broker.
     pub(in crate::config) declarations: BrokerDeclarations,
     /// `[defaults]`, kept for brokers that are added at run time.
@@ -101,7 +103,8 @@ impl Config {
         let is_embedded = |address: &String| {
             let address = address.parse::<std::net::SocketAddr>().ok();
             self.namesrv.as_ref().zip(address).is_some_and(|(embedded, address)| {
-                address.port() == embedded.port && (address.ip().is_loopback() || address.ip() == embedded.bind)
+                let is_local = address.ip().is_loopback() && embedded.bind.is_unspecified();
+                address.port() == embedded.port && (is_local || address.ip() == embedded.bind)
             })
         };
         self.container.address_server.is_none() && self.container.namesrv_addrs.iter().all(is_embedded)

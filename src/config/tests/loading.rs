@@ -117,7 +117,7 @@ listenPort = 20911
     assert_diagnostics(
         "[[broker]]\nbrokerName = \"a\"\nstorePathRootDir = \"${user.home}/store\"",
         &["container.toml:3: storePathRootDir = \"${user.home}/store\": only ${env:NAME}, ${brokerName}, \
-           ${brokerId} and ${brokerClusterName} are filled in"],
+           ${brokerId} and ${brokerClusterName} are filled in, and ${host} in a cluster file"],
     );
 }
 

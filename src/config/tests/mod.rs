@@ -2,6 +2,7 @@
 
 mod access;
 mod archive;
+mod cluster_file;
 mod conf_files;
 mod dledger;
 mod java_options;

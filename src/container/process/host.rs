@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::config::{self, HostEnv};
-use crate::env::{Disk, Env, IoPool, SystemClock, SystemDisk, SystemEntropy, Tasks, local_address};
+use crate::env::{Disk, Env, IoPool, SystemClock, SystemDisk, SystemEntropy, Tasks, host_name, local_address};
 
 /// Maximum number of jobs, across all brokers, that may wait for a thread of the I/O pool.
 const POOL_QUEUE_MAX: usize = 4_096;
@@ -16,7 +16,9 @@ const POOL_QUEUE_MAX: usize = 4_096;
 pub fn host_env() -> HostEnv {
     HostEnv {
         read: Box::new(|path| SystemDisk.read(path)),
-        var: Box::new(|name| std::env::var(name).ok()),
+        var: Box::new(|name| {
+            std::env::var(name).ok().or_else(|| (name == config::MACHINE_NAME_VARIABLE).then(host_name))
+        }),
         local_address: local_address(),
         current_dir: std::env::current_dir().unwrap_or_default(),
         cores: std::thread::available_parallelism().map_or(1, usize::from),
