@@ -21,8 +21,9 @@ x-node: &node
 services:
   node0:
     <<: *node
+    hostname: node0
     volumes:
-      - ./node0.toml:/etc/mqcontainer/container.toml:ro
+      - ./cluster.toml:/etc/mqcontainer/container.toml:ro
       - store0:/home/rocketmq/store
     ports:
       - 127.0.0.1:9876:19876   # the NameServer's port for clients on the host
@@ -32,8 +33,9 @@ services:
 
   node1:
     <<: *node
+    hostname: node1
     volumes:
-      - ./node1.toml:/etc/mqcontainer/container.toml:ro
+      - ./cluster.toml:/etc/mqcontainer/container.toml:ro
       - store1:/home/rocketmq/store
     ports:
       - 127.0.0.1:9877:19876
@@ -43,8 +45,9 @@ services:
 
   node2:
     <<: *node
+    hostname: node2
     volumes:
-      - ./node2.toml:/etc/mqcontainer/container.toml:ro
+      - ./cluster.toml:/etc/mqcontainer/container.toml:ro
       - store2:/home/rocketmq/store
     ports:
       - 127.0.0.1:9878:19876
