@@ -8,6 +8,7 @@ pub(super) mod late_freeing;
 pub(super) mod limits;
 pub(super) mod max_size;
 pub(super) mod neighbors;
+pub(super) mod provisional;
 pub(super) mod reserve;
 pub(super) mod shares;
 
@@ -19,6 +20,7 @@ use crate::config::StoreOptions;
 use crate::env::DiskSpace;
 use crate::protocol::ids::PhysicalOffset;
 use limits::{ByteLimits, SendLimit};
+use provisional::ProvisionalShare;
 use shares::Standing;
 
 /// The name of the commit log's disk in rejection reasons.
@@ -51,6 +53,8 @@ pub(super) struct DiskStatus {
     /// Space on the file systems as of the last disk usage check.
     disks: Mutex<Disks>,
     share: Mutex<DiskShare>,
+    /// Set if the last check ran before all neighbors had been measured.
+    provisional_share: Mutex<Option<ProvisionalShare>>,
     /// Whether sends are refused only because of `limits.max_store_size`.
     is_at_max_size: AtomicBool,
     /// Whether the last write of the log failed for lack of space, or the disk is too full for further writes.
@@ -69,6 +73,7 @@ impl Default for DiskStatus {
         DiskStatus {
             disks: Mutex::new(Disks { log: DiskSpace { total: 0, available: 0 }, queues: None }),
             share: Mutex::default(),
+            provisional_share: Mutex::default(),
             is_at_max_size: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             send_limit_offset: AtomicI64::new(i64::MAX),
@@ -88,11 +93,14 @@ impl DiskStatus {
     }
 
     pub(super) fn share(&self) -> DiskShare {
-        *self.share.lock()
+        let provisional_bytes = self.provisional_share.lock().as_ref().map(ProvisionalShare::bytes);
+        let share = *self.share.lock();
+        DiskShare { share_bytes: provisional_bytes.unwrap_or(share.share_bytes), ..share }
     }
 
-    pub(super) fn set_share(&self, share: DiskShare) {
+    pub(super) fn set_share(&self, share: DiskShare, provisional: Option<ProvisionalShare>) {
         *self.share.lock() = share;
+        *self.provisional_share.lock() = provisional;
     }
 
     pub(super) fn is_at_max_size(&self) -> bool {

@@ -58,6 +58,13 @@ impl DiskShares {
         DiskShares(Arc::new(Mutex::new(log_dirs.into_iter().map(|dir| (dir, Entry::default())).collect())))
     }
 
+    /// Like [`DiskShares::neighbors`], without looking at the disk.
+    pub(super) fn listed_neighbors(&self, own_log_dir: &Path) -> Neighbors {
+        let entries = self.0.lock();
+        let others = entries.iter().filter(|(dir, _)| dir.as_path() != own_log_dir);
+        Neighbors(others.map(|(_, entry)| entry.footprint.clone()).collect())
+    }
+
     /// Returns all stores but the one in `own_log_dir`, after forgetting the closed ones whose commit log has been
     /// removed from `log_pool`. Blocks on disk I/O.
     pub(crate) fn neighbors(&self, disk: &dyn Disk, own_log_dir: &Path, log_pool: PoolId) -> Neighbors {

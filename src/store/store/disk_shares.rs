@@ -14,6 +14,7 @@ use crate::store::disk_space::DiskShare;
 use crate::store::disk_space::late_freeing::{Observation, RecentDeletions};
 use crate::store::disk_space::max_size::StoreSize;
 use crate::store::disk_space::neighbors::{DiskShares, Footprint, Membership};
+use crate::store::disk_space::provisional::ProvisionalShare;
 use crate::store::disk_space::shares::{
     LAST_RESORT_DELAY_MILLIS, Occupant, SharedDisk, Standing, Thresholds, Verdict, judge, level,
 };
@@ -89,10 +90,6 @@ impl ShareState {
         retention: &Retention,
     ) -> BTreeMap<PoolId, Verdict> {
         let now = report.input.started_at;
-        let thresholds = Thresholds {
-            forced_percent: retention.disk_clean_forcibly_percent,
-            warning_percent: retention.disk_warning_percent,
-        };
         let mut verdicts = BTreeMap::new();
         for (&pool, &space) in &report.space_by_pool {
             let since = self.above_last_resort_since.remove(&pool);
@@ -103,7 +100,7 @@ impl ShareState {
                 unmeasured_count: report.neighbors.unmeasured_count(),
                 has_waited: since.is_some_and(|since| now.since(since) >= LAST_RESORT_DELAY_MILLIS),
             };
-            let verdict = judge(&disk, thresholds);
+            let verdict = judge(&disk, thresholds(retention));
             // If each deletion restarted the wait, a store could fill the disk and refuse sends in the meantime.
             if verdict.is_above_last_resort || (since.is_some() && verdict.is_above_warning) {
                 self.above_last_resort_since.insert(pool, since.unwrap_or(now));
@@ -205,7 +202,14 @@ impl Store {
             );
         }
         let share = DiskShare { used_bytes, share_bytes: log.share, max_bytes, standing: log.standing };
-        self.shared.disk_status.set_share(share);
+        let provisional = (report.neighbors.unmeasured_count() > 0).then(|| ProvisionalShare {
+            table: self.shares.table(),
+            log_dir: self.shared.options.store.commit_log.clone(),
+            footprint: footprint.clone(),
+            space: report.space_by_pool[&report.log_pool.id],
+            thresholds: thresholds(retention),
+        });
+        self.shared.disk_status.set_share(share, provisional);
         self.shares.membership.publish(footprint);
         Assessment { needs, verdict: log, is_disk_low, size }
     }
@@ -253,6 +257,13 @@ impl Store {
             derived_bytes: self.dir_bytes(report, report.log_pool.id, FileKind::Derived),
             fixed_bytes: self.dir_bytes(report, report.log_pool.id, FileKind::Fixed),
         })
+    }
+}
+
+fn thresholds(retention: &Retention) -> Thresholds {
+    Thresholds {
+        forced_percent: retention.disk_clean_forcibly_percent,
+        warning_percent: retention.disk_warning_percent,
     }
 }
 

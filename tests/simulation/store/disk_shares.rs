@@ -497,3 +497,14 @@ fn quarantined_data_counts_towards_the_share_but_not_towards_the_maximum_size() 
     send_all(&mut world, 40);
     assert!(share(&world).used_bytes > MAX_BYTES && !has_deleted(&world));
 }
+
+#[test]
+fn the_shares_are_equal_as_soon_as_all_stores_have_started() {
+    let names = ["a", "b", "c"];
+    let log_dirs = names.map(|name| Path::new("/").join(name).join("commitlog"));
+    let host = Host { shares: DiskShares::expecting(log_dirs), ..Host::new() };
+    host.fill_to(20);
+    let worlds = names.map(|name| host.open(name));
+    let shares = worlds.each_ref().map(|world| share(world).share_bytes);
+    assert!(shares.iter().all(|bytes| bytes.abs_diff(shares[2]) < shares[2] / 10), "{shares:?}");
+}
