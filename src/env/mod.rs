@@ -86,8 +86,8 @@ pub use tls::{
     ClientAuth, HandshakeLimiter, KeyPassword, TlsAlgorithms, TlsClient, TlsClientOptions, TlsError, TlsFiles,
     TlsIdentity, TlsMode, TlsServer, TlsServerOptions,
 };
-pub(crate) use usage::ProcessInfo;
 pub use usage::ProcessUsage;
+pub(crate) use usage::{ProcessInfo, combined_memory_bytes};
 pub(crate) use write_access::{dir_write_problem, file_write_problem, with_write_access_hint};
 
 /// The operating system services that every component doing I/O receives at startup.

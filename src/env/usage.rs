@@ -162,7 +162,31 @@ fn parse_pss(rollup: &str) -> Option<u64> {
 #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
 pub(super) fn anonymous_memory_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let field = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
+    parse_status_bytes(&status, "RssAnon:")
+}
+
+/// Returns the resident memory of processes that run the same program, whose pages count once. Unlike PSS, it does not
+/// shrink when unrelated processes map that program too.
+#[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
+pub(crate) fn combined_memory_bytes(pids: impl Iterator<Item = u32>) -> Option<u64> {
+    let statuses = pids.map(|pid| std::fs::read_to_string(format!("/proc/{pid}/status")).ok());
+    combine_memory(&statuses.collect::<Option<Vec<String>>>()?)
+}
+
+fn combine_memory(statuses: &[String]) -> Option<u64> {
+    let mut anonymous = 0;
+    let mut mapped = 0;
+    for status in statuses {
+        anonymous += parse_status_bytes(status, "RssAnon:")?;
+        // A program on tmpfs counts as shared memory.
+        mapped = u64::max(mapped, parse_status_bytes(status, "RssFile:")? + parse_status_bytes(status, "RssShmem:")?);
+    }
+    Some(anonymous + mapped)
+}
+
+/// Returns a size from proc_pid_status(5).
+fn parse_status_bytes(status: &str, label: &str) -> Option<u64> {
+    let field = status.lines().find_map(|line| line.strip_prefix(label))?;
     let kibibytes: u64 = field.trim().strip_suffix(" kB")?.parse().ok()?;
     Some(kibibytes << 10)
 }
@@ -204,5 +228,13 @@ mod tests {
         );
         assert_eq!(parse_start_and_vsize(process_stat, "cpu 1 2\n", 100), None);
         assert!(ProcessInfo::of_this_process().unwrap().open_files > 2);
+    }
+
+    #[test]
+    fn combined_memory_counts_the_program_once_and_in_full() {
+        let status =
+            |anonymous: u64, file: u64| format!("RssAnon:\t {anonymous} kB\nRssFile:\t {file} kB\nRssShmem:\t 0 kB\n");
+        assert_eq!(combine_memory(&[status(1, 100), status(2, 90)]), Some(103 << 10));
+        assert!(combined_memory_bytes(std::iter::once(std::process::id())) > Some(0));
     }
 }

@@ -99,6 +99,8 @@ pub(super) struct ServerUsage {
     pub(super) rss_bytes: u64,
     /// Total memory at the end, with shared pages counted once (PSS).
     pub(super) pss_bytes: Option<u64>,
+    /// Total memory at the end, with the program counted once, regardless of other processes that run it.
+    pub(super) combined_bytes: Option<u64>,
     /// Thread count at the end.
     pub(super) threads: u64,
     /// IDs of the processes that exited during the run.
@@ -161,6 +163,7 @@ impl ServerUsage {
             cpu_us_per_message: (messages > 0).then(|| cpu * 1e6 / messages as f64),
             rss_bytes: after.usage.resident_bytes,
             pss_bytes: after.pss_bytes,
+            combined_bytes: after.combined_bytes,
             threads: after.usage.threads,
             exited_pids: after.exited_pids.clone(),
         }
@@ -319,7 +322,12 @@ mod tests {
         total.sent_late += 1;
         let usage =
             |millis, resident_bytes| ProcessUsage { cpu: Duration::from_millis(millis), resident_bytes, threads: 9 };
-        let resources = ResourceUsage { usage: usage(110, 3 << 20), pss_bytes: Some(2 << 20), exited_pids: vec![77] };
+        let resources = ResourceUsage {
+            usage: usage(110, 3 << 20),
+            pss_bytes: Some(2 << 20),
+            combined_bytes: None,
+            exited_pids: vec![77],
+        };
         let in_flight = InFlightAtEnd { requests: 8, oldest_us: 2_700_000, suggests_stall: true };
         let result = Totals::new(&total, in_flight, Duration::from_secs(2));
         let idle_result = Totals::new(&IntervalStats::new(), InFlightAtEnd::default(), Duration::from_secs(2));

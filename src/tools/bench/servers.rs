@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::Error;
-use crate::env::ProcessUsage;
+use crate::env::{ProcessUsage, combined_memory_bytes};
 
 /// The server processes given with `--server-pid`.
 pub(super) struct Servers(Vec<Process>);
@@ -22,6 +22,8 @@ pub(super) struct ResourceUsage {
     pub(super) usage: ProcessUsage,
     /// Memory with shared pages counted once (PSS, the proportional set size); `None` if the kernel does not report it.
     pub(super) pss_bytes: Option<u64>,
+    /// Memory with the program counted once, regardless of other processes that run it.
+    pub(super) combined_bytes: Option<u64>,
     /// IDs of the processes that have exited.
     pub(super) exited_pids: Vec<u32>,
 }
@@ -57,9 +59,10 @@ impl Servers {
     pub(super) fn sample_with_pss(&mut self) -> ResourceUsage {
         let usage = self.sample_precisely();
         let running = self.0.iter().filter(|process| !process.has_exited);
+        let combined_bytes = combined_memory_bytes(running.clone().map(|process| process.pid));
         let pss_bytes = running.map(|process| ProcessUsage::proportional_bytes(process.pid).ok()).sum::<Option<u64>>();
         let exited_pids = self.0.iter().filter(|process| process.has_exited).map(|process| process.pid).collect();
-        ResourceUsage { usage, pss_bytes, exited_pids }
+        ResourceUsage { usage, pss_bytes, combined_bytes, exited_pids }
     }
 }
 

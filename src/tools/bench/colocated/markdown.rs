@@ -59,7 +59,7 @@ pub(super) fn render(report: &Report) -> String {
          Two values are level if their ranges overlap. A comparison needs at least {ROUNDS_MIN} rounds.\n- \
          The first loads are totals for {brokers} brokers. CPU is the servers' user and system time. It excludes the \
          NameServer and the load generator, which run on the same machine. At a fixed rate, latency is measured from \
-         the time a send was due.\n- Memory is the total of all processes, with shared pages counted once (PSS).\n- \
+         the time a send was due.\n- Memory is the total of all processes, with the program's pages counted once.\n- \
          Brokers count as hosted if each sustains {CAPACITY_RATE} messages per second with a p99 of at most \
          {CAPACITY_P99_MS_MAX} ms in most rounds.\n- A process is killed with `kill -9` and restarted immediately. Its \
          brokers are available again when all of them accept messages.\n"

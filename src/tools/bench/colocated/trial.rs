@@ -292,7 +292,7 @@ fn metrics_from_report(report: &LoadResult) -> MetricValues {
     if let Some(server) = &report.server {
         metrics.insert(BenchMetric::Cores, server.cpu_s / result.elapsed_s);
         metrics.extend(server.cpu_us_per_message.map(|cpu| (BenchMetric::CpuUsPerMessage, cpu)));
-        metrics.insert(BenchMetric::MemoryMib, server.pss_bytes.unwrap_or(server.rss_bytes) as f64 / 1_048_576.0);
+        metrics.insert(BenchMetric::MemoryMib, server.combined_bytes.unwrap_or(server.rss_bytes) as f64 / 1_048_576.0);
     }
     metrics
 }
