@@ -60,7 +60,7 @@ pub use run::run;
 /// The reasons why a benchmark can fail.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The options are invalid or conflict with each other.
+    /// The options are invalid or conflict with each other, or a signal ended the run that they ask for.
     #[error("{0}")]
     Arguments(String),
     /// The load generator could not set up its threads, signal handlers or server processes.

@@ -1,6 +1,7 @@
 //! Tests of `mqcontainer bench colocated`, which starts its own brokers, writes a report and removes its temporary
 //! files.
 
+use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -122,5 +123,19 @@ fn a_directory_without_java_jars_is_rejected_before_startup() -> TestResult<()> 
     let output = command.args(["bench", "colocated", "--quick", "--java"]).arg(dir.path()).output()?;
     let stderr = String::from_utf8(output.stderr)?;
     assert!(!output.status.success() && stderr.contains("no lib/rocketmq-container-5"), "{stderr}");
+    Ok(())
+}
+
+#[test]
+fn an_interrupted_run_fails_although_it_has_results() -> TestResult<()> {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
+    command.args("bench colocated --rounds 100 --duration 100ms --brokers 2 --rates 100 --hosts 1".split(' '));
+    let mut process = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let mut lines = BufReader::new(process.stderr.take().ok_or("no stderr")?).lines().map_while(Result::ok);
+    assert!(lines.any(|line| line.contains("a process each")), "the second trial did not start");
+    kill_process(Pid::from_child(&process), Signal::TERM)?;
+    let finished = process.wait_with_output()?;
+    assert_eq!(finished.status.code(), Some(2));
+    assert!(String::from_utf8(finished.stdout)?.contains("The run is incomplete"));
     Ok(())
 }

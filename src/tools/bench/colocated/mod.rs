@@ -139,12 +139,14 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     };
     runner.progress.set_total(runner.planned_samples());
     let mut samples = Vec::new();
-    tokio::select! {
+    let interrupted_by = tokio::select! {
         // Ctrl-C also ends the current load early, whose result must not become a sample.
         biased;
-        cause = interruption => failures.push(format!("interrupted by {cause} before the run was complete")),
-        () = measure(&runner, &mut samples, &mut failures) => {}
-    }
+        cause = interruption => Some(cause),
+        () = measure(&runner, &mut samples, &mut failures) => None,
+    };
+    let interruption = interrupted_by.map(|cause| format!("interrupted by {cause} before the run was complete"));
+    failures.extend(interruption.clone());
     drop(runner);
     let report = Report {
         date: now_rfc3339(env.clock.as_ref()),
@@ -167,7 +169,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     if let Some(dir) = &arguments.output {
         write_output_files(env, dir, &report, &(markdown + markdown::LINKS))?;
     }
-    Ok(())
+    interruption.map_or(Ok(()), |reason| Err(Error::Arguments(reason)))
 }
 
 /// Catches the signals that would otherwise end this process without stopping its servers. The future returns the name
