@@ -33,6 +33,10 @@ pub(super) fn render(report: &Report) -> String {
     if !report.failures.is_empty() {
         text += "**The run is incomplete, for the reasons under \"What went wrong\".**\n\n";
     }
+    if !report.disturbances.is_empty() {
+        text += "**The results may be distorted. Repeat the run on an idle machine.**\n\n";
+        let _ = write!(text, "- {}\n\n", report.disturbances.join("\n- "));
+    }
     text += "## Verdict\n\n";
     text += &curve_summary(report);
     let _ = write!(text, "With {brokers} brokers:\n\n");
@@ -401,6 +405,7 @@ mod tests {
             report.samples.extend(samples);
         }
         report.failures = vec!["round 2, one process: cannot start".into()];
+        report.disturbances = vec!["round 1, one process: other programs".into()];
         let text = render(&report);
         let expected_lines = [
             "- **Memory: no verdict from fewer than 3 rounds.**\n",
@@ -413,6 +418,7 @@ mod tests {
             "| 500 messages/s: CPU per message, us | 11.0 (10.0 to 12.0) | 21.0 (20.0 to 22.0) | less |",
             "| 500 messages/s: p99, ms | 2.00 (1.00 to 3.00) | 3.00 (2.00 to 4.00) | level |",
             "| requests that failed, all rounds together | 5 | 0 | |",
+            "idle machine.**\n\n- round 1, one process: other programs\n",
             "**The run is incomplete",
             "- round 2, one process: cannot start",
             "load generator had real-time priority",

@@ -22,6 +22,7 @@ mod brokers;
 mod chart;
 mod light_load;
 mod markdown;
+mod other_programs;
 mod results;
 mod trial;
 mod verdict;
@@ -40,6 +41,7 @@ use crate::env::{ChildPriority, Env, ProcessInfo, ignores_hangup, raise_file_lim
 use crate::tools::durations::parse_duration_or_seconds;
 use crate::tools::progress::Progress;
 use brokers::{DeploymentKind, Ports, java_class_path};
+use other_programs::{CpuTicks, disturbance};
 use results::{Report, Sample};
 use trial::TrialRunner;
 use verdict::{Answer, CURVE_QUESTIONS, curve, verdict};
@@ -139,11 +141,12 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     };
     runner.progress.set_total(runner.planned_samples());
     let mut samples = Vec::new();
+    let mut disturbances = Vec::new();
     let interrupted_by = tokio::select! {
         // Ctrl-C also ends the current load early, whose result must not become a sample.
         biased;
         cause = interruption => Some(cause),
-        () = measure(&runner, &mut samples, &mut failures) => None,
+        () = measure(&runner, &mut samples, &mut failures, &mut disturbances) => None,
     };
     let interruption = interrupted_by.map(|cause| format!("interrupted by {cause} before the run was complete"));
     failures.extend(interruption.clone());
@@ -159,6 +162,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
         duration_s: arguments.duration.as_secs_f64(),
         has_real_time_priority: light_load_priority == ChildPriority::RealTime,
         failures,
+        disturbances,
         samples,
     };
     if report.samples.is_empty() {
@@ -203,7 +207,23 @@ fn skip_counts_above_file_limit(broker_counts: &mut Vec<u32>, file_limit: Option
 
 /// Runs all rounds. The two mqcontainer deployments alternate, so that background activity on the machine affects both.
 /// The Java brokers are warmed up only once, so their rounds run consecutively.
-async fn measure(runner: &TrialRunner<'_>, samples: &mut Vec<Sample>, failures: &mut Vec<String>) {
+async fn measure(
+    runner: &TrialRunner<'_>,
+    samples: &mut Vec<Sample>,
+    failures: &mut Vec<String>,
+    disturbances: &mut Vec<String>,
+) {
+    let read_ticks = || CpuTicks::read(runner.env.disk.as_ref());
+    let mut ticks_before = read_ticks();
+    let mut finish_trial = |name: &str, result: Result<(), Error>| {
+        failures.extend(result.err().map(|error| format!("{name}: {error}")));
+        let ticks = read_ticks();
+        if let Some(warning) = disturbance(ticks_before, ticks) {
+            runner.progress.suspend(|| eprintln!("warning: {warning}, so the results may be distorted"));
+            disturbances.push(format!("{name}: {warning}"));
+        }
+        ticks_before = ticks;
+    };
     for round in 0..runner.arguments.rounds {
         let mut kinds = [DeploymentKind::OneProcess, DeploymentKind::ProcessPerBroker];
         if round % 2 == 1 {
@@ -211,17 +231,14 @@ async fn measure(runner: &TrialRunner<'_>, samples: &mut Vec<Sample>, failures: 
         }
         for kind in kinds {
             runner.announce_round(kind, round);
-            if let Err(error) = runner.run_mqcontainer_round(kind, round, samples).await {
-                failures.push(format!("round {}, {}: {error}", round + 1, kind.name()));
-            }
+            let result = runner.run_mqcontainer_round(kind, round, samples).await;
+            finish_trial(&format!("round {}, {}", round + 1, kind.name()), result);
         }
     }
     if runner.class_path.is_some() {
         let (name, rounds) = (DeploymentKind::JavaContainer.name(), runner.arguments.rounds);
         runner.progress.suspend(|| eprintln!("{name}: warming up the JIT compiler, then {rounds} rounds"));
-        if let Err(error) = runner.run_java_rounds(samples).await {
-            failures.push(format!("{}: {error}", DeploymentKind::JavaContainer.name()));
-        }
+        finish_trial(name, runner.run_java_rounds(samples).await);
     }
 }
 

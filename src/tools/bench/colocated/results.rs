@@ -98,6 +98,8 @@ pub(super) struct Report {
     pub(super) has_real_time_priority: bool,
     /// The aborted measurements, each with its round, deployment and reason.
     pub(super) failures: Vec<String>,
+    /// The trials during which other programs used the machine.
+    pub(super) disturbances: Vec<String>,
     pub(super) samples: Vec<Sample>,
 }
 
@@ -240,6 +242,7 @@ pub(super) mod tests {
             duration_s: 1.5,
             has_real_time_priority: true,
             failures: Vec::new(),
+            disturbances: Vec::new(),
             samples,
         }
     }
