@@ -43,6 +43,7 @@ fn starts_its_own_brokers_and_writes_a_report() -> TestResult<()> {
     let (report, stderr) = (String::from_utf8(finished.stdout)?, String::from_utf8(finished.stderr)?);
     assert!(finished.status.success(), "{report}{stderr}");
     assert!(!report.contains("What went wrong"), "{report}{stderr}");
+    assert!(stderr.contains("round 1 of 1: a process each, about "), "{stderr}");
     for expected in [
         "- **Memory: no verdict from fewer than 3 rounds.** MiB at 200 messages/s: ",
         "one process: 2 of 2 for ",

@@ -138,6 +138,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
         light_load_priority,
         ports: Ports::default(),
         progress,
+        started_at: env.clock.monotonic(),
     };
     runner.progress.set_total(runner.planned_samples());
     let mut samples = Vec::new();
@@ -230,7 +231,7 @@ async fn measure(
             kinds.reverse();
         }
         for kind in kinds {
-            runner.announce_round(kind, round);
+            runner.announce_round(kind, round, samples.len());
             let result = runner.run_mqcontainer_round(kind, round, samples).await;
             finish_trial(&format!("round {}, {}", round + 1, kind.name()), result);
         }

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use indicatif::HumanDuration;
+
 use super::Arguments;
 use super::brokers::{Brokers, DeploymentKind, DeploymentPlan, Ports, call_once};
 use super::light_load::{LightLoad, LoadResult};
@@ -48,6 +50,8 @@ pub(super) struct TrialRunner<'a> {
     pub(super) ports: Ports,
     /// The progress bar, which counts the samples.
     pub(super) progress: Progress,
+    /// The monotonic time at which the run began.
+    pub(super) started_at: Duration,
 }
 
 /// A load of 1 KiB sends.
@@ -78,8 +82,16 @@ impl TrialRunner<'_> {
                 .map_or(0, |_| u64::from(*rounds) * load_scenarios + u64::from(JAVA_CRASHES_MAX.min(*rounds)))
     }
 
-    pub(super) fn announce_round(&self, kind: DeploymentKind, round: u32) {
-        self.progress.suspend(|| eprintln!("round {} of {}: {}", round + 1, self.arguments.rounds, kind.name()));
+    /// Prints the round and the remaining time, which the progress bar shows only on a terminal.
+    pub(super) fn announce_round(&self, kind: DeploymentKind, round: u32, sample_count: usize) {
+        let done = u32::try_from(sample_count).unwrap_or(u32::MAX);
+        let remaining = u32::try_from(self.planned_samples()).unwrap_or(u32::MAX).saturating_sub(done);
+        let elapsed = self.env.clock.monotonic().saturating_sub(self.started_at);
+        let load_time = self.arguments.duration.saturating_add(self.normal_or_quick(WARMUP));
+        let left = HumanDuration(elapsed.checked_div(done).unwrap_or(load_time).saturating_mul(remaining));
+        self.progress.suspend(|| {
+            eprintln!("round {} of {}: {}, about {left} left", round + 1, self.arguments.rounds, kind.name())
+        });
     }
 
     fn record(&self, samples: &mut Vec<Sample>, sample: Sample) {
@@ -138,7 +150,7 @@ impl TrialRunner<'_> {
             self.run_send_load(&brokers, Load { warmup: Warmup::Steady, ..self.full_load() }).await?;
         }
         for round in 0..self.arguments.rounds {
-            self.announce_round(kind, round);
+            self.announce_round(kind, round, samples.len());
             let mut record = |scenario, metrics| self.record(samples, Sample { kind, round, scenario, metrics });
             self.measure_loads(&brokers, &mut record).await?;
         }
@@ -342,6 +354,7 @@ mod tests {
             light_load_priority: ChildPriority::Inherited,
             ports,
             progress,
+            started_at: Duration::ZERO,
         };
         let mut samples = Vec::new();
         let kind = DeploymentKind::OneProcess;
