@@ -345,6 +345,11 @@ fn parse_warmup(text: &str) -> Result<Warmup, String> {
     if text == "steady" { Ok(Warmup::Steady) } else { parse_duration_or_seconds(text).map(Warmup::Time) }
 }
 
+pub(super) fn parse_size(text: &str) -> Result<usize, String> {
+    let sizes = parse_sizes(text).ok().filter(|sizes| sizes.min == sizes.max);
+    sizes.map(|sizes| sizes.min).ok_or_else(|| format!("expected bytes such as 1KiB, from 1 to {MESSAGE_BYTES_MAX}"))
+}
+
 fn parse_sizes(text: &str) -> Result<SizeRange, String> {
     let size = |text: &str| units::parse_bytes(text).and_then(|bytes| usize::try_from(bytes).ok());
     let (min, max) = text.split_once('-').unwrap_or((text, text));

@@ -32,7 +32,9 @@ fn starts_its_own_brokers_and_writes_a_report() -> TestResult<()> {
     let report_dir = dir.path().join("new/results");
     let run = || {
         let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-        command.args(["bench", "colocated", "--quick", "--brokers", "2", "--output"]).arg(&report_dir);
+        command
+            .args(["bench", "colocated", "--quick", "--brokers", "2", "--size", "200B", "--output"])
+            .arg(&report_dir);
         // The user's connection settings must not reach the load generator that runs in a child process.
         command.env("MQCONTAINER_CONNECTION", dir.path().join("missing.yml"));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
@@ -54,6 +56,7 @@ fn starts_its_own_brokers_and_writes_a_report() -> TestResult<()> {
         "| 3 brokers: brokers that a crash stops | 3.00 | 1.00 |",
         "| beside a saturated one: p50, ms | ",
         "real-time priority",
+        "messages of 200 bytes",
         "bench colocated --quick",
     ] {
         assert!(report.contains(expected), "{expected}: {report}");

@@ -25,6 +25,7 @@ pub(super) struct LightLoad<'a> {
     pub(super) priority: ChildPriority,
     pub(super) topic: &'a str,
     pub(super) broker: &'a str,
+    pub(super) body_bytes: usize,
     pub(super) warmup: Duration,
     pub(super) duration: Duration,
 }
@@ -42,10 +43,11 @@ impl LightLoad<'_> {
         let report_path = dir.path().join("report.json");
         let options = format!(
             "bench send --namesrv {} --topic {} --broker {} --rate {MESSAGES_PER_SECOND} --connections {CONNECTIONS} \
-             --warmup {}ms --duration {}ms",
+             --size {} --warmup {}ms --duration {}ms",
             brokers.namesrv,
             self.topic,
             self.broker,
+            self.body_bytes,
             self.warmup.as_millis(),
             self.duration.as_millis()
         );

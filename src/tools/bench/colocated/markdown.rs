@@ -20,11 +20,11 @@ const NOT_MEASURED: &str = "The run did not measure this.";
 
 /// Renders the report as Markdown that is also readable in a terminal.
 pub(super) fn render(report: &Report) -> String {
-    let Report { command, brokers, rounds, duration_s, date, revision, machine, .. } = report;
+    let Report { command, brokers, rounds, duration_s, message_bytes, date, revision, machine, .. } = report;
     let mut text = format!(
         "# Co-located against separate brokers\n\nShould brokers share a process? Written by `{command}`; rounds: \
-         {rounds}, seconds per load: {duration_s}, messages of 1 KiB.\n{}, {} cores, Linux {}, revision {revision}, \
-         {date}.\n\n",
+         {rounds}, seconds per load: {duration_s}, messages of {message_bytes} bytes.\n{}, {} cores, Linux {}, \
+         revision {revision}, {date}.\n\n",
         machine.cpu, machine.cores, machine.kernel
     );
     if report.is_debug_build {

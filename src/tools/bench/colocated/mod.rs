@@ -35,6 +35,7 @@ use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::Error;
+use super::arguments::parse_size;
 use super::machine::{self, Machine};
 use super::run::{now_rfc3339, print};
 use crate::env::{ChildPriority, Env, ProcessInfo, ignores_hangup, raise_file_limit};
@@ -78,6 +79,9 @@ pub struct Arguments {
     /// Duration of the measurement for each load
     #[arg(long, default_value = "1500ms", value_parser = parse_load_duration)]
     duration: Duration,
+    /// Body size of all messages; lower --rates and --hosts for large ones
+    #[arg(long, default_value = "1KiB", value_parser = parse_size)]
+    size: usize,
     /// Number of brokers for the increasing loads, which are spread evenly over them
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(2..=64))]
     brokers: u32,
@@ -119,7 +123,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     if let Some(dir) = &arguments.output {
         prepare_output_dir(env, dir)?;
     }
-    check_disk_space(env, arguments.quick)?;
+    check_disk_space(env, &arguments)?;
     let class_path = arguments.java.as_deref().map(|dir| java_class_path(env, dir)).transpose()?;
     let program = std::env::current_exe().map_err(Error::Start)?;
     raise_file_limit();
@@ -161,6 +165,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
         brokers: arguments.brokers,
         rounds: arguments.rounds,
         duration_s: arguments.duration.as_secs_f64(),
+        message_bytes: arguments.size,
         has_real_time_priority: light_load_priority == ChildPriority::RealTime,
         failures,
         disturbances,
@@ -255,12 +260,14 @@ fn prepare_output_dir(env: &Env, dir: &Path) -> Result<(), Error> {
     }
 }
 
-fn check_disk_space(env: &Env, quick: bool) -> Result<(), Error> {
+fn check_disk_space(env: &Env, arguments: &Arguments) -> Result<(), Error> {
     let dir = std::env::temp_dir();
     let unusable =
         |error| Error::Arguments(format!("cannot use {}: {error}; set TMPDIR to another directory", dir.display()));
     let free = env.disk.space(&dir).map_err(unusable)?.available;
-    let required = if quick { DISK_FREE_BYTES_MIN / 8 } else { DISK_FREE_BYTES_MIN };
+    // Saturated brokers write more with larger messages, until the disk limits them.
+    let size_factor = (arguments.size as u64 / 1024).clamp(1, 4);
+    let required = size_factor * if arguments.quick { DISK_FREE_BYTES_MIN / 8 } else { DISK_FREE_BYTES_MIN };
     if free < required {
         let (dir, mib) = (dir.display(), required >> 20);
         return Err(Error::Arguments(format!("{dir} has less than {mib} MiB free: set TMPDIR to another directory")));

@@ -94,6 +94,7 @@ pub(super) struct Report {
     pub(super) brokers: u32,
     pub(super) rounds: u32,
     pub(super) duration_s: f64,
+    pub(super) message_bytes: usize,
     /// Whether the generator of the light load had real-time priority.
     pub(super) has_real_time_priority: bool,
     /// The aborted measurements, each with its round, deployment and reason.
@@ -240,6 +241,7 @@ pub(super) mod tests {
             brokers: 4,
             rounds: 3,
             duration_s: 1.5,
+            message_bytes: 1024,
             has_real_time_priority: true,
             failures: Vec::new(),
             disturbances: Vec::new(),

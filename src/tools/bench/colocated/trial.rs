@@ -25,7 +25,8 @@ use crate::tools::bench::run::measure;
 use crate::tools::progress::Progress;
 
 const TOPIC: &str = "colocated";
-const BODY_SIZE: SizeRange = SizeRange { min: 1024, max: 1024 };
+/// A connection has fewer requests in flight if their bodies would exceed this, which bounds the memory of a load.
+const IN_FLIGHT_BYTES_MAX: usize = 512 << 10;
 /// The warm-up before each measurement, as (normal value, value with `--quick`).
 const WARMUP: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(50));
 /// How much longer the saturating load runs than the light load. The light load may start later, and must still end
@@ -54,7 +55,7 @@ pub(super) struct TrialRunner<'a> {
     pub(super) started_at: Duration,
 }
 
-/// A load of 1 KiB sends.
+/// A load of sends.
 #[derive(Clone, Copy)]
 struct Load<'a> {
     /// The broker to send to; `None` means all brokers.
@@ -185,6 +186,7 @@ impl TrialRunner<'_> {
             priority: self.light_load_priority,
             topic: TOPIC,
             broker: "broker-0",
+            body_bytes: self.arguments.size,
             warmup: self.normal_or_quick(WARMUP),
             duration: self.arguments.duration,
         };
@@ -212,6 +214,10 @@ impl TrialRunner<'_> {
         Load { broker: None, rate: None, connections: 2, inflight: 16, warmup, duration }
     }
 
+    fn body_sizes(&self) -> SizeRange {
+        SizeRange { min: self.arguments.size, max: self.arguments.size }
+    }
+
     fn normal_or_quick(&self, (normal, quick): (Duration, Duration)) -> Duration {
         if self.arguments.quick { quick } else { normal }
     }
@@ -231,10 +237,11 @@ impl TrialRunner<'_> {
             resolved_access: None,
             local_cluster: Default::default(),
         };
+        let in_flight_max = u32::try_from(IN_FLIGHT_BYTES_MAX.div_ceil(self.arguments.size)).unwrap_or(u32::MAX);
         let send = SendArguments {
             common,
-            size: BODY_SIZE,
-            inflight: Some(load.inflight),
+            size: self.body_sizes(),
+            inflight: Some(load.inflight.min(in_flight_max)),
             topics: 1,
             rate: load.rate.map(f64::from),
             mode: Mode::Async,
@@ -278,8 +285,12 @@ impl TrialRunner<'_> {
 
     /// Sends one message to `target`, and returns whether the broker accepted it.
     async fn accepts_sends(&self, target: &TargetQueue) -> bool {
-        let shape =
-            RequestShape { queue_count: 4, messages_per_request: 1, sizes: BODY_SIZE, has_send_time_property: false };
+        let shape = RequestShape {
+            queue_count: 4,
+            messages_per_request: 1,
+            sizes: self.body_sizes(),
+            has_send_time_property: false,
+        };
         let mut builder = RequestBuilder::new("bench-producer", shape, self.env.entropy.next_u64());
         let now = SendTimes { born: Millis(self.env.clock.now_millis()), latency_start_us: 0 };
         let (command, _body_bytes) = builder.request(0, target, now);
@@ -330,6 +341,7 @@ mod tests {
             output: None,
             rounds: 1,
             duration: Duration::from_millis(1),
+            size: 1024,
             brokers: 2,
             rates: Vec::new(),
             broker_counts: vec![1, 2],
