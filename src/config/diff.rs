@@ -3,11 +3,13 @@
 //! A change is *live* if a reload applies it without a restart. That covers the keys that UPDATE_BROKER_CONFIG can
 //! change, and also quotas and weights, which no request may change.
 
+use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 
 use super::address_server;
 use super::address_updates::ADDRESS_KEYS;
 use super::checked::{ArchiveTable, Broker, Config, Controller};
+use super::controller::PEERS_KEY;
 use super::error::Errors;
 use super::keys::{self, Key, Kind, Section};
 use super::load::INCLUDE;
@@ -160,6 +162,7 @@ impl Broker {
         let is_live = |key: &Key| match key.name {
             // At run time, this key changes only the advertised port.
             "listenPort" => keeps_port,
+            "controllerAddr" => self.values.list(key.name).len() == file.values.list(key.name).len(),
             "dLegerPeers" => old_peer == new_peer,
             name => is_reloadable(&self.values, key) || name.starts_with(QUOTA_PREFIX) || WEIGHT_KEYS.contains(&name),
         };
@@ -219,9 +222,20 @@ impl Broker {
 }
 
 impl Controller {
+    /// Another member's address is live, because the group cannot spare this one while that member is being replaced.
+    fn is_live(&self, key: &Key, file: &Controller) -> bool {
+        if key.name != PEERS_KEY {
+            return key.reloadable;
+        }
+        let [old_ids, new_ids] =
+            [self, file].map(|it| it.peers.iter().map(|peer| it.id_of(peer.member)).collect::<BTreeSet<_>>());
+        let is_same_member = self.group == file.group && self.me == file.me;
+        is_same_member && old_ids == new_ids && self.address_of(self.me) == file.address_of(file.me)
+    }
+
     /// Returns this running Controller's options with the live values of `file`.
     pub(crate) fn with_live_values_of(&self, file: &Controller) -> Controller {
-        let changes = changes_between(&self.values, &file.values, |key| key.reloadable);
+        let changes = changes_between(&self.values, &file.values, |key| self.is_live(key, file));
         Controller::from_values(with_live_values(&self.values, &file.values, &changes))
     }
 }
@@ -274,6 +288,9 @@ impl Config {
             // The new list may name an embedded NameServer that only the next process has.
             (Section::Container, "namesrvAddr") => {
                 old_namesrv == new_namesrv && !file.container.namesrv_addrs.is_empty()
+            }
+            (Section::Controller, _) => {
+                self.controller.as_ref().zip(file.controller.as_ref()).is_some_and(|(old, new)| old.is_live(key, new))
             }
             (_, name) => key.reloadable || name.starts_with(QUOTA_PREFIX),
         };

@@ -347,7 +347,10 @@ impl<R> Machine<R> {
 
     /// Takes the live values from `file`, for `mqcontainer reload`.
     pub(super) fn apply_live_values(&mut self, file: &config::Controller) {
-        self.config = self.config.with_live_values_of(file);
+        let config = self.config.with_live_values_of(file);
+        // A probe of a member's new address says nothing about the process at its old one.
+        self.peers.retain(|member, _| config.address_of(member.0) == self.config.address_of(member.0));
+        self.config = config;
         self.next_scan_at = self.now;
     }
 

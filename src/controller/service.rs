@@ -88,6 +88,7 @@ pub async fn start(
         handle: handle.clone(),
         owner: Arc::clone(&owner),
         client: client.with_credentials(security.credentials_for_registered_brokers(&security.controller)),
+        peer_client: client.with_credentials(security.credentials.clone()),
         peers: BTreeMap::new(),
         reachable_brokers: ReachableBrokers::default(),
         pool_share: share,
@@ -97,14 +98,7 @@ pub async fn start(
         config_changes: changes,
     };
     task.spawn(Box::pin(run_config_writer(task.pool_share.clone(), Arc::clone(&handle.env.disk), pending_changes)));
-    let peer_client = client.with_credentials(security.credentials.clone());
-    // `config.me` is this Controller's member number.
-    for peer in config.peers.iter().filter(|peer| peer.member != config.me) {
-        let (sender, receiver) = mailbox::bounded(PEER_QUEUE_MAX);
-        task.peers.insert(peer.address.clone(), sender);
-        let link = PeerLink::new(peer_client.clone(), peer.address.clone(), Arc::clone(&handle.peer_access));
-        task.spawn(Box::pin(link.run(receiver)));
-    }
+    task.update_peer_links();
     drop(handle.env.tasks.spawn(TaskKind::Controller, &owner, task.run(inputs)));
     Ok(handle)
 }
@@ -175,6 +169,8 @@ struct ControllerTask {
     /// The name under which tasks and connections are reported.
     owner: Arc<str>,
     client: Client,
+    /// Signs the messages to other Controllers.
+    peer_client: Client,
     /// Send queues of the other Controllers, keyed by address.
     peers: BTreeMap<String, Sender<Command>>,
     reachable_brokers: ReachableBrokers,
@@ -261,10 +257,29 @@ impl ControllerTask {
         }
     }
 
+    /// Keeps one link to each other Controller, whose address a reload can change. A link ends with its queue.
+    fn update_peer_links(&mut self) {
+        let config = self.handle.config();
+        self.peers.retain(|address, _| config.peers.iter().any(|peer| peer.address == *address));
+        for peer in &config.peers {
+            if peer.member == config.me || self.peers.contains_key(&peer.address) {
+                continue;
+            }
+            let (sender, receiver) = mailbox::bounded(PEER_QUEUE_MAX);
+            self.peers.insert(peer.address.clone(), sender);
+            let link =
+                PeerLink::new(self.peer_client.clone(), peer.address.clone(), Arc::clone(&self.handle.peer_access));
+            self.spawn(Box::pin(link.run(receiver)));
+        }
+    }
+
     fn execute(&mut self, output: Output<ReplySlot>) {
         match output {
             Output::Respond { reply, command } => reply.respond(command),
             Output::SendToPeer { address, command } => {
+                if !self.peers.contains_key(&address) {
+                    self.update_peer_links();
+                }
                 if let Some(peer) = self.peers.get(&address) {
                     let _send_result = peer.try_send(command);
                 }

@@ -62,6 +62,23 @@ fn a_controller_keeps_its_id_on_another_host() {
 }
 
 #[test]
+fn only_the_address_of_another_controller_changes_without_a_restart() {
+    let config = |keys: &str| on("a", &format!("{BROKER}{ALL}enableControllerMode = true\n[controller]\n{keys}"));
+    let running = config(ALL);
+    let moved = config(&format!("{ALL}on.b.listenPort = 1"));
+    assert!(running.process_changes_to(&moved).pending.is_empty());
+    assert!(running.brokers[0].changes_to(&moved.brokers[0])[0].is_live);
+    let moved = moved.controller.unwrap();
+    assert_eq!(running.controller.as_ref().unwrap().with_live_values_of(&moved).peers, moved.peers);
+
+    let smaller = config("hosts = ['a']");
+    assert!(!running.brokers[0].changes_to(&smaller.brokers[0])[0].is_live);
+    for file in [smaller, config(&format!("{ALL}on.a.listenPort = 1"))] {
+        assert_eq!(running.process_changes_to(&file).pending, ["controllerDLegerPeers of [controller]"]);
+    }
+}
+
+#[test]
 fn the_replicas_beside_the_master_are_slaves() {
     let tables = format!("[defaults]\n{ALL}brokerRole = 'SYNC_MASTER'\n{BROKER}master = 'b'\non.c.brokerId = 2\n");
     for (host, role, id) in [("a", "SLAVE", 1), ("b", "SYNC_MASTER", 0), ("c", "SLAVE", 2)] {

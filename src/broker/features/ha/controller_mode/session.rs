@@ -230,6 +230,16 @@ impl ControllerSession {
         }
     }
 
+    /// Follows a reload of `controllerAddr`. That keeps the number of addresses, so the indexes of calls stay valid.
+    pub fn set_controllers(&mut self, addresses: &[String]) {
+        for (index, address) in addresses.iter().enumerate().take(self.configured_controller_count) {
+            if &*self.controllers[index] != address.as_str() {
+                self.controllers[index] = address.as_str().into();
+                self.leader.take_if(|leader| *leader == index);
+            }
+        }
+    }
+
     /// Returns whether the heartbeats ask the Controller to prefer any other replica.
     pub fn is_unfit_to_lead(&self) -> bool {
         self.is_in_maintenance || self.last_report.unfit
@@ -615,6 +625,17 @@ mod tests {
         let request = SentRequest { code, controller_index: 0, sent_at: Moment(0) };
         let response = Command { code: status, body: body.as_bytes().to_vec().into(), ..Command::default() };
         session.on_request_response(Now::default(), request, Ok(response), &mut Vec::new())
+    }
+
+    #[test]
+    fn the_leader_is_forgotten_only_if_its_own_address_is_replaced() {
+        let config = broker_config("/store".as_ref(), "enableControllerMode = true\ncontrollerAddr = \"a:1;b:1\"");
+        let mut session = ControllerSession::new((&config, config.controller_mode.as_ref().unwrap()), None, Moment(0));
+        session.leader = Some(1);
+        session.set_controllers(&["c:1".to_owned(), "b:1".to_owned()]);
+        assert_eq!((&*session.controllers[0], session.leader), ("c:1", Some(1)));
+        session.set_controllers(&["c:1".to_owned(), "d:1".to_owned()]);
+        assert_eq!((&*session.controllers[1], session.leader), ("d:1", None));
     }
 
     #[test]

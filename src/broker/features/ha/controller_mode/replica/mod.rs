@@ -169,6 +169,10 @@ impl Replica {
         self.session.set_maintenance(self.now, is_on);
     }
 
+    pub(in crate::broker) fn set_controllers(&mut self, addresses: &[String]) {
+        self.session.set_controllers(addresses);
+    }
+
     pub(crate) fn tick(&mut self, broker_state: &BrokerState<'_>, effects: &mut Vec<Effect>) {
         let (now, is_disk_stalled) = (self.now, self.check_disk_stall(broker_state.log_ends, effects));
         if let RoleState::Master(master) = &mut self.role_state {
