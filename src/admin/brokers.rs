@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::client::{command, malformed_response_error};
 use super::error::none_if_rejected_with;
 use super::{AdminClient, Error, Partial};
+use crate::config::ClusterHost;
 use crate::protocol::body::connection::{Connection, ConsumerConnection, ProducerTable};
 use crate::protocol::body::route::BrokerData;
 use crate::protocol::body::stats::{HaRuntimeInfo, KvTable};
@@ -16,7 +17,7 @@ use crate::protocol::codes::{language, own, request, response, version};
 use crate::protocol::command::ExtFields;
 use crate::protocol::headers::broker_admin::ForgetSlaveRequest;
 use crate::protocol::headers::client::ConsumerGroupRequest;
-use crate::protocol::headers::container::PENDING_CHANGES_FIELD;
+use crate::protocol::headers::container::{CLUSTER_FILE_FIELD, CLUSTER_HOST_FIELD, PENDING_CHANGES_FIELD};
 use crate::protocol::headers::operations::{ContainerFields, ProcessStatus, runtime_key};
 use crate::protocol::headers::placement::MaintenanceFields;
 use crate::protocol::ids::BrokerId;
@@ -212,6 +213,7 @@ pub(super) struct ProcessReport {
     pub container: ContainerFields,
     /// What the last reload has left pending.
     pub pending_changes: Option<String>,
+    pub cluster_host: Option<ClusterHost>,
     pub maintenance: MaintenanceFields,
 }
 
@@ -316,6 +318,11 @@ impl AdminClient {
             status,
             container,
             pending_changes: response.ext.get(PENDING_CHANGES_FIELD).map(str::to_owned),
+            cluster_host: response
+                .ext
+                .get(CLUSTER_HOST_FIELD)
+                .zip(response.ext.get(CLUSTER_FILE_FIELD))
+                .map(|(name, digest)| ClusterHost { name: name.to_owned(), file_digest: digest.to_owned() }),
             maintenance: MaintenanceFields::decode(&response.ext).unwrap_or_default(),
         })
     }

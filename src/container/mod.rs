@@ -235,6 +235,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     let link_security = tls.link_security(&config, env, access.audit().clone());
     let memory_guard = Arc::new(MemoryGuard::new(crate::config::memory_limit(&host_env).map(i64::unsigned_abs)));
     let process_status = process::status::ProcessStatusSource::new(&transport, &config.container, &*env.entropy);
+    process_status.set_file(&config);
     let shared = Arc::new(Shared {
         env: Env { memory: memory_guard, ..env.clone() },
         port_table: port_table.clone(),

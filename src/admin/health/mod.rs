@@ -3,6 +3,7 @@
 
 mod archive;
 mod clock;
+mod cluster_files;
 mod drift;
 mod finding;
 mod missing;
@@ -20,6 +21,7 @@ use super::client::{concurrently, decode_body};
 use super::controllers::configured_controllers;
 use super::membership::{self, Membership};
 use super::{AdminClient, Broker, Error, Partial, PendingWork, RuntimeInfo};
+use crate::config::ClusterHost;
 use crate::protocol::body::controller::ReplicasInfo;
 use crate::protocol::body::route::ExtendedClusterInfo;
 use crate::protocol::body::stats::HaRuntimeInfo;
@@ -174,6 +176,7 @@ struct Report {
     container: ContainerFields,
     /// What the last reload of that process has left pending.
     pending_changes: Option<String>,
+    cluster_host: Option<ClusterHost>,
     maintenance: MaintenanceFields,
 }
 
@@ -294,6 +297,7 @@ impl AdminClient {
             process: None,
             container: ContainerFields::default(),
             pending_changes: None,
+            cluster_host: None,
             maintenance: MaintenanceFields::default(),
         };
         let Ok(runtime) = &report.runtime else { return report };
@@ -313,6 +317,7 @@ impl AdminClient {
         if let Some(process) = process {
             report.process = Some(process.status);
             report.pending_changes = process.pending_changes;
+            report.cluster_host = process.cluster_host;
             report.maintenance = process.maintenance;
             report.container = process.container;
         }

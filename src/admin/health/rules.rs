@@ -6,7 +6,7 @@ use chrono::DateTime;
 
 use super::archive::check_archive;
 use super::clock::check_held_expiry;
-use super::{ControllersReport, Finding, Report, Subject};
+use super::{ControllersReport, Finding, Report, Subject, cluster_files};
 use crate::admin::brokers::host_of;
 use crate::admin::membership::Membership;
 use crate::admin::{Broker, Error, RuntimeInfo, WritePermissions};
@@ -248,6 +248,7 @@ fn describe_pending_changes(reports: &[Report]) -> Vec<String> {
 /// Checks the processes that host the brokers.
 pub(super) fn check_processes(reports: &[Report], now: Millis) -> Vec<Finding> {
     let mut warnings = describe_pending_changes(reports);
+    warnings.extend(cluster_files::describe_differences(reports));
     for Report { broker, process, .. } in reports {
         let Some(process) = process else { continue };
         if process.connections.saturating_mul(100) >= process.connection_limit.saturating_mul(CONNECTIONS_PERCENT_MAX) {

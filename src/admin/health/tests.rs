@@ -27,6 +27,7 @@ fn report(id: i64, disk_used_ratio: &str) -> Report {
         process: None,
         container: ContainerFields::default(),
         pending_changes: None,
+        cluster_host: None,
         maintenance: Default::default(),
     }
 }

@@ -9,7 +9,7 @@ use crate::cluster::registration::Registrar;
 use crate::config;
 use crate::env::{Entropy, TlsFiles};
 use crate::protocol::command::Command;
-use crate::protocol::headers::container::PENDING_CHANGES_FIELD;
+use crate::protocol::headers::container::{CLUSTER_FILE_FIELD, CLUSTER_HOST_FIELD, PENDING_CHANGES_FIELD};
 use crate::protocol::headers::operations::{ContainerFields, ProcessStatus};
 use crate::protocol::headers::placement::MaintenanceFields;
 use crate::remoting::Transport;
@@ -22,6 +22,7 @@ pub(crate) struct ProcessStatusSource {
     tls_files: Mutex<Vec<Arc<TlsFiles>>>,
     /// What the last reload has left pending.
     pending_changes: Mutex<Option<String>>,
+    cluster_host: Mutex<Option<config::ClusterHost>>,
     maintenance: Mutex<MaintenanceFields>,
 }
 
@@ -41,6 +42,7 @@ impl ProcessStatusSource {
             container,
             tls_files: Mutex::default(),
             pending_changes: Mutex::default(),
+            cluster_host: Mutex::default(),
             maintenance: Mutex::default(),
         })
     }
@@ -52,6 +54,11 @@ impl ProcessStatusSource {
 
     pub(crate) fn set_pending_changes(&self, description: Option<String>) {
         *self.pending_changes.lock() = description;
+    }
+
+    /// Records the file that the container has started or reloaded with.
+    pub(crate) fn set_file(&self, file: &config::Config) {
+        *self.cluster_host.lock() = file.cluster_host.clone();
     }
 
     /// Returns the number by which admin tools recognize the brokers of this process.
@@ -81,6 +88,10 @@ impl ProcessStatusSource {
         status.encode(&mut response.ext);
         self.container.encode(&mut response.ext);
         self.maintenance.lock().encode(&mut response.ext);
+        if let Some(host) = &*self.cluster_host.lock() {
+            response.ext.set(CLUSTER_HOST_FIELD, &host.name);
+            response.ext.set(CLUSTER_FILE_FIELD, &host.file_digest);
+        }
         if let Some(description) = &*self.pending_changes.lock() {
             response.ext.set(PENDING_CHANGES_FIELD, description);
         }

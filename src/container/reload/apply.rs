@@ -83,6 +83,7 @@ impl Run {
             }
             self.index += 1;
         }
+        self.reloader.shared.process_status.set_file(&file);
     }
 
     /// Returns what the step has left to the operator, or the reason why it has failed. `remaining` begins with `step`.

@@ -45,6 +45,12 @@ header! {
 /// In the response to GET_PROCESS_STATUS, says what the last reload has left pending. It is absent if that is nothing.
 pub(crate) const PENDING_CHANGES_FIELD: &str = "pendingChanges";
 
+/// In the response to GET_PROCESS_STATUS, the container's name in its cluster file. It is absent for other files.
+pub(crate) const CLUSTER_HOST_FIELD: &str = "clusterHost";
+
+/// Accompanies [`CLUSTER_HOST_FIELD`] with the digest of the file that the container last started or reloaded with.
+pub(crate) const CLUSTER_FILE_FIELD: &str = "clusterFile";
+
 /// In the remark of an mqcontainer container's response to ADD_BROKER, precedes each warning about the file.
 pub(crate) const WARNING_SEPARATOR: &str = "; warning: ";
 
