@@ -387,7 +387,7 @@ families! {
         "Raft messages between DLedger members, by outcome: delivered within this process, sent to another process, \
          or dropped.";
     NAMESERVER_REACHABLE = "mqcontainer_nameserver_reachable" Gauge Process ["nameserver"]
-        "1 if the NameServer responded to the last request.";
+        "1 if the NameServer responded to the last request. Absent before the first request.";
     NAMESERVER_REGISTERED = "mqcontainer_nameserver_registered_brokers" Gauge Process ["nameserver"]
         "Brokers of this container that are registered with the NameServer.";
     CLUSTER_DEFINITIONS_DIFFERING = "mqcontainer_cluster_differing_definitions" Gauge Process ["cluster"]

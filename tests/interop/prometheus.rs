@@ -26,6 +26,7 @@ use mqcontainer::protocol::message_id;
 use serde_json::Value;
 
 use crate::server::{free_ports, skip_with_java_peer};
+use crate::support::consumer::Consumer;
 use crate::support::shell::Shell;
 use crate::support::{DEADLINE, TestClient, TestResult, get, send_command, until};
 use crate::toolchain;
@@ -63,10 +64,11 @@ struct Prometheus {
 
 impl Prometheus {
     /// Starts Prometheus with the example configuration and the given targets. It also loads a copy of the alert rules
-    /// whose `for` durations are in seconds instead of minutes.
+    /// whose `for` durations and message ages are in seconds instead of minutes.
     async fn start(dir: &Path, targets: &[String]) -> TestResult<Prometheus> {
         let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/prometheus");
         let rules = fs::read_to_string(examples.join("alerts.yml"))?;
+        let rules = rules.replace("> 10 * 60 ", "> 10 ");
         let shorten_duration =
             |line: &str| if line.trim().starts_with("for: ") { line.replace('m', "s") } else { line.to_owned() };
         fs::write(dir.join("sooner.yml"), rules.lines().map(shorten_duration).collect::<Vec<_>>().join("\n"))?;
@@ -415,6 +417,70 @@ async fn prometheus_drops_no_samples_while_brokers_are_added_and_removed() -> Te
     prometheus.until("sum(mqcontainer_broker_up)", 6.0).await;
     prometheus.assert_no_samples_dropped(&killed_instance, all_up_at).await?;
     prometheus.assert_counters_reset_only_on_restart(&killed_instance).await
+}
+
+/// Stages the outages during which every scrape of a broker can succeed. Container 0 runs only the NameServer.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn outages_fire_their_alerts_and_a_healthy_cluster_fires_none() -> TestResult<()> {
+    if skip_with_java_peer() || !toolchain::is_installed("prometheus", "--version") {
+        return Ok(());
+    }
+    let dir = tempfile::tempdir()?;
+    let master = Broker::new(dir.path(), "a", 0)?;
+    let slave = Broker::new(dir.path(), "a", 1)?;
+    let mut fleet = Fleet::new(dir.path());
+    fleet.start(0, &[])?;
+    fleet.start(1, &[&master])?;
+    fleet.start(2, &[&slave])?;
+    let namesrv = format!("127.0.0.1:{}", fleet.namesrv);
+    let shell = Shell::new(&namesrv);
+    shell.ok("status --wait 60s --brokers 2");
+    shell.ok("topic create orders --queues 1");
+    shell.ok("group create billing");
+    let client = TestClient::new();
+    let address = master.address();
+    let consumer = Consumer::new(&address, "billing");
+    client.send(&address, "orders", "consumed").await?;
+    send_to_dead_letter_queue(&client, &address).await?;
+    consumer.commit("orders", 2).await;
+
+    let prometheus = Prometheus::start(dir.path(), &[0, 1, 2].map(|number| fleet.instance(number))).await?;
+    prometheus.until("count(count_over_time(up[1h]) >= 20 and up == 1)", 3.0).await;
+    // Pending alerts count too. The test has no control over how full the machine's disk is.
+    prometheus.until(r#"absent_over_time(ALERTS{alertname!="DiskNearlyFull"}[5s])"#, 1.0).await;
+
+    let group = ("consumer_group", "billing");
+    client.send(&address, "orders", "waits").await?;
+    prometheus.until_alert("MessagesWaiting", FIRING, group).await;
+    consumer.commit("orders", 3).await;
+    prometheus.until_alert("MessagesWaiting", RESOLVED, group).await;
+
+    for _ in 0..10 {
+        send_to_dead_letter_queue(&client, &address).await?;
+    }
+    prometheus.until_alert("DeadLettersGrowing", FIRING, group).await;
+
+    let crashing = fleet.instance(2);
+    let restarts = format!("changes(process_start_time_seconds{{instance=\"{crashing}\"}}[1h])");
+    for count in [1.0, 2.0, 3.0] {
+        fleet.running[2] = None;
+        fleet.start(2, &[&slave])?;
+        prometheus.until(&restarts, count).await;
+    }
+    prometheus.until_alert("ContainerRestarting", FIRING, ("instance", &crashing)).await;
+
+    fleet.running[0] = None;
+    prometheus.until_alert("NoNameServer", FIRING, ("instance", &fleet.instance(1))).await;
+    prometheus.until_alert("NameServerUnreachable", FIRING, ("nameserver", &namesrv)).await;
+    fleet.start(0, &[])?;
+    prometheus.until_alert("NoNameServer", RESOLVED, ("instance", &fleet.instance(1))).await;
+
+    fleet.running[2] = None;
+    let _occupied_port = TcpListener::bind(slave.address())?;
+    // A process exits if none of its brokers starts.
+    fleet.start(2, &[&slave, &Broker::new(dir.path(), "b", 0)?])?;
+    prometheus.until_alert("BrokerRestarting", FIRING, ("instance", &crashing)).await;
+    Ok(())
 }
 
 /// Waits until the route of `topic` has all four initial masters. `mqcontainer bench` reads the route only once, so it

@@ -145,12 +145,10 @@ impl Scraper {
         let servers = self.registrar.status();
         Box::new(move |out| {
             for server in &servers {
-                out.add(
-                    &series::NAMESERVER_REACHABLE,
-                    None,
-                    &[&server.address],
-                    bool_sample(server.reachable == Some(true)),
-                );
+                // A container without brokers never contacts its NameServers.
+                if let Some(is_reachable) = server.reachable {
+                    out.add(&series::NAMESERVER_REACHABLE, None, &[&server.address], bool_sample(is_reachable));
+                }
                 out.add(
                     &series::NAMESERVER_REGISTERED,
                     None,

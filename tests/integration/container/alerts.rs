@@ -150,3 +150,25 @@ async fn alerts_fire_for_differing_definitions_and_a_drain_that_only_the_name_se
     masters.stop().await;
     Ok(())
 }
+
+#[test]
+fn every_alert_has_a_severity_and_says_where_it_is() {
+    let rules = include_str!("../../../examples/prometheus/alerts.yml");
+    for rule in rules.split("- alert: ").skip(1) {
+        assert!(rule.contains("severity: critical\n") || rule.contains("severity: warning\n"), "{rule}");
+        let (condition, summary) = rule.split_once("summary: ").unwrap();
+        // Replicas in Controller mode can have the same name and id, so only the instance identifies one.
+        let has_instance = !condition.contains(" by (") || condition.contains("instance");
+        assert!(summary.contains(if has_instance { "$labels.instance" } else { "$labels." }), "{rule}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_name_server_without_brokers_is_not_reported_as_unreachable() -> TestResult<()> {
+    let running = TestContainer::start("").await?;
+    let (_, metrics) = running.http_get("/metrics").await?;
+    assert!(metrics.contains("mqcontainer_nameserver_registered_brokers{"), "{metrics}");
+    assert!(!metrics.contains("mqcontainer_nameserver_reachable{"), "{metrics}");
+    running.stop().await;
+    Ok(())
+}
