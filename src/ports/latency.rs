@@ -7,7 +7,7 @@ use parking_lot::RwLock;
 
 use crate::observe::histogram::{AtomicHistogram, Histogram};
 use crate::protocol::codes::{self, response};
-use crate::protocol::requests::{Port, Requirement};
+use crate::protocol::requests::{Permission, Port, Requirement};
 use crate::remoting::RequestOutcome;
 
 /// Upper bounds of the buckets in microseconds: Java's bounds, plus more in the range of typical send latencies. A
@@ -84,6 +84,13 @@ impl RpcLabels {
             },
             long_polling: outcome.suspended,
         }
+    }
+
+    /// Returns whether the request is an admin query, or has a code that Java does not define.
+    pub(crate) fn is_admin_query(&self) -> bool {
+        let permission = Port::Broker.policy(self.request).map(|policy| policy.permission);
+        self.request == UNKNOWN_CODE
+            || matches!(permission, Some(Permission::Get | Permission::List | Permission::ClusterGet))
     }
 
     /// Returns the name of the request code, for the `request_code` label.

@@ -15,7 +15,7 @@ use crate::observe::http::{self, Content, HttpRequest, HttpResponse, ResponseFut
 use super::access::{self, AuthOutcome};
 use super::api::Api;
 use super::reference::{self, Handler};
-use super::scrape::Scraper;
+use super::scrape::{Detail, Scraper};
 use super::ui;
 use crate::cluster::registration::{NameServerStatus, Registrar};
 use crate::container::supervisor::Supervisor;
@@ -169,7 +169,8 @@ impl http::Routes for ContainerRoutes {
                 Handler::Brokers => self.brokers(),
                 Handler::Metrics => {
                     let (format, content_type) = negotiate_format(request.accept);
-                    let body = Content::Chunks(Box::new(self.scraper.render(format).await));
+                    let body =
+                        Content::Chunks(Box::new(self.scraper.render(format, Detail::from_query(request.query)).await));
                     HttpResponse { status: 200, content_type, body }
                 }
             };

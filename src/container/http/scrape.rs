@@ -4,10 +4,12 @@
 //! once for each family (metric name) while the response is rendered. The `owner` of a sample is the set of labels that
 //! identifies its broker or port. A `guard` is the object that enforces the access control and quotas of a port.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::broker::tables::metrics::snapshot::OVERFLOW_LABEL;
 use crate::broker::tables::metrics::stages::{BATCH_BOUNDS, NANOS_BOUNDS, StageMetrics};
 use crate::broker::{RaftStatus, ReplicaRole, ReplicaStatus, Snapshot};
 use crate::config::Config;
@@ -15,6 +17,8 @@ use crate::env::{Env, ProcessInfo, ProcessUsage, TaskKind};
 use crate::observe::build_info;
 use crate::observe::catalogue as series;
 use crate::observe::exposition::{Buckets, Exposition, Format, MetricsSource, OwnerLabels, ScrapeResponse, to_sample};
+use crate::observe::histogram::Histogram;
+use crate::observe::http::query_parameter;
 use crate::observe::recorder::ProcessMetrics;
 use crate::ports::access::Access;
 use crate::ports::{Admission, LATENCY_BOUNDS_MICROS, Lane, PortTable};
@@ -45,6 +49,22 @@ pub(crate) fn process_metrics(config: &Config, env: &Env) -> ProcessMetrics {
     metrics
 }
 
+/// How many latency histograms a scrape contains.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Detail {
+    /// Admin queries share one request code. Tools send many kinds of them to every broker, so separate histograms would
+    /// be most of the response.
+    Normal,
+    /// Every request code has its own histograms.
+    Full,
+}
+
+impl Detail {
+    pub(super) fn from_query(query: &str) -> Detail {
+        if query_parameter(query, "detail").as_deref() == Some("full") { Detail::Full } else { Detail::Normal }
+    }
+}
+
 /// Collects the metrics of all components of the container.
 pub(crate) struct Scraper {
     pub(crate) metrics: ProcessMetrics,
@@ -63,7 +83,7 @@ pub(crate) struct Scraper {
 
 impl Scraper {
     /// Collects the current metrics and returns the body of the `/metrics` response.
-    pub(crate) async fn render(&self, format: Format) -> ScrapeResponse {
+    pub(crate) async fn render(&self, format: Format, detail: Detail) -> ScrapeResponse {
         let now = self.env.clock.monotonic();
         let mut sources: Vec<MetricsSource> = Vec::new();
         let mut aggregated_series = 0;
@@ -91,6 +111,7 @@ impl Scraper {
                 if let State::Serving(serving) = &broker.state {
                     add_running_broker_metrics(out, &owner, serving);
                     add_admission_metrics(out, &owner, &serving.admission, snapshot.as_deref());
+                    add_latencies(out, &owner, &serving.admission, detail);
                 }
             }));
         }
@@ -315,8 +336,7 @@ fn add_stage_metrics(out: &mut Exposition, owner: &OwnerLabels, stages: &StageMe
     }
 }
 
-/// Adds the metrics of admission control: the requests in flight and the rejections in each lane (class of requests),
-/// and the request latencies.
+/// Adds the metrics of admission control: the requests in flight and the rejections in each lane (class of requests).
 fn add_admission_metrics(
     out: &mut Exposition,
     owner: &OwnerLabels,
@@ -347,18 +367,23 @@ fn add_admission_metrics(
             out.add(&series::SENDS_REFUSED, Some(owner), &[reason], to_sample(refused + rejected_by_lane));
         }
     }
-    if out.wants(&[&series::RPC_LATENCY]) {
-        add_latencies(out, owner, admission);
-    }
 }
 
 /// Adds the histograms of request latency, in milliseconds.
-fn add_latencies(out: &mut Exposition, owner: &OwnerLabels, admission: &Admission) {
+fn add_latencies(out: &mut Exposition, owner: &OwnerLabels, admission: &Admission, detail: Detail) {
+    if !out.wants(&[&series::RPC_LATENCY]) {
+        return;
+    }
     let bounds = LATENCY_BOUNDS_MICROS.map(|micros| to_sample(micros) / 1_000.0);
+    let mut histograms = BTreeMap::<_, Histogram<{ LATENCY_BOUNDS_MICROS.len() + 1 }>>::new();
     for (rpc, latency) in admission.latencies().all() {
+        let request =
+            if detail == Detail::Normal && rpc.is_admin_query() { OVERFLOW_LABEL } else { rpc.request_name() };
         let long_polling_label = if rpc.long_polling { "true" } else { "false" };
-        let labels =
-            [broker_metrics::PROTOCOL, rpc.request_name(), rpc.response_name(), long_polling_label, rpc.result.label()];
+        let labels = [broker_metrics::PROTOCOL, request, rpc.response_name(), long_polling_label, rpc.result.label()];
+        histograms.entry(labels).or_default().merge(&latency);
+    }
+    for (labels, latency) in histograms {
         let sum = Duration::from_micros(latency.sum).as_secs_f64() * 1_000.0;
         let buckets = Buckets { bounds: &bounds, counts: &latency.buckets, sum };
         out.add_histogram(&series::RPC_LATENCY, Some(owner), &labels, buckets);

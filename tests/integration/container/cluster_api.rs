@@ -86,7 +86,7 @@ async fn a_slave_reports_the_cluster_as_status_and_top_do() -> TestResult<()> {
 async fn viewers_share_the_queries_and_nothing_else_starts_them() -> TestResult<()> {
     let running = TestContainer::start(&broker_table("a", free_port())).await?;
     let inventories = async || {
-        let (_, metrics) = running.http_get("/metrics").await.unwrap();
+        let (_, metrics) = running.http_get("/metrics?detail=full").await.unwrap();
         let counts = metrics.lines().filter(|line| line.contains("_count{") && line.contains("GET_ALL_PRODUCER_INFO"));
         counts.map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap()).sum::<u64>()
     };

@@ -16,6 +16,7 @@ use tokio::net::TcpStream;
 
 use crate::container::slaves::until_metadata_synced;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
+use crate::support::shell::Shell;
 use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, free_port, member_tables, send_command, slave_table, until,
 };
@@ -277,6 +278,22 @@ async fn timers_are_counted() -> TestResult<()> {
     ] {
         until_metric_is(&running, name, labels, &[value]).await;
     }
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn admin_queries_share_a_histogram_unless_the_scrape_asks_for_detail() -> TestResult<()> {
+    const COUNT: &str = "rocketmq_rpc_latency_milliseconds_count";
+    let running = TestContainer::start(&broker_table("a", free_port())).await?;
+    let shell = Shell::new(&running.namesrv);
+    shell.ok("status --wait 60s --brokers 1");
+    shell.ok("doctor --skip file-limit,disk,inodes,warnings");
+    let (_, full) = running.http_get("/metrics?detail=full").await?;
+    assert_eq!(series_values(&full, COUNT, "GET_BROKER_RUNTIME_INFO").len(), 1);
+    let requests: f64 = series_values(&full, COUNT, "").iter().sum();
+    let merged = scrape_values(&running, COUNT, "").await;
+    assert!(merged.len() == 1 && merged[0] >= requests, "{merged:?} should cover {requests} requests");
     running.stop().await;
     Ok(())
 }
