@@ -1,7 +1,7 @@
 //! Warnings about ports that other machines can use without authentication. Such a port is called "open". A warning is
 //! printed as `KEY: TEXT`, where the key is the one to set, so each text below starts in mid-sentence.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use super::checked::{Broker, Config};
 use super::error::{SourceLocation, Warnings};
@@ -58,6 +58,10 @@ impl Config {
         let controller = self.controller.as_ref().map(|settings| (settings.bind, &settings.values));
         // DLedger members and the Controller each have their own Raft port, and either may be the exposed one.
         let raft = container_listener_if(has_dledger_port).filter(|(ip, _)| is_exposed(*ip)).or(controller);
+        let has_exposed_metrics = |broker: &&Broker| self.metrics_address(broker).is_some_and(|it| !it.is_loopback());
+        let metrics = self.brokers.iter().find(has_exposed_metrics);
+        let metrics = metrics.map(|broker| (IpAddr::from(Ipv4Addr::UNSPECIFIED), &broker.values));
+        let http = self.http.as_ref().map(|settings| (settings.listen.ip(), &settings.values));
         let ports = [
             ("namesrv", &security.namesrv, self.namesrv.as_ref().map(|settings| (settings.bind, &settings.values))),
             ("controller", &security.controller, controller),
@@ -65,7 +69,7 @@ impl Config {
             ("admin", &security.admin, container_listener_if(container.ports.are_enabled())),
             ("ha", &security.ha, container_listener_if(has_ha_port)),
             ("raft", &security.raft, raft),
-            ("http", &security.http, self.http.as_ref().map(|settings| (settings.listen.ip(), &settings.values))),
+            ("http", &security.http, http.filter(|(ip, _)| is_exposed(*ip)).or(metrics)),
         ];
         let open_ports = ports.into_iter().filter_map(|(name, access, listener)| {
             let (_, values) = listener.filter(|(ip, _)| is_exposed(*ip) && !access.requires_credentials)?;

@@ -13,6 +13,7 @@ use super::file_kind::is_toml;
 use super::host_env::HostEnv;
 use super::keys::Section;
 use super::load::{build, document_for_section};
+use super::metrics_port::DEFAULT_METRICS_PORT;
 use super::properties::read_properties;
 use super::proxy_json::read_json;
 use super::raw::{Document, RawEntry, RawTable, RawValue};
@@ -25,8 +26,6 @@ pub(super) const NO_FILE: &str = "command line";
 
 /// The environment variable that sets the HTTP listen address of a process that has no `container.toml`.
 const HTTP_VARIABLE: &str = "MQCONTAINER_HTTP_LISTEN";
-/// Java's default of `metricsPromExporterPort`.
-const DEFAULT_METRICS_PORT: &str = "5557";
 /// The `brokerName` in Java's stock `broker.conf`. The broker of a Proxy in local mode gets it if there is no broker
 /// file.
 const STOCK_BROKER_NAME: &str = "broker-a";
@@ -183,7 +182,7 @@ fn take_exporter_address(table: &mut RawTable, bind: Option<&str>) -> Option<Raw
         other => Some(other.to_string()),
     };
     take("metricsExporterType");
-    let port = take("metricsPromExporterPort").unwrap_or_else(|| DEFAULT_METRICS_PORT.to_owned());
+    let port = take("metricsPromExporterPort").unwrap_or_else(|| DEFAULT_METRICS_PORT.to_string());
     let host = match take("metricsPromExporterHost").as_deref().or(bind) {
         None => Ipv4Addr::UNSPECIFIED.to_string(),
         Some("localhost") => Ipv4Addr::LOCALHOST.to_string(),

@@ -46,6 +46,7 @@ mod java_store;
 pub mod keys;
 mod load;
 mod memory_limit;
+mod metrics_port;
 mod name_servers;
 mod parse_value;
 mod properties;
@@ -92,6 +93,7 @@ pub use error::{Error, Errors, PathCollision, SourceLocation, Warning, Warnings}
 pub use host_env::{HostEnv, ReadFile, Variable};
 pub(crate) use java_server::{JavaOptions, JavaServer, Override};
 pub(crate) use memory_limit::memory_limit;
+pub(crate) use metrics_port::MetricsAddress;
 pub use properties::properties_text;
 pub use reference_docs::{document, ignored_keys};
 pub(crate) use risks::Risk;

@@ -10,14 +10,18 @@ use super::error::{Error, Errors, SourceLocation, Warnings};
 use super::host_env::HostEnv;
 use super::java_store::LAYOUT_KEYS;
 use super::keys::{Default, Key, Kind, Section};
+use super::metrics_port::is_unavailable_exporter;
 use super::raw::{RawEntry, RawValue};
 use super::values::{Entry, Value, Values};
 use super::{access, address_server, archive, secrets, security, variables};
 
-/// Java keys that 0.1.1 ignored, whatever their value was. A file that it accepted must still start.
-const FORMERLY_IGNORED_KEYS: [&str; 7] = [
+/// Java keys that an earlier release ignored, whatever their value was. A file that it accepted must still start.
+const FORMERLY_IGNORED_KEYS: [&str; 10] = [
     "fetchNamesrvAddrByAddressServer",
     "logicalDiskSpaceCleanForciblyThreshold",
+    "metricsExporterType",
+    "metricsPromExporterHost",
+    "metricsPromExporterPort",
     "namesrvDomain",
     "namesrvDomainSubgroup",
     "replicasPerDiskPartition",
@@ -106,7 +110,11 @@ fn select_implemented_entries<'a>(
             const WARNING: &str = "the backslash is dropped from the value; write \\\\ or /";
             diagnostics.warnings.push(&entry.location, name, WARNING);
         }
-        if let Some(key) = section.key(name) {
+        if is_unavailable_exporter(section, entry) {
+            const WARNING: &str = "this exporter is not started; add [http] to a container.toml and scrape /metrics";
+            diagnostics.warnings.push(&entry.location, name, WARNING);
+            explicit_entries.remove(name);
+        } else if let Some(key) = section.key(name) {
             explicit_entries.insert(key.name, entry);
             let is_default = matches!(key.default, Default::Value(text) if is_written_as(&entry.value, text));
             // `idle` is set for a Java key that is accepted but has no effect, and gives the reason.

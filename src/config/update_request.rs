@@ -47,7 +47,7 @@ const PROTECTED_NAME_PARTS: [&str; 7] = ["path", "auth", "acl", "tls", "secret",
 /// Java's keys that match `PROTECTED_NAME_PARTS` by accident and are not protected: `dataclean` contains `acl`.
 const ACCIDENTAL_MATCHES: [&str; 1] = ["filterDataCleanTimeSpan"];
 
-/// Keys in a standalone broker's file that configure the HTTP metrics endpoint of the whole process.
+/// Keys that open a port for metrics. Only a file can set them.
 const METRICS_KEYS: [&str; 3] = ["metricsExporterType", "metricsPromExporterHost", "metricsPromExporterPort"];
 
 /// Keys whose saved value could conflict with another setting of the process at the next start, as when two ports are
@@ -224,7 +224,14 @@ impl Broker {
         if self.is_protected(name) {
             return Treatment::ApplyOrRefuse;
         }
-        if self.is_standalone && (STANDALONE_BROKER_CONTAINER_KEYS.contains(&name) || METRICS_KEYS.contains(&name)) {
+        if METRICS_KEYS.contains(&name) {
+            return match self.values.entries.get(name) {
+                Some(entry) if entry.value.to_string() == value => Treatment::Unchanged,
+                _ if self.is_standalone => Treatment::RefuseProcessKey,
+                _ => Treatment::Skip,
+            };
+        }
+        if self.is_standalone && STANDALONE_BROKER_CONTAINER_KEYS.contains(&name) {
             return Treatment::RefuseProcessKey;
         }
         if let Some(key) = Section::Broker.key(name) {

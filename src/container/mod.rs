@@ -290,7 +290,9 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         controller: controller.as_ref().map(|(controller, _)| controller.clone()),
     };
     let api = http::api::Api::new(&scraper, admin_service, namesrv.as_ref().map(|namesrv| namesrv.handle.clone()));
-    let http = http.map(|bound| bound.serve(Arc::new(http::routes::ContainerRoutes::new(scraper, api)), &env.tasks));
+    let routes = Arc::new(http::routes::ContainerRoutes::new(scraper, api));
+    http::metrics_ports::start(&routes, &env.tasks);
+    let http = http.map(|bound| bound.serve(routes, &env.tasks));
     Ok(Container {
         supervisor,
         registrar,

@@ -148,6 +148,7 @@ pub(crate) struct BoundListener {
     listener: ListeningSocket,
     address: SocketAddr,
     tls: Option<(TlsMode, TlsServer)>,
+    connections_max: u64,
 }
 
 impl BoundListener {
@@ -158,7 +159,7 @@ impl BoundListener {
     pub(crate) fn bind(address: SocketAddr) -> io::Result<BoundListener> {
         let listener = env::listen(address, BACKLOG)?;
         let address = listener.local_addr()?;
-        Ok(BoundListener { listener, address, tls: None })
+        Ok(BoundListener { listener, address, tls: None, connections_max: CONNECTIONS_MAX })
     }
 
     /// Makes the server accept HTTPS, HTTP or both, as `mode` says.
@@ -167,12 +168,19 @@ impl BoundListener {
         BoundListener { tls: Some((mode, server)), ..self }
     }
 
+    /// Replaces the default limit on open connections.
+    #[must_use]
+    pub(crate) fn with_connection_limit(self, connections_max: u64) -> BoundListener {
+        BoundListener { connections_max, ..self }
+    }
+
     /// Serves `routes` until `tasks` is cancelled.
     #[must_use]
     pub(crate) fn serve(self, routes: Arc<dyn Routes>, tasks: &Tasks) -> Server {
-        let BoundListener { listener, address, tls } = self;
+        let BoundListener { listener, address, tls, connections_max } = self;
         let owner: Arc<str> = "http".into();
-        let accept_loop = accept_connections((listener, tls), routes, tasks.clone(), Arc::clone(&owner));
+        let accept_loop =
+            accept_connections((listener, tls), connections_max, routes, tasks.clone(), Arc::clone(&owner));
         drop(tasks.spawn(TaskKind::Http, &owner, accept_loop));
         tracing::info!(%address, "http listening");
         Server { address }
@@ -203,11 +211,12 @@ impl Server {
 /// Accepts connections until `tasks` is cancelled. `owner` names the server in log lines.
 async fn accept_connections(
     (listener, tls): (ListeningSocket, Option<(TlsMode, TlsServer)>),
+    connections_max: u64,
     routes: Arc<dyn Routes>,
     tasks: Tasks,
     owner: Arc<str>,
 ) {
-    let mut acceptor = Acceptor::new(listener, &owner, &ConnectionLimit::new(CONNECTIONS_MAX, WhenFull::Wait));
+    let mut acceptor = Acceptor::new(listener, &owner, &ConnectionLimit::new(connections_max, WhenFull::Wait));
     loop {
         let accepted = tokio::select! {
             () = tasks.cancelled() => return,

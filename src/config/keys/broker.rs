@@ -72,6 +72,24 @@ pub(super) const KEYS: &[Key] = &[
         "Zone that the broker registers. A client in zone mode receives only the masters of its own zone.",
     ),
     Key::with_derived_default("brokerIP2", Kind::Host, "brokerIP1", "Address advertised to slaves."),
+    Key::with_derived_default(
+        "metricsExporterType",
+        Kind::Text,
+        "DISABLE",
+        "PROM serves this broker's /metrics on its own port, with the credentials and TLS of [http].",
+    ),
+    Key::with_derived_default(
+        "metricsPromExporterHost",
+        Kind::Text,
+        "bindAddress",
+        "Address or host name on which the metrics port listens.",
+    ),
+    Key::with_derived_default(
+        "metricsPromExporterPort",
+        PORT,
+        "5557",
+        "The metrics port. Brokers may share one. It is not opened if [http] has the same port.",
+    ),
     Key::new("brokerPermission", int(0, 7), "6", "6 read and write, 4 read only, 2 write only.").reloadable(),
     Key::new("autoCreateTopicEnable", Kind::Bool, "true", "Create an unknown topic when a message is sent to it.")
         .reloadable(),

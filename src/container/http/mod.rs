@@ -13,6 +13,7 @@ mod access;
 pub(super) mod api;
 mod broker_metrics;
 pub(super) mod cluster_state;
+pub(super) mod metrics_ports;
 mod reference;
 pub(super) mod routes;
 pub(super) mod scrape;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::auth::audit::{AuditRecord, AuditVerdict};
 use crate::broker::RaftStatus;
-use crate::config::{Role, Security};
+use crate::config::{MetricsAddress, Role, Security};
 use crate::env::Env;
 use crate::observe::exposition::Format;
 use crate::observe::http::{self, Content, HttpRequest, HttpResponse, ResponseFuture};
@@ -27,7 +27,7 @@ pub(crate) struct ContainerRoutes {
     registrar: Registrar,
     env: Env,
     /// Collects the metrics. It also provides the Controller and the audit log.
-    scraper: Scraper,
+    pub(super) scraper: Scraper,
     security: Security,
     api: Api,
 }
@@ -42,6 +42,17 @@ impl ContainerRoutes {
             scraper,
             api,
         }
+    }
+
+    /// Handles `/metrics` on a broker's own metrics port.
+    pub(super) async fn metrics_of_port(&self, address: &MetricsAddress, request: HttpRequest<'_>) -> HttpResponse {
+        let auth_outcome = access::authenticate(&self.security, request.source, request.authorization);
+        if auth_outcome != AuthOutcome::Admitted {
+            return self.respond_unauthenticated(request, auth_outcome);
+        }
+        let (format, content_type) = negotiate_format(request.accept);
+        let metrics = self.scraper.render_port(address, format, Detail::from_query(request.query)).await;
+        HttpResponse { status: 200, content_type, body: Content::Chunks(Box::new(metrics)) }
     }
 
     /// Responds to a caller without valid credentials. `/livez` and `/readyz` need no credentials, but `/readyz`

@@ -12,7 +12,7 @@ use std::time::Duration;
 use crate::broker::tables::metrics::snapshot::OVERFLOW_LABEL;
 use crate::broker::tables::metrics::stages::{BATCH_BOUNDS, NANOS_BOUNDS, StageMetrics};
 use crate::broker::{RaftStatus, ReplicaRole, ReplicaStatus, Snapshot};
-use crate::config::Config;
+use crate::config::{Config, MetricsAddress};
 use crate::env::{Env, ProcessInfo, ProcessUsage, TaskKind};
 use crate::observe::build_info;
 use crate::observe::catalogue as series;
@@ -84,13 +84,48 @@ pub(crate) struct Scraper {
 impl Scraper {
     /// Collects the current metrics and returns the body of the `/metrics` response.
     pub(crate) async fn render(&self, format: Format, detail: Detail) -> ScrapeResponse {
+        let snapshots = collect_snapshots(self.supervisor.brokers(), &self.env).await;
+        let aggregated_series: usize =
+            snapshots.iter().filter_map(|(_, snapshot)| snapshot.as_ref()).map(|it| it.aggregated_series_count).sum();
+        let mut sources = self.broker_sources(snapshots, detail);
+        sources.extend(self.controller.as_ref().map(Controller::metrics_source));
+        sources.extend(self.proxy.as_ref().map(proxy::ProxyMetrics::access_metrics_callback));
+        sources.push(self.non_broker_port_metrics());
+        sources.push(self.name_server_metrics());
+        sources.extend(self.cluster.metrics());
+        let proxy_tls_files = self.proxy.iter().flat_map(proxy::ProxyMetrics::tls_files).collect();
+        sources.push(self.tls.metrics(proxy_tls_files));
+        self.record_shared_resources();
+        self.record_dledger_transport();
+        self.metrics.gauge(&series::AGGREGATED_SERIES, &[]).set(to_sample(aggregated_series as u64));
+        sources.extend(self.record_process());
+        if let Some(proxy) = &self.proxy {
+            let is_local_mode = !self.config.brokers.is_empty();
+            proxy.update_gauges(is_local_mode);
+        }
+        ScrapeResponse::new(format, &self.metrics, sources)
+    }
+
+    /// Returns the metrics of the brokers whose metrics port has this address. The series of other brokers and of the
+    /// process are left out, because a sum over all scrape targets would count them repeatedly.
+    pub(super) async fn render_port(&self, address: &MetricsAddress, format: Format, detail: Detail) -> ScrapeResponse {
+        let addresses = self.supervisor.metrics_addresses();
+        let mut brokers = self.supervisor.brokers();
+        brokers.retain(|broker| addresses.get(&broker.identity) == Some(address));
+        let snapshots = collect_snapshots(brokers, &self.env).await;
+        ScrapeResponse::new(format, &ProcessMetrics::default(), self.broker_sources(snapshots, detail))
+    }
+
+    fn broker_sources(
+        &self,
+        snapshots: Vec<(BrokerStatus, Option<Arc<Snapshot>>)>,
+        detail: Detail,
+    ) -> Vec<MetricsSource> {
         let now = self.env.clock.monotonic();
         let mut sources: Vec<MetricsSource> = Vec::new();
-        let mut aggregated_series = 0;
-        for (broker, snapshot) in collect_snapshots(&self.supervisor, &self.env).await {
+        for (broker, snapshot) in snapshots {
             let owner = owner_labels(&broker);
             if let Some(snapshot) = &snapshot {
-                aggregated_series += snapshot.aggregated_series_count;
                 sources.extend(broker_metrics::sources(&owner, snapshot));
             }
             let is_serving = broker.state.is_ready() && !broker.state.is_stalled(now);
@@ -115,22 +150,7 @@ impl Scraper {
                 }
             }));
         }
-        sources.extend(self.controller.as_ref().map(Controller::metrics_source));
-        sources.extend(self.proxy.as_ref().map(proxy::ProxyMetrics::access_metrics_callback));
-        sources.push(self.non_broker_port_metrics());
-        sources.push(self.name_server_metrics());
-        sources.extend(self.cluster.metrics());
-        let proxy_tls_files = self.proxy.iter().flat_map(proxy::ProxyMetrics::tls_files).collect();
-        sources.push(self.tls.metrics(proxy_tls_files));
-        self.record_shared_resources();
-        self.record_dledger_transport();
-        self.metrics.gauge(&series::AGGREGATED_SERIES, &[]).set(to_sample(aggregated_series as u64));
-        sources.extend(self.record_process());
-        if let Some(proxy) = &self.proxy {
-            let is_local_mode = !self.config.brokers.is_empty();
-            proxy.update_gauges(is_local_mode);
-        }
-        ScrapeResponse::new(format, &self.metrics, sources)
+        sources
     }
 
     /// Returns the metrics of the ports that belong to the container, the NameServer and the Controller.
@@ -229,9 +249,9 @@ impl Scraper {
     }
 }
 
-/// Returns every broker's status, with a snapshot if the broker is serving and provides one in time.
+/// Returns each broker's status, with a snapshot if the broker is serving and provides one in time.
 pub(super) async fn collect_snapshots(
-    supervisor: &Supervisor,
+    brokers: Vec<BrokerStatus>,
     env: &Env,
 ) -> Vec<(BrokerStatus, Option<Arc<Snapshot>>)> {
     let spawn_snapshot = |broker: BrokerStatus| {
@@ -245,7 +265,7 @@ pub(super) async fn collect_snapshots(
         };
         env.tasks.spawn(TaskKind::Http, &owner, task)
     };
-    let pending: Vec<_> = supervisor.brokers().into_iter().map(spawn_snapshot).collect();
+    let pending: Vec<_> = brokers.into_iter().map(spawn_snapshot).collect();
     let mut snapshots = Vec::with_capacity(pending.len());
     for task in pending {
         if let Ok(Ok(result)) = task.await {

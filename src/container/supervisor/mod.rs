@@ -32,6 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::config::{self, Config};
 use crate::env::Env;
@@ -62,6 +63,7 @@ pub struct Supervisor {
     shared: Arc<Shared>,
     config: Arc<Config>,
     table: Arc<Mutex<BrokerTable>>,
+    table_changed: Arc<Notify>,
 }
 
 #[derive(Default)]
@@ -78,7 +80,7 @@ struct BrokerEntry {
 
 impl Supervisor {
     pub(super) fn new(shared: Arc<Shared>, config: Arc<Config>) -> Supervisor {
-        Supervisor { shared, config, table: Arc::default() }
+        Supervisor { shared, config, table: Arc::default(), table_changed: Arc::default() }
     }
 
     /// Starts all configured brokers concurrently.
@@ -221,6 +223,7 @@ impl Supervisor {
         let mut table = self.table.lock();
         if table.brokers.get(identity).is_some_and(|entry| entry.lifecycle.is_same(lifecycle)) {
             table.brokers.remove(identity);
+            self.table_changed.notify_one();
         }
     }
 
@@ -307,6 +310,18 @@ impl Supervisor {
         self.table.lock().brokers.values().map(status).collect()
     }
 
+    /// Returns the address of each broker that has a metrics port.
+    pub(super) fn metrics_addresses(&self) -> BTreeMap<BrokerIdentity, config::MetricsAddress> {
+        let address =
+            |entry: &BrokerEntry| Some((entry.config.identity.clone(), self.config.metrics_address(&entry.config)?));
+        self.table.lock().brokers.values().filter_map(address).collect()
+    }
+
+    /// Waits until a broker has been added, replaced or removed since the last call. Only one task may call this.
+    pub(super) async fn table_changed(&self) {
+        self.table_changed.notified().await;
+    }
+
     /// Returns the configuration that a broker got when it was added, or from the last reload.
     pub(super) fn initial_config(&self, identity: &BrokerIdentity) -> Option<Arc<config::Broker>> {
         self.table.lock().brokers.get(identity).map(|entry| Arc::clone(&entry.config))
@@ -337,6 +352,7 @@ impl Supervisor {
         let entry = BrokerEntry { config: Arc::clone(&config), lifecycle: lifecycle.clone() };
         let replaced = table.brokers.insert(config.identity.clone(), entry);
         assert!(replaced.is_none(), "{} is added once", config.identity);
+        self.table_changed.notify_one();
         lifecycle
     }
 

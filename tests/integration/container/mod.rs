@@ -29,6 +29,7 @@ mod live_settings;
 mod maintenance;
 mod metadata_files;
 mod metrics;
+mod metrics_ports;
 mod operators;
 mod pending_work_on_replicas;
 mod pop;

@@ -37,7 +37,7 @@ impl MetricsSample {
     /// Takes a snapshot of every broker. The `CollectionCost` determines how long the sample is cached.
     pub(super) async fn collect(components: &Components) -> (MetricsSample, CollectionCost) {
         let (mut snapshots, mut is_complete, mut cost) = (BTreeMap::new(), true, CollectionCost::default());
-        for (broker, snapshot) in collect_snapshots(&components.supervisor, &components.env).await {
+        for (broker, snapshot) in collect_snapshots(components.supervisor.brokers(), &components.env).await {
             cost.brokers += 1;
             // Skip a broker that has no snapshot or is hung. A hung broker's snapshot dates from before the hang, so
             // its rates and lags are outdated.
