@@ -65,6 +65,9 @@ pub struct DeadLetterQueue {
     pub pending: i64,
     /// The store time of the newest dead letter, in milliseconds since the Unix epoch.
     pub last_stored_at: Option<i64>,
+    /// The number of pending dead letters that were stored within the last hour.
+    #[serde(skip)]
+    pub(super) recent: i64,
 }
 
 impl DeadLetterQueue {
@@ -73,6 +76,7 @@ impl DeadLetterQueue {
         self.group = part.group;
         self.messages += part.messages;
         self.pending += part.pending;
+        self.recent += part.recent;
         self.last_stored_at = self.last_stored_at.max(part.last_stored_at);
     }
 }
@@ -197,7 +201,15 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds, no broker is registered, or the query fails on every broker.
     pub async fn dead_letter_queues(&self) -> Result<Partial<Vec<DeadLetterQueue>>, Error> {
-        let Partial { value: brokers, mut errors } = self.brokers_to_query().await?;
+        self.dead_letter_queues_of(self.brokers_to_query().await?).await
+    }
+
+    /// Returns the groups that have dead letters on `brokers`, which must have different names.
+    pub(crate) async fn dead_letter_queues_of(
+        &self,
+        brokers: Partial<Vec<Broker>>,
+    ) -> Result<Partial<Vec<DeadLetterQueue>>, Error> {
+        let Partial { value: brokers, mut errors } = brokers;
         let query_broker = |broker| async move {
             let topics = self.topic_configs(broker).await?.into_keys().filter(|topic| topic_name::is_dlq(topic));
             try_concurrently(topics.map(|topic| self.dead_letters_on(broker, topic)).collect()).await
@@ -218,11 +230,13 @@ impl AdminClient {
         for range in ranges.into_iter().filter(|range| range.messages() > 0) {
             let stored = range.min_offset..range.max_offset;
             let record = self.resend_record(broker, &topic, range.queue, stored.clone()).await?;
+            let first_recent = self.first_recent_offset(broker, &topic, &range).await?;
             queues.push(DeadLetterQueue {
                 group: topic.strip_prefix(topic_name::DLQ_PREFIX).unwrap_or_default().to_owned(),
                 messages: range.messages(),
                 pending: record.pending(stored),
                 last_stored_at: range.last_stored_at,
+                recent: record.pending(first_recent..range.max_offset),
             });
         }
         Ok(queues)

@@ -33,6 +33,7 @@ mod dead_letters;
 pub(crate) mod definitions;
 mod drain;
 mod error;
+mod failing_groups;
 mod group_limits;
 mod groups;
 mod health;

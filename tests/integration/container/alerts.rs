@@ -12,10 +12,11 @@ use mqcontainer::protocol::command::Command;
 
 use crate::container::promql::ScrapeHistory;
 use crate::support::clock::SkippingClock;
+use crate::support::consumer::Consumer;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::shell::Shell;
 use crate::support::{
-    DEADLINE, TestClient, TestContainer, TestResult, broker_table, free_port, java_conf, slave_table,
+    DEADLINE, TestClient, TestContainer, TestResult, broker_table, free_port, java_conf, slave_table, until,
 };
 
 /// A stand-in for a Prometheus server that scrapes one container.
@@ -169,6 +170,37 @@ async fn a_name_server_without_brokers_is_not_reported_as_unreachable() -> TestR
     let (_, metrics) = running.http_get("/metrics").await?;
     assert!(metrics.contains("mqcontainer_nameserver_registered_brokers{"), "{metrics}");
     assert!(!metrics.contains("mqcontainer_nameserver_reachable{"), "{metrics}");
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn doctor_and_the_page_warn_of_a_group_whose_messages_keep_becoming_dead_letters() -> TestResult<()> {
+    const DOCTOR: &str = "doctor --skip file-limit,disk,inodes,warnings";
+    const WARNING: &str = "messages of the group billing keep becoming dead letters: 10 in the last hour";
+    let port = free_port();
+    let running = TestContainer::start(&broker_table("a", port)).await?;
+    let shell = Shell::new(&running.namesrv);
+    shell.ok("status --wait 60s --brokers 1");
+    shell.ok("topic create t --queues 1");
+    shell.ok("send t poison --count 10");
+    shell.await_messages("t", 10);
+    let consumer = Consumer::new(&format!("127.0.0.1:{port}"), "billing");
+    consumer.subscribe("client", &["t"]).await;
+    for message in consumer.pull("t").await {
+        consumer.send_to_dead_letter_queue(&message).await;
+    }
+    consumer.commit("t", 10).await;
+    shell.json_when("dlq list", |queues| queues[0]["pending"] == 10);
+    let report = shell.run(DOCTOR).stdout;
+    assert!(report.contains(&format!("PROBLEM [dead-letters] {WARNING}")), "{report}");
+    until("the page warns", || async {
+        running.http_get("/api/v1/cluster/overview").await.is_ok_and(|(_, body)| body.contains(WARNING))
+    })
+    .await;
+
+    shell.ok("dlq resend billing --mode pull --yes");
+    shell.ok(DOCTOR);
     running.stop().await;
     Ok(())
 }

@@ -3,6 +3,7 @@
 //! `facts` queries the cluster and this machine. `rules` and `placement` turn the facts into findings without any I/O.
 
 mod bucket;
+mod dead_letters;
 mod definitions;
 pub(super) mod facts;
 mod placement;
@@ -35,6 +36,7 @@ pub(super) enum Check {
     Subscriptions,
     Retention,
     Authentication,
+    DeadLetters,
     Definitions,
     Bucket,
     Placement,
@@ -82,6 +84,9 @@ pub(super) async fn run(
 ) -> Result<(), Error> {
     let facts = facts::collect(admin, &arguments.skip, out).await?;
     let mut report = diagnose(&facts);
+    if !arguments.skip.contains(&Check::DeadLetters) {
+        dead_letters::check(&facts.health, admin, &mut report).await;
+    }
     if !arguments.skip.contains(&Check::Definitions) {
         definitions::check(&facts, admin, &mut report).await;
     }

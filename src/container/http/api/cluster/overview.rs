@@ -1,5 +1,5 @@
 //! `/api/v1/cluster/overview`: the cluster's totals and problems. The problems are those of `mqcontainer status`, the
-//! lagging groups, and what only this container knows about its own brokers, such as why one has failed.
+//! lagging or failing groups, and what only this container knows about its own brokers, such as why one has failed.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +13,7 @@ use crate::container::http::api::groups::Progress;
 use crate::container::http::api::overview::{NameServer, controller_problem, group_problem};
 use crate::container::http::api::problems::{Health, PROBLEMS_MAX, ProblemList};
 use crate::container::http::api::{Api, ApiError, round_rate, truncate_name};
+use crate::protocol::ids::Millis;
 
 /// Maximum number of findings that the problem of one machine quotes.
 const FINDINGS_PER_MACHINE_MAX: usize = 5;
@@ -50,6 +51,8 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
     }
     match &inventory {
         Ok(inventory) => {
+            let now = Millis(api.components.env.clock.now_millis());
+            problems.extend(inventory.value.value.dead_letters.values().filter_map(|queue| queue.growth_warning(now)));
             problems.extend(lagging_groups(&inventory.value.value));
             // A missing broker is already among the problems.
             let errors = inventory.value.errors.iter();
