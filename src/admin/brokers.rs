@@ -18,7 +18,7 @@ use crate::protocol::command::ExtFields;
 use crate::protocol::headers::broker_admin::ForgetSlaveRequest;
 use crate::protocol::headers::client::ConsumerGroupRequest;
 use crate::protocol::headers::container::{CLUSTER_FILE_FIELD, CLUSTER_HOST_FIELD, PENDING_CHANGES_FIELD};
-use crate::protocol::headers::operations::{ContainerFields, ProcessStatus, runtime_key};
+use crate::protocol::headers::operations::{ContainerFields, ProcessStatus, UsageFields, runtime_key};
 use crate::protocol::headers::placement::MaintenanceFields;
 use crate::protocol::ids::BrokerId;
 use crate::protocol::properties_text;
@@ -211,6 +211,7 @@ fn primaries(groups: Vec<ReplicaGroup>, mut errors: Vec<Error>) -> Partial<Vec<B
 pub(super) struct ProcessReport {
     pub status: ProcessStatus,
     pub container: ContainerFields,
+    pub usage: UsageFields,
     /// What the last reload has left pending.
     pub pending_changes: Option<String>,
     pub cluster_host: Option<ClusterHost>,
@@ -317,6 +318,7 @@ impl AdminClient {
         Ok(ProcessReport {
             status,
             container,
+            usage: UsageFields::decode(&response.ext).unwrap_or_default(),
             pending_changes: response.ext.get(PENDING_CHANGES_FIELD).map(str::to_owned),
             cluster_host: response
                 .ext

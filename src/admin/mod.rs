@@ -23,6 +23,7 @@
 //!
 //! This module must not depend on broker internals or stores, and it prints nothing.
 
+mod broker_order;
 mod brokers;
 mod client;
 mod compression;
@@ -60,6 +61,7 @@ pub(crate) mod trace;
 mod users;
 mod write_permission;
 
+pub(crate) use broker_order::{Load, natural_order};
 pub use brokers::{Broker, ClientConnection, ReplicaGroup, RuntimeInfo, Scope};
 pub use client::AdminClient;
 pub use compression::{Compression, DECOMPRESSED_BYTES_MAX};

@@ -78,7 +78,7 @@ pub use system_disk::SystemDisk;
 pub(crate) use systemd::is_stderr_journal;
 pub(crate) use systemd::{Notification, notify_systemd, systemd_watchdog_timeout};
 pub use tasks::{Computation, ComputePool, INLINE_ITEMS_MAX, Panicked, TaskKind, Tasks, let_others_run};
-pub(crate) use tasks::{ComputeQueue, WaitingThreads, let_sockets_be_polled};
+pub(crate) use tasks::{ComputeQueue, CpuUsage, WaitingThreads, let_sockets_be_polled};
 pub(crate) use tls::TLS_FIRST_BYTE;
 #[expect(deprecated, reason = "the former names stay reachable")]
 pub use tls::{Certificate, CertificateError, Tls};

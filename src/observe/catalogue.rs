@@ -195,6 +195,8 @@ families! {
         "Restarts of the broker after a failure.";
     BROKER_START_SECONDS = "mqcontainer_broker_start_seconds" Gauge Broker []
         "Duration of the broker's last start, including store recovery.";
+    BROKER_CPU = "mqcontainer_broker_cpu_seconds_total" Counter Broker []
+        "Estimated CPU time of the broker's tasks, without its jobs on the I/O and compute pools.";
     TRANSACTIONS_GIVEN_UP = "mqcontainer_transactions_given_up_total" Counter Broker ["topic"]
         "Transactions discarded because no producer resolved them within transactionCheckMax check-backs.";
     MAILBOX_DEPTH = "mqcontainer_mailbox_depth" Gauge Broker []

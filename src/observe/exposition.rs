@@ -109,12 +109,11 @@ impl Exposition {
         }
     }
 
-    /// Adds a process-wide counter (one without labels) with a fractional value, which the integer counters of the
-    /// `metrics` crate cannot hold.
-    pub(crate) fn add_fractional_counter(&mut self, family: &'static Family, value: f64) {
+    /// Adds a counter with a fractional value, which the integer counters of the `metrics` crate cannot hold.
+    pub(crate) fn add_fractional_counter(&mut self, family: &'static Family, owner: Option<&OwnerLabels>, value: f64) {
         debug_assert!(family.kind == Kind::Counter, "{} is not a counter", family.name);
         if self.wants(&[family]) {
-            let (mut text, labels) = (self.take_header(), label_set(&key(family, None, &[])));
+            let (mut text, labels) = (self.take_header(), label_set(&key(family, owner, &[])));
             write_metric_line::<&str, _>(&mut text, family.name, None, &labels, None, value, None);
             self.output.extend(text.lines());
         }
@@ -331,7 +330,7 @@ mod tests {
     #[test]
     fn cpu_seconds_keep_their_fraction() {
         assert_sample_lines(
-            |out| out.add_fractional_counter(&catalogue::PROCESS_CPU, 0.25),
+            |out| out.add_fractional_counter(&catalogue::PROCESS_CPU, None, 0.25),
             &["process_cpu_seconds_total 0.25"],
         );
     }

@@ -203,6 +203,11 @@ impl Admission {
         (lane.requests.load(Ordering::Relaxed), lane.bytes.load(Ordering::Relaxed))
     }
 
+    /// Returns the total bytes of the requests in flight in all lanes.
+    pub(crate) fn request_bytes(&self) -> usize {
+        self.lanes.iter().map(|lane| lane.bytes.load(Ordering::Relaxed)).sum()
+    }
+
     /// Returns the number of a lane's requests that were rejected with `SYSTEM_BUSY`.
     #[must_use]
     pub fn refused(&self, lane: Lane) -> usize {

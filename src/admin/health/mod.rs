@@ -25,7 +25,7 @@ use crate::config::ClusterHost;
 use crate::protocol::body::controller::ReplicasInfo;
 use crate::protocol::body::route::ExtendedClusterInfo;
 use crate::protocol::body::stats::HaRuntimeInfo;
-use crate::protocol::headers::operations::{ContainerFields, ProcessStatus, runtime_key};
+use crate::protocol::headers::operations::{ContainerFields, ProcessStatus, UsageFields, runtime_key};
 use crate::protocol::headers::placement::MaintenanceFields;
 pub(crate) use archive::{ArchiveCondition, ArchiveFault};
 pub(crate) use drift::describe_drift;
@@ -131,6 +131,10 @@ pub struct BrokerHealth {
     pub put_rate: Option<f64>,
     /// Messages delivered per second.
     pub get_rate: Option<f64>,
+    /// The estimated number of CPU cores that the broker has recently used.
+    pub cpu_cores: Option<f64>,
+    /// The bytes of the broker's requests in flight.
+    pub request_bytes: Option<u64>,
     /// The used share of the commit log's disk, from 0 to 1.
     pub disk_used_ratio: Option<f64>,
     /// The size of the broker's files on that disk.
@@ -174,6 +178,7 @@ struct Report {
     /// The state of an mqcontainer broker's process.
     process: Option<ProcessStatus>,
     container: ContainerFields,
+    usage: UsageFields,
     /// What the last reload of that process has left pending.
     pending_changes: Option<String>,
     cluster_host: Option<ClusterHost>,
@@ -296,6 +301,7 @@ impl AdminClient {
             config: BTreeMap::new(),
             process: None,
             container: ContainerFields::default(),
+            usage: UsageFields::default(),
             pending_changes: None,
             cluster_host: None,
             maintenance: MaintenanceFields::default(),
@@ -303,7 +309,8 @@ impl AdminClient {
         let Ok(runtime) = &report.runtime else { return report };
         let replication = async { if broker.is_master() { Some(self.ha_status(broker).await) } else { None } };
         let process = async { if runtime.has_own_keys() { self.process_status(broker).await.ok() } else { None } };
-        let (replication, config, process) = tokio::join!(replication, self.broker_config(broker), process);
+        // The process is asked first, so that the other two queries do not count as the broker's request memory.
+        let (process, replication, config) = tokio::join!(process, replication, self.broker_config(broker));
         let replication = replication.transpose();
         // An error response is not a problem, because a Java DLedger broker has no replication status, and a user may
         // lack the right to see the configuration.
@@ -320,6 +327,7 @@ impl AdminClient {
             report.cluster_host = process.cluster_host;
             report.maintenance = process.maintenance;
             report.container = process.container;
+            report.usage = process.usage;
         }
         report
     }
@@ -377,6 +385,8 @@ fn broker_health(report: &Report, replicas: &[Report], is_drained: Option<bool>)
         version: runtime.and_then(|runtime| runtime.get("brokerVersionDesc")),
         put_rate: runtime.and_then(RuntimeInfo::put_rate),
         get_rate: runtime.and_then(RuntimeInfo::get_rate),
+        cpu_cores: report.usage.cpu_permille.map(|permille| f64::from(permille) / 1_000.0),
+        request_bytes: report.usage.request_bytes.and_then(|bytes| bytes.try_into().ok()),
         disk_used_ratio: runtime.and_then(RuntimeInfo::disk_used_ratio),
         store_used_bytes: runtime.and_then(|runtime| runtime.get(runtime_key::STORE_USED_BYTES)),
         store_share_bytes: runtime.and_then(|runtime| runtime.get(runtime_key::STORE_SHARE_BYTES)),

@@ -26,6 +26,7 @@ fn report(id: i64, disk_used_ratio: &str) -> Report {
         config: table(&[("brokerPermission", "6")]),
         process: None,
         container: ContainerFields::default(),
+        usage: UsageFields::default(),
         pending_changes: None,
         cluster_host: None,
         maintenance: Default::default(),

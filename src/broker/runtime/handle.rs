@@ -25,7 +25,7 @@ use crate::broker::runtime::metrics_collector::{MetricsCollector, SnapshotStart}
 use crate::broker::tables::metrics::snapshot::{SnapshotChunk, SnapshotCursor};
 use crate::broker::tables::metrics::stages::StageMetrics;
 use crate::env::mailbox::{Sender, TrySendError, oneshot};
-use crate::env::{Panicked, Tasks};
+use crate::env::{CpuUsage, Panicked, Tasks};
 use crate::protocol::ids::BrokerIdentity;
 use crate::protocol::raft::{Content, MemberId};
 use crate::raft;
@@ -56,6 +56,7 @@ pub struct Handle {
     users: Arc<UserService>,
     /// Collects the broker's metrics for a scrape.
     pub(crate) collector: Arc<MetricsCollector>,
+    pub(crate) cpu_usage: Arc<CpuUsage>,
     /// The disk usage when the broker started, if it was above `diskSpaceWarningLevelRatio`.
     pub(crate) full_disk_percent_at_start: Option<f64>,
 }
@@ -152,6 +153,7 @@ impl Handle {
             controller_mode_status: resources.status.controller_mode.subscribe(),
             users,
             collector: Arc::default(),
+            cpu_usage: resources.env.tasks.cpu_usage(),
             full_disk_percent_at_start,
         }
     }

@@ -245,7 +245,7 @@ impl Scraper {
         let usage = ProcessUsage::of_this_process().ok()?;
         gauge(&series::PROCESS_MEMORY).set(to_sample(usage.resident_bytes));
         gauge(&series::PROCESS_THREADS).set(to_sample(usage.threads));
-        Some(Box::new(move |out| out.add_fractional_counter(&series::PROCESS_CPU, usage.cpu.as_secs_f64())))
+        Some(Box::new(move |out| out.add_fractional_counter(&series::PROCESS_CPU, None, usage.cpu.as_secs_f64())))
     }
 }
 
@@ -328,6 +328,7 @@ fn add_raft_status(out: &mut Exposition, owner: &OwnerLabels, member: &str, raft
 fn add_running_broker_metrics(out: &mut Exposition, owner: &OwnerLabels, serving: &Serving) {
     let startup_duration = serving.took;
     out.add(&series::BROKER_START_SECONDS, Some(owner), &[], startup_duration.as_secs_f64());
+    out.add_fractional_counter(&series::BROKER_CPU, Some(owner), serving.handle.cpu_usage.total().as_secs_f64());
     out.add(&series::MAILBOX_DEPTH, Some(owner), &[], to_sample(serving.handle.queued_requests() as u64));
     out.add(&series::MAILBOX_REFUSED, Some(owner), &[], to_sample(serving.handle.rejected_requests()));
     add_stage_metrics(out, owner, serving.handle.stage_metrics());

@@ -281,7 +281,7 @@ impl LifecycleTask {
         self.state.send_replace(State::Starting { progress: Arc::clone(&progress) });
         self.config = startup::resolve_hosts(&self.config, self.shared.bind).await;
         self.config = peers::with_effective_peers(&self.shared.env, &self.config).await;
-        let gate = StartupGate::new(&self.config.identity, &progress, &self.shared);
+        let gate = StartupGate::new(&self.config, &progress, &self.shared);
         let weight = usize::try_from(self.config.limits.cpu_weight).unwrap_or(1);
         let env = Env { tasks: self.shared.env.tasks.with_cpu_share(weight), ..self.shared.env.clone() };
         let users = SharedAccessTable::new();
@@ -376,17 +376,9 @@ impl LifecycleTask {
         let guard = self.shared.access.create_broker_guard(&self.label, &self.config, users, env).await?;
         let proxy_registration = self.shared.access.register_broker(&self.config, users, &guard);
         let port_table = self.shared.port_table.with_tasks(&env.tasks).with_guard(Some(guard));
-        BrokerPorts::open(
-            &port_table,
-            self.shared.bind,
-            &self.label,
-            &self.config,
-            gate,
-            &env.clock,
-            proxy_registration,
-        )
-        .await
-        .map_err(|error| error.reason())
+        BrokerPorts::open(&port_table, self.shared.bind, &self.label, &self.config, gate, proxy_registration)
+            .await
+            .map_err(|error| error.reason())
     }
 
     /// Opens the startup gate and, if the broker is online, registers it with the NameServers. If the previous start

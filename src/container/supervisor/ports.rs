@@ -22,11 +22,12 @@ use std::sync::{Arc, OnceLock};
 
 use crate::broker;
 use crate::config;
-use crate::env::{Clock, MemoryGuard};
+use crate::env::MemoryGuard;
 use crate::ports::access::{LocalBrokerRegistration, explain_without_access_control};
 use crate::ports::{self, Admission, AdmissionLimits, LaneLimits, OpenPort, PortTable};
 use crate::protocol::codes::{own, request, response};
 use crate::protocol::command::Command;
+use crate::protocol::headers::operations::UsageFields;
 use crate::protocol::ids::BrokerIdentity;
 use crate::protocol::requests::{Permission, Port};
 use crate::remoting::{Connection, Counters, PortAlias, Request, Service};
@@ -46,21 +47,20 @@ pub(crate) struct StartupGate {
     registrar: Registrar,
     memory: Arc<MemoryGuard>,
     process_status: Arc<ProcessStatusSource>,
+    /// The admission control in front of this gate.
+    admission: Arc<Admission>,
 }
 
 impl StartupGate {
-    pub(crate) fn new(
-        identity: &BrokerIdentity,
-        recovery_progress: &Arc<Progress>,
-        shared: &Shared,
-    ) -> Arc<StartupGate> {
+    pub(crate) fn new(config: &config::Broker, recovery_progress: &Arc<Progress>, shared: &Shared) -> Arc<StartupGate> {
         Arc::new(StartupGate {
-            identity: identity.clone(),
+            identity: config.identity.clone(),
             recovery_progress: Arc::clone(recovery_progress),
             broker: OnceLock::new(),
             registrar: shared.registrar.clone(),
             memory: Arc::clone(&shared.env.memory),
             process_status: Arc::clone(&shared.process_status),
+            admission: Admission::new(Port::Broker, admission_limits(config), Arc::clone(&shared.env.clock)),
         })
     }
 
@@ -68,6 +68,14 @@ impl StartupGate {
     pub(crate) fn open(&self, handle: broker::Handle) {
         let is_first_open = self.broker.set(handle).is_ok();
         assert!(is_first_open, "a startup gate opens only once");
+    }
+
+    /// Returns what the broker uses of the process, apart from the memory of `query` itself.
+    fn usage(&self, query: &Request) -> UsageFields {
+        UsageFields {
+            cpu_permille: self.broker.get().and_then(|handle| handle.cpu_usage.recent_permille().try_into().ok()),
+            request_bytes: self.admission.request_bytes().saturating_sub(query.reply.request_bytes()).try_into().ok(),
+        }
     }
 }
 
@@ -78,7 +86,9 @@ impl Service for StartupGate {
             return request.reply.respond(Command { code: response::SUCCESS, ..Command::default() });
         }
         if request.command.code == own::GET_PROCESS_STATUS {
-            return request.reply.respond(self.process_status.response(&self.registrar));
+            let mut status = self.process_status.response(&self.registrar);
+            self.usage(&request).encode(&mut status.ext);
+            return request.reply.respond(status);
         }
         if request.command.code == own::EXPLAIN_ACCESS {
             // This mqcontainer-specific request queries a user's rights. It gets here only if access control is off,
@@ -135,10 +145,9 @@ impl BrokerPorts {
         owner: &Arc<str>,
         config: &config::Broker,
         gate: &Arc<StartupGate>,
-        clock: &Arc<dyn Clock>,
         proxy_registration: LocalBrokerRegistration,
     ) -> Result<BrokerPorts, ports::Error> {
-        let admission = Admission::new(Port::Broker, admission_limits(config), Arc::clone(clock));
+        let admission = Arc::clone(&gate.admission);
         let open = |port| {
             let service = Arc::clone(gate) as Arc<dyn Service>;
             port_table.open(owner, SocketAddr::new(bind, port), Some(&admission), service)

@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::RwLock;
 
+use super::cpu_usage::CpuUsage;
 use super::saturation::Saturation;
 
 /// How far a share's virtual time may be ahead of that of a share with waiting tasks. This is roughly the longest that
@@ -49,6 +50,7 @@ pub(super) struct CpuShare {
     /// The monotonic time in nanoseconds at which the virtual times are next compared.
     next_check_at: AtomicU64,
     saturation: Saturation,
+    pub(super) usage: Arc<CpuUsage>,
 }
 
 impl CpuShares {
@@ -60,6 +62,7 @@ impl CpuShares {
             waiting: AtomicUsize::new(0),
             next_check_at: AtomicU64::new(0),
             saturation: Saturation::default(),
+            usage: Arc::default(),
         });
         share.set_weight(weight);
         self.count.fetch_add(1, Relaxed);

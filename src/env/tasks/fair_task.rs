@@ -188,13 +188,15 @@ impl<F: Future + Unpin> Future for FairTask<F> {
             tracker.on_poll(context.waker());
             return poll_task(task, waker);
         };
-        // If there is only one share, nothing competes with it, so its tasks are neither timed nor deferred.
-        let (started_at, poll_count) = ((!share.is_alone()).then(monotonic_nanos), POLL_COUNT.get());
+        // If there is only one share, nothing competes with it, so its tasks are neither charged nor deferred.
+        let has_competitors = !share.is_alone();
+        let started_at = monotonic_nanos();
+        let poll_count = POLL_COUNT.get();
         // A deferral lets the tasks of other shares go first. If no task has run on this thread since this task was
         // deferred, those tasks are queued on another thread. Deferring again would only leave this thread without
         // useful work.
         let deferral_was_useless = *poll_count_at_deferral == Some(poll_count);
-        if started_at.is_some_and(|now| !deferral_was_useless && !share.try_admit_task(now)) {
+        if has_competitors && !deferral_was_useless && !share.try_admit_task(started_at) {
             *poll_count_at_deferral = Some(poll_count);
             context.waker().wake_by_ref();
             return Poll::Pending;
@@ -203,8 +205,10 @@ impl<F: Future + Unpin> Future for FairTask<F> {
         POLL_COUNT.set(poll_count + 1);
         tracker.on_poll(context.waker());
         let polled = poll_task(task, waker);
-        if let Some(started_at) = started_at {
-            share.record_poll(started_at, monotonic_nanos().saturating_sub(started_at));
+        let nanos = monotonic_nanos().saturating_sub(started_at);
+        share.usage.record_poll(started_at, nanos);
+        if has_competitors {
+            share.record_poll(started_at, nanos);
         }
         polled
     }

@@ -20,6 +20,7 @@
 
 mod compute;
 mod cpu_shares;
+mod cpu_usage;
 mod fair_task;
 mod hung_disk;
 mod idle_priority;
@@ -44,6 +45,7 @@ use tokio_util::task::TaskTracker;
 pub(crate) use compute::ComputeQueue;
 pub use compute::{Computation, ComputePool, INLINE_ITEMS_MAX};
 use cpu_shares::{CpuShare, CpuShares};
+pub(crate) use cpu_usage::CpuUsage;
 use fair_task::FairTask;
 use hung_disk::DiskWatchdog;
 use saturated_runtime::SaturatedRuntime;
@@ -190,6 +192,11 @@ impl Tasks {
         if let Some(share) = &self.share {
             share.set_weight(weight);
         }
+    }
+
+    /// Returns the CPU usage of this handle's share. Without a share, it stays zero.
+    pub(crate) fn cpu_usage(&self) -> Arc<CpuUsage> {
+        self.share.as_ref().map(|share| Arc::clone(&share.usage)).unwrap_or_default()
     }
 
     /// Signals cancellation to all tasks of the group.

@@ -150,6 +150,16 @@ header! {
     }
 }
 
+header! {
+    /// What a broker uses of its process. The fields are added to the response to 990402 GET_PROCESS_STATUS.
+    UsageFields = "UsageFields" {
+        /// The recent CPU usage in thousandths of a core.
+        cpu_permille: Option<i32> => "cpuPermille",
+        /// The bytes of the other requests in flight.
+        request_bytes: Option<i64> => "requestBytes",
+    }
+}
+
 /// Keys that are added to the table of 28 GET_BROKER_RUNTIME_INFO.
 pub mod runtime_key {
     /// The damage and losses of the store, as JSON (body/findings.rs). It is absent if there are none.

@@ -1,5 +1,6 @@
 //! `mqcontainer status`: shows the health of the cluster, or waits until it is healthy.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use clap::Args;
@@ -96,23 +97,26 @@ fn print_health(health: &Health, out: &mut Output) -> Result<(), Error> {
     out.section(&broker_table(&health.brokers))
 }
 
-/// Returns a table with one row per broker. A leading `>` in a title aligns the column to the right.
+/// Returns a table with one row per broker, in name order.
 pub(super) fn broker_table(brokers: &[BrokerHealth]) -> Table {
-    let mut table = Table::new(&[
-        "CLUSTER",
-        "BROKER",
-        ">ID",
-        "ROLE",
-        "ADDRESS",
-        ">IN/S",
-        ">OUT/S",
-        ">DISK",
-        ">USED",
-        ">SHARE",
-        ">BEHIND",
-        ">PENDING",
-        "CONTAINER",
-    ]);
+    let mut brokers: Vec<&BrokerHealth> = brokers.iter().collect();
+    brokers.sort_by(|a, b| admin::natural_order(&a.broker.name, &b.broker.name));
+    build_broker_table(&brokers, /* shows_usage */ false)
+}
+
+/// Returns the table of `top`, which adds each broker's CPU usage and request memory, and begins with problems and load.
+pub(super) fn ranked_broker_table(health: &Health) -> Table {
+    build_broker_table(&health.ranked_brokers(), /* shows_usage */ true)
+}
+
+/// A leading `>` in a title aligns the column to the right.
+fn build_broker_table(brokers: &[&BrokerHealth], shows_usage: bool) -> Table {
+    let mut titles = vec!["CLUSTER", "BROKER", ">ID", "ROLE", "ADDRESS", ">IN/S", ">OUT/S"];
+    if shows_usage {
+        titles.extend([">CPU", ">REQUESTS"]);
+    }
+    titles.extend([">DISK", ">USED", ">SHARE", ">BEHIND", ">PENDING", "CONTAINER"]);
+    let mut table = Table::new(&titles);
     for state in brokers {
         let broker = &state.broker;
         let role = if state.is_down() {
@@ -132,21 +136,16 @@ pub(super) fn broker_table(brokers: &[BrokerHealth]) -> Table {
         // A slave would repeat the timers of its master.
         let pending =
             format::known_sum([timers, delayed, transactions, in_flight].into_iter().filter(|_| broker.is_master()));
-        table.row(&[
-            &broker.cluster,
-            &broker.name,
-            &broker.id,
-            &role,
-            &broker.address,
-            &in_rate,
-            &out_rate,
-            &disk,
-            &used,
-            &share,
-            &behind,
-            &pending,
-            &format::value_or_dash(state.container.as_ref()),
-        ]);
+        let cpu = format::value_or_dash(state.cpu_cores.map(|cores| format!("{:.0}%", 100.0 * cores)));
+        let requests = format::value_or_dash(state.request_bytes.map(BinaryBytes));
+        let container = format::value_or_dash(state.container.as_ref());
+        let mut cells: Vec<&dyn Display> =
+            vec![&broker.cluster, &broker.name, &broker.id, &role, &broker.address, &in_rate, &out_rate];
+        if shows_usage {
+            cells.extend_from_slice(&[&cpu, &requests]);
+        }
+        cells.extend_from_slice(&[&disk, &used, &share, &behind, &pending, &container]);
+        table.row(&cells);
     }
     table
 }

@@ -6,6 +6,7 @@ mod admin;
 mod admin_remarks;
 mod alerts;
 mod archive_monitoring;
+mod broker_usage;
 mod cluster_api;
 mod config_errors;
 pub mod controller_mode;

@@ -212,7 +212,8 @@ const checks = {
   },
 
   async largeLists() {
-    await openTab('Brokers');
+    // The default order depends on each broker's CPU usage.
+    await visit('#brokers?sort=name');
     await see('.card-foot', '1–50 of 200');
     await page.getByText('Next').click();
     await see('tbody tr:first-child', 'broker-050');

@@ -14,7 +14,8 @@ use super::problems::Health;
 use super::round_rate;
 use super::sample::MetricsSample;
 use crate::admin::{
-    ArchiveCondition, ArchiveFault, Finding, FindingKind, PendingWork, Subject, describe_store_findings,
+    ArchiveCondition, ArchiveFault, Finding, FindingKind, Load, PendingWork, Subject, describe_store_findings,
+    natural_order,
 };
 use crate::broker::{Snapshot, UpstreamStatus};
 use crate::container::supervisor::status::{BrokerStatus, State};
@@ -39,6 +40,8 @@ pub(super) struct BrokerRow {
     restarts: u64,
     /// For a replica, its own lag. For a master, the lag of its slowest replica.
     replication_lag_bytes: Option<i64>,
+    cpu_cores: Option<f64>,
+    request_bytes: Option<usize>,
     pending: Option<PendingWork>,
     metrics: Option<BrokerMetrics>,
 }
@@ -64,15 +67,25 @@ impl Row for BrokerRow {
         ("health", |broker| f64::from(broker.health as u8)),
         ("rate", |broker| broker.metrics.as_ref().map_or(0.0, |metrics| metrics.in_per_second)),
         ("lag", |broker| broker.replication_lag_bytes.unwrap_or(0) as f64),
+        ("cpu", |broker| broker.cpu_cores.unwrap_or(0.0)),
+        ("memory", |broker| broker.request_bytes.unwrap_or(0) as f64),
+        ("size", |broker| broker.metrics.as_ref().map_or(0.0, |metrics| metrics.store_used_bytes as f64)),
     ];
 
     fn searchable(&self) -> impl Iterator<Item = &str> {
         [&*self.display_name, &*self.address, self.role, self.state].into_iter()
     }
+
+    fn load(&self) -> Load {
+        let rate = self.metrics.as_ref().map_or(0.0, |metrics| metrics.in_per_second + metrics.out_per_second);
+        Load::new(self.cpu_cores.unwrap_or(0.0), rate)
+    }
 }
 
 pub(super) fn rows(brokers: &[BrokerStatus], sample: &MetricsSample, now: Duration) -> Vec<BrokerRow> {
-    brokers.iter().map(|broker| row(broker, sample, now)).collect()
+    let mut rows: Vec<BrokerRow> = brokers.iter().map(|broker| row(broker, sample, now)).collect();
+    rows.sort_by(|a, b| natural_order(&a.name, &b.name));
+    rows
 }
 
 fn row(broker: &BrokerStatus, sample: &MetricsSample, now: Duration) -> BrokerRow {
@@ -82,6 +95,7 @@ fn row(broker: &BrokerStatus, sample: &MetricsSample, now: Duration) -> BrokerRo
         Some(progress) => progress.lag_bytes(),
         None => snapshot.and_then(|snapshot| snapshot.replica_lags.values().copied().max()),
     };
+    let serving = if let State::Serving(serving) = &broker.state { Some(serving) } else { None };
     BrokerRow {
         display_name: broker.display_name(),
         cluster: broker.identity.cluster.clone(),
@@ -95,6 +109,8 @@ fn row(broker: &BrokerStatus, sample: &MetricsSample, now: Duration) -> BrokerRo
         problem: problem.map(|problem| problem.to_string()),
         restarts: broker.restarts,
         replication_lag_bytes,
+        cpu_cores: serving.map(|serving| serving.handle.cpu_usage.recent_permille() as f64 / 1_000.0),
+        request_bytes: serving.map(|serving| serving.admission.request_bytes()),
         pending: snapshot.and(sample.pending.get(&broker.identity)).copied(),
         metrics: snapshot.map(|snapshot| metrics(snapshot, sample.drained.contains(&broker.identity))),
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::ApiError;
+use crate::admin::Load;
 use crate::observe::http::query_parameter;
 
 /// Number of items in a page if the request has no `limit`.
@@ -29,6 +30,11 @@ pub(super) trait Row: Serialize + Sized + 'static {
     /// Returns whether the item is a system topic or group, which is listed only with `system=true`.
     fn is_system(&self) -> bool {
         false
+    }
+
+    /// Returns the load by which items with equal sort keys are ranked.
+    fn load(&self) -> Load {
+        Load::default()
     }
 }
 
@@ -95,7 +101,7 @@ impl<R: Row> ListQuery<R> {
         })
     }
 
-    /// Selects the requested page of `rows`, which must be in name order. Items with equal sort keys keep that order.
+    /// Selects the requested page of `rows`, which must be in name order. Items that rank equally keep that order.
     /// `age` is the time since `rows` was collected.
     pub(super) fn page<'a>(&self, rows: &'a [R], is_complete: bool, age: Duration) -> Page<'a, R> {
         let is_match = |row: &&R| {
@@ -104,7 +110,9 @@ impl<R: Row> ListQuery<R> {
         };
         let mut matches: Vec<&R> = rows.iter().filter(is_match).collect();
         if let Some(sort_key) = self.sort_key {
-            matches.sort_by(|one, other| sort_key(other).total_cmp(&sort_key(one)));
+            matches.sort_by(|one, other| {
+                sort_key(other).total_cmp(&sort_key(one)).then_with(|| other.load().cmp(&one.load()))
+            });
         }
         let total = matches.len();
         let items = matches.into_iter().skip(self.offset).take(self.limit).collect();

@@ -92,6 +92,8 @@ const BROKERS: &[(&str, &str)] = &[
     ("state", "The state, as in `/brokers`."),
     ("health", "The health of the broker's most severe problem, or `ok`."),
     ("problem", "The description of that problem."),
+    ("cpu_cores", "The estimated number of CPU cores that the broker has used, averaged over five seconds."),
+    ("request_bytes", "The bytes of the broker's requests in flight."),
     ("restarts", "The number of restarts after a failure."),
     ("replication_lag_bytes", "For a replica, how far it is behind. For a master, how far its slowest replica is."),
     ("pending", "The pending work of a master."),
@@ -179,7 +181,12 @@ const CONFIG: &[(&str, &str)] = &[
 
 const ENDPOINTS: [Endpoint; 7] = [
     Endpoint { name: "overview", purpose: "The container's totals and problems.", fields: OVERVIEW },
-    Endpoint { name: "brokers", purpose: "The list of brokers. Sort keys: `health`, `rate`, `lag`.", fields: BROKERS },
+    Endpoint {
+        name: "brokers",
+        purpose: "The list of brokers. Sort keys: `health`, \
+                  `rate`, `lag`, `cpu`, `memory`, `size`. Ties are ordered by load.",
+        fields: BROKERS,
+    },
     Endpoint {
         name: "replication",
         purpose: "The list of broker groups that have a member in this container or are managed by its Controller. \

@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::Components;
 use super::list::{Row, SortOrder};
 use super::sample::MetricsSample;
+use crate::admin::natural_order;
 use crate::broker::Snapshot;
 use crate::config::Role;
 use crate::container::supervisor::status::{BrokerStatus, State};
@@ -79,7 +80,9 @@ pub(super) fn rows(components: &Components, sample: &MetricsSample) -> Vec<Repli
             rows.insert(key, row);
         }
     }
-    rows.into_values().collect()
+    let mut rows: Vec<ReplicationRow> = rows.into_values().collect();
+    rows.sort_by(|a, b| natural_order(&a.name, &b.name));
+    rows
 }
 
 fn row_from_controller(group: &GroupStatus) -> ReplicationRow {

@@ -62,6 +62,8 @@
  * @property {?number} in_per_second
  * @property {?number} out_per_second
  * @property {?number} replication_lag_bytes
+ * @property {?number} cpu_cores
+ * @property {?number} request_bytes
  * @property {?number} disk_used_ratio
  * @property {?number} store_used_bytes
  * @property {?number} store_share_bytes
@@ -94,6 +96,8 @@
  * @property {?string} problem
  * @property {number} restarts
  * @property {?number} replication_lag_bytes
+ * @property {?number} cpu_cores
+ * @property {?number} request_bytes
  * @property {?PendingWork} pending
  * @property {?BrokerMetrics} metrics
  */

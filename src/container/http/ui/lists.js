@@ -28,6 +28,12 @@ const REPLICATION_LAG = {
   cell: (broker) => number(broker.replication_lag_bytes, format.bytes),
 };
 
+/** @type {Column<{cpu_cores: ?number, request_bytes: ?number}>[]} */
+const USAGE = [
+  { title: 'CPU', sort: 'cpu', isNumber: true, cell: (broker) => number(broker.cpu_cores, format.percent) },
+  { title: 'Requests', sort: 'memory', isNumber: true, cell: (broker) => number(broker.request_bytes, format.bytes) },
+];
+
 /** @type {Column<Subscriber>} */
 export const CONSUMERS = {
   title: 'Consumers',
@@ -111,8 +117,9 @@ export const BROKERS = {
     { title: 'Pending', cell: (broker) => pendingWork(broker.pending) },
     { title: 'In / s', sort: 'rate', isNumber: true, cell: (broker) => number(broker.in_per_second, format.rate) },
     { title: 'Out / s', isNumber: true, cell: (broker) => number(broker.out_per_second, format.rate) },
+    ...USAGE,
     REPLICATION_LAG,
-    { title: 'Used / share', isNumber: true, cell: diskShare },
+    { title: 'Used / share', sort: 'size', isNumber: true, cell: diskShare },
     {
       title: 'Disk',
       isNumber: true,
@@ -164,9 +171,20 @@ export const LOCAL_BROKERS = {
         ),
     },
     { title: 'Out / s', isNumber: true, cell: ({ metrics }) => number(metrics?.out_per_second, format.rate) },
+    ...USAGE,
     REPLICATION_LAG,
-    { title: 'Commit log', isNumber: true, cell: ({ metrics }) => number(metrics?.log_bytes, format.bytes) },
-    { title: 'Used / share', isNumber: true, cell: ({ metrics }) => (metrics ? diskShare(metrics) : unknown()) },
+    {
+      title: 'Commit log',
+      isNumber: true,
+      isDetail: true,
+      cell: ({ metrics }) => number(metrics?.log_bytes, format.bytes),
+    },
+    {
+      title: 'Used / share',
+      sort: 'size',
+      isNumber: true,
+      cell: ({ metrics }) => (metrics ? diskShare(metrics) : unknown()),
+    },
     {
       title: 'Disk',
       isNumber: true,

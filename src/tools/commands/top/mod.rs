@@ -157,7 +157,7 @@ impl Snapshot {
 
     fn table(&self) -> Table {
         match self {
-            Snapshot::Brokers(health) => status::broker_table(&health.brokers),
+            Snapshot::Brokers(health) => status::ranked_broker_table(health),
             Snapshot::Topics(topics) => topic::list_table(topics),
             Snapshot::Groups(groups) => group::list_table(groups),
             Snapshot::Clients(clients) => {

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::admin::{self, BrokerHealth, PendingWork, Subject};
+use crate::admin::{self, BrokerHealth, Load, PendingWork, Subject, natural_order};
 use crate::container::http::api::list::{Row, SortOrder};
 use crate::container::http::api::problems::Health;
 use crate::container::http::api::round_rate;
@@ -24,7 +24,11 @@ pub(super) struct BrokerRow {
     disk_used_ratio: Option<f64>,
     store_used_bytes: Option<u64>,
     store_share_bytes: Option<u64>,
+    cpu_cores: Option<f64>,
+    request_bytes: Option<u64>,
     pending: Option<PendingWork>,
+    #[serde(skip)]
+    load: Load,
 }
 
 impl Row for BrokerRow {
@@ -32,10 +36,17 @@ impl Row for BrokerRow {
         ("health", |broker| f64::from(broker.health as u8)),
         ("rate", |broker| broker.in_per_second.unwrap_or(0.0)),
         ("lag", |broker| broker.replication_lag_bytes.unwrap_or(0) as f64),
+        ("cpu", |broker| broker.cpu_cores.unwrap_or(0.0)),
+        ("memory", |broker| broker.request_bytes.unwrap_or(0) as f64),
+        ("size", |broker| broker.store_used_bytes.unwrap_or(0) as f64),
     ];
 
     fn searchable(&self) -> impl Iterator<Item = &str> {
         [&*self.broker.name, &*self.broker.cluster, &*self.broker.address, self.role, self.state].into_iter()
+    }
+
+    fn load(&self) -> Load {
+        self.load
     }
 }
 
@@ -53,7 +64,10 @@ pub(super) fn rows(health: &admin::Health, local: &[BrokerStatus], name: Option<
         disk_used_ratio: None,
         store_used_bytes: None,
         store_share_bytes: None,
+        cpu_cores: None,
+        request_bytes: None,
         pending: None,
+        load: Load::default(),
     };
     let row = |state: &BrokerHealth| BrokerRow {
         state: match state {
@@ -68,6 +82,10 @@ pub(super) fn rows(health: &admin::Health, local: &[BrokerStatus], name: Option<
         disk_used_ratio: state.disk_used_ratio,
         store_used_bytes: state.store_used_bytes,
         store_share_bytes: state.store_share_bytes,
+        cpu_cores: state.cpu_cores,
+        request_bytes: state.request_bytes,
+        // The list of one name begins with its master.
+        load: if name.is_some() { Load::default() } else { state.load() },
         // A slave would repeat the timers of its master.
         pending: state.broker.is_master().then_some(state.pending),
         ..missing_row(&state.broker)
@@ -75,7 +93,7 @@ pub(super) fn rows(health: &admin::Health, local: &[BrokerStatus], name: Option<
     let is_selected = |broker: &admin::Broker| name.is_none_or(|name| name == broker.name);
     let mut rows: Vec<_> = health.brokers.iter().filter(|state| is_selected(&state.broker)).map(row).collect();
     rows.extend(health.missing_brokers.iter().filter(|broker| is_selected(broker)).map(missing_row));
-    rows.sort_by(|a, b| a.broker.name.cmp(&b.broker.name));
+    rows.sort_by(|a, b| natural_order(&a.broker.name, &b.broker.name));
     rows
 }
 

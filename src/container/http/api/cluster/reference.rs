@@ -48,6 +48,8 @@ const BROKERS: &[(&str, &str)] = &[
     ("disk_used_ratio", "The used share of the commit log's disk, from 0 to 1."),
     ("store_used_bytes", "The size of the broker's files on that disk."),
     ("store_share_bytes", "The broker's share of that disk."),
+    ("cpu_cores", "The estimated number of CPU cores that the broker has used, averaged over five seconds."),
+    ("request_bytes", "The bytes of the broker's requests in flight."),
     ("pending", "The pending work of a master."),
 ];
 
@@ -170,7 +172,7 @@ pub(in crate::container::http::api) const ENDPOINTS: [Endpoint; 7] = [
     Endpoint {
         name: "cluster/brokers",
         purpose: "The list of brokers, or of those whose name is the parameter `broker`. Sort keys: `health`, \
-                  `rate`, `lag`.",
+                  `rate`, `lag`, `cpu`, `memory`, `size`. Ties are ordered by load.",
         fields: BROKERS,
     },
     Endpoint {
