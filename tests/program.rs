@@ -9,6 +9,7 @@ mod support;
 mod program {
     pub mod archive;
     pub mod commands;
+    pub mod example_files;
     pub mod examples;
     pub mod java_commands;
     pub mod load_balancers;

@@ -11,6 +11,7 @@ pub mod consumer;
 pub mod faulty_disk;
 pub mod grpc;
 pub mod host_disk;
+pub mod hosts;
 pub mod last_release;
 pub mod light_queues;
 pub mod load;
