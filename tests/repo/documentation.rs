@@ -130,7 +130,9 @@ fn keys_and_metrics_exist() {
         // `log.file`.
         let is_listed =
             |key: &str| ["`", "."].iter().any(|before| key_reference.contains(&format!("{before}{key}` |")));
-        unknown.extend(used.into_iter().filter(|key| !is_listed(key)));
+        let is_placement_key =
+            |key: &str| include_str!("../../docs/deployment/cluster-file.md").contains(&format!("\n| `{key}` |"));
+        unknown.extend(used.into_iter().filter(|key| !is_listed(key) && !is_placement_key(key)));
         let words = document.text.split(|ch: char| !ch.is_ascii_alphanumeric() && ch != '_');
         let metrics = words.filter(|word| word.starts_with("mqcontainer_") || word.starts_with("rocketmq_"));
         let is_histogram_series = |word: &str| {
