@@ -58,7 +58,7 @@ pub(crate) use handlers::ha::placement::replicas_needed;
 pub use runtime::actor::LocalLinks;
 pub use runtime::archive::ArchiveResources;
 pub use runtime::handle::{Exit, Handle, StartedBroker};
-pub(crate) use runtime::live_settings::{Duty, LiveState, Voters};
+pub(crate) use runtime::live_settings::{Duty, LiveState};
 pub use runtime::replication_tasks::link_options;
 pub use runtime::startup::{NameServers, PeerChannels, StartError, open, open_with_archive, start};
 pub(crate) use runtime::startup::{needs_resync, store_owner};

@@ -33,8 +33,6 @@ pub(crate) enum Risk {
     OpensAccess,
     LeavesDataBehind,
     AffectsStore,
-    FewerVoters,
-    ReturningVoter,
 }
 
 impl fmt::Display for Risk {
@@ -48,8 +46,6 @@ impl fmt::Display for Risk {
             Risk::OpensAccess => "can open access",
             Risk::LeavesDataBehind => "leaves the data behind at the old path",
             Risk::AffectsStore => "changes a setting on which the existing store depends",
-            Risk::FewerVoters => "become fewer",
-            Risk::ReturningVoter => "gain a member that may have been removed on purpose",
         })
     }
 }

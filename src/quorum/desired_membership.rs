@@ -1,4 +1,4 @@
-//! Steps that move a Raft group towards its configured leader, voters and learners.
+//! The change of the voters that an operator's request means, and the members that could succeed a leader.
 
 use std::collections::BTreeSet;
 
@@ -30,15 +30,6 @@ pub(super) fn next_voter_change(membership: &Membership, config: &Dledger) -> Re
             ))
         }
     }
-}
-
-/// Returns the next change towards the configured learners. Learners neither vote nor count towards a quorum, so the
-/// leader applies such changes automatically.
-pub(super) fn next_learner_change(membership: &Membership, config: &Dledger) -> Option<MemberChange> {
-    let wanted: BTreeSet<MemberId> = config.learners.iter().copied().map(MemberId).collect();
-    let added = wanted.difference(&membership.learners).find(|member| !membership.voters.contains(member));
-    let removed = membership.learners.difference(&wanted).next();
-    added.map(|member| MemberChange::AddLearner(*member)).or(removed.map(|member| MemberChange::RemoveLearner(*member)))
 }
 
 /// Returns the members that pass `is_ready_successor`, the longest log first.
@@ -83,18 +74,15 @@ mod tests {
         }
     }
 
-    /// Returns a membership with the voters 0, 1 and 2 and the given learners.
-    fn membership_with_learners(learners: &[u32]) -> Membership {
-        let mut membership = Membership::initial([0, 1, 2].map(MemberId));
-        membership.learners = learners.iter().copied().map(MemberId).collect();
-        membership
+    fn three_voters() -> Membership {
+        Membership::initial([0, 1, 2].map(MemberId))
     }
 
     #[test]
     fn voters_change_one_at_a_time() {
         let check = |members: &[u32], learners: &[u32], expected: Result<Option<MemberChange>, ()>| {
             assert_eq!(
-                next_voter_change(&membership_with_learners(&[]), &config(members, learners)).map_err(drop),
+                next_voter_change(&three_voters(), &config(members, learners)).map_err(drop),
                 expected,
                 "{members:?}"
             );
@@ -109,28 +97,11 @@ mod tests {
         check(&[0], &[], Err(()));
     }
 
-    #[test]
-    fn learners_follow_the_configuration() {
-        let check = |present: &[u32], wanted: &[u32], expected: Option<MemberChange>| {
-            assert_eq!(
-                next_learner_change(&membership_with_learners(present), &config(&[0, 1, 2, 3, 4], wanted)),
-                expected
-            );
-        };
-        // The arguments are the current learners, the configured learners, and the expected change.
-        check(&[], &[], None);
-        check(&[], &[3, 4], Some(MemberChange::AddLearner(MemberId(3))));
-        check(&[3], &[3], None);
-        check(&[3], &[], Some(MemberChange::RemoveLearner(MemberId(3))));
-        // A voter is not turned into a learner automatically.
-        check(&[], &[2], None);
-    }
-
     /// Returns member 0 of a group of three, just after it has become leader. `followers` gives (is caught up, has disk
     /// space) for each follower.
     fn elected_leader(followers: [(bool, bool); 2]) -> Raft {
         let (now, log) = (Moment(0), LogEnd { epoch: Term(0), end: PhysicalOffset(100) });
-        let hard_state = HardState { membership: membership_with_learners(&[]), ..HardState::default() };
+        let hard_state = HardState { membership: three_voters(), ..HardState::default() };
         let mut raft = Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(-1_000), 1);
         let mut actions = Vec::new();
         raft.tick(now, log, &mut actions);

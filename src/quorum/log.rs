@@ -66,7 +66,7 @@ impl ReplicatedLog {
         }
     }
 
-    /// On a leader, brings the Raft group in line with `config`: adds or removes learners, and transfers leadership to
+    /// On a leader, brings the Raft group in line with `config`: adds or removes members, and transfers leadership to
     /// a preferred leader. Also transfers leadership if the disk is full or the log has missing messages.
     pub(crate) fn reconcile(&mut self, extent: LogExtent, config: &Dledger, effects: &mut Vec<Effect>) {
         let end = self.log_end(extent.end);

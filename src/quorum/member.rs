@@ -14,11 +14,12 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::protocol::raft::{Gossip, LogEnd, MemberId, Membership, Message, Term};
 use crate::raft::{self, Event, HardState, MemberChange, Placement, Raft, Role, SuspectedLogLoss};
 
+use super::agreement::Agreement;
 use super::desired_membership;
 use super::log::LogExtent;
 use super::preferences::Preferences;
 
-/// Interval at which a leader checks whether it should change the learners or transfer leadership.
+/// Interval at which a leader checks whether it should change the members or transfer leadership.
 const RECONCILE_MILLIS: i64 = 1_000;
 
 /// Maximum lag of a member to which leadership may be transferred, for example for `preferredLeaderId`. A busy
@@ -183,7 +184,7 @@ pub struct Member {
     last_resorts: BTreeSet<MemberId>,
     /// Whether corruption has removed messages from this log that other members may still have.
     has_missing_messages: bool,
-    /// When the leader next checks whether it should change the learners or transfer leadership, because of its
+    /// When the leader next checks whether it should change the members or transfer leadership, because of its
     /// configuration or a full disk.
     reconcile_at: Moment,
     /// Whether the member is shutting down in order to discard its log at the next start, because the group has deleted
@@ -197,6 +198,7 @@ pub struct Member {
     /// Whether a leadership transfer is waiting until the voters can connect to a successor.
     is_probing: bool,
     preferences: Preferences,
+    agreement: Agreement,
     transfer_request: Option<TransferRequest>,
     /// The last time at which this member was the leader.
     last_led_at: Option<Moment>,
@@ -225,6 +227,7 @@ impl Member {
             is_duplicate: false,
             is_probing: false,
             preferences: Preferences::default(),
+            agreement: Agreement::default(),
             transfer_request: None,
             last_led_at: None,
         }
@@ -305,6 +308,7 @@ impl Member {
             tracing::error!(group = %self.group, member = %self.me, %by, "the group refuses this member, because another running process has its id; {DUPLICATE_REMEDY}");
         }
         if let Event::Gossip { from, gossip } = &event {
+            self.agreement.on_gossip(*from, gossip, self.raft.membership());
             self.preferences.record(*from, gossip.preferred.iter().copied());
             self.preferences.retain(|member| self.raft.membership().voters.contains(&member));
             self.last_resorts.retain(|member| member != from && self.raft.membership().voters.contains(member));
@@ -443,19 +447,22 @@ impl Member {
         }
     }
 
-    /// On the leader, periodically adjusts the learners to the configuration. If they need no change, transfers
+    /// On the leader, periodically adjusts the members to their configurations. If they need no change, transfers
     /// leadership to a requested or preferred leader, or away from this member if it is not fit to lead.
     pub(super) fn reconcile(&mut self, log_end: LogEnd, config: &Dledger, effects: &mut Vec<Effect>) {
         self.preferences.record(self.me, config.preferred.iter().copied().map(MemberId));
+        self.agreement.set_own(config);
         if !self.is_leader() || self.now < self.reconcile_at {
             return;
         }
         self.reconcile_at = self.now.plus(RECONCILE_MILLIS);
-        let learner_change = desired_membership::next_learner_change(self.raft.membership(), config)
+        let change = self
+            .agreement
+            .next_change(&self.raft, self.me, self.now)
             .filter(|change| self.raft.check_change(*change).is_ok())
             .map(|change| Event::ChangeMembership { change });
-        if let Some(event) = learner_change.or_else(|| self.next_transfer(log_end, effects)) {
-            tracing::info!(group = %self.group, member = %self.me, ?event, is_fit_to_lead = self.is_fit_to_lead, "changing the leader or the learners because of the configuration, an operator or the state of this member");
+        if let Some(event) = change.or_else(|| self.next_transfer(log_end, effects)) {
+            tracing::info!(group = %self.group, member = %self.me, ?event, is_fit_to_lead = self.is_fit_to_lead, "changing the leader or the members because of the configuration, an operator or the state of this member");
             self.handle_event(log_end, event, effects);
         }
     }
@@ -531,19 +538,26 @@ impl Member {
         reachable.map(|to| Event::TransferLeadership { to })
     }
 
-    /// Returns the next membership change that brings the group's voters closer to the configured ones. Returns `None`
-    /// if they already match or this member is not the leader.
+    /// Handles an operator's request to apply `config` at once, and returns the change of the voters, if this member is
+    /// the leader. A new member that a majority would depend on becomes a learner first.
     ///
     /// # Errors
     /// Returns a message for the operator if the change is not possible.
-    pub(crate) fn next_voter_change(&self, config: &Dledger) -> Result<Option<MemberChange>, String> {
+    pub(crate) fn request_members(&mut self, config: &Dledger) -> Result<Option<MemberChange>, String> {
         if !self.is_leader() {
             return Ok(None);
         }
-        let change = desired_membership::next_voter_change(self.raft.membership(), config)?;
-        if let Some(change) = change {
-            self.raft.check_change(change).map_err(|error| error.to_string())?;
+        let mut change = desired_membership::next_voter_change(self.raft.membership(), config)?;
+        if let Some(requested) = change {
+            let next = self.raft.check_change(requested).map_err(|error| error.to_string())?;
+            let running = next.members().filter(|member| self.raft.is_running(self.now, *member)).collect();
+            match requested {
+                _ if next.is_quorum(&running) => {}
+                MemberChange::AddVoter(_) => change = None,
+                _ => return Err("the running voters would be no majority; start the others first".to_owned()),
+            }
         }
+        self.agreement.on_request(self.raft.term());
         Ok(change)
     }
 
@@ -572,6 +586,8 @@ impl Member {
         Gossip {
             preferred: self.preferences.of(self.me).to_vec(),
             is_last_resort: self.is_last_resort,
+            has_caught_up: self.raft.has_caught_up() && self.raft.suspected_log_loss().is_none(),
+            configured: self.agreement.own().cloned(),
             ..self.raft.gossip(self.now)
         }
     }

@@ -29,6 +29,7 @@
 //!
 //! This module must not depend on messages, topics, requests or sockets. The store owns the bytes of the log.
 
+mod agreement;
 mod desired_membership;
 pub mod epoch_log;
 pub mod log;

@@ -64,6 +64,18 @@ impl Membership {
 }
 
 impl Raft {
+    /// Returns whether `member` is this leader, or has responded to it within the longest election timeout.
+    pub(crate) fn is_running(&self, now: Moment, member: MemberId) -> bool {
+        let State::Leader(leader_state) = &self.state else { return false };
+        let responded_at = leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat_sent_at);
+        member == self.me || responded_at.is_some_and(|at| now.since(at) < self.options.election_max_millis)
+    }
+
+    /// Returns whether this member has led for so long that all running members have responded.
+    pub(crate) fn knows_running_members(&self, now: Moment) -> bool {
+        matches!(&self.state, State::Leader(it) if now.since(it.elected_at) >= self.options.election_max_millis)
+    }
+
     /// Returns the membership that would result from `change`, if the change may start now.
     ///
     /// Two conditions make a change safe:

@@ -58,7 +58,7 @@ impl Report {
             is_in_sync: self.runtime.is_ok()
                 && !is_learner
                 && self.statistic(runtime_key::IS_CATCHING_UP) != Some(true)
-                && self.statistic::<String>(runtime_key::WAITS_FOR).is_none(),
+                && (self.broker.is_master() || self.statistic::<String>(runtime_key::WAITS_FOR).is_none()),
             is_unfit: fields.is_unfit,
             is_in_maintenance: self.maintenance.is_on,
             priority: priority.unwrap_or(i32::MAX),

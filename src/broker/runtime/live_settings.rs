@@ -27,7 +27,7 @@ pub(crate) enum Duty {
 pub(crate) struct LiveState {
     pub(crate) config: Arc<Broker>,
     pub(crate) duty: Duty,
-    /// The voters of the DLedger group, if the broker leads one.
+    /// The voters of the broker's DLedger group.
     pub(crate) voters: Option<BTreeSet<MemberId>>,
     /// The time since the broker was last an elected master, if it has been one since its start.
     pub(crate) time_since_master: Option<Duration>,
@@ -37,17 +37,9 @@ pub(crate) struct LiveState {
     pub(crate) can_hand_over: bool,
 }
 
-/// Whether a DLedger leader changes the voters of its group to those of its new settings.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Voters {
-    Keep,
-    Adjust,
-}
-
 /// Asks the actor to take the live values from `file`.
 pub(crate) struct LiveUpdate {
     pub(crate) file: Arc<Broker>,
-    pub(crate) voters: Voters,
     pub(crate) done: oneshot::Sender<Result<Arc<Broker>, String>>,
 }
 
@@ -63,16 +55,15 @@ impl Handle {
     ///
     /// # Errors
     /// The reason why nothing has changed.
-    pub(crate) async fn apply_live_values(&self, file: Arc<Broker>, voters: Voters) -> Result<Arc<Broker>, String> {
+    pub(crate) async fn apply_live_values(&self, file: Arc<Broker>) -> Result<Arc<Broker>, String> {
         let stopped = || "the broker has stopped".to_owned();
         let (done, result) = oneshot::channel();
-        self.send_control(Control::Update(LiveUpdate { file, voters, done })).await.ok_or_else(stopped)?;
+        self.send_control(Control::Update(LiveUpdate { file, done })).await.ok_or_else(stopped)?;
         result.await.map_err(|_| stopped())?
     }
 }
 
 fn live_state(core: &Core) -> LiveState {
-    let leader = core.ha.dledger_member().filter(|member| member.is_leader());
     let duty = if core.context.is_slave() {
         Duty::Replica
     } else if has_successor(core) {
@@ -80,7 +71,7 @@ fn live_state(core: &Core) -> LiveState {
     } else {
         Duty::MasterWithoutSuccessor
     };
-    let voters = leader.map(|leader| leader.raft().membership().voters.clone());
+    let voters = core.ha.dledger_member().map(|member| member.raft().membership().voters.clone());
     let last_led_at = match core.ha.dledger_member() {
         Some(member) => member.last_led_at(),
         None => core.ha.controller_replica().and_then(|replica| replica.last_led_at()),

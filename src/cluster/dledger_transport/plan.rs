@@ -69,6 +69,7 @@ pub(super) enum DialError {
 /// A member of this process.
 #[derive(Debug)]
 struct LocalMember {
+    /// A peer without an address is accepted, but not dialed.
     peers: Vec<Peer>,
     incarnation: Incarnation,
 }
@@ -363,7 +364,7 @@ impl TransportPlan {
         for (group_member, local_member) in &self.local_members {
             for peer in &local_member.peers {
                 let other = GroupMemberKey { group: group_member.group.clone(), member: MemberId(peer.member) };
-                if self.next_hop(&other) == NextHop::None {
+                if !peer.address.is_empty() && self.next_hop(&other) == NextHop::None {
                     addresses_to_dial.insert(peer.address.clone(), ());
                 }
             }

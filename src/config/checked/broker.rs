@@ -17,6 +17,7 @@ use super::replication::Replication;
 use super::store::StoreOptions;
 use super::transactions::Transactions;
 use crate::config::address_updates::UpdateConstraints;
+use crate::config::peer_history::PeerHistory;
 use crate::config::values::Values;
 use crate::protocol::headers::operations::RetentionSettings;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, millis};
@@ -46,6 +47,7 @@ pub struct Broker {
     pub group: Group,
     /// DLedger options, or `None` if the broker is not a DLedger member.
     pub dledger: Option<Dledger>,
+    pub(crate) peer_history: PeerHistory,
     /// Controller mode options, if a Controller assigns the role. In that case `role` is the initial role, slave.
     pub controller_mode: Option<ControllerMode>,
     /// Options for automatically created topics and groups.
@@ -226,6 +228,7 @@ impl Broker {
             archive_times: archive.times,
             replication: Replication::from_values(&values),
             group: Group::from_values(&values),
+            peer_history: PeerHistory::of_file(dledger.as_ref()),
             dledger,
             controller_mode,
             topics: Topics::from_values(&values),

@@ -30,6 +30,8 @@ pub(crate) struct DledgerMember {
     /// Sends the broker its in-process replication links to the other members that run in this container.
     local_links: watch::Sender<LocalLinks>,
     peers: Vec<Peer>,
+    /// What this member has last written to `raftPeers`.
+    saved_peers: String,
 }
 
 impl DledgerMember {
@@ -54,18 +56,26 @@ impl DledgerMember {
             group_member,
             listener_and_handoff: Some((port, handoff_sender)),
             local_links,
-            peers: dledger.peers.clone(),
+            peers: transport_peers(config),
+            saved_peers: String::new(),
         };
         (Listener::Forwarded(handoff_receiver), local_links_receiver, Some(dledger_member))
     }
 
-    /// Makes the started broker reachable for the other members. `broker_label` is its name in logs.
-    pub(crate) async fn register(&mut self, broker_label: &Arc<str>, started: &StartedBroker) {
+    /// Makes the started broker reachable for its peers, and saves them. `broker_label` is its name in logs.
+    pub(crate) async fn register(
+        &mut self,
+        env: &Env,
+        config: &config::Broker,
+        broker_label: &Arc<str>,
+        started: &StartedBroker,
+    ) {
         let sink = Arc::new(started.handle.clone());
         self.transport.register(&self.group_member, self.peers.clone(), sink, &started.local_link).await;
         if let Some((port, handoff_sender)) = self.listener_and_handoff.take() {
             self.transport.listen(broker_label, port, &started.replication_tasks, handoff_sender);
         }
+        self.update_peers(env, config).await;
     }
 
     /// Updates the links to local members after a member has started or stopped in this process.
@@ -80,11 +90,15 @@ impl DledgerMember {
 
     /// Applies and persists the peer list of an updated configuration, if the list has changed.
     pub(crate) async fn update_peers(&mut self, env: &Env, config: &config::Broker) {
-        let peers = config.dledger.as_ref().map_or(&[][..], |dledger| &dledger.peers);
+        let peers = transport_peers(config);
         if self.peers != peers {
-            self.peers = peers.to_vec();
+            self.peers = peers;
             self.transport.update_peers(&self.group_member, self.peers.clone()).await;
-            peers::save(env, &config.store.root, peers).await;
+        }
+        let content = peers::file_content(config);
+        if self.saved_peers != content {
+            self.saved_peers.clone_from(&content);
+            peers::save(env, &config.store.root, content).await;
         }
     }
 
@@ -92,6 +106,12 @@ impl DledgerMember {
     pub(crate) async fn unregister(&self) {
         self.transport.unregister(&self.group_member).await;
     }
+}
+
+/// Leaves out the addresses of dropped peers. While they run they dial this member, and afterwards nobody should dial them.
+fn transport_peers(config: &config::Broker) -> Vec<Peer> {
+    let dropped = config.peer_history.dropped.iter().map(|peer| Peer { member: peer.member, address: String::new() });
+    config.dledger.iter().flat_map(|group| &group.peers).cloned().chain(dropped).collect()
 }
 
 impl MemberSink for Handle {

@@ -9,8 +9,8 @@
 //!
 //! A member that was added at runtime is missing from configuration files that were not updated, but it still votes.
 //! Without its address, the other members would neither accept its messages nor follow it. `raftPeers` therefore stores
-//! the last effective peer list. Editing the configuration file never changes the voters: only the leader does that, at
-//! an operator's request.
+//! the last effective peer list. It also names the peers that came from a file. If the file no longer lists one of
+//! those, the operator has dropped it, so only its address is kept.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -24,6 +24,9 @@ use crate::store::file_names::{RAFT_PEERS, RAFT_STATE};
 
 use crate::container::supervisor::display_name::display_name;
 
+/// In `raftPeers`, precedes the number of a peer that came from a file. Releases before 0.1.3 skip such items.
+const FROM_FILE: &str = "file=";
+
 /// Returns the broker's configuration with the effective peer list. A broker without DLedger is returned unchanged.
 pub(crate) async fn with_effective_peers(env: &Env, broker: &Arc<Broker>) -> Arc<Broker> {
     if broker.dledger.is_none() {
@@ -35,10 +38,16 @@ pub(crate) async fn with_effective_peers(env: &Env, broker: &Arc<Broker>) -> Arc
     effective.unwrap_or_else(|_pool_full| Arc::clone(broker))
 }
 
-/// Persists `peers` as the effective peer list. A failure is not fatal: the next start then uses the previously saved
-/// list.
-pub(super) async fn save(env: &Env, root: &Path, peers: &[Peer]) {
-    let (disk, root, text) = (Arc::clone(&env.disk), root.to_owned(), format_peers(peers));
+/// Returns the content of `raftPeers` for a broker with these settings.
+pub(super) fn file_content(broker: &Broker) -> String {
+    let mut items = vec![format_peers(&Vec::from_iter(broker.known_peers().cloned()))];
+    items.extend(broker.peer_history.from_file.iter().map(|member| format!("{FROM_FILE}{member}")));
+    items.join(";")
+}
+
+/// Writes `raftPeers`.
+pub(super) async fn save(env: &Env, root: &Path, text: String) {
+    let (disk, root) = (Arc::clone(&env.disk), root.to_owned());
     let written = env.pool.create_share(1, 1).run(move || write_peers_file(&*disk, &root, &text)).await;
     drop(written);
 }
@@ -55,7 +64,7 @@ fn write_peers_file(disk: &dyn Disk, root: &Path, text: &str) {
     }
 }
 
-/// The blocking part of `with_effective_peers`. Also saves the resulting list to `raftPeers`.
+/// The blocking part of `with_effective_peers`.
 fn load_effective_peers(disk: &dyn Disk, broker: &Arc<Broker>) -> Arc<Broker> {
     let (Some(dledger), root) = (&broker.dledger, &broker.store.root) else { return Arc::clone(broker) };
     let state = disk.read(&root.join(RAFT_STATE)).unwrap_or_default();
@@ -66,19 +75,27 @@ fn load_effective_peers(disk: &dyn Disk, broker: &Arc<Broker>) -> Arc<Broker> {
     if let Some(warning) = describe_mismatch(dledger, &membership) {
         tracing::warn!(broker = display_name(broker), "{warning}");
     }
-    let saved_peers = disk.read(&root.join(RAFT_PEERS)).unwrap_or_default();
-    let saved_peers: Vec<Peer> =
-        String::from_utf8_lossy(&saved_peers).trim().split(';').filter_map(Peer::parse).collect();
-    let effective = match missing_peer_properties(dledger, &membership, &saved_peers).map(|text| broker.update(&text)) {
-        None => Arc::clone(broker),
-        Some(Ok((updated, _))) => Arc::new(updated),
+    let saved = disk.read(&root.join(RAFT_PEERS)).unwrap_or_default();
+    Arc::new(with_saved_peers(broker, dledger, &membership, &String::from_utf8_lossy(&saved)))
+}
+
+/// `saved` is the content of `raftPeers`.
+fn with_saved_peers(broker: &Broker, configured: &Dledger, group: &Membership, saved: &str) -> Broker {
+    let items = || saved.trim().split(';');
+    let from_file: BTreeSet<u32> = items().filter_map(|item| item.strip_prefix(FROM_FILE)?.parse().ok()).collect();
+    let is_missing = |peer: &Peer| group.contains(MemberId(peer.member)) && configured.peer(peer.member).is_none();
+    let (dropped, added): (Vec<Peer>, Vec<Peer>) =
+        items().filter_map(Peer::parse).filter(is_missing).partition(|peer| from_file.contains(&peer.member));
+    let mut effective = match effective_properties(configured, group, &added).map(|text| broker.update(&text)) {
+        None => broker.clone(),
+        Some(Ok((updated, _))) => updated,
         Some(Err(errors)) => {
             tracing::warn!(broker = display_name(broker), %errors, "the addresses of members that are missing in dLegerPeers cannot be used");
-            Arc::clone(broker)
+            broker.clone()
         }
     };
-    let peers = effective.dledger.as_ref().map_or_else(String::new, |dledger| format_peers(&dledger.peers));
-    write_peers_file(disk, root, &peers);
+    effective.peer_history.from_file.extend(dropped.iter().map(|peer| peer.member));
+    effective.peer_history.dropped = dropped;
     effective
 }
 
@@ -86,12 +103,11 @@ fn format_peers(peers: &[Peer]) -> String {
     peers.iter().map(|peer| format!("{}-{}", MemberId(peer.member), peer.address)).collect::<Vec<_>>().join(";")
 }
 
-/// Returns properties text that extends `dLegerPeers` and `raft.learners` with the group's members that are missing
-/// from the configuration but have a saved address. Returns `None` if there are no such members.
-fn missing_peer_properties(configured: &Dledger, group: &Membership, saved_peers: &[Peer]) -> Option<String> {
-    let is_missing = |peer: &&Peer| group.contains(MemberId(peer.member)) && configured.peer(peer.member).is_none();
-    let missing: Vec<Peer> = saved_peers.iter().filter(is_missing).cloned().collect();
-    if missing.is_empty() {
+/// Returns properties text that adds the `missing` members to the configuration, and keeps an outdated `raft.learners`
+/// from demoting a voter. Returns `None` if neither is needed.
+fn effective_properties(configured: &Dledger, group: &Membership, missing: &[Peer]) -> Option<String> {
+    let is_voter = |member: &u32| group.voters.contains(&MemberId(*member));
+    if missing.is_empty() && !configured.learners.iter().any(is_voter) {
         return None;
     }
     let missing_learners =
@@ -100,10 +116,11 @@ fn missing_peer_properties(configured: &Dledger, group: &Membership, saved_peers
         .learners
         .iter()
         .copied()
+        .filter(|member| !is_voter(member))
         .chain(missing_learners)
         .map(|member| MemberId(member).to_string())
         .collect();
-    let peers = [&configured.peers[..], &missing].concat();
+    let peers = [&configured.peers[..], missing].concat();
     Some(format!("dLegerPeers={}\nraft.learners={}\n", format_peers(&peers), learners.join(";")))
 }
 
@@ -128,9 +145,7 @@ fn describe_mismatch(configured: &Dledger, group: &Membership) -> Option<String>
     if !only_in_group.is_empty() {
         text += &format!(" {} only in the group: still voting.", list(&only_in_group));
     }
-    text += " If the file is right, change the group: run mqadmin updateBrokerConfig -k dLegerPeers on its leader, \
-         adding or removing one voter at a time. If the group is right, write its members into dLegerPeers of the \
-         file.";
+    text += " If the file is right, reload all members with it. Otherwise, correct dLegerPeers.";
     Some(text)
 }
 
@@ -139,6 +154,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::config::Config;
 
     fn peer(member: u32) -> Peer {
         Peer { member, address: format!("h{member}:1") }
@@ -176,24 +192,26 @@ mod tests {
         check(&[0, 1, 2, 3], &[3], &[0, 1, 2], &[]);
         // A member that has no persisted membership yet.
         check(&[0, 1, 2], &[], &[], &[]);
-        let advice = "mqadmin updateBrokerConfig -k dLegerPeers";
+        let advice = "reload all members";
         check(&[0, 1, 2, 3, 4], &[], &[0, 1, 2], &["the group has n0;n1;n2,", "n3;n4 only in the file", advice]);
         check(&[0, 1, 2], &[], &[0, 1, 2, 3, 4], &["n3;n4 only in the group", advice]);
     }
 
     #[test]
-    fn saved_addresses_complete_the_configured_peers() {
-        let saved_peers: Vec<Peer> = (0..6).map(peer).collect();
-        let check = |members: &[u32], group: &Membership, expected: Option<&str>| {
-            let configured = dledger_config(members, &[]);
-            assert_eq!(missing_peer_properties(&configured, group, &saved_peers).as_deref(), expected);
-        };
-        check(&[0, 1, 2], &membership(&[0, 1, 2], &[]), None);
-        check(&[0, 1, 2, 3], &membership(&[0, 1, 2], &[]), None);
-        let with_a_voter = "dLegerPeers=n0-h0:1;n1-h1:1;n2-h2:1;n3-h3:1\nraft.learners=\n";
-        check(&[0, 1, 2], &membership(&[0, 1, 2, 3], &[]), Some(with_a_voter));
-        let with_a_learner = "dLegerPeers=n0-h0:1;n1-h1:1;n2-h2:1;n4-h4:1\nraft.learners=n4\n";
-        check(&[0, 1, 2], &membership(&[0, 1, 2], &[4]), Some(with_a_learner));
-        check(&[0, 1, 2], &membership(&[0, 1, 2, 9], &[]), None);
+    fn a_start_drops_only_the_members_that_an_earlier_file_has_listed() {
+        let text = "[[broker]]\nbrokerName = 'g'\nbrokerIP1 = '127.0.0.1'\nenableDLegerCommitLog = true\n\
+                    dLegerSelfId = 'n0'\ndLegerPeers = 'n0-h0:1;n1-h1:1'\nraft.learners = 'n1'";
+        let loaded = Config::load(Path::new("container.toml"), text.as_bytes(), &crate::container::host_env());
+        let file = loaded.unwrap().0.brokers.remove(0);
+        let group = membership(&[0, 1, 2, 3, 9], &[4]);
+        let mut saved = format_peers(&Vec::from_iter((0..6).map(peer))) + ";file=2;file=5";
+        for _start in 0..2 {
+            let effective = with_saved_peers(&file, file.dledger.as_ref().unwrap(), &group, &saved);
+            assert_eq!(effective.dledger, Some(dledger_config(&[0, 1, 3, 4], &[4])));
+            assert_eq!(effective.peer_history.dropped, [peer(2)]);
+            saved = file_content(&effective);
+            let reloaded = effective.with_live_values_of(&file).unwrap();
+            assert_eq!(reloaded.peer_history.dropped, [3, 4, 2].map(peer));
+        }
     }
 }

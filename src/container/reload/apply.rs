@@ -10,7 +10,7 @@ use tokio::sync::OwnedRwLockWriteGuard;
 use super::plan::{Condition, RunningBroker, Step, Work, are_replicas};
 use super::{BROKER_TIMEOUT, Caller, Prepared, Reloader, departure, live_state};
 use crate::auth::audit::{AuditRecord, AuditVerdict};
-use crate::broker::{Duty, Voters};
+use crate::broker::Duty;
 use crate::config::keys::Section;
 use crate::config::{Broker, Config};
 use crate::container::{BrokerStatus, CONTAINER_OWNER, Error, State};
@@ -100,7 +100,7 @@ impl Run {
         match &step.work {
             Work::UpdateProcess(section) => self.update_process(*section, file).await,
             Work::UpdateDefaults => Arc::make_mut(&mut self.reloader.current_config.lock().config).adopt_defaults(file),
-            Work::Update(new) => self.update(new, step.voters()).await?,
+            Work::Update(new) => self.update(new).await?,
             Work::Add(new) => drop(supervisor.add(Broker::clone(new)).await.map_err(|error| error.to_string())?),
             Work::Restart(new) => self.restart(new, step, remaining).await?,
             Work::Remove(old) => return self.remove(old, file).await,
@@ -132,14 +132,14 @@ impl Run {
         }
     }
 
-    async fn update(&self, new: &Arc<Broker>, voters: Voters) -> Result<(), String> {
+    async fn update(&self, new: &Arc<Broker>) -> Result<(), String> {
         let State::Serving(serving) = self.status(&new.identity)?.state else {
             return Err("the broker has stopped".to_owned());
         };
         let reloader = Arc::clone(&self.reloader);
         let new = Arc::clone(new);
         let update = async move {
-            let config = serving.handle.apply_live_values(new, voters).await?;
+            let config = serving.handle.apply_live_values(new).await?;
             reloader.supervisor.on_settings_changed(config);
             Ok::<(), String>(())
         };

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use super::pending::PendingSettings;
 use super::quorum::OtherReplicas;
 use crate::admin;
-use crate::broker::{Duty, Voters};
+use crate::broker::Duty;
 use crate::config::keys::Section;
-use crate::config::{Broker, Config, KeyChange, Risk};
+use crate::config::{Broker, Config, KeyChange};
 use crate::protocol::body::reload::{self as wire, Action};
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
 use crate::protocol::raft::MemberId;
@@ -16,19 +16,13 @@ use crate::protocol::raft::MemberId;
 const NO_HANDOVER: &str = "no other replica can take over, so sends fail until the master is back";
 const NO_QUORUM: &str = "too few other replicas are in sync, so sends fail until this one is back";
 
-/// The name under which a plan shows a change of a DLedger group's voters.
-const VOTERS: &str = "voters";
-
-/// The keys whose change makes a DLedger leader adjust the voters.
-const MEMBERSHIP_KEYS: [&str; 3] = ["dLegerPeers", "raft.learners", VOTERS];
-
 /// A broker of the running container.
 #[derive(Clone, Debug)]
 pub(super) struct RunningBroker {
     /// The settings in force, including those that were changed at run time.
     pub config: Arc<Broker>,
     pub condition: Condition,
-    /// The voters of the DLedger group, if the broker leads one.
+    /// The voters of the broker's DLedger group.
     pub voters: Option<BTreeSet<MemberId>>,
     pub is_ready: bool,
     /// The ids under which replicas of this name in other containers are registered, as far as they are known.
@@ -105,8 +99,6 @@ enum Phase {
     /// These restarts cost nothing, and show whether the file works before a healthy broker depends on it.
     RestartFailed,
     Add,
-    /// A new voter raises the quorum, so it should be running by then.
-    AddVoter,
     RestartReplica,
     /// A master that waits for more replicas fails sends until they are in sync.
     RequireReplicas,
@@ -139,11 +131,6 @@ impl Step {
     /// Returns whether replicas in other containers could lower the risks of this step.
     pub(super) fn depends_on_other_containers(&self) -> bool {
         matches!(self.work, Work::Remove(_)) || self.risks.iter().any(|risk| risk == NO_QUORUM)
-    }
-
-    pub(super) fn voters(&self) -> Voters {
-        let changes_members = self.changes.iter().any(|change| MEMBERSHIP_KEYS.contains(&change.key));
-        if changes_members { Voters::Adjust } else { Voters::Keep }
     }
 
     /// Returns the step as the operator sees it.
@@ -287,47 +274,27 @@ fn live_update(old: &RunningBroker, new: &Arc<Broker>) -> Result<Option<Step>, S
     if !matches!(old.condition, Condition::Serving(_)) {
         return Ok(None);
     }
-    let is_membership = |change: &KeyChange| MEMBERSHIP_KEYS.contains(&change.key);
-    let is_membership_live = changes.iter().filter(|change| is_membership(change)).all(|change| change.is_live);
     changes.retain(|change| change.is_live);
     let requires_replicas = raises_replicas(&changes);
     let phase = if requires_replicas { Phase::RequireReplicas } else { Phase::Update };
-    let mut step = Step { requires_replicas, ..Step::new(Work::Update(Arc::clone(new)), changes, phase) };
-    if let (Some(old_group), Some(new_group)) = (&old.config.dledger, &new.dledger)
-        && is_membership_live
-    {
-        let dropped = old_group.peers.iter().filter(|peer| new_group.peer(peer.member).is_none());
-        step.risks.extend(dropped.map(|peer| format!("{} leaves the group", MemberId(peer.member))));
-        if let Some(voters) = &old.voters {
-            add_voter_change(&mut step, voters, &new_group.voters().chain([new_group.me]).map(MemberId).collect())
-                .map_err(|reason| format!("{}: {reason}", new.log_label()))?;
-        }
-    }
+    let risks = membership_risks(old, new, &changes);
+    let step = Step { requires_replicas, risks, ..Step::new(Work::Update(Arc::clone(new)), changes, phase) };
     Ok((!step.changes.is_empty()).then_some(step))
 }
 
-/// Adds the change of the voters to a leader's update. The voters can differ although the settings are equal, if the
-/// member got its settings as a follower or at its start.
-fn add_voter_change(step: &mut Step, voters: &BTreeSet<MemberId>, wanted: &BTreeSet<MemberId>) -> Result<(), String> {
-    let [from, to] = [voters, wanted].map(|set| set.iter().map(MemberId::to_string).collect::<Vec<_>>().join(";"));
-    match voters.symmetric_difference(wanted).count() {
-        0 => return Ok(()),
-        1 => {}
-        _ => return Err(format!("the group has the voters {from} and the file {to}; add or remove one at a time")),
-    }
-    let is_addition = wanted.len() > voters.len();
-    let risk = if !is_addition {
-        Some(Risk::FewerVoters)
-    } else if step.voters() == Voters::Keep {
-        Some(Risk::ReturningVoter)
-    } else {
-        None
+/// Names the DLedger members that `changes` remove or demote.
+fn membership_risks(old: &RunningBroker, new: &Broker, changes: &[KeyChange]) -> Vec<String> {
+    let (Some(old_group), Some(new_group)) = (&old.config.dledger, &new.dledger) else { return Vec::new() };
+    let is_changed = |key: &str| changes.iter().any(|change| change.key == key);
+    let risk = |member: MemberId| {
+        if new_group.peer(member.0).is_none() {
+            return is_changed("dLegerPeers").then(|| format!("{member} leaves the group"));
+        }
+        let is_voter = old.voters.as_ref().is_some_and(|voters| voters.contains(&member));
+        (is_voter && is_changed("raft.learners") && new_group.learners.contains(&member.0))
+            .then(|| format!("{member} loses its vote"))
     };
-    if is_addition {
-        step.phase = Phase::AddVoter;
-    }
-    step.changes.push(KeyChange { key: VOTERS, from, to, is_live: true, risk });
-    Ok(())
+    old_group.peers.iter().map(|peer| MemberId(peer.member)).filter_map(risk).collect()
 }
 
 fn restart(old: &RunningBroker, new: &Arc<Broker>) -> Option<Step> {
@@ -340,9 +307,13 @@ fn restart(old: &RunningBroker, new: &Arc<Broker>) -> Option<Step> {
     let requires_replicas = phase == Phase::RestartMaster && raises_replicas(&changes);
     // A broker that does not run cannot take live values.
     changes.retain(|change| !change.is_live || phase == Phase::RestartFailed);
+    let risks = membership_risks(old, new, &changes);
     // If an unproven broker were skipped, repeating a failed reload would take the next broker down.
-    (!changes.is_empty() || matches!(old.condition, Condition::Stopped | Condition::Unproven))
-        .then(|| Step { requires_replicas, ..Step::new(Work::Restart(Arc::clone(new)), changes, phase) })
+    (!changes.is_empty() || matches!(old.condition, Condition::Stopped | Condition::Unproven)).then(|| Step {
+        requires_replicas,
+        risks,
+        ..Step::new(Work::Restart(Arc::clone(new)), changes, phase)
+    })
 }
 
 /// Returns why restarting `old` interrupts sends, if it does. The `removed` brokers have stopped by then.

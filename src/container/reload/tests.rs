@@ -283,28 +283,21 @@ fn an_open_broker_among_closed_ones_needs_a_confirmation() {
 }
 
 #[test]
-fn a_dledger_leader_changes_one_voter_without_a_restart() {
-    let member = |count: u16| {
-        let peers: Vec<String> =
-            (0..count).map(|number| format!("n{number}-127.0.0.1:{}", 7001 + 10 * number)).collect();
-        let keys =
-            format!("enableDLegerCommitLog = true\ndLegerSelfId = \"n0\"\ndLegerPeers = \"{}\"", peers.join(";"));
-        broker("d", 7000, &keys)
-    };
-    // The numbers are those of the running member's peers, of the group's voters, and of the file's peers.
+fn dledger_members_change_without_a_restart_and_only_a_loss_needs_a_confirmation() {
+    let process = load(&members(1, 3));
+    let mut brokers = running(&process, &[MASTER]);
+    brokers[0].voters = Some((0..3).map(MemberId).collect());
     let cases = [
-        ((3, 3, 4), "voters n0;n1;n2 -> n0;n1;n2;n3"),
-        ((4, 4, 3), "[risk: voters become fewer] [risk: n3 leaves the group]"),
-        ((4, 3, 4), "[risk: voters gain a member that may have been removed on purpose]"),
-        ((3, 3, 5), "add or remove one at a time"),
+        (members(1, 5), "n4-127.0.0.1:7041"),
+        (members(1, 2), "[risk: n2 leaves the group]"),
+        (members(1, 3) + "raft.learners = 'n2'", "[risk: n2 loses its vote]"),
     ];
-    for ((peers, voters, in_file), end) in cases {
-        let process = load(&member(peers));
-        let mut brokers = running(&process, &[MASTER]);
-        brokers[0].voters = Some((0..voters).map(MemberId).collect());
-        let lines = lines(&process, &brokers, &member(in_file));
-        assert!(lines.len() == 1 && lines[0].ends_with(end) && !lines[0].starts_with("restart"), "{lines:?}");
+    for (file, end) in cases {
+        let lines = lines(&process, &brokers, &file);
+        assert!(lines.len() == 1 && lines[0].starts_with("update") && lines[0].ends_with(end), "{lines:?}");
     }
+    brokers[0].voters = Some((0..4).map(MemberId).collect());
+    assert_eq!(lines(&process, &brokers, &members(1, 3)), [""; 0], "an outdated file changes no voter");
 }
 
 const SYNC_MASTER: &str = "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 3\n";

@@ -333,7 +333,7 @@ impl LifecycleTask {
             return Err(StopReason::Requested);
         }
         if let Some(dledger_member) = &mut dledger_member {
-            dledger_member.register(&self.label, &started).await;
+            dledger_member.register(&self.shared.env, &self.config, &self.label, &started).await;
         }
         let waiting_for = pre_online_reason(&started);
         if let Err(reason) = self.open_to_clients(&started, &gate, waiting_for.is_none()).await {

@@ -41,7 +41,7 @@ pub use membership::{MEMBERS_MAX, Membership, MembershipId};
 pub use message::Message;
 // Public only for tests; not part of the supported API.
 #[doc(hidden)]
-pub use parcels::{Content, Gossip, HighWaterMark, HighWaterMarks, Parcel};
+pub use parcels::{ConfiguredMembers, Content, Gossip, HighWaterMark, HighWaterMarks, Parcel};
 pub use roster::{Frame, Incarnation, ROSTER_MAX, Roster};
 
 /// A Raft term (`currentTerm`). It is also the number of the [`super::ha::Epoch`], the section of the commit log that

@@ -8,7 +8,8 @@
 //! kind 0, a refusal:               no content
 //! kind 1, a message:               length u16 | message
 //! kind 2, a message with gossip:   length u16 | message | marks | probe requests | reached
-//! kind 3, with preferences:        the same | preferred | is last resort u8     (only if the handshake has announced it)
+//! kind 3, with preferences:        the same | preferred | is last resort u8 | has caught up u8 | voters | learners
+//!                                  (only if the handshake has announced it)
 //! marks  = count u8 | count x (member u32 | starts u64 | held i64)      the other lists: count u8 | count x member u32
 //! ```
 
@@ -56,10 +57,30 @@ pub struct Gossip {
     pub preferred: Vec<MemberId>,
     /// Whether only maintenance keeps the sender from leading. Releases before 0.1.3 do not send it.
     pub is_last_resort: bool,
+    /// Whether the sender has caught up with a leader since its start. Releases before 0.1.3 do not send it.
+    pub has_caught_up: bool,
+    /// The members in the sender's configuration. Releases before 0.1.3 do not send them.
+    pub configured: Option<ConfiguredMembers>,
+}
+
+/// The members that a configuration gives its group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConfiguredMembers {
+    /// `dLegerPeers` without the learners. A valid configuration has at least one.
+    pub voters: BTreeSet<MemberId>,
+    /// `raft.learners`.
+    pub learners: BTreeSet<MemberId>,
+}
+
+impl ConfiguredMembers {
+    pub(crate) fn contains(&self, member: MemberId) -> bool {
+        self.voters.contains(&member) || self.learners.contains(&member)
+    }
 }
 
 /// The content of a parcel.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "refusals are rare, so a box would only add an allocation per message")]
 pub enum Content {
     /// A Raft message.
     Message {
@@ -104,7 +125,7 @@ impl Greeting {
         bytes[FLAGS_AT] & ACCEPTS_PARCELS != 0
     }
 
-    /// Returns whether the sender of this handshake can decode [`Gossip::preferred`] and [`Gossip::is_last_resort`].
+    /// Returns whether the sender of this handshake can decode [`Gossip::preferred`] and the fields after it.
     pub(crate) fn accepts_preferences(bytes: &[u8; GREETING_BYTES]) -> bool {
         bytes[FLAGS_AT] & ACCEPTS_PREFERENCES != 0
     }
@@ -116,6 +137,8 @@ impl Parcel {
         if let Content::Message { gossip: Some(gossip), .. } = &mut self.content {
             gossip.preferred.clear();
             gossip.is_last_resort = false;
+            gossip.has_caught_up = false;
+            gossip.configured = None;
         }
     }
 
@@ -195,6 +218,10 @@ impl Parcel {
                 if let Some(gossip) = gossip.as_mut().filter(|_| kind == 3) {
                     gossip.preferred = (0..read_count(reader)?).map(|_| reader.member()).collect::<Result<_, _>>()?;
                     gossip.is_last_resort = reader.u8()? != 0;
+                    gossip.has_caught_up = reader.u8()? != 0;
+                    let configured =
+                        ConfiguredMembers { voters: read_members(reader)?, learners: read_members(reader)? };
+                    gossip.configured = Some(configured).filter(|it| !it.voters.is_empty());
                 }
                 Content::Message { message, gossip }
             }
@@ -206,7 +233,7 @@ impl Parcel {
 
 impl Gossip {
     fn has_preferences(&self) -> bool {
-        !self.preferred.is_empty() || self.is_last_resort
+        !self.preferred.is_empty() || self.is_last_resort || self.has_caught_up || self.configured.is_some()
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
@@ -217,14 +244,21 @@ impl Gossip {
             out.extend_from_slice(&mark.starts.to_be_bytes());
             out.extend_from_slice(&mark.held.0.to_be_bytes());
         }
-        for members in [&self.probe_requests, &self.reached] {
+        let put_members = |members: &BTreeSet<MemberId>, out: &mut Vec<u8>| {
             out.push(count(members.len()));
             out.extend(members.iter().take(MEMBERS_MAX).flat_map(|member| member.0.to_be_bytes()));
-        }
+        };
+        put_members(&self.probe_requests, out);
+        put_members(&self.reached, out);
         if self.has_preferences() {
             out.push(count(self.preferred.len()));
             out.extend(self.preferred.iter().take(MEMBERS_MAX).flat_map(|member| member.0.to_be_bytes()));
             out.push(u8::from(self.is_last_resort));
+            out.push(u8::from(self.has_caught_up));
+            let unknown = ConfiguredMembers::default();
+            let configured = self.configured.as_ref().unwrap_or(&unknown);
+            put_members(&configured.voters, out);
+            put_members(&configured.learners, out);
         }
     }
 
@@ -235,12 +269,15 @@ impl Gossip {
             let starts = reader.take().map(u64::from_be_bytes)?;
             gossip.marks.insert(member, HighWaterMark { starts, held: reader.physical_offset()? });
         }
-        for members in [&mut gossip.probe_requests, &mut gossip.reached] {
-            let count = read_count(reader)?;
-            *members = reader.members(count)?;
-        }
+        gossip.probe_requests = read_members(reader)?;
+        gossip.reached = read_members(reader)?;
         Ok(gossip)
     }
+}
+
+fn read_members(reader: &mut Reader<'_>) -> Result<BTreeSet<MemberId>, MessageError> {
+    let count = read_count(reader)?;
+    reader.members(count)
 }
 
 fn read_count(reader: &mut Reader<'_>) -> Result<usize, MessageError> {
@@ -260,8 +297,15 @@ mod tests {
         let membership = Membership::initial(members.clone());
         let message = Message::Vote { term: Term(3), log: LogEnd::default(), membership, takes_over: false };
         let preferred = members.iter().rev().copied().collect();
-        let gossip =
-            Gossip { marks, probe_requests: members.clone(), reached: members, preferred, is_last_resort: true };
+        let gossip = Gossip {
+            marks,
+            probe_requests: members.clone(),
+            reached: members.clone(),
+            preferred,
+            is_last_resort: true,
+            has_caught_up: true,
+            configured: Some(ConfiguredMembers { voters: members, learners: [MemberId(99)].into() }),
+        };
         let parcel =
             |content| Parcel { group: "g".repeat(GROUP_BYTES_MAX).into(), from: MemberId(1), to: MemberId(2), content };
         let with_gossip = Content::Message { message: message.clone(), gossip: Some(gossip) };

@@ -77,6 +77,7 @@ impl Cluster {
                 broker_port,
                 common_tables: format!(
                     "[container]\nlistenPort = {admin_port}\nbindAddress = {host:?}\nnamesrvAddr = {namesrv:?}\n\
+                     masters.route_wait = 0\n\
                      [namesrv]\nlistenPort = {}\nkvConfigPath = {:?}\n\
                      [defaults]\nbrokerIP1 = {host:?}\nstorePathRootDir = {:?}\nmappedFileSizeCommitLog = \"16MiB\"\n\
                      cleanFileForciblyEnable = false\n{NO_FAST_FAILURE}\

@@ -12,7 +12,7 @@ use mqcontainer::admin::AdminClient;
 
 use self::cluster::{Cluster, Node};
 use self::witness::{BYTES_PER_SECOND, Watch, Witness};
-use crate::support::{DEADLINE, TestResult, until};
+use crate::support::{DEADLINE, TestResult};
 
 /// The exit code of a command that has left something to the operator.
 const INCOMPLETE: i32 = 4;
@@ -134,7 +134,6 @@ async fn a_slave_moves_in_controller_mode() -> TestResult<()> {
 }
 
 const ALL_MEMBERS: [usize; 4] = [0, 1, 2, 3];
-const LEARNER: &str = "raft.learners = \"n3\"\n";
 
 /// Returns the settings of the DLedger member in container `node`, whose list of peers has `members`.
 fn member(cluster: &Cluster, node: usize, members: &[usize]) -> String {
@@ -157,18 +156,16 @@ fn reload_members(cluster: &Cluster, nodes: &[usize], members: &[usize], setting
     Ok(())
 }
 
-/// Starts a group of three, and makes `n3` its fourth voter (steps 1 to 3).
+/// Starts a group of three, and makes `n3` its fourth voter.
 async fn group_with_new_voter() -> TestResult<(Cluster, Witness)> {
     let mut cluster = Cluster::new(&[LOOPBACK; 4], BYTES_PER_SECOND)?;
     for node in 0..3 {
         cluster.nodes[node].write_replica(&member(&cluster, node, &[0, 1, 2]))?;
     }
     let witness = Witness::start(&mut cluster, 3).await?;
-    reload_members(&cluster, &[0, 1, 2], &ALL_MEMBERS, LEARNER)?;
-    let settings = member(&cluster, 3, &ALL_MEMBERS) + LEARNER;
+    reload_members(&cluster, &[0, 1, 2], &ALL_MEMBERS, "")?;
+    let settings = member(&cluster, 3, &ALL_MEMBERS);
     add_replica(&mut cluster, 3, &settings)?;
-    cluster.await_health(4);
-    reload_members(&cluster, &ALL_MEMBERS, &ALL_MEMBERS, "")?;
     cluster.await_health(4);
     witness.send_near_timer(&cluster).await?;
     Ok((cluster, witness))
@@ -191,9 +188,7 @@ async fn a_dledger_leader_moves() -> TestResult<()> {
     let (cluster, witness) = group_with_new_voter().await?;
     let old = cluster.master();
     let remaining = members_without(old);
-    // Step 4.
-    hand_over_to_new_voter(&cluster, old)?;
-    // Steps 5 and 6.
+    // The others drop the member while it still leads.
     reload_members(&cluster, &remaining, &remaining, "")?;
     remove_replica(&cluster.nodes[old])?;
     cluster.assert_replicas_on(&remaining);
@@ -201,7 +196,7 @@ async fn a_dledger_leader_moves() -> TestResult<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn status_says_how_to_complete_a_dledger_move_that_no_leader_has_applied() -> TestResult<()> {
+async fn a_dledger_move_completes_although_every_member_got_the_list_as_a_follower() -> TestResult<()> {
     let (cluster, witness) = group_with_new_voter().await?;
     let leader = cluster.master();
     let old = Moved::Slave.node(&cluster, 3);
@@ -213,12 +208,6 @@ async fn status_says_how_to_complete_a_dledger_move_that_no_leader_has_applied()
     reload_members(&cluster, &followers, &remaining, "")?;
     hand_over_to_new_voter(&cluster, leader)?;
     reload_members(&cluster, &[leader], &remaining, "")?;
-    until("the command that status names has succeeded", || async {
-        let status = cluster.shell.run("status").stdout;
-        let remedy = status.lines().find_map(|line| line.split_once("apply it with: mqcontainer "));
-        remedy.is_some_and(|(_, command)| cluster.shell.run(&command.replace('\'', "")).code == 0)
-    })
-    .await;
     cluster.assert_replicas_on(&remaining);
     witness.assert_nothing_lost(&cluster).await
 }

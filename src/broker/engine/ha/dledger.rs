@@ -38,7 +38,7 @@ impl Core {
     }
 
     /// Runs the member's timers, continues a promotion in progress, and appends changed consumer offsets. A leader also
-    /// adds or removes learners to match the configuration, and transfers leadership if another member is the preferred
+    /// adds or removes members to match the configuration, and transfers leadership if another member is the preferred
     /// leader, the local disk is full, or the local log has lost messages.
     pub(in crate::broker) fn tick_dledger_member(&mut self, now: Millis, actions: &mut Vec<Action>) {
         let is_ready_for_take_over = self.is_ready_for_take_over();
@@ -163,9 +163,9 @@ impl Core {
         config: Option<&Dledger>,
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
-        let (Some(member), Some(config)) = (&self.ha.log.raft_member, config) else { return Ok(()) };
+        let (Some(member), Some(config)) = (&mut self.ha.log.raft_member, config) else { return Ok(()) };
         let forbidden_error = |reason: String| Error::ConfigForbidden { reason: format!("dLegerPeers: {reason}") };
-        let Some(change) = member.next_voter_change(config).map_err(forbidden_error)? else { return Ok(()) };
+        let Some(change) = member.request_members(config).map_err(forbidden_error)? else { return Ok(()) };
         tracing::info!(broker = %self.context.label, ?change, "changing the members of the group at an operator's request");
         self.handle_raft_event(now, Event::ChangeMembership { change }, actions);
         Ok(())

@@ -52,7 +52,7 @@ impl ActorHost {
 
     /// Tries the way in which this member would replicate from `member`, and tells Raft if it works.
     pub(super) fn probe_member(&self, core: &Core, member: MemberId) {
-        let Some(peer) = core.context.config.dledger.as_ref().and_then(|config| config.peer(member.0)) else { return };
+        let Some(peer) = core.context.config.known_peer(member.0) else { return };
         let address = peer.address.clone();
         let is_local = self.resources.raft.local_links.borrow().contains_key(&member);
         let task_result_sender = self.resources.task_result_sender.clone();
@@ -94,8 +94,11 @@ impl ActorHost {
     /// Publishes the leader's addresses to the replication tasks, waking them only if something changed.
     pub(super) fn refresh_upstream(&self, core: &Core) {
         let FollowedLeader { term, leader, request_address } = self.followed_leader;
-        let Some(config) = &core.context.config.dledger else { return };
-        let ha_address = leader.and_then(|leader| config.peer(leader.0)).map(|peer| peer.address.clone());
+        let config = &core.context.config;
+        if config.dledger.is_none() {
+            return;
+        }
+        let ha_address = leader.and_then(|leader| config.known_peer(leader.0)).map(|peer| peer.address.clone());
         let local_link = leader.and_then(|leader| self.resources.raft.local_links.borrow().get(&leader).cloned());
         let leader = LeaderEndpoint { address: ha_address.clone(), local_link, term };
         self.resources.replication.leader.send_if_modified(|current| {

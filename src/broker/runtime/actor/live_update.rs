@@ -5,22 +5,14 @@ use std::sync::Arc;
 use super::Actor;
 use crate::broker::engine::machine::Input;
 use crate::broker::messages::event::Event;
-use crate::broker::runtime::live_settings::Voters;
 use crate::broker::runtime::startup::POOL_JOBS_PER_IO_WEIGHT;
 use crate::config::{Broker, BrokerLimits};
-use crate::raft;
 
 impl Actor {
     /// Applies the live values of `file` to the current settings, in a turn of their own. Returns the new settings.
-    pub(super) fn apply_live_values(&mut self, file: &Broker, voters: Voters) -> Result<Arc<Broker>, String> {
-        let core = &self.machine.core;
-        let old = Arc::clone(&core.context.config);
+    pub(super) fn apply_live_values(&mut self, file: &Broker) -> Result<Arc<Broker>, String> {
+        let old = Arc::clone(&self.machine.core.context.config);
         let new = Arc::new(old.with_live_values_of(file).map_err(|errors| errors.to_string())?);
-        if let (Voters::Adjust, Some(member), Some(group)) = (voters, core.ha.dledger_member(), &new.dledger)
-            && let Some(change) = member.next_voter_change(group).map_err(|reason| format!("dLegerPeers: {reason}"))?
-        {
-            self.inputs.push(Input::Event(Event::Raft(raft::Event::ChangeMembership { change })));
-        }
         self.inputs.push(Input::Event(Event::Reconfigured(Arc::clone(&new))));
         self.run_turn();
         self.set_weights(&old.limits, &new.limits);

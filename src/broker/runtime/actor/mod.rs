@@ -368,7 +368,7 @@ impl Actor {
                 self.machine.core.begin_handover(self.host.now());
                 self.host.handover_waiter = Some(done);
             }
-            Control::Update(update) => drop(update.done.send(self.apply_live_values(&update.file, update.voters))),
+            Control::Update(update) => drop(update.done.send(self.apply_live_values(&update.file))),
             Control::BeginMetricsSnapshot(response) => {
                 let (snapshot, cursor) = self.machine.core.begin_metrics_snapshot(self.host.now());
                 let (pair_count, readers) =

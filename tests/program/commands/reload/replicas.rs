@@ -67,11 +67,16 @@ async fn dledger_members_restart_in_turn_and_join_and_leave_without_a_restart() 
 
     let mut probe = Probe::open(ports[1]).await?;
     let [three, four] = [3, 4].map(|count| format!("enableLmq = true\n{}", file(count)));
-    assert!(site.reload(&four, "").ok().contains("voters n0;n1;n2 -> n0;n1;n2;n3"));
+    site.reload(&four, "").ok();
     site.await_healthy(4);
+    let has_voters = |voters: &str| {
+        std::fs::read_to_string(site.running.file("d-0/raftState")).unwrap().contains(&format!("\nvoters={voters}\n"))
+    };
+    until("n3 is promoted", || async { has_voters("n0;n1;n2;n3") }).await;
     assert!(site.reload(&four, "").ok().starts_with("The container matches"));
     site.reload(&three, "").expect(FAILED, "n3 leaves the group");
     site.reload(&three, "--yes").ok();
+    until("n3 has left", || async { has_voters("n0;n1;n2") }).await;
     assert_nothing_is_missing(&site, 3);
     assert!(!probe.setting("dLegerPeers").await?.contains("n3"));
 

@@ -48,18 +48,20 @@ impl HaState {
         self.log.raft_member.as_ref().map(Member::raft_status)
     }
 
-    /// On a leader whose `dLegerPeers` adds or omits a voter, describes the difference and how to resolve it. Only a
-    /// leader applies a new list, so a change is left undone if every member has received it as a follower.
+    /// On a leader whose `dLegerPeers` adds a voter or omits a stopped one, says what the change waits for.
     pub(in crate::broker) fn describe_unapplied_peers(&self, context: &BrokerContext) -> Option<String> {
         let config = context.config.dledger.as_ref()?;
-        let voters = &self.dledger_member().filter(|member| member.is_leader())?.raft().membership().voters;
+        let raft = self.dledger_member().filter(|member| member.is_leader())?.raft();
+        let voters = &raft.membership().voters;
         let adds_voter = config.voters().any(|member| !voters.contains(&MemberId(member)));
-        let omits_voter = voters.iter().any(|voter| config.peer(voter.0).is_none());
+        let omits_voter =
+            voters.iter().any(|voter| config.peer(voter.0).is_none() && !raft.is_running(context.time.steady, *voter));
         (adds_voter || omits_voter).then(|| {
             let voters = Vec::from_iter(voters.iter().map(MemberId::to_string)).join(";");
             let peers = config.peers.iter().map(|peer| format!("{}-{}", MemberId(peer.member), peer.address));
             format!(
-                "leads the voters {voters}, which differ from its dLegerPeers; correct that list or, if it is right, \
+                "leads the voters {voters}, which differ from its dLegerPeers; reload all members with the same list, \
+                 and let new ones catch up; if a member runs a release before 0.1.3, \
                  apply it with: mqcontainer mqadmin updateBrokerConfig -b {} -k dLegerPeers -v '{}'",
                 context.config.client_endpoint(),
                 Vec::from_iter(peers).join(";")
