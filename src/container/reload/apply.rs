@@ -304,7 +304,9 @@ impl Run {
     /// Sleeps between two checks for what is `awaited` before a broker can stop, or fails after the `deadline`.
     async fn pause(&self, deadline: Duration, awaited: &str) -> Result<(), String> {
         if self.reloader.supervisor.now() >= deadline {
-            return Err(format!("the broker keeps running as it is, because its name lacks {awaited}"));
+            return Err(format!(
+                "the broker keeps running as it is, because the reload timed out waiting for {awaited}"
+            ));
         }
         self.record(wire::State::Running, Some(format!("waiting for {awaited}")));
         tokio::time::sleep(REPLICAS_POLL_INTERVAL).await;
