@@ -138,7 +138,14 @@ pub enum Error {
         /// The maximum number of admin requests that may change the container concurrently.
         limit: usize,
     },
-    /// The request header cannot be decoded.
+    /// The request header cannot be decoded, or the request has failed for a reason that has no variant.
     #[error("{0}")]
     Header(String),
+}
+
+impl Error {
+    /// Returns an error with this text. The type is released and exhaustive, so it cannot get further variants.
+    pub(super) fn other(text: String) -> Error {
+        Error::Header(text)
+    }
 }

@@ -191,8 +191,10 @@ impl Run {
         let is_ready = self.status(identity)?.is_ready(supervisor.now());
         let was_ready = is_ready || self.reloader.history.lock().unproven.get(identity) == Some(&true);
         self.reloader.history.lock().unproven.insert(identity.clone(), was_ready);
-        self.stop(identity).await?;
-        supervisor.start_again(new.clone()).await.map_err(|error| error.to_string())?;
+        // A failed save ends the reload, but the broker should still serve.
+        let stopped = self.stop(identity).await;
+        let started = supervisor.start_again(new.clone()).await;
+        stopped.and(started.map_err(|error| error.to_string()))?;
         match self.wait_until_ready(identity, if was_ready { READY_TIMEOUT } else { UNREADY_TIMEOUT }).await {
             Ok(()) => {
                 self.reloader.history.lock().unproven.remove(identity);
@@ -264,7 +266,9 @@ impl Run {
 
     async fn stop(&self, identity: &BrokerIdentity) -> Result<(), String> {
         let stopped = tokio::time::timeout(STOP_TIMEOUT, self.reloader.supervisor.stop(identity)).await;
-        stopped.map_err(|_| format!("the broker has not stopped within {} s; check its disk", STOP_TIMEOUT.as_secs()))
+        let saved = stopped
+            .map_err(|_| format!("the broker has not stopped within {} s; check its disk", STOP_TIMEOUT.as_secs()))?;
+        saved.map_err(|error| error.to_string())
     }
 
     /// Waits until the broker is no master or can hand over. Its role and its replicas may have changed since the plan.

@@ -143,11 +143,13 @@ impl Supervisor {
     }
 
     /// Stops a broker gracefully, but keeps it in the table, so that it keeps its ports and directories.
-    pub(super) async fn stop(&self, identity: &BrokerIdentity) {
+    ///
+    /// # Errors
+    /// The broker has stopped, but could not save all its data.
+    pub(super) async fn stop(&self, identity: &BrokerIdentity) -> Result<(), Error> {
         let lifecycle = self.table.lock().brokers.get(identity).map(|entry| entry.lifecycle.clone());
-        if let Some(lifecycle) = lifecycle {
-            lifecycle.stop().await;
-        }
+        let Some(lifecycle) = lifecycle else { return Ok(()) };
+        stop_and_save(identity, &lifecycle).await
     }
 
     /// Starts a broker with new settings after [`Supervisor::stop`], and returns when it has started. If it fails to
@@ -196,7 +198,7 @@ impl Supervisor {
     /// Stops a broker gracefully and returns when all its resources are released.
     ///
     /// # Errors
-    /// Returns an error if there is no such broker.
+    /// Returns an error if there is no such broker, or if it was removed but could not save all its data.
     pub async fn remove(&self, identity: &BrokerIdentity) -> Result<(), Error> {
         self.remove_matching(identity).await.map(drop)
     }
@@ -213,9 +215,9 @@ impl Supervisor {
     async fn stop_and_remove(&self, identity: &BrokerIdentity) -> Result<(), Error> {
         let lifecycle =
             self.table.lock().brokers.get(identity).map(|entry| entry.lifecycle.clone()).ok_or(Error::NotExist)?;
-        lifecycle.stop().await;
+        let saved = stop_and_save(identity, &lifecycle).await;
         self.remove_entry(identity, &lifecycle);
-        Ok(())
+        saved
     }
 
     /// Removes the entry of an ended lifecycle task, unless a new broker with the same identity has replaced it.
@@ -367,5 +369,18 @@ impl Supervisor {
         transport.set_reserved_server_connections(descriptors.server_connections);
         transport.set_lane_count((broker_count + NON_BROKER_SERVICES) * Lane::ALL.len());
         descriptors.store_files
+    }
+}
+
+/// Stops a broker, and fails if it was running and could not save all its data.
+async fn stop_and_save(identity: &BrokerIdentity, lifecycle: &LifecycleHandle) -> Result<(), Error> {
+    let was_running = matches!(lifecycle.state(), State::Serving(_) | State::Stopping);
+    lifecycle.stop().await;
+    match lifecycle.state() {
+        State::Failed { reason, .. } if was_running => Err(Error::other(format!(
+            "{identity} has stopped, but could not save all its data ({reason}); check its disk, and do not rely on a \
+             copy of its store"
+        ))),
+        _ => Ok(()),
     }
 }

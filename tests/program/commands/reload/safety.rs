@@ -9,6 +9,7 @@ use mqcontainer::protocol::headers::container::StartReloadRequest;
 use serde_json::{Value, json};
 
 use super::{FAILED, Probe, Site, address, plan_request};
+use crate::support::pending_work::commit_offset;
 use crate::support::raw_connection::RawConnection;
 use crate::support::{TestClient, TestResult, broker_table, free_port, until};
 
@@ -195,6 +196,31 @@ async fn a_failed_broker_is_compared_with_its_last_settings() -> TestResult<()> 
     serving.handle.stop().await;
     until("a has failed", || async { status().restarts > 0 || matches!(status().state, State::Failed { .. }) }).await;
     site.reload(&a, "").expect(FAILED, "fileReservedTime 100 -> 72");
+    site.running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removal_fails_if_the_broker_cannot_save_its_data() -> TestResult<()> {
+    let ports = [free_port(), free_port()];
+    let site = Site::start(&(broker_table("a", ports[0]) + &broker_table("b", ports[1]))).await?;
+    site.await_healthy(2);
+    site.shell.ok("topic create t --queues 1");
+    site.shell.ok("group create g");
+    let client = TestClient::new();
+    for (name, port) in ["a", "b"].into_iter().zip(ports) {
+        client.send(&address(port), "t", "m").await?;
+        // With a file in place of the directory, no table can be written.
+        let tables = site.running.file(name).join("config");
+        std::fs::rename(&tables, tables.with_extension("moved"))?;
+        std::fs::write(&tables, "")?;
+        commit_offset(&client, &address(port), 1).await?;
+    }
+    let remove = format!("broker remove a --yes --container {}", site.running.admin);
+    site.shell.run(&remove).expect(FAILED, "could not save all its data");
+    site.reload("", "--yes").expect(FAILED, "could not save all its data");
+    site.reload("", "--yes").ok();
+    assert_eq!(site.brokers(), [""; 0]);
     site.running.stop().await;
     Ok(())
 }
