@@ -175,6 +175,8 @@ impl AdminClient {
             // An election waits for the handover of the old master.
             request::CONTROLLER_ELECT_MASTER => REPLICATION_WAIT,
             own::PLAN_RELOAD | own::START_RELOAD | own::GET_RELOAD => RELOAD_WAIT,
+            // A container first asks the other replicas of a broker that is to be added or removed.
+            request::ADD_BROKER | request::GET_BROKER_CONFIG => RELOAD_WAIT,
             own::SET_MAINTENANCE | own::GET_MAINTENANCE => RELOAD_WAIT,
             own::CHECK_MAINTENANCE | own::REBALANCE_MASTERS => MAINTENANCE_WAIT,
             _ => Duration::ZERO,

@@ -8,10 +8,18 @@ use crate::protocol::body::reload::Reload;
 use crate::protocol::codes::{own, request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::container::{
-    AddBrokerRequest, GetReloadRequest, ID_FOR_CLIENTS_FIELD, RemoveBrokerRequest, StartReloadRequest,
+    AddBrokerRequest, GetReloadRequest, ID_FOR_CLIENTS_FIELD, REFUSE_RISKS_FIELD, RISKS_FIELD, RemoveBrokerRequest,
+    StartReloadRequest,
 };
 use crate::protocol::headers::placement::{MaintenanceFields, RebalanceRequest};
 use crate::protocol::ids::BrokerId;
+
+/// What a container says about the removal of a broker.
+pub(crate) struct Removal {
+    /// The id under which clients see the broker, or `None` if the container runs Java or a release before 0.1.2.
+    pub id_for_clients: Option<BrokerId>,
+    pub risks: Option<String>,
+}
 
 impl AdminClient {
     /// Starts a broker in the container whose admin port is at `container`. `config_path` names the broker's `.conf`
@@ -23,6 +31,18 @@ impl AdminClient {
     pub async fn add_broker(&self, container: &str, config_path: &str) -> Result<Option<String>, Error> {
         let header = AddBrokerRequest { config_path: Some(config_path) };
         let add = command(request::ADD_BROKER, |ext| header.encode(ext));
+        Ok(self.call_container(container, add).await?.remark)
+    }
+
+    /// Like [`AdminClient::add_broker`], but fails if the broker may displace another replica.
+    pub(crate) async fn add_broker_unless_risky(
+        &self,
+        container: &str,
+        config_path: &str,
+    ) -> Result<Option<String>, Error> {
+        let header = AddBrokerRequest { config_path: Some(config_path) };
+        let mut add = command(request::ADD_BROKER, |ext| header.encode(ext));
+        add.ext.set(REFUSE_RISKS_FIELD, true);
         Ok(self.call_container(container, add).await?.remark)
     }
 
@@ -43,8 +63,7 @@ impl AdminClient {
         Ok(self.call_container(container, remove).await?.remark)
     }
 
-    /// Returns the id under which clients see the broker that [`AdminClient::remove_broker`] would stop, or `None` if
-    /// the container runs Java or a release before 0.1.2.
+    /// Describes what [`AdminClient::remove_broker`] would do.
     ///
     /// # Errors
     /// The container does not respond, or it has no such broker.
@@ -54,10 +73,13 @@ impl AdminClient {
         cluster: &str,
         name: &str,
         id: i64,
-    ) -> Result<Option<BrokerId>, Error> {
+    ) -> Result<Removal, Error> {
         let header = RemoveBrokerRequest { broker_name: name, broker_cluster_name: cluster, broker_id: BrokerId(id) };
         match self.call_container(container, command(request::GET_BROKER_CONFIG, |ext| header.encode(ext))).await {
-            Ok(found) => Ok(found.ext.get(ID_FOR_CLIENTS_FIELD).and_then(|id| id.parse().ok()).map(BrokerId)),
+            Ok(found) => Ok(Removal {
+                id_for_clients: found.ext.get(ID_FOR_CLIENTS_FIELD).and_then(|id| id.parse().ok()).map(BrokerId),
+                risks: found.ext.get(RISKS_FIELD).map(str::to_owned),
+            }),
             Err(Error::Rejected { code: response::BROKER_NOT_EXIST, remark, .. }) => {
                 Err(Error::Invalid(format!("container {container} has no replica {id} of {name}: {remark}")))
             }

@@ -74,7 +74,8 @@ pub use group_limits::LimitChange;
 pub use groups::GroupSettings;
 pub(crate) use groups::is_system as is_system_group;
 pub(crate) use health::{
-    ArchiveCondition, ArchiveFault, Finding, FindingKind, Subject, describe_drift, describe_store_findings,
+    ArchiveCondition, ArchiveFault, Finding, FindingKind, ReplicaState, Subject, describe_drift,
+    describe_store_findings,
 };
 pub use health::{BrokerHealth, Health, NameServerHealth};
 pub(crate) use inventory::Inventory;

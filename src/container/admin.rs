@@ -4,7 +4,7 @@
 //! 902 ADD_BROKER            task: read the .conf file, add the broker --> response when the broker is serving
 //! 903 REMOVE_BROKER         task: remove the broker --------------------> response when its store lock is released
 //! 25  UPDATE_BROKER_CONFIG  task: update the current configuration and the list of NameServers
-//! 26  GET_BROKER_CONFIG     immediate response from the current configuration, or about the broker that it names
+//! 26  GET_BROKER_CONFIG     the current configuration, or a task: describe the removal of the broker that it names
 //! PLAN_RELOAD, START_RELOAD task: read the container's file, plan and start a reload (see `reload`)
 //! GET_RELOAD                immediate response with the progress of a reload
 //! *_MAINTENANCE, REBALANCE_MASTERS   task: query or move the masters (see `masters`)
@@ -30,8 +30,8 @@ use crate::protocol::body::reload::Reload;
 use crate::protocol::codes::{own, request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::container::{
-    AddBrokerRequest, GetReloadRequest, ID_FOR_CLIENTS_FIELD, RemoveBrokerRequest, StartReloadRequest,
-    WARNING_SEPARATOR,
+    AddBrokerRequest, GetReloadRequest, ID_FOR_CLIENTS_FIELD, REFUSE_RISKS_FIELD, RISKS_FIELD, RemoveBrokerRequest,
+    StartReloadRequest, WARNING_SEPARATOR,
 };
 use crate::protocol::ids::{BrokerIdentity, Millis};
 use crate::protocol::json;
@@ -61,6 +61,7 @@ const WARNINGS_MAX: usize = 50;
 enum Change {
     Add,
     Remove,
+    DescribeRemoval,
     Update,
     /// The address is the caller's.
     PlanReload(IpAddr),
@@ -159,6 +160,7 @@ impl AdminService {
             let outcome = match change {
                 Change::Add => shared.unless_reloading(shared.add(&command, &mut warnings)).await,
                 Change::Remove => shared.unless_reloading(shared.remove(&command)).await,
+                Change::DescribeRemoval => shared.describe_removal(&command).await,
                 Change::Update => shared.update(&command).await,
                 Change::PlanReload(source) => {
                     Ok(reload_response(shared.reloader.plan(&shared.caller(&command, source)).await))
@@ -183,10 +185,10 @@ impl Service for AdminService {
             request::ADD_BROKER => self.spawn_change(Change::Add, command, reply),
             request::REMOVE_BROKER => self.spawn_change(Change::Remove, command, reply),
             request::UPDATE_BROKER_CONFIG => self.spawn_change(Change::Update, command, reply),
-            request::GET_BROKER_CONFIG => reply.respond(match RemoveBrokerRequest::decode(&command.ext) {
-                Ok(header) => self.shared.describe_removal(&header),
-                Err(_) => self.shared.get_config(),
-            }),
+            request::GET_BROKER_CONFIG if RemoveBrokerRequest::decode(&command.ext).is_ok() => {
+                self.spawn_change(Change::DescribeRemoval, command, reply)
+            }
+            request::GET_BROKER_CONFIG => reply.respond(self.shared.get_config()),
             own::PLAN_RELOAD => self.spawn_change(Change::PlanReload(connection.remote().ip()), command, reply),
             own::START_RELOAD => self.spawn_change(Change::StartReload(connection.remote().ip()), command, reply),
             own::GET_RELOAD => reply.respond(match GetReloadRequest::decode(&command.ext) {
@@ -219,11 +221,16 @@ impl AdminState {
         let (broker, Warnings(found)) = self.read_broker_config(PathBuf::from(path)).await?;
         *warnings = found;
         let (name, store_root) = (display_name::display_name(&broker), broker.store.root.clone());
+        let risk = self.reloader.check_addition(&broker).await.map_err(Error::other)?;
+        if let Some(risk) = risk.as_ref().filter(|_| command.ext.get(REFUSE_RISKS_FIELD).is_some()) {
+            return Err(Error::other(format!("{name} was not added: {risk}; add --yes to confirm")));
+        }
+        let warning = risk.map(|risk| format!("{WARNING_SEPARATOR}{risk}")).unwrap_or_default();
         let identity = self.supervisor.add(broker).await?;
         let persistence_note =
             self.config_at_next_start().await.describe_add_persistence(&identity, Path::new(path), &store_root);
-        tracing::warn!(broker = name, config_path = path, "broker added: {persistence_note}");
-        Ok(success_with_remark(format!("{name} added: {persistence_note}")))
+        tracing::warn!(broker = name, config_path = path, "broker added: {persistence_note}{warning}");
+        Ok(success_with_remark(format!("{name} added: {persistence_note}{warning}")))
     }
 
     /// Reads a broker's configuration from a `.conf` file on the I/O pool.
@@ -257,16 +264,15 @@ impl AdminState {
         Ok(success_with_remark(format!("{} removed: {persistence_note}", removed.display_name())))
     }
 
-    /// Says which broker a removal would stop, without stopping it.
-    fn describe_removal(&self, header: &RemoveBrokerRequest<'_>) -> Command {
-        match display_name::find_for_removal(&requested_identity(header), self.supervisor.brokers()) {
-            Ok(broker) => {
-                let mut response = success();
-                response.ext.set(ID_FOR_CLIENTS_FIELD, broker.id_for_clients().0);
-                response
-            }
-            Err(error) => error_response(&error),
-        }
+    /// Says which broker a removal would stop and what the risks are, without stopping it.
+    async fn describe_removal(&self, command: &Command) -> Result<Command, Error> {
+        let header = RemoveBrokerRequest::decode(&command.ext).map_err(|error| Error::Header(error.to_string()))?;
+        let broker = display_name::find_for_removal(&requested_identity(&header), self.supervisor.brokers())?;
+        let risks = self.reloader.removal_risks(&broker).await;
+        let mut response = success();
+        response.ext.set(ID_FOR_CLIENTS_FIELD, broker.id_for_clients().0);
+        response.ext.set_some(RISKS_FIELD, (!risks.is_empty()).then(|| risks.join("; ")));
+        Ok(response)
     }
 
     /// Returns the configuration that the next start would use, by re-reading the file, which an operator may have

@@ -8,6 +8,7 @@ mod drift;
 mod finding;
 mod missing;
 mod placement;
+mod replica_states;
 mod rules;
 mod store;
 #[cfg(test)]
@@ -30,6 +31,7 @@ use crate::protocol::headers::placement::MaintenanceFields;
 pub(crate) use archive::{ArchiveCondition, ArchiveFault};
 pub(crate) use drift::describe_drift;
 pub(crate) use finding::{Finding, FindingKind, Subject};
+pub(crate) use replica_states::ReplicaState;
 pub(crate) use store::describe_store_findings;
 
 /// The state of a cluster.

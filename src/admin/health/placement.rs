@@ -28,7 +28,7 @@ impl AdminClient {
 }
 
 impl Report {
-    fn replica_fields(&self) -> ReplicaFields {
+    pub(super) fn replica_fields(&self) -> ReplicaFields {
         let runtime = self.runtime.as_ref().ok();
         runtime.and_then(|runtime| ReplicaFields::decode(&runtime.fields()).ok()).unwrap_or_default()
     }
@@ -39,7 +39,7 @@ impl Report {
     }
 
     /// `preferred` is the `preferredLeaderId` of the group.
-    fn replica(&self, mode: Mode, preferred: &[u32]) -> Replica {
+    pub(super) fn replica(&self, mode: Mode, preferred: &[u32]) -> Replica {
         let fields = self.replica_fields();
         let member = self.members("dLegerSelfId").first().copied();
         let is_learner = match mode {

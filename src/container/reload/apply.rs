@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::sync::OwnedRwLockWriteGuard;
 
-use super::plan::{Condition, RunningBroker, Step, Work, are_replicas};
+use super::plan::{Condition, Step, Work, are_replicas, is_replaced};
+use super::quorum::Sends;
 use super::{BROKER_TIMEOUT, Caller, Prepared, Reloader, departure, live_state};
 use crate::auth::audit::{AuditRecord, AuditVerdict};
 use crate::broker::Duty;
@@ -103,7 +103,7 @@ impl Run {
             Work::Update(new) => self.update(new).await?,
             Work::Add(new) => drop(supervisor.add(Broker::clone(new)).await.map_err(|error| error.to_string())?),
             Work::Restart(new) => self.restart(new, step, remaining).await?,
-            Work::Remove(old) => return self.remove(old, file).await,
+            Work::Remove(old) => return self.remove(old, step, remaining, file).await,
         }
         Ok(None)
     }
@@ -152,14 +152,28 @@ impl Run {
         }
     }
 
-    async fn remove(&self, old: &Broker, file: &Config) -> Result<Option<String>, String> {
-        let Reloader { shared, supervisor, .. } = &*self.reloader;
+    async fn remove(
+        &mut self,
+        old: &Broker,
+        step: &Step,
+        remaining: &[Step],
+        file: &Config,
+    ) -> Result<Option<String>, String> {
         let mut voter_note = None;
-        if old.uses_elections() && self.has_remaining_replicas(old, file).await {
-            let advice = "; to remove the whole name, remove its other replicas first";
-            self.wait_for_successor(&old.identity).await.map_err(|reason| reason + advice)?;
-            voter_note = departure::check_membership(shared, old).await.err();
+        if self.has_remaining_replicas(old, step, file).await {
+            if old.uses_elections() {
+                let advice = "; to remove all replicas of a broker, remove the master last";
+                self.wait_for_successor(&old.identity).await.map_err(|reason| reason + advice)?;
+                self.vacate_once(&old.identity, remaining).await?;
+                // The successor may have failed while clients fetched their routes.
+                self.wait_for_successor(&old.identity).await?;
+                voter_note = departure::check_membership(&self.reloader.shared, old).await.err();
+            }
+            if !step.announces_interruption() && !is_replaced(old, &file.brokers) {
+                self.wait_for_quorum(&old.identity).await?;
+            }
         }
+        let Reloader { shared, supervisor, .. } = &*self.reloader;
         let status = self.status(&old.identity)?;
         self.stop(&old.identity).await?;
         supervisor.remove(&old.identity).await.map_err(|error| error.to_string())?;
@@ -168,10 +182,16 @@ impl Run {
         Ok(departure::announce(shared, old, replica_id).await.err().or(voter_note))
     }
 
-    async fn has_remaining_replicas(&self, old: &Broker, file: &Config) -> bool {
+    async fn has_remaining_replicas(&self, old: &Broker, step: &Step, file: &Config) -> bool {
         let is_in_file = |other: &BrokerIdentity| file.brokers.iter().any(|new| new.identity == *other);
-        self.replicas_of(&old.identity).iter().any(is_in_file)
-            || !self.reloader.replicas_elsewhere(old).await.is_empty()
+        if self.replicas_of(&old.identity).iter().any(is_in_file) {
+            return true;
+        }
+        match self.reloader.replicas_elsewhere(old).await {
+            Some(replicas) => !replicas.is_empty(),
+            // Unknown replicas count, unless the operator has accepted that risk.
+            None => !step.is_unchecked(),
+        }
     }
 
     async fn restart(&mut self, new: &Broker, step: &Step, remaining: &[Step]) -> Result<(), String> {
@@ -181,11 +201,8 @@ impl Run {
             self.wait_for_unproven_replicas(identity).await?;
         }
         if !step.announces_interruption() {
-            if !self.has_vacated && self.is_in_routes(identity).await? {
-                self.has_vacated = true;
-                self.vacate(remaining).await?;
-            }
-            self.wait_for_quorum(new).await?;
+            self.vacate_once(identity, remaining).await?;
+            self.wait_for_quorum(identity).await?;
             self.wait_for_successor(identity).await?;
         }
         let is_ready = self.status(identity)?.is_ready(supervisor.now());
@@ -221,12 +238,22 @@ impl Run {
         metrics.is_none_or(|metrics| metrics.put_latency.count() > 0)
     }
 
-    /// Moves the masters that `steps` restart, and waits until their clients have had time to fetch the new routes.
+    async fn vacate_once(&mut self, identity: &BrokerIdentity, remaining: &[Step]) -> Result<(), String> {
+        if !self.has_vacated && self.is_in_routes(identity).await? {
+            self.has_vacated = true;
+            self.vacate(remaining).await?;
+        }
+        Ok(())
+    }
+
+    /// Moves the masters that `steps` stop, and waits until their clients have had time to fetch the new routes.
     async fn vacate(&self, steps: &[Step]) -> Result<(), String> {
         let Reloader { masters, supervisor, .. } = &*self.reloader;
         let mut brokers = BTreeSet::new();
         for step in steps {
-            if let Work::Restart(new) = &step.work
+            if let Work::Remove(old) = &step.work {
+                brokers.insert(old.identity.clone());
+            } else if let Work::Restart(new) = &step.work
                 && !step.announces_interruption()
                 // A slave must not become a master meanwhile, unless a master in this container may need it.
                 && (self.replicas_of(&new.identity).is_empty() || self.is_in_routes(&new.identity).await?)
@@ -284,21 +311,19 @@ impl Run {
     }
 
     /// Waits until the broker is no slave or follower that sends depend on.
-    async fn wait_for_quorum(&self, new: &Broker) -> Result<(), String> {
+    async fn wait_for_quorum(&self, identity: &BrokerIdentity) -> Result<(), String> {
         let deadline = self.reloader.supervisor.now() + REPLICAS_TIMEOUT;
         loop {
-            let replica = self.reloader.inspect(&self.status(&new.identity)?).await;
+            let replica = self.reloader.inspect(&self.status(identity)?).await;
             let Some(mut replica) = replica.filter(|it| it.condition == Condition::Serving(Duty::Replica)) else {
                 return Ok(());
             };
-            let mut others = self.reloader.supervisor.brokers();
-            others.retain(|other| are_replicas(&other.identity, &new.identity));
-            let others = join_all(others.iter().map(|other| self.reloader.inspect(other))).await;
-            let others: Vec<&RunningBroker> = others.iter().flatten().collect();
-            if !replica.can_be_spared(&others, new) {
-                replica.replicas_elsewhere = self.reloader.replicas_elsewhere(new).await;
+            let others = self.reloader.replicas_here(identity).await;
+            let others = Vec::from_iter(&others);
+            if replica.sends_without(&others, None) != Sends::Continue {
+                replica.replicas_elsewhere = self.reloader.replicas_elsewhere(&replica.config).await;
             }
-            if replica.can_be_spared(&others, new) {
+            if replica.sends_without(&others, None) == Sends::Continue {
                 return Ok(());
             }
             self.pause(deadline, "enough other replicas that are in sync").await?;
@@ -308,9 +333,7 @@ impl Run {
     /// Sleeps between two checks for what is `awaited` before a broker can stop, or fails after the `deadline`.
     async fn pause(&self, deadline: Duration, awaited: &str) -> Result<(), String> {
         if self.reloader.supervisor.now() >= deadline {
-            return Err(format!(
-                "the broker keeps running as it is, because the reload timed out waiting for {awaited}"
-            ));
+            return Err(format!("timed out waiting for {awaited}, so the broker keeps running unchanged"));
         }
         self.record(wire::State::Running, Some(format!("waiting for {awaited}")));
         tokio::time::sleep(REPLICAS_POLL_INTERVAL).await;

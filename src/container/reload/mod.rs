@@ -10,15 +10,19 @@
 //!
 //! - The container reads its own file. No request supplies a path or a setting.
 //! - Nothing changes unless the file is valid, the plan is the one that the caller has seen, and its risks are confirmed.
+//! - A check that could not be made is a risk, and never a refusal, so the previous file can always be restored.
 //! - One reload runs at a time, and no request adds or removes a broker meanwhile. A reload continues if its caller
 //!   disconnects, and ends at the first step that fails.
 //! - A plan compares the file with the settings in force, so the next reload continues where a failed one has ended.
 
+mod addresses;
 mod apply;
+mod cluster;
 mod departure;
 mod pending;
 mod plan;
 mod quorum;
+mod routes;
 #[cfg(test)]
 mod tests;
 
@@ -37,7 +41,6 @@ use super::masters::Masters;
 use super::shared::Shared;
 use super::supervisor::store_dirs::check_store_dirs;
 use super::{BrokerStatus, CONTAINER_OWNER, State, Supervisor};
-use crate::admin;
 use crate::auth::audit::{AuditRecord, AuditVerdict};
 use crate::broker::{Duty, LiveState};
 use crate::config::{Broker, Config, HostEnv, Role, Warnings, normalize_path};
@@ -46,7 +49,7 @@ use crate::env::{Disk, PoolShare, TaskKind};
 use crate::ports::access::Quotas;
 use crate::protocol::body::reload::Reload;
 use crate::protocol::headers::container::StartReloadRequest;
-use crate::protocol::ids::{BrokerId, BrokerIdentity};
+use crate::protocol::ids::BrokerIdentity;
 use plan::{Condition, Plan, RunningBroker, Work};
 
 /// Number of reloads whose result can still be queried.
@@ -60,9 +63,6 @@ const WARNINGS_MAX: usize = 50;
 
 /// How long a broker may take to report or change its settings.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long the NameServers may take to list the brokers.
-const NAMESRV_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The reason why a reload, or a request that conflicts with one, has changed nothing.
 #[derive(Debug, thiserror::Error)]
@@ -249,17 +249,8 @@ impl Reloader {
         let brokers = self.supervisor.brokers();
         let running = join_all(brokers.iter().map(|broker| self.inspect(broker))).await;
         let mut running: Vec<RunningBroker> = running.into_iter().flatten().collect();
-        let mut plan = plan::plan(&process, &running, &file).map_err(Refusal::Invalid)?;
-        // Other plans must not wait for the NameServers, which may be down.
-        if plan.steps.iter().any(plan::Step::depends_on_other_containers) {
-            let elsewhere = join_all(running.iter().map(|broker| self.replicas_elsewhere(&broker.config))).await;
-            for (broker, ids) in running.iter_mut().zip(elsewhere) {
-                broker.replicas_elsewhere = ids;
-            }
-            plan = plan::plan(&process, &running, &file).map_err(Refusal::Invalid)?;
-        }
+        let plan = self.plan_in_cluster(&process, &mut running, &file).await.map_err(Refusal::Invalid)?;
         self.check_stores(&plan, &file, &running).await?;
-        self.check_additions(&plan).await?;
         let description = Reload {
             file: normalize_path(&self.host_env.current_dir.join(process.main_file())).display().to_string(),
             plan_id: self.plan_id(&plan, &file),
@@ -289,7 +280,7 @@ impl Reloader {
         let is_running = matches!(status.state, State::Serving(_));
         let is_unproven =
             self.history.lock().unproven.get(&status.identity).is_some_and(|was_ready| *was_ready || !is_running);
-        let replicas_elsewhere = Vec::new();
+        let replicas_elsewhere = None;
         let broker = match live_state(status).await {
             // A master that serves clients keeps its duty, so that its restart still needs a handover.
             Some(LiveState { config, duty, voters, .. })
@@ -309,46 +300,6 @@ impl Reloader {
             }
         };
         Some(broker)
-    }
-
-    /// Returns the ids of [`Reloader::registered_elsewhere`].
-    async fn replicas_elsewhere(&self, broker: &Broker) -> Vec<BrokerId> {
-        self.registered_elsewhere(broker).await.iter().map(|replica| BrokerId(replica.id)).collect()
-    }
-
-    /// Returns the registered replicas of `broker` in other containers, or none if no NameServer responds.
-    async fn registered_elsewhere(&self, broker: &Broker) -> Vec<admin::Broker> {
-        let name = &broker.identity.name;
-        let admin = self.shared.admin_client(broker);
-        let Ok(Ok(group)) = tokio::time::timeout(NAMESRV_TIMEOUT, admin.replica_group(name)).await else {
-            return Vec::new();
-        };
-        let mut here = self.supervisor.brokers();
-        here.retain(|other| other.identity.name == *name);
-        // A NameServer can translate the address, and it learns late of the id that an election has changed.
-        let is_here = |id: BrokerId, address: &str| {
-            address == broker.client_endpoint()
-                || here
-                    .iter()
-                    .any(|other| other.endpoint == address || other.state.is_ready() && other.id_for_clients() == id)
-        };
-        let registered = [group.primary].into_iter().chain(group.others);
-        registered.filter(|it| !is_here(BrokerId(it.id), &it.address)).collect()
-    }
-
-    /// Refuses a new broker that would displace one in another container. A second master could otherwise take the
-    /// routes from the first, whose latest messages it lacks.
-    async fn check_additions(&self, plan: &Plan) -> Result<(), Refusal> {
-        let additions = plan.steps.iter().filter(|step| matches!(step.work, Work::Add(_)));
-        let conflicts = additions
-            .filter_map(|step| step.work.new_settings())
-            .map(|new| async move { plan::conflict_with_registered(new, &self.registered_elsewhere(new).await) });
-        join_all(conflicts)
-            .await
-            .into_iter()
-            .flatten()
-            .next()
-            .map_or(Ok(()), |conflict| Err(Refusal::Invalid(conflict)))
     }
 
     /// Finds the problems with store directories that would otherwise show only after a broker has been stopped.

@@ -4,17 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::pending::PendingSettings;
-use super::quorum::OtherReplicas;
-use crate::admin;
+use super::quorum::{NOT_CHECKED, listed_members};
+use crate::admin::ReplicaState;
 use crate::broker::Duty;
 use crate::config::keys::Section;
-use crate::config::{Broker, Config, KeyChange};
+use crate::config::{Broker, Config, KeyChange, Role};
 use crate::protocol::body::reload::{self as wire, Action};
-use crate::protocol::ids::{BrokerId, BrokerIdentity};
+use crate::protocol::ids::BrokerIdentity;
 use crate::protocol::raft::MemberId;
 
 const NO_HANDOVER: &str = "no other replica can take over, so sends fail until the master is back";
 const NO_QUORUM: &str = "too few other replicas are in sync, so sends fail until this one is back";
+const NEEDED_REPLICA: &str = "too few other replicas are in sync, so sends fail without this one";
+const NEEDED_MASTER: &str = "no other replica can take over, so sends fail without this master";
+const TOO_FEW_REPLICAS: &str = "fewer replicas are in sync than the master will wait for, so sends fail";
 
 /// A broker of the running container.
 #[derive(Clone, Debug)]
@@ -25,20 +28,13 @@ pub(super) struct RunningBroker {
     /// The voters of the broker's DLedger group.
     pub voters: Option<BTreeSet<MemberId>>,
     pub is_ready: bool,
-    /// The ids under which replicas of this name in other containers are registered, as far as they are known.
-    pub replicas_elsewhere: Vec<BrokerId>,
+    /// The registered replicas of this name in other containers, or `None` if they are unknown.
+    pub replicas_elsewhere: Option<Vec<ReplicaState>>,
 }
 
 impl RunningBroker {
     pub(super) fn is_master(&self) -> bool {
         matches!(self.condition, Condition::Serving(duty) if duty != Duty::Replica)
-    }
-
-    /// Returns whether stopping this slave or follower, which is to run with `new`, makes no send fail.
-    pub(super) fn can_be_spared(&self, brokers: &[&RunningBroker], new: &Broker) -> bool {
-        let identity = &self.config.identity;
-        let here = brokers.iter().copied().filter(|other| are_replicas(&other.config.identity, identity));
-        OtherReplicas { here: here.collect(), elsewhere: &self.replicas_elsewhere }.can_spare(self, new)
     }
 }
 
@@ -75,7 +71,7 @@ pub(super) struct Step {
     /// Whether the other replicas must be ready first, because sends will wait for more of them.
     pub requires_replicas: bool,
     /// The risks other than those of single keys.
-    risks: Vec<String>,
+    pub risks: Vec<String>,
     phase: Phase,
 }
 
@@ -123,14 +119,21 @@ impl Step {
         Step { work, changes, requires_replicas: false, risks: Vec::new(), phase }
     }
 
-    /// Returns whether the operator is told that this restart interrupts sends.
+    /// Returns whether the operator is told that stopping the broker can make sends fail.
     pub(super) fn announces_interruption(&self) -> bool {
-        self.risks.iter().any(|risk| risk == NO_HANDOVER || risk == NO_QUORUM)
+        let interruptions = [NO_HANDOVER, NO_QUORUM, NEEDED_REPLICA, NOT_CHECKED];
+        self.risks.iter().any(|risk| interruptions.contains(&risk.as_str()))
     }
 
-    /// Returns whether replicas in other containers could lower the risks of this step.
-    pub(super) fn depends_on_other_containers(&self) -> bool {
-        matches!(self.work, Work::Remove(_)) || self.risks.iter().any(|risk| risk == NO_QUORUM)
+    /// Returns whether the risks of this step depend on replicas whose state is unknown.
+    pub(super) fn is_unchecked(&self) -> bool {
+        self.risks.iter().any(|risk| risk == NOT_CHECKED)
+    }
+
+    /// Returns whether the step registers a broker under a new address or id.
+    pub(super) fn changes_routes(&self) -> bool {
+        let keys = ["brokerIP1", "listenPort", "enableDLegerCommitLog", "enableControllerMode"];
+        matches!(self.work, Work::Add(_)) || self.changes.iter().any(|change| keys.contains(&change.key))
     }
 
     /// Returns the step as the operator sees it.
@@ -180,12 +183,17 @@ pub(super) fn plan(process: &Config, running: &[RunningBroker], file: &Config) -
             draft.push(addition(&new, predecessor, running), pending.holds_addition(predecessor, &new));
             continue;
         };
-        if let Some(step) = live_update(old, &new)? {
+        let shortage =
+            |settings: &Broker| old.sends_under(settings, &file.brokers).risk(TOO_FEW_REPLICAS).map(str::to_owned);
+        if let Some(mut step) = live_update(old, &new)? {
+            step.risks.extend(old.config.with_live_values_of(&new).ok().and_then(|updated| shortage(&updated)));
             let reason = pending.holds_changes(&step.changes);
             draft.push(step, reason);
         }
         if let Some(mut step) = restart(old, &new) {
             step.risks.extend(interruption(old, &new, &kept, &removed).map(str::to_owned));
+            step.risks.extend(shortage(&new));
+            step.risks.dedup();
             draft.push(step, pending.holds_restart(&old.config, &new));
         }
     }
@@ -215,40 +223,46 @@ pub(super) fn predecessor<'a>(new: &Broker, running: &'a [RunningBroker], file: 
 
 fn removal(old: &RunningBroker, kept: &[&RunningBroker], file: &Config) -> Step {
     let config = &old.config;
-    let name = &config.identity.name;
     let mut risks =
         vec![format!("the file does not have this broker; its store stays in {}", config.store.root.display())];
-    let is_replaced = file.brokers.iter().any(|new| new.store.root == config.store.root);
-    let has_replica =
-        kept.iter().any(|other| other.config.identity.name == *name) || !old.replicas_elsewhere.is_empty();
-    if !is_replaced && !has_replica {
-        risks.push(format!("no other replica of {name} is running, so its messages become unavailable"));
-        if config.controller_mode.is_some() {
-            risks.push("the Controller may forget the name, so that another replica would begin empty".to_owned());
-        }
-    } else if !is_replaced && !old.is_master() && !old.can_be_spared(kept, config) {
-        risks.push("too few other replicas are in sync, so sends fail without this one".to_owned());
-    }
+    risks.extend(removal_risks(old, kept, &file.brokers));
     let phase = if old.is_master() { Phase::RemoveMaster } else { Phase::RemoveReplica };
     Step { risks, ..Step::new(Work::Remove(Arc::clone(config)), Vec::new(), phase) }
 }
 
-/// Describes why `new` cannot join the replicas of its name that are registered in other containers, if it cannot.
-pub(super) fn conflict_with_registered(new: &Broker, registered: &[admin::Broker]) -> Option<String> {
-    let label = new.log_label();
-    let has_same_id = |other: &&admin::Broker| !new.uses_elections() && other.id == new.identity.id.0;
-    if let Some(other) = registered.iter().find(has_same_id) {
-        return Some(format!(
-            "{label} is already registered at {}; choose another brokerId, check the keys of the HA mode, or wait \
-             until mqcontainer broker list no longer shows the other one",
-            other.address
-        ));
-    }
-    let other = registered.iter().find(|other| other.cluster != new.identity.cluster)?;
-    Some(format!(
-        "{label} has a replica at {} in the cluster {}; correct brokerClusterName",
-        other.address, other.cluster
-    ))
+/// Returns whether one of the `remaining` brokers takes over the store of `old`.
+pub(super) fn is_replaced(old: &Broker, remaining: &[Broker]) -> bool {
+    remaining.iter().any(|new| new.store.root == old.store.root)
+}
+
+/// Returns what the removal of `old` means for clients. The `kept` brokers run on, and `remaining` are the settings of
+/// all brokers that the container will have.
+pub(super) fn removal_risks(old: &RunningBroker, kept: &[&RunningBroker], remaining: &[Broker]) -> Vec<String> {
+    let config = &old.config;
+    let name = &config.identity.name;
+    let mut replicas = remaining.iter().filter(|other| other.identity.name == *name);
+    let is_needed_master = old.condition == Condition::Serving(Duty::MasterWithoutSuccessor);
+    let has_replica =
+        kept.iter().any(|other| other.config.identity.name == *name) || old.elsewhere().any(|other| other.is_running);
+    let risk = if is_replaced(config, remaining) {
+        let has_master = replicas.any(|new| new.role != Role::Slave || new.uses_elections());
+        (is_needed_master && !has_master).then_some(NEEDED_MASTER)
+    } else if !has_replica && old.replicas_elsewhere.as_ref().is_some_and(Vec::is_empty) {
+        let mut risks = vec![format!("no other replica of {name} is running, so its messages become unavailable")];
+        if config.controller_mode.is_some() {
+            risks.push("the Controller may forget the name, so that another replica would begin empty".to_owned());
+        }
+        return risks;
+    } else if !has_replica {
+        Some(NOT_CHECKED)
+    } else if is_needed_master {
+        Some(NEEDED_MASTER)
+    } else {
+        let listed_elsewhere = || old.elsewhere().map(|other| other.peers.clone()).find(|peers| !peers.is_empty());
+        let listed = replicas.find_map(listed_members).or_else(listed_elsewhere);
+        old.sends_without(kept, listed.as_deref()).risk(NEEDED_REPLICA)
+    };
+    Vec::from_iter(risk.map(str::to_owned))
 }
 
 fn addition(new: &Arc<Broker>, predecessor: Option<&Broker>, running: &[RunningBroker]) -> Step {
@@ -328,7 +342,7 @@ fn interruption(
     match duty {
         Duty::MasterWithoutSuccessor => Some(NO_HANDOVER),
         Duty::MasterWithSuccessor => may_lose_successor().then_some(NO_HANDOVER),
-        Duty::Replica => (!old.can_be_spared(kept, new)).then_some(NO_QUORUM),
+        Duty::Replica => old.sends_without(kept, listed_members(new).as_deref()).risk(NO_QUORUM),
     }
 }
 

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::plan::{Condition, RunningBroker, plan};
+use crate::admin::{self, ReplicaState};
 use crate::broker::Duty;
 use crate::config::{Broker, Config};
-use crate::protocol::ids::BrokerId;
 use crate::protocol::raft::MemberId;
 
 const REPLICA: Condition = Condition::Serving(Duty::Replica);
@@ -30,9 +30,23 @@ fn running(config: &Config, conditions: &[Condition]) -> Vec<RunningBroker> {
         condition: *condition,
         voters: None,
         is_ready: matches!(condition, Condition::Serving(_)),
-        replicas_elsewhere: Vec::new(),
+        replicas_elsewhere: Some(Vec::new()),
     };
     brokers.map(running).collect()
+}
+
+/// Returns a replica in another container that is in sync.
+fn remote(id: i64) -> ReplicaState {
+    let broker =
+        admin::Broker { cluster: "DefaultCluster".to_owned(), id, ..admin::Broker::from_address("10.0.0.1:7000") };
+    ReplicaState {
+        broker,
+        is_running: true,
+        container: None,
+        is_in_sync: Some(true),
+        replicas_needed: None,
+        peers: Vec::new(),
+    }
 }
 
 /// Returns the lines of the plan or of its refusal, in which a broker has only its name.
@@ -164,26 +178,53 @@ fn a_removal_says_if_it_takes_the_last_replica_or_one_that_sends_need() {
     let process = load(&(slave + &other));
     let mut brokers = running(&process, &[REPLICA, LONE_MASTER]);
     assert!(lines(&process, &brokers, &other).concat().contains("no other replica of a is running"));
-    brokers[0].replicas_elsewhere = vec![BrokerId::MASTER];
+    brokers[0].replicas_elsewhere = Some(vec![remote(0)]);
     assert!(!lines(&process, &brokers, &other).concat().contains("no other replica"));
 }
 
 #[test]
 fn a_new_broker_must_not_displace_a_registered_one() {
-    let conflict = |lines: &str| {
-        let master = crate::admin::Broker {
-            cluster: "DefaultCluster".to_owned(),
-            name: "a".to_owned(),
-            id: 0,
-            ..crate::admin::Broker::from_address("h:1")
-        };
-        super::plan::conflict_with_registered(&load(&broker("a", 7000, lines)).brokers[0], &[master])
-    };
+    let check = |table: &str, other: ReplicaState| super::routes::check(&load(table).brokers[0], Some(&[other]));
+    let beside_master = |lines: &str| check(&broker("a", 7000, lines), remote(0));
     let slave = "brokerId = 1\nbrokerRole = 'SLAVE'";
-    assert!(conflict("").unwrap().contains("already registered at h:1"));
-    assert_eq!(conflict(slave), None);
-    assert_eq!(conflict("enableControllerMode = true\ncontrollerAddr = 'h:2'"), None);
-    assert!(conflict(&format!("{slave}\nbrokerClusterName = 'Other'")).unwrap().contains("correct brokerClusterName"));
+    assert!(beside_master("").unwrap_err().contains("already registered at 10.0.0.1:7000"));
+    assert_eq!(beside_master(slave), Ok(None));
+    assert_eq!(beside_master("enableControllerMode = true\ncontrollerAddr = 'h:2'"), Ok(None));
+    for (key, value) in [("brokerClusterName", "Other"), ("brokerIP1", "10.0.0.1")] {
+        assert!(beside_master(&format!("{slave}\n{key} = '{value}'")).unwrap_err().contains(key));
+    }
+    let silent = ReplicaState { is_running: false, ..remote(0) };
+    assert!(check(&broker("a", 7000, ""), silent).unwrap().unwrap().contains("does not respond"));
+    let leader = |peers| ReplicaState { peers, ..remote(0) };
+    assert!(check(&members(1, 3), leader(vec![2])).unwrap().unwrap().contains("a second group"));
+    assert_eq!(check(&members(1, 3), leader(vec![1, 2])), Ok(None));
+}
+
+#[test]
+fn only_replicas_that_are_known_to_be_in_sync_count() {
+    let risk = |old: &str, condition: Condition, new: &str, elsewhere: Option<Vec<ReplicaState>>| {
+        let process = load(old);
+        let mut brokers = running(&process, &[condition]);
+        brokers[0].replicas_elsewhere = elsewhere;
+        let plan = lines(&process, &brokers, new).concat();
+        ["sends fail", "could not be checked"].into_iter().find(|text| plan.contains(text))
+    };
+    let other = broker("other", 7090, "");
+    let master = broker("a", 7000, SYNC_MASTER);
+    let raised = format!("{master}inSyncReplicas = 2");
+    for (is_in_sync, expected) in
+        [(Some(true), None), (Some(false), Some("sends fail")), (None, Some("could not be checked"))]
+    {
+        let second = ReplicaState { is_in_sync, ..remote(2) };
+        let both = vec![ReplicaState { replicas_needed: Some(2), ..remote(0) }, second.clone()];
+        assert_eq!(risk(&slave(1, ""), REPLICA, &other, Some(both.clone())), expected);
+        assert_eq!(risk(&members(1, 3), REPLICA, &other, Some(both)), expected);
+        assert_eq!(risk(&master, LONE_MASTER, &raised, Some(vec![second])), expected);
+    }
+    assert_eq!(risk(&master, LONE_MASTER, &other, Some(vec![remote(1)])), Some("sends fail"));
+    assert_eq!(risk(&master, LONE_MASTER, &raised, None), Some("could not be checked"));
+    assert_eq!(risk(&members(1, 3), MASTER, &other, None), Some("could not be checked"));
+    assert_eq!(risk(&master, LONE_MASTER, &format!("{master}traceOn = false"), None), None);
 }
 
 #[test]
@@ -410,7 +451,7 @@ fn restarting_a_replica_needs_a_confirmation_only_if_sends_depend_on_it() {
         let process = load(&old);
         let mut brokers = running(&process, conditions);
         for broker in &mut brokers {
-            broker.replicas_elsewhere = elsewhere.iter().copied().map(BrokerId).collect();
+            broker.replicas_elsewhere = Some(elsewhere.iter().copied().map(remote).collect());
         }
         // The change goes into the last table.
         let lines = lines(&process, &brokers, &(new + CHANGE));

@@ -58,3 +58,10 @@ pub(crate) const WARNING_SEPARATOR: &str = "; warning: ";
 /// request would stop. The response has the id under which clients see the broker in this field. A container that does
 /// not know the question ignores the fields, whereas it would carry out a REMOVE_BROKER that is marked as a dry run.
 pub(crate) const ID_FOR_CLIENTS_FIELD: &str = "brokerIdForClients";
+
+/// In the same response, says what the removal would mean for clients. It is absent if they would not notice.
+pub(crate) const RISKS_FIELD: &str = "risks";
+
+/// In ADD_BROKER, asks an mqcontainer container to refuse a risky addition. Without this field, as from `mqadmin`, which
+/// cannot confirm anything, the risk is a warning.
+pub(crate) const REFUSE_RISKS_FIELD: &str = "refuseRisks";

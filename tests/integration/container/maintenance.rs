@@ -202,3 +202,19 @@ async fn a_master_that_cannot_move_needs_a_confirmation_and_only_a_saved_mainten
     running.stop().await;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reload_moves_a_master_and_waits_for_its_clients_before_it_removes_it() -> TestResult<()> {
+    let cluster = Cluster::start(&["c0"], "masters.route_wait = \"2s\"").await?;
+    cluster.shell.ok("send t hello");
+    let host = cluster.masters().iter().position(|count| *count == 1).unwrap();
+    let file = cluster.hosts[host].file("container.toml");
+    let mut text = fs::read_to_string(&file)?;
+    let table = text.find("[[broker]]").unwrap()..text.find("[controller]").unwrap();
+    text.replace_range(table, "");
+    fs::write(&file, text)?;
+    cluster.run(host, "reload --yes").expect(0, "waiting for clients to fetch their routes");
+    cluster.shell.await_messages("t", 1);
+    cluster.stop().await;
+    Ok(())
+}

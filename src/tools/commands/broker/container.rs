@@ -15,6 +15,9 @@ pub(super) struct Add {
     /// The admin port of the container, such as 127.0.0.1:10811
     #[arg(long, value_name = "HOST:PORT")]
     container: String,
+    /// Start the broker even if it may displace a replica that cannot be checked
+    #[arg(short, long)]
+    yes: bool,
 }
 
 #[derive(Args)]
@@ -34,8 +37,12 @@ pub(super) struct Remove {
     confirmation: Confirmation,
 }
 
-pub(super) async fn add(Add { file, container }: Add, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
-    let remark = admin.add_broker(&container, &file).await?;
+pub(super) async fn add(Add { file, container, yes }: Add, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let remark = if yes {
+        admin.add_broker(&container, &file).await?
+    } else {
+        admin.add_broker_unless_risky(&container, &file).await?
+    };
     out.note_remark(remark);
     out.show(&json!({ "container": container, "file": file }), |out| {
         out.line(format!("Started the broker of {file} in {container}."))
@@ -54,13 +61,16 @@ pub(super) async fn remove(arguments: Remove, admin: &AdminClient, out: &mut Out
             )));
         }
     };
-    let id_for_clients = admin.broker_to_remove(&container, &cluster, &name, id).await?;
+    let removal = admin.broker_to_remove(&container, &cluster, &name, id).await?;
     let mut action = format!("stop replica {id} of {name} in {container}");
-    if id_for_clients.is_none() {
+    if removal.id_for_clients.is_none() {
         action += " if it runs there";
     }
     if let Ok(group) = &group {
-        action += &describe_loss(group, id_for_clients, admin).await;
+        action += &describe_loss(group, removal.id_for_clients, admin).await;
+    }
+    if let Some(risks) = &removal.risks {
+        action += &format!(" [risk: {risks}]");
     }
     if !confirmation.allows(&action, out)? {
         return Ok(());

@@ -1,5 +1,6 @@
 //! Tests of `mqcontainer reload`. The plans themselves are tested in `src/container/reload/tests.rs`.
 
+mod cluster;
 mod replicas;
 mod safety;
 
@@ -29,10 +30,15 @@ struct Site {
 impl Site {
     /// In `tables`, `DIR` stands for the container's directory.
     async fn start(tables: &str) -> TestResult<Site> {
+        Site::start_with("", tables).await
+    }
+
+    /// `container` has further lines for that table.
+    async fn start_with(container: &str, tables: &str) -> TestResult<Site> {
         let dir = tempfile::tempdir()?;
         let ports = (free_port(), free_port());
         let head = configuration(dir.path(), ports.0, ports.1, "")
-            .replace("[container]\n", "[container]\nmasters.route_wait = 0\n");
+            .replace("[container]\n", &format!("[container]\nmasters.route_wait = 0\n{container}\n"));
         let text = head.clone() + &tables.replace("DIR", &dir.path().display().to_string());
         let running = TestContainer::from_text(dir, &text, ports, |env| env).await?;
         running.container.settled().await;

@@ -1,0 +1,68 @@
+//! Changes that are judged against the replicas in other containers.
+
+use std::path::Path;
+
+use super::{FAILED, Site, address};
+use crate::support::{TestClient, TestResult, broker_table, free_port, java_conf, member_tables, until};
+
+/// Writes the file of a master, and returns the command that adds it.
+fn add_master(site: &Site, name: &str) -> TestResult<String> {
+    let conf = site.running.file("added.conf");
+    std::fs::write(&conf, java_conf(name, free_port(), &site.running.file("added")))?;
+    Ok(format!("broker add {} --container {}", conf.display(), site.running.admin))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_that_harms_a_replica_in_another_container_is_refused_or_named() -> TestResult<()> {
+    let port = free_port();
+    let master = broker_table("a", port) + "brokerRole = 'SYNC_MASTER'\ntotalReplicas = 2\n";
+    let raised = format!("{master}inSyncReplicas = 2\n");
+    let first = Site::start(&master).await?;
+    first.reload(&raised, "").expect(FAILED, "than the master will wait for");
+
+    let slave_on = |port| broker_table("a", port) + "brokerId = 1\nbrokerRole = 'SLAVE'\n";
+    let slave = slave_on(free_port());
+    let second = Site::start_with(&format!("namesrvAddr = '{}'", first.running.namesrv), &slave).await?;
+    first.await_healthy(2);
+    second.running.container.ready().await?;
+    first.reload(&raised, "").ok();
+    first.reload("", "").expect(FAILED, "sends fail without this master");
+    second.reload("", "").expect(FAILED, "sends fail without this one");
+    let remove = format!("broker remove a --id 1 --container {}", second.running.admin);
+    first.shell.run(&remove).expect(FAILED, "sends fail without this one");
+
+    second.reload(&slave_on(port), "--yes").expect(FAILED, "from the routes");
+    second.reload(&format!("{slave}brokerIP1 = '127.0.0.2'\n"), "").expect(FAILED, "to which connections fail");
+    first.shell.run(&(add_master(&second, "a")? + " --yes")).expect(FAILED, "is already registered");
+
+    // The NameServer stops too.
+    first.running.stop().await;
+    second.reload(&(slave + &broker_table("b", free_port())), "").expect(FAILED, "no NameServer responds");
+    let add = add_master(&second, "b")?;
+    second.shell.run(&add).expect(FAILED, "no NameServer responds");
+    second.shell.ok(&format!("{add} --yes"));
+    second.running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_is_listed_before_it_runs_costs_no_majority() -> TestResult<()> {
+    let ports = [free_port(), free_port()];
+    let members = |count: usize| member_tables("d", &ports[..count], Path::new("DIR"));
+    let site = Site::start(&members(1)[0]).await?;
+    site.await_healthy(1);
+    let has_line =
+        |line: &str| std::fs::read_to_string(site.running.file("d-0/raftState")).unwrap().lines().any(|it| it == line);
+    site.reload(&members(2)[0], "").ok();
+    until("n1 is a learner", || async { has_line("learners=n1") }).await;
+    TestClient::new().send(&address(ports[0]), "t", "before").await?;
+
+    site.reload(&members(2).concat(), "").ok();
+    until("n1 is a voter", || async { has_line("voters=n0;n1") }).await;
+    site.await_healthy(2);
+    site.reload(&members(1)[0], "--yes").ok();
+    assert!(has_line("voters=n0"), "a member that the majority needs must leave before it stops");
+    TestClient::new().send(&address(ports[0]), "t", "after").await?;
+    site.running.stop().await;
+    Ok(())
+}
