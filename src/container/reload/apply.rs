@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::OwnedRwLockWriteGuard;
+use tokio_util::sync::CancellationToken;
 
 use super::plan::{Condition, Step, Work, are_replicas, is_replaced};
 use super::quorum::Sends;
@@ -49,12 +50,18 @@ pub(super) struct Run {
     index: usize,
     /// Whether the reload has moved its masters and waited for the routes of clients, which it does only once.
     has_vacated: bool,
+    replaced: CancellationToken,
     turn: Option<OwnedRwLockWriteGuard<()>>,
 }
 
 impl Run {
-    pub(super) fn new(reloader: Arc<Reloader>, turn: OwnedRwLockWriteGuard<()>, caller: Caller) -> Run {
-        Run { reloader, caller, index: 0, has_vacated: false, turn: Some(turn) }
+    pub(super) fn new(
+        reloader: Arc<Reloader>,
+        turn: OwnedRwLockWriteGuard<()>,
+        replaced: CancellationToken,
+        caller: Caller,
+    ) -> Run {
+        Run { reloader, caller, index: 0, has_vacated: false, replaced, turn: Some(turn) }
     }
 
     pub(super) async fn apply(mut self, Prepared { file, plan, description }: Prepared) {
@@ -89,9 +96,7 @@ impl Run {
     /// Returns what the step has left to the operator, or the reason why it has failed. `remaining` begins with `step`.
     async fn run_step(&mut self, step: &Step, remaining: &[Step], file: &Config) -> Result<Option<String>, String> {
         let supervisor = &self.reloader.supervisor;
-        if supervisor.is_stopping() {
-            return Err(Error::Stopping.to_string());
-        }
+        self.check_may_continue()?;
         if let Some(new) = step.work.new_settings().filter(|_| step.requires_replicas) {
             for other in self.replicas_of(&new.identity) {
                 self.wait_for_replica(&other).await?;
@@ -264,7 +269,8 @@ impl Run {
         masters.vacate(brokers.clone());
         let moves_deadline = supervisor.now() + MOVE_TIMEOUT;
         let deadline = moves_deadline + masters.route_wait();
-        while !supervisor.is_stopping() && supervisor.now() < deadline {
+        while supervisor.now() < deadline {
+            self.check_may_continue()?;
             let duties = masters.duties(|identity| brokers.contains(identity)).await;
             let awaited = if !duties.masters.is_empty() && supervisor.now() < moves_deadline {
                 "the masters to move"
@@ -292,6 +298,8 @@ impl Run {
     }
 
     async fn stop(&self, identity: &BrokerIdentity) -> Result<(), String> {
+        // The step no longer waits, so it cannot be replaced.
+        self.record(wire::State::Running, None);
         let stopped = tokio::time::timeout(STOP_TIMEOUT, self.reloader.supervisor.stop(identity)).await;
         let saved = stopped
             .map_err(|_| format!("the broker has not stopped within {} s; check its disk", STOP_TIMEOUT.as_secs()))?;
@@ -368,12 +376,20 @@ impl Run {
         brokers.filter(|other| are_replicas(other, identity)).collect()
     }
 
-    /// Fails if the broker has been removed or the container is stopping, which ends every wait.
+    fn check_may_continue(&self) -> Result<(), String> {
+        if self.reloader.supervisor.is_stopping() {
+            Err(Error::Stopping.to_string())
+        } else if self.replaced.is_cancelled() {
+            Err("a reload of a changed file has replaced this one".to_owned())
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Fails if the broker has been removed or the reload must end, which ends every wait.
     fn status(&self, identity: &BrokerIdentity) -> Result<BrokerStatus, String> {
         let supervisor = &self.reloader.supervisor;
-        if supervisor.is_stopping() {
-            return Err(Error::Stopping.to_string());
-        }
+        self.check_may_continue()?;
         let status = supervisor.brokers().into_iter().find(|broker| broker.identity == *identity);
         status.ok_or_else(|| "another request has removed the broker".to_owned())
     }
@@ -402,6 +418,7 @@ impl Drop for Run {
         self.reloader.masters.vacate(BTreeSet::new());
         let mut history = self.reloader.history.lock();
         // Whoever sees that this reload has finished must be able to start the next one.
+        history.active = None;
         drop(self.turn.take());
         if let Some(reload) = history.reloads.back_mut() {
             self.reloader.shared.process_status.set_pending_changes(describe_pending(reload));

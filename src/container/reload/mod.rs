@@ -12,7 +12,7 @@
 //! - Nothing changes unless the file is valid, the plan is the one that the caller has seen, and its risks are confirmed.
 //! - A check that could not be made is a risk, and never a refusal, so the previous file can always be restored.
 //! - One reload runs at a time, and no request adds or removes a broker meanwhile. A reload continues if its caller
-//!   disconnects, and ends at the first step that fails.
+//!   disconnects, and ends at the first step that fails. While it waits, a reload of a changed file can replace it.
 //! - A plan compares the file with the settings in force, so the next reload continues where a failed one has ended.
 
 mod addresses;
@@ -34,7 +34,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use tokio::sync::{RwLock, RwLockReadGuard};
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
+use tokio_util::sync::CancellationToken;
 
 use super::admin::CurrentConfig;
 use super::masters::Masters;
@@ -47,7 +48,7 @@ use crate::config::{Broker, Config, HostEnv, Role, Warnings, normalize_path};
 use crate::controller;
 use crate::env::{Disk, PoolShare, TaskKind};
 use crate::ports::access::Quotas;
-use crate::protocol::body::reload::Reload;
+use crate::protocol::body::reload::{self as wire, Reload};
 use crate::protocol::headers::container::StartReloadRequest;
 use crate::protocol::ids::BrokerIdentity;
 use plan::{Condition, Plan, RunningBroker, Work};
@@ -64,12 +65,15 @@ const WARNINGS_MAX: usize = 50;
 /// How long a broker may take to report or change its settings.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a reload that is being replaced may take to end.
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The reason why a reload, or a request that conflicts with one, has changed nothing.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
     #[error("the container is still starting; try again later")]
     Starting,
-    #[error("another reload is running; try again when it has finished")]
+    #[error("another reload is running; let it finish, or correct the file and reload while it waits")]
     Running,
     #[error("a reload is running; add or remove the broker when it has finished")]
     Reloading,
@@ -133,9 +137,27 @@ pub(super) struct Reloader {
 struct History {
     /// The latest reloads, oldest first.
     reloads: VecDeque<Reload>,
+    /// Set while the last of them runs.
+    active: Option<Active>,
     /// The brokers that a reload has restarted, until they are seen to be ready. The value says whether the broker was
     /// ready before that restart.
     unproven: BTreeMap<BrokerIdentity, bool>,
+}
+
+struct Active {
+    file: Config,
+    /// Ends the reload at its next wait or step.
+    replaced: CancellationToken,
+}
+
+impl History {
+    /// Returns the token that ends the running reload in favor of `file`, or `None` if no reload runs.
+    fn replaceable_by(&self, file: &Config) -> Result<Option<CancellationToken>, Refusal> {
+        let Some(active) = &self.active else { return Ok(None) };
+        let mut steps = self.reloads.back().into_iter().flat_map(|reload| &reload.steps);
+        let is_waiting = steps.any(|step| step.state == wire::State::Running && step.note.is_some());
+        if is_waiting && active.file != *file { Ok(Some(active.replaced.clone())) } else { Err(Refusal::Running) }
+    }
 }
 
 /// A plan with the file from which it was made.
@@ -180,8 +202,7 @@ impl Reloader {
 
     /// Returns what a reload would do now.
     pub(super) async fn plan(&self, caller: &Caller) -> Result<Reload, Refusal> {
-        let is_running = self.history.lock().reloads.back().is_some_and(|reload| !reload.is_finished);
-        let prepared = if is_running { Err(Refusal::Running) } else { self.prepare().await };
+        let prepared = self.prepare().await;
         prepared.map(|prepared| prepared.description).inspect_err(|refusal| self.audit_refusal(caller, refusal))
     }
 
@@ -204,27 +225,47 @@ impl Reloader {
         self.shared.access.audit().record(record);
     }
 
-    async fn try_start(self: &Arc<Self>, request: &StartReloadRequest<'_>, caller: &Caller) -> Result<Reload, Refusal> {
-        let turn = Arc::clone(&self.turn)
-            .try_write_owned()
-            .map_err(|_| if self.turn.try_read().is_ok() { Refusal::BrokersChanging } else { Refusal::Running })?;
-        let mut prepared = self.prepare().await?;
-        let description = &mut prepared.description;
-        if description.plan_id != request.plan_id {
+    /// Plans again, and checks that the caller has seen and confirmed this plan.
+    async fn prepare_requested(&self, request: &StartReloadRequest<'_>) -> Result<Prepared, Refusal> {
+        let prepared = self.prepare().await?;
+        if prepared.description.plan_id != request.plan_id {
             return Err(Refusal::Outdated);
         }
-        if !request.is_confirmed && description.steps.iter().any(|step| !step.risks.is_empty()) {
+        if !request.is_confirmed && prepared.description.steps.iter().any(|step| !step.risks.is_empty()) {
             return Err(Refusal::Unconfirmed);
         }
+        Ok(prepared)
+    }
+
+    /// Takes the turn. A waiting reload has to give it up, but only for a request that would be accepted.
+    async fn take_turn(&self, request: &StartReloadRequest<'_>) -> Result<OwnedRwLockWriteGuard<()>, Refusal> {
+        if let Ok(turn) = Arc::clone(&self.turn).try_write_owned() {
+            return Ok(turn);
+        }
+        if self.turn.try_read().is_ok() {
+            return Err(Refusal::BrokersChanging);
+        }
+        let prepared = self.prepare_requested(request).await?;
+        self.history.lock().replaceable_by(&prepared.file)?.ok_or(Refusal::Running)?.cancel();
+        let turn = tokio::time::timeout(REPLACEMENT_TIMEOUT, Arc::clone(&self.turn).write_owned()).await;
+        turn.map_err(|_| Refusal::Running)
+    }
+
+    async fn try_start(self: &Arc<Self>, request: &StartReloadRequest<'_>, caller: &Caller) -> Result<Reload, Refusal> {
+        let turn = self.take_turn(request).await?;
+        let mut prepared = self.prepare_requested(request).await?;
+        let description = &mut prepared.description;
+        let replaced = CancellationToken::new();
         let mut history = self.history.lock();
         description.number = history.reloads.back().map_or(0, |last| last.number) + 1;
         if history.reloads.len() == RELOADS_KEPT_MAX {
             history.reloads.pop_front();
         }
         history.reloads.push_back(description.clone());
+        history.active = Some(Active { file: prepared.file.clone(), replaced: replaced.clone() });
         drop(history);
         let started = description.clone();
-        let run = apply::Run::new(Arc::clone(self), turn, caller.clone());
+        let run = apply::Run::new(Arc::clone(self), turn, replaced, caller.clone());
         drop(self.shared.env.tasks.spawn(TaskKind::ContainerRequest, &CONTAINER_OWNER.into(), run.apply(prepared)));
         Ok(started)
     }
@@ -246,6 +287,7 @@ impl Reloader {
         process.controller = components.controller.as_ref().map(controller::Handle::config);
         let process = Arc::new(process);
         let (file, Warnings(warnings)) = self.read_file(Arc::clone(&process)).await?;
+        self.history.lock().replaceable_by(&file)?;
         let brokers = self.supervisor.brokers();
         let running = join_all(brokers.iter().map(|broker| self.inspect(broker))).await;
         let mut running: Vec<RunningBroker> = running.into_iter().flatten().collect();

@@ -176,3 +176,27 @@ async fn a_master_stays_as_it_is_while_its_only_replica_is_not_ready() -> TestRe
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_previous_file_replaces_a_reload_that_is_still_waiting() -> TestResult<()> {
+    let [controller, mistyped, port] = [(); 3].map(|()| free_port());
+    let tables = |address: u16, lines: &str| {
+        format!(
+            "{}enableControllerMode = true\ncontrollerAddr = '127.0.0.1:{address}'\n{lines}\n\
+             [controller]\ncontrollerDLegerPeers = 'n0-127.0.0.1:{controller}'\ncontrollerStorePath = 'DIR/c'\n",
+            broker_table("g", port)
+        )
+    };
+    let working = tables(controller, "");
+    let wrong = tables(mistyped, "enableLmq = true");
+    let site = Site::start(&working).await?;
+    site.running.container.ready().await?;
+    site.reload(&wrong, "").expect(FAILED, "to which connections fail");
+    start_until_note(&site, &wrong, "is ready").await?;
+    site.reload(&working, "").expect(FAILED, "add --yes");
+    site.reload(&wrong, "--yes").expect(FAILED, "another reload is running");
+    site.reload(&working, "--yes").ok();
+    assert_eq!(site.await_healthy(1)["warnings"], json!([]));
+    site.running.stop().await;
+    Ok(())
+}
