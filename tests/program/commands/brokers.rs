@@ -262,3 +262,19 @@ async fn bench_follows_a_failover() -> TestResult<()> {
     shell.json_when("topic show bench", |topic| stored(topic) > before + 20);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_stopped_replicas_of_a_lost_host_are_forgotten() -> TestResult<()> {
+    let cluster = ControlledCluster::start().await?;
+    let shell = &cluster.shell;
+    cluster.master_and_slave(3);
+    shell.ok(&format!("mqadmin removeBroker -c {} -b DefaultCluster:g:2", cluster.brokers.admin));
+    until("the replica can be forgotten", || async {
+        shell.run("broker forget-host 127.0.0.1").stderr.contains("forget 1 stopped replica on 127.0.0.1; add --yes")
+    })
+    .await;
+    assert_eq!(shell.json("broker forget-host 127.0.0.2 --yes"), json!([]));
+    assert_eq!(column(&shell.json("broker forget-host 127.0.0.1 --yes"), "name"), json!(["g"]));
+    shell.ok("status --wait 60s --brokers 2");
+    Ok(())
+}

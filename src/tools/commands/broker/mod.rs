@@ -3,6 +3,7 @@
 mod container;
 mod drain;
 mod findings;
+mod lost_host;
 pub(super) mod masters;
 mod replicas;
 mod verify;
@@ -49,6 +50,8 @@ enum Action {
     },
     /// Stop reporting a broker name or a replica that is lost for good
     Forget(replicas::Forget),
+    /// Stop reporting the replicas of all broker names on a lost host, in Controller mode
+    ForgetHost(lost_host::ForgetHost),
     /// Stop new sends to a broker name, and show what remains on it
     Drain(drain::Drain),
     /// Let producers send to a drained broker name again
@@ -109,6 +112,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         Action::Elect(arguments) => replicas::elect(arguments, admin, out).await,
         Action::Rebalance { dry_run, .. } => masters::rebalance(dry_run, admin, out).await,
         Action::Forget(arguments) => replicas::forget(arguments, admin, out).await,
+        Action::ForgetHost(arguments) => lost_host::forget(arguments, admin, out).await,
         Action::Drain(arguments) => drain::drain(arguments, admin, out).await,
         Action::Resume { name } => drain::resume(&name, admin, out).await,
         Action::Verify(arguments) => verify::verify(arguments, admin, out).await,
