@@ -192,8 +192,8 @@ pub enum AppendError {
     /// Replicated bytes were passed to a store that is the leader (its broker is the master).
     #[error("this broker accepts messages itself and does not replicate a master's log")]
     NotFollowing,
-    /// The log is being truncated, one of its files is being created, or the archive has yet to notice a truncation. The
-    /// caller can retry shortly.
+    /// The log is being truncated, one of its files is being created, the archive has yet to notice a truncation, or a
+    /// first copy awaits a disk usage check. The caller can retry shortly.
     #[error("the end of the log is being prepared, try again")]
     Busy,
     /// The master's bytes do not start at the end of the replica's log.

@@ -300,6 +300,7 @@ impl Machine {
                 if done.is_disk_check() {
                     // An earlier input of this turn may have given a topic a longer retention.
                     self.update_archive();
+                    self.core.update_first_copy(&mut self.store);
                     // Tell retention which part of the log POP still needs.
                     let Core { pop, consumer_state: ConsumerState { offsets, .. }, ha, context, .. } = &self.core;
                     self.store.pin_pending_work_from(pop::retention_pin(pop, offsets, ha, context));

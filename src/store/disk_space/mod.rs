@@ -3,7 +3,9 @@
 //! `shares` divides a disk among the stores on it, which know each other through `neighbors`. `max_size` limits one store.
 //! `limits` converts the result into limits for appends. `reserve` holds back enough space for a broker to start on a full
 //! disk. `late_freeing` corrects the measurements of file systems that report a deletion late.
+//! `first_copy` keeps a new replica from causing forced cleaning.
 
+pub(super) mod first_copy;
 pub(super) mod late_freeing;
 pub(super) mod limits;
 pub(super) mod max_size;
@@ -55,6 +57,8 @@ pub(super) struct DiskStatus {
     share: Mutex<DiskShare>,
     /// Set if the last check ran before all neighbors had been measured.
     provisional_share: Mutex<Option<ProvisionalShare>>,
+    /// Why a first copy waits for space, if it does.
+    copy_obstacle: Mutex<Option<String>>,
     /// Whether sends are refused only because of `limits.max_store_size`.
     is_at_max_size: AtomicBool,
     /// Whether the last write of the log failed for lack of space, or the disk is too full for further writes.
@@ -74,6 +78,7 @@ impl Default for DiskStatus {
             disks: Mutex::new(Disks { log: DiskSpace { total: 0, available: 0 }, queues: None }),
             share: Mutex::default(),
             provisional_share: Mutex::default(),
+            copy_obstacle: Mutex::default(),
             is_at_max_size: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             send_limit_offset: AtomicI64::new(i64::MAX),
@@ -101,6 +106,14 @@ impl DiskStatus {
     pub(super) fn set_share(&self, share: DiskShare, provisional: Option<ProvisionalShare>) {
         *self.share.lock() = share;
         *self.provisional_share.lock() = provisional;
+    }
+
+    pub(super) fn copy_obstacle(&self) -> Option<String> {
+        self.copy_obstacle.lock().clone()
+    }
+
+    pub(super) fn set_copy_obstacle(&self, obstacle: Option<String>) {
+        *self.copy_obstacle.lock() = obstacle;
     }
 
     pub(super) fn is_at_max_size(&self) -> bool {

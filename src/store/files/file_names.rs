@@ -69,6 +69,7 @@ table! {
     REPLICA_ID         = "brokerIdentity",          Backup::Copied,  Restore::OwnStep;
     PENDING_REPLICA_ID = "brokerIdentity-temp",     Backup::Omitted, Restore::OwnStep;
     REPLICA_HISTORY    = "replicaHistory",          Backup::Copied,  Restore::Removed;
+    FIRST_COPY         = "first-copy",              Backup::Omitted, Restore::Removed;
 
     // How the last run ended.
     BOOT_MARKER        = "raftLife",                Backup::Omitted, Restore::Removed;

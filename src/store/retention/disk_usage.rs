@@ -19,6 +19,7 @@ use crate::store::disk_space::late_freeing::commit_deletions;
 use crate::store::disk_space::neighbors::{DiskShares, Neighbors};
 use crate::store::disk_space::{Disks, reserve};
 use crate::store::error::Error;
+use crate::store::files::file_names::FIRST_COPY;
 
 /// The queue offsets of the oldest unresolved half message and undelivered delayed messages. Converting them to log
 /// positions may need disk I/O, so the broker leaves that to the disk usage check.
@@ -33,6 +34,14 @@ pub struct OldestPendingMessages {
 /// A blocking search for pending work, which returns a log position before which there is none. It may read much of the
 /// log, so it runs only when files are due for deletion.
 pub(crate) type PinSearch = Box<dyn FnOnce() -> PhysicalOffset + Send + Sync>;
+
+/// What a disk usage check does with the marker of a first copy (`store/first_copy.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MarkerCheck {
+    Skip,
+    Inspect,
+    Delete,
+}
 
 /// The state of the store when a disk usage check begins.
 pub(crate) struct DiskCheckInput {
@@ -49,6 +58,7 @@ pub(crate) struct DiskCheckInput {
     pub(crate) measures_dirs: bool,
     /// Whether to sync a file system that otherwise reports deleted files as used.
     pub(crate) commits_deletions: bool,
+    pub(crate) first_copy_marker: MarkerCheck,
 }
 
 /// The result of a disk usage check.
@@ -75,6 +85,7 @@ pub(crate) struct DiskReport {
     pub(crate) oldest_delayed_position: Option<PhysicalOffset>,
     /// The result of the [`PinSearch`], if this check has run one.
     pub(crate) searched_pin: Option<PhysicalOffset>,
+    pub(crate) has_first_copy_marker: bool,
 }
 
 impl DiskReport {
@@ -144,8 +155,18 @@ pub(crate) fn check_disk(
             .filter_map(|(queue, offset)| oldest_pending_position(log, queues, SCHEDULE, *queue, *offset))
             .min(),
         searched_pin: input.pin_search.take().map(|search| search()),
+        has_first_copy_marker: check_marker(disk, &store.root.join(FIRST_COPY), input.first_copy_marker),
         input,
     })
+}
+
+/// Returns whether the marker still exists. The next check repeats a deletion that has failed.
+fn check_marker(disk: &dyn Disk, marker: &Path, check: MarkerCheck) -> bool {
+    match check {
+        MarkerCheck::Skip => false,
+        MarkerCheck::Inspect => disk.exists(marker),
+        MarkerCheck::Delete => disk.remove(marker).is_err() && disk.exists(marker),
+    }
 }
 
 fn can_create_file(disk: &dyn Disk, dir: &Path) -> bool {

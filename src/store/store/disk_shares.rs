@@ -163,7 +163,12 @@ impl Store {
         };
         self.shares.recent_deletions.observe(observation, report.log_pool.freeing);
         let footprint = self.footprint(report, retention);
-        let verdicts = self.shares.judge_disks(report, &footprint, retention);
+        let mut verdicts = self.shares.judge_disks(report, &footprint, retention);
+        self.limit_first_copy(report, retention, &report.neighbors.on(&footprint, report.log_pool.id));
+        if self.first_copy.is_running() {
+            // A copy that dropped its oldest files would later pass for a complete replica.
+            verdicts.values_mut().for_each(|verdict| verdict.bytes_to_free = 0);
+        }
         let log = verdicts[&report.log_pool.id];
         let mut queues = report.disks.queues.map(|_| verdicts[&report.queues_pool.id]);
         if let Some(queues) = &mut queues
@@ -214,7 +219,7 @@ impl Store {
         Assessment { needs, verdict: log, is_disk_low, size }
     }
 
-    fn log_bytes(&self, report: &DiskReport) -> u64 {
+    pub(super) fn log_bytes(&self, report: &DiskReport) -> u64 {
         u64::try_from(report.input.written - self.shared.log.start()).unwrap_or(0)
     }
 
@@ -234,7 +239,7 @@ impl Store {
                 if is_log_disk { log_bytes.saturating_sub(active_file_bytes) } else { bytes(FileKind::Derived) };
             Occupant {
                 used: log_bytes + bytes(FileKind::Derived) + bytes(FileKind::Fixed) + bytes(FileKind::Quarantined),
-                reclaimable: if retention.clean_forcibly { deletable } else { 0 },
+                reclaimable: if retention.clean_forcibly && !self.first_copy.is_running() { deletable } else { 0 },
                 being_freed: if is_log_disk { self.shares.recent_deletions.unreported_bytes() } else { 0 },
                 limits: SpaceLimits {
                     max_bytes: self.shares.limits.max_bytes.filter(|_| is_log_disk),

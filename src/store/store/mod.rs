@@ -17,6 +17,7 @@ mod archive;
 mod disk_limits;
 mod disk_shares;
 mod dispatch;
+mod first_copy;
 mod jobs;
 mod maintenance;
 mod open;
@@ -48,6 +49,7 @@ use crate::config::StoreOptions;
 use crate::env::{DeviceId, LockGuard};
 use crate::protocol::ids::PhysicalOffset;
 use disk_shares::ShareState;
+use first_copy::FirstCopy;
 use maintenance::Maintenance;
 use repair::RepairState;
 use retention::RetentionState;
@@ -100,6 +102,7 @@ pub struct Store {
     repair: RepairState,
     retention: RetentionState,
     shares: ShareState,
+    first_copy: FirstCopy,
     timers: TimerScheduler,
     archive: ArchiveSchedule,
     /// DLedger metadata change records that were dispatched but not yet taken by the owner.

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use super::Store;
 use super::disk_shares::ShareState;
+use super::first_copy::FirstCopy;
 use super::maintenance::Maintenance;
 use super::repair::RepairState;
 use super::retention::RetentionState;
@@ -165,6 +166,7 @@ impl Store {
             repair: RepairState::default(),
             retention: RetentionState::default(),
             shares: ShareState::new(&shared.options.store.commit_log),
+            first_copy: FirstCopy::Done,
             archive: ArchiveSchedule::default(),
             metadata_changes: Vec::new(),
             undispatched_metadata_changes: Vec::new(),

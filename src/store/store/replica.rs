@@ -116,6 +116,7 @@ impl Store {
     }
 
     fn write_chunk(&mut self, chunk: ReplicatedChunk, now: Millis) -> Result<(), AppendError> {
+        self.admit_to_first_copy(chunk.start)?;
         self.admission.admit_replicated(chunk.start, &chunk.bytes)?;
         if let Err(error) = self.writer.append_replicated(&self.shared.log, &chunk) {
             return Err(self.on_write_failed(&error));

@@ -30,7 +30,7 @@ use crate::store::retention::policy;
 /// `MAX_MANUAL_DELETE_FILE_TIMES`).
 const MANUAL_DELETE_CHECKS: u32 = 20;
 /// Interval of disk usage checks while the disk is full, while a file waits for its pending work to be copied forward,
-/// or while a neighbor's writes may force this store to delete files.
+/// during a first copy, or while a neighbor's writes may force this store to delete files.
 const URGENT_INTERVAL_MILLIS: i64 = 1_000;
 /// After the pending work of all files has been copied forward once, copying pauses for this many disk usage check
 /// intervals.
@@ -130,6 +130,7 @@ impl Store {
         let interval = millis(self.shared.settings.get().retention.clean_interval);
         let is_urgent = self.shared.disk_status.pending_deletion_end().is_some()
             || self.shares.needs_frequent_checks
+            || self.first_copy.is_running()
             || self.written() >= self.admission.byte_limits.send_limit_offset;
         let interval = if is_urgent { interval.min(URGENT_INTERVAL_MILLIS) } else { interval };
         Some(self.retention.last_disk_check.map_or(Moment(0), |last| last.plus(interval)))
@@ -152,6 +153,7 @@ impl Store {
             pin_search,
             shares: self.shares.table(),
             measures_dirs: self.is_measurement_due(now),
+            first_copy_marker: self.first_copy.marker_check(),
             commits_deletions: std::mem::take(&mut self.retention.is_commit_due),
         }
     }

@@ -15,6 +15,11 @@ impl View {
         !self.shared.disk_status.is_full() || self.is_at_max_size()
     }
 
+    /// Returns why a new replica waits for disk space instead of copying its master's log, and how to end the wait.
+    pub(crate) fn copy_obstacle(&self) -> Option<String> {
+        self.shared.disk_status.copy_obstacle()
+    }
+
     /// Returns the usage of the store's fullest disk in percent, if that is above `diskSpaceWarningLevelRatio`.
     pub(crate) fn full_disk_percent(&self) -> Option<f64> {
         let disks = self.shared.disk_status.disks();

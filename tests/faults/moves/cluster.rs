@@ -156,6 +156,11 @@ impl Node {
         Ok(fs::write(&self.file, format!("{}{}{settings}", self.common_tables, broker_table("a", self.broker_port)))?)
     }
 
+    /// Writes the file with `tables` in place of the replica.
+    pub fn write_tables(&self, tables: &str) -> TestResult<()> {
+        Ok(fs::write(&self.file, format!("{}{tables}", self.common_tables))?)
+    }
+
     /// Writes the file without a `[[broker]]` table.
     pub fn delete_replica(&self) -> TestResult<()> {
         Ok(fs::write(&self.file, &self.common_tables)?)

@@ -4,6 +4,7 @@
 
 mod cluster;
 mod diagnosis;
+mod full_disk;
 mod witness;
 
 use std::sync::Arc;

@@ -25,6 +25,7 @@
 use bytes::Bytes;
 
 use crate::broker::engine::core::Core;
+use crate::broker::features::ha::replication::catch_up::UpstreamStatus;
 use crate::broker::handlers::ha::acting_master::may_truncate;
 use crate::broker::handlers::ha::replication::slave::{LocalLog, POWER_FAILURE_LOSS_MILLIS_MAX, TOO_MUCH_LOST};
 use crate::broker::messages::action::Action;
@@ -75,6 +76,16 @@ pub enum ReplicationError {
 }
 
 impl Core {
+    /// Tells the store how far its first copy of the leader's log must go, or that the copy is complete.
+    pub(crate) fn update_first_copy(&self, store: &mut Store) {
+        let catch_up = &self.ha.catch_up;
+        if catch_up.has_caught_up() || catch_up.is_unobservable() {
+            store.end_first_copy();
+        } else if let UpstreamStatus::EndsAt(end) = catch_up.upstream() {
+            store.set_first_copy_target(end);
+        }
+    }
+
     /// Decides whether the replication link may make this change to the local log.
     #[must_use]
     pub(crate) fn decide_replication(&self, request: ReplicationRequest, local: &LocalLog) -> ReplicationDecision {
@@ -202,6 +213,7 @@ pub fn apply_replication(
                 );
                 return Err(ReplicationError::Retryable);
             };
+            core.update_first_copy(store);
             if let Err(error) = store.append_replicated(at, bytes, now.wall) {
                 tracing::warn!(broker = %core.context.label, %at, %error, "cannot append data from the leader; replication will be retried");
                 return Err(ReplicationError::Retryable);

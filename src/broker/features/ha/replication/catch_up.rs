@@ -13,6 +13,9 @@
 
 use crate::protocol::ids::PhysicalOffset;
 
+/// A master that keeps replicating while this many polls in a row fail does not let its slave query it.
+const FAILED_POLLS_MAX: u32 = 30;
+
 /// The last known state of the upstream broker, from which this one replicates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UpstreamStatus {
@@ -63,6 +66,8 @@ impl CatchUpStatus {
 pub(crate) struct CatchUp {
     upstream: UpstreamStatus,
     has_caught_up: bool,
+    /// The number of consecutive polls that have failed while the link was open.
+    failed_polls: u32,
 }
 
 impl CatchUp {
@@ -74,10 +79,17 @@ impl CatchUp {
         self.has_caught_up
     }
 
+    /// Returns whether the replica has no way to learn that it has caught up.
+    pub(crate) fn is_unobservable(&self) -> bool {
+        self.failed_polls >= FAILED_POLLS_MAX
+    }
+
     /// Records the state of the upstream broker. If that broker is alive but there is no link, it may have data that
     /// never arrives, so the replica no longer counts as caught up.
     pub(crate) fn on_upstream_status(&mut self, upstream: UpstreamStatus, is_linked: bool) {
         self.upstream = upstream;
+        let has_failed = upstream == UpstreamStatus::Unreachable && is_linked;
+        self.failed_polls = if has_failed { self.failed_polls.saturating_add(1) } else { 0 };
         if matches!(upstream, UpstreamStatus::EndsAt(_)) && !is_linked {
             self.has_caught_up = false;
         }
@@ -121,6 +133,18 @@ mod tests {
 
     fn ends_at(end: i64) -> Option<UpstreamStatus> {
         Some(UpstreamStatus::EndsAt(PhysicalOffset(end)))
+    }
+
+    #[test]
+    fn progress_is_unobservable_only_if_polls_keep_failing_while_the_link_is_open() {
+        for is_linked in [false, true] {
+            let mut catch_up = CatchUp::default();
+            for _ in 0..FAILED_POLLS_MAX {
+                assert!(!catch_up.is_unobservable());
+                catch_up.on_upstream_status(UpstreamStatus::Unreachable, is_linked);
+            }
+            assert_eq!(catch_up.is_unobservable(), is_linked);
+        }
     }
 
     #[test]

@@ -57,7 +57,8 @@ impl HaState {
         if let Some(reason) = self.describe_unapplied_peers(context) {
             return Some(reason);
         }
-        self.divergence_reason().filter(|_| context.is_slave()).map(|reason| format!("does not replicate: {reason}"))
+        let reason = self.divergence_reason().map(str::to_owned).or_else(|| context.view.copy_obstacle());
+        reason.filter(|_| context.is_slave()).map(|reason| format!("does not replicate: {reason}"))
     }
 
     /// Marks the log as diverged, and logs the reason if it has changed. The broker keeps its data.

@@ -1,0 +1,112 @@
+//! A move to a disk that has no room for the copy.
+
+use std::fs;
+
+use mqcontainer::protocol::codes::request;
+
+use super::LOOPBACK;
+use super::cluster::Cluster;
+use crate::disk;
+use crate::support::namespaces::{run_isolated, run_script};
+use crate::support::{TestClient, TestResult, broker_table, free_port, until};
+
+/// The new container's disk has 16 MiB. Each broker name gets 55% of that.
+const MESSAGES: usize = 90;
+const BODY_BYTES: usize = 100 << 10;
+const SMALL_FILES: &str = "mappedFileSizeCommitLog = \"512KiB\"\nmaxMessageSize = \"128KiB\"\nmaxHashSlotNum = 1000\n";
+const FORCED_CLEANING: &str = "cleanFileForciblyEnable = true\ncleanResourceInterval = 100\n";
+
+/// How the operator ends the wait.
+#[derive(Clone, Copy, PartialEq)]
+enum Remedy {
+    AddSpace,
+    DeleteMarker,
+}
+
+/// Returns the HA settings of the replica in a container.
+type Mode = fn(&Cluster, usize) -> String;
+
+fn check_isolated(mode: Mode, remedy: Remedy) -> TestResult<()> {
+    run_isolated(std::thread::current().name().ok_or("the test has no name")?, || {
+        run_script("ip link set lo up")?;
+        tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .enable_all()
+            .build()?
+            .block_on(check(mode, remedy))
+    })
+}
+
+async fn check(mode: Mode, remedy: Remedy) -> TestResult<()> {
+    let dir = tempfile::tempdir()?;
+    disk::mount(dir.path(), "16m")?;
+    let mut cluster = Cluster::new(&[LOOPBACK; 2], 1 << 30)?;
+    let on_small_disk =
+        |name: &str| format!("{SMALL_FILES}{FORCED_CLEANING}storePathRootDir = {:?}\n", dir.path().join(name));
+    let port = free_port();
+    let resident = format!("{LOOPBACK}:{port}");
+    let resident_table = broker_table("resident", port) + &on_small_disk("resident");
+    cluster.nodes[0].write_replica(&(mode(&cluster, 0) + SMALL_FILES))?;
+    cluster.nodes[1].write_tables(&resident_table)?;
+    cluster.start();
+    let client = TestClient::new();
+    let body = "x".repeat(BODY_BYTES);
+    for broker in [&cluster.nodes[0].broker, &resident] {
+        until("the broker accepts messages", || async { client.send(broker, "t", "first").await.is_ok() }).await;
+        for _ in 0..MESSAGES {
+            client.send(broker, "t", &body).await?;
+        }
+    }
+
+    cluster.nodes[1].write_replica(&(mode(&cluster, 1) + &on_small_disk("a") + &resident_table))?;
+    cluster.nodes[1].run("reload").ok();
+    until_copy_waits(&cluster).await;
+    cluster.crash(1)?;
+    until_copy_waits(&cluster).await;
+    assert_eq!(client.offset(&resident, request::GET_MIN_OFFSET, "t").await?.0, 0);
+
+    let marker = dir.path().join("a/first-copy");
+    match remedy {
+        Remedy::AddSpace => run_script(&format!("mount -t tmpfs -o remount,size=32m disk {}", dir.path().display()))?,
+        Remedy::DeleteMarker => fs::remove_file(&marker)?,
+    }
+    cluster.await_health(3);
+    until("the copy is complete", || async { !marker.exists() }).await;
+    let has_first_file = |name: &str| dir.path().join(name).join("commitlog/00000000000000000000").exists();
+    assert_eq!(has_first_file("a") && has_first_file("resident"), remedy == Remedy::AddSpace);
+    Ok(())
+}
+
+async fn until_copy_waits(cluster: &Cluster) {
+    until("status reports the missing space", || async {
+        let status = cluster.shell.run("status --brokers 3");
+        status.code != 0
+            && status.stdout.contains("commit log does not fit")
+            && !status.stdout.contains("expected brokers")
+    })
+    .await;
+}
+
+#[test]
+fn a_slave_waits_until_the_operator_accepts_forced_cleaning() -> TestResult<()> {
+    check_isolated(|_, node| ["", "brokerRole = \"SLAVE\"\nbrokerId = 1\n"][node].to_owned(), Remedy::DeleteMarker)
+}
+
+#[test]
+fn a_replica_in_controller_mode_waits_for_space() -> TestResult<()> {
+    check_isolated(
+        |cluster, _| format!("enableControllerMode = true\ncontrollerAddr = {:?}\n", cluster.controller),
+        Remedy::AddSpace,
+    )
+}
+
+#[test]
+fn a_dledger_member_waits_for_space() -> TestResult<()> {
+    let mode: Mode = |cluster, node| {
+        format!(
+            "enableDLegerCommitLog = true\ndLegerSelfId = \"n{node}\"\ndLegerPeers = \"{};{}\"\nraft.learners = \"n1\"\n",
+            cluster.nodes[0].peer, cluster.nodes[1].peer
+        )
+    };
+    check_isolated(mode, Remedy::AddSpace)
+}
