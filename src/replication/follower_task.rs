@@ -4,6 +4,8 @@
 //! Leader and follower mean master and slave in any HA mode. The hello is the follower's handshake, and the welcome is
 //! the leader's response. The welcome lists the leader's epochs (the ranges of the log that each leader wrote).
 
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use tokio::sync::watch;
 use super::LinkEvent;
 use super::epochs::Epochs;
 use super::follower::{Follower, Step};
+use super::link::fallback::FallbackQuery;
 use super::link::local::LocalLink;
 use super::link::security::{LinkKind, LinkSecurity};
 use super::link::tcp::{self, HandshakeResponse};
@@ -76,6 +79,8 @@ pub(crate) struct FollowerTask<T> {
     pub security: LinkSecurity,
     /// The kind of the link, which decides whether the leader must authenticate.
     pub link_kind: LinkKind,
+    /// Finds the leader's second address. A DLedger member has only the one in `dLegerPeers`.
+    pub fallback_query: Option<FallbackQuery>,
 }
 
 /// Why a link ended.
@@ -89,6 +94,8 @@ enum DisconnectReason {
     NoLeader,
     #[error("no connection within 3 s")]
     Timeout,
+    #[error("{advertised}; the master's local address {address} failed too: {local}; set its brokerIP2")]
+    FallbackFailed { advertised: Box<DisconnectReason>, address: SocketAddr, local: Box<DisconnectReason> },
     #[error("the leader has changed")]
     LeaderChanged,
     #[error("the broker has stopped")]
@@ -225,10 +232,7 @@ impl<T> FollowerTask<T> {
             return Ok((link, Dialect::Ours, accepted.welcome.reign));
         }
         let address = leader.address.as_deref().ok_or(DisconnectReason::NoLeader)?;
-        let connecting =
-            async { self.security.secure_outgoing(self.link_kind, address, Stream::connect(address).await?).await };
-        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, connecting);
-        let mut stream = connecting.await.map_err(|_| DisconnectReason::Timeout)?.map_err(LinkError::from)?;
+        let mut stream = open_stream(&self.security, self.link_kind, address, self.fallback_query.as_ref()).await?;
         let state = self.log_state.borrow_and_update().clone();
         let hello = follower.on_connected(self.now(), &state);
         let idle_timeout = Duration::from_millis(self.options.idle_timeout_millis.unsigned_abs());
@@ -370,6 +374,34 @@ impl<T> FollowerTask<T> {
     fn time_until(&self, until: Moment) -> Duration {
         Duration::from_millis(until.since(self.now()).max(1).unsigned_abs())
     }
+}
+
+/// Connects to the leader's advertised `address` or, if that fails, to its fallback.
+async fn open_stream(
+    security: &LinkSecurity,
+    kind: LinkKind,
+    address: &str,
+    fallback_query: Option<&FallbackQuery>,
+) -> Result<Stream, DisconnectReason> {
+    let connecting = async { security.secure_outgoing(kind, address, Stream::connect(address).await?).await };
+    let failure = match with_connect_timeout(connecting).await {
+        Ok(stream) => return Ok(stream),
+        Err(failure) => failure,
+    };
+    let Some(query) = fallback_query else { return Err(failure) };
+    let Some(fallback) = query(address.to_owned()).await else { return Err(failure) };
+    with_connect_timeout(fallback.connect(security, address)).await.map_err(|local| DisconnectReason::FallbackFailed {
+        advertised: Box::new(failure),
+        address: fallback.address,
+        local: Box::new(local),
+    })
+}
+
+async fn with_connect_timeout(
+    connecting: impl Future<Output = io::Result<Stream>>,
+) -> Result<Stream, DisconnectReason> {
+    let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_| DisconnectReason::Timeout)?;
+    Ok(connected.map_err(LinkError::from)?)
 }
 
 /// Fails if the broker's term is no longer `link_term`, the term in which the link was opened. A link is valid for only

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 
 use super::LinkEvent;
 use super::failing_followers::FailingFollowers;
+use super::link::fallback::Fallback;
 use super::link::security::{LinkKind, LinkSecurity};
 use super::link::tcp::{self, FollowerHello, Listener};
 use super::link::{Frame, FrameSink, LinkError, ReportSource, auto_switch, local};
@@ -83,6 +84,8 @@ pub(crate) struct LeaderTask {
     pub request_address: SocketAddr,
     /// The TLS settings and credentials of the links.
     pub security: LinkSecurity,
+    /// The second address of the HA port, if the broker offers one.
+    pub fallback: Option<Fallback>,
     /// The state that the task's sessions share.
     pub sessions: Sessions,
 }
@@ -214,6 +217,12 @@ impl LeaderTask {
     async fn serve_tcp(self: Arc<Self>, mut stream: Stream) {
         let remote = stream.remote();
         let idle_timeout = Duration::from_millis(self.options.idle_timeout_millis.unsigned_abs());
+        if let Some(fallback) = self.fallback {
+            let identified = tokio::time::timeout(idle_timeout, fallback.identify_if_asked(&mut stream)).await;
+            if let Err(error) = identified.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                return self.log_rejection(remote, &error);
+            }
+        }
         let is_controller_mode = self.log_state.borrow().controller_mode.is_some();
         if is_controller_mode
             && tokio::time::timeout(idle_timeout, auto_switch::is_auto_switch_peer(&mut stream)).await == Ok(true)

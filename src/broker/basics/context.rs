@@ -11,6 +11,7 @@ use crate::protocol::body::MessageQueue;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Now, PhysicalOffset};
 use crate::protocol::properties::{self, key};
 use crate::protocol::raft::MemberId;
+use crate::replication::link::fallback::Fallback;
 use crate::store::View;
 
 /// The context that handlers share during a turn. It lives as long as the broker, and its `time` is updated for each
@@ -32,6 +33,8 @@ pub struct BrokerContext {
     pub started: Now,
     /// Set while the process is close to its memory limit. The actor updates it before each turn.
     pub memory_shortage: Option<MemoryShortage>,
+    /// The second address of the HA port, if the broker offers one.
+    pub(crate) ha_fallback: Option<Fallback>,
     /// The encoded properties that the broker adds to the messages that producers send: its region, trace switch and
     /// cluster.
     added_properties: String,
@@ -53,6 +56,7 @@ impl BrokerContext {
             role,
             started: time,
             memory_shortage: None,
+            ha_fallback: None,
             added_properties,
             config,
         }

@@ -13,6 +13,7 @@
 pub(crate) mod access;
 pub(crate) mod actor;
 pub mod archive;
+mod ha_fallback;
 pub mod handle;
 pub(crate) mod inventory;
 pub(crate) mod live_settings;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::actor::ActorResources;
+use super::ha_fallback;
 use super::master_offset_poller::MasterOffsetPoller;
 use super::slave_sync::SlaveSyncTask;
 use crate::broker::basics::context::initial_role;
@@ -21,6 +22,7 @@ use crate::protocol::ids::BrokerId;
 use crate::replication::LinkEvent;
 use crate::replication::follower_task::{FollowerTask, LeaderEndpoint};
 use crate::replication::leader_task::{LeaderTask, Sessions};
+use crate::replication::link::fallback::Fallback;
 use crate::replication::link::local::LocalLink;
 use crate::replication::link::security::{LinkKind, LinkSecurity};
 use crate::replication::link::tcp::Listener;
@@ -36,6 +38,7 @@ pub(super) struct ReplicationTaskSpawner<'a> {
     /// The channel for link events to the actor.
     pub(super) link_events: Sender<LinkEvent>,
     pub(super) security: LinkSecurity,
+    pub(super) fallback: Option<Fallback>,
 }
 
 impl ReplicationTaskSpawner<'_> {
@@ -114,6 +117,9 @@ impl ReplicationTaskSpawner<'_> {
             id: self.initial_id(),
             security: self.security.clone(),
             link_kind: if self.config.dledger.is_some() { LinkKind::DledgerReplication } else { LinkKind::Replication },
+            fallback_query: self.config.dledger.is_none().then(|| {
+                ha_fallback::query(self.resources.peers.client.clone(), self.resources.replication.upstream.subscribe())
+            }),
         }
     }
 
@@ -130,6 +136,7 @@ impl ReplicationTaskSpawner<'_> {
             options: link_options(self.config),
             request_address: SocketAddr::new(self.config.addresses.client, self.config.ports.main),
             security: self.security.clone(),
+            fallback: self.fallback,
             sessions: Sessions::default(),
         });
         self.spawn(TaskKind::Replication, leader_task.run(listener, local_connections));

@@ -17,6 +17,7 @@ use super::actor::{
     Actor, ActorResources, LocalLinks, PeerResources, RaftResources, ReplicationResources, StatusSenders,
 };
 use super::archive::{ArchiveResources, Caller, RemotePeers};
+use super::ha_fallback;
 use super::handle::{ActorSenders, Exit, Handle, StartedBroker};
 use super::readers::{ReaderThreads, Readers};
 use super::replication_tasks::ReplicationTaskSpawner;
@@ -167,6 +168,7 @@ pub async fn start(
     let (mut store, mut core, device) = open_on_pool(&config, env, &io_share, progress, peers.archive.clone()).await?;
     let archive_stop = connect_archive_to_peers(&mut store, &core, &peers);
     store.share_disks(peers.disk_shares);
+    core.context.ha_fallback = ha_fallback::offer(&config, &peers.listener, env);
     io_share.set_device(&device);
     let stored_users = access::load(&config, (env, &device), &peers.access).await??;
 
@@ -217,6 +219,7 @@ pub async fn start(
         env: &env,
         link_events,
         security: peers.link_security,
+        fallback: core.context.ha_fallback,
     };
     let local_link = replication.spawn_all(store.view(), &users, peers.listener);
     let senders = ActorSenders { mailbox: requests, control, raft_events };

@@ -173,6 +173,11 @@ impl Broker {
         self.endpoint("brokerIP2", self.ports.ha)
     }
 
+    /// Returns whether `brokerIP2` is set.
+    pub(crate) fn has_explicit_ha_host(&self) -> bool {
+        self.values.is_set("brokerIP2")
+    }
+
     fn endpoint(&self, key: &str, port: u16) -> String {
         match self.values.host(key) {
             Ok(ip) => SocketAddr::new(ip, port).to_string(),

@@ -19,6 +19,7 @@ pub mod client;
 pub mod container;
 pub mod controller;
 pub mod group_admin;
+pub(crate) mod ha_fallback;
 pub mod incarnation;
 pub mod lease;
 pub mod lite;

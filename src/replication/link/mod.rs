@@ -13,6 +13,7 @@
 
 pub mod auto_switch;
 pub mod challenge;
+pub(crate) mod fallback;
 pub mod local;
 pub mod security;
 pub mod tcp;

@@ -5,6 +5,7 @@
 mod cluster;
 mod diagnosis;
 mod full_disk;
+mod port_mapping;
 mod witness;
 
 use std::sync::Arc;

@@ -19,6 +19,7 @@ use crate::protocol::headers::HeaderError;
 use crate::protocol::headers::broker_admin::{
     EpochCacheResponse, ExchangeHaInfo, ForgetSlaveRequest, ResetMasterFlushOffsetRequest,
 };
+use crate::protocol::headers::ha_fallback::HaFallbackFields;
 use crate::protocol::ids::PhysicalOffset;
 use crate::replication::progress::FollowerIdentity;
 
@@ -43,6 +44,11 @@ impl HaState {
         });
         let ha_address = context.config.ha_endpoint();
         EpochCacheResponse { ha_server_address: Some(&ha_address) }.encode(&mut response.ext);
+        if let Some(fallback) = context.ha_fallback {
+            let address = fallback.address.to_string();
+            HaFallbackFields { address: &address, listener_id: fallback.listener_id.cast_signed() }
+                .encode(&mut response.ext);
+        }
         response
     }
 
