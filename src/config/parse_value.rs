@@ -166,7 +166,7 @@ fn parse_host(text: &str) -> Option<Value> {
 
 /// Returns whether `text` is valid as a `Kind::Name`, such as a cluster or broker name.
 fn is_name(text: &str) -> bool {
-    let allowed = |c: char| c.is_ascii_alphanumeric() || "_-.|%".contains(c);
+    let allowed = |c: char| c.is_ascii_alphanumeric() || "_-.|%@".contains(c);
     !text.is_empty() && text.len() <= NAME_LENGTH_MAX && text.chars().all(allowed)
 }
 

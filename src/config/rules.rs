@@ -23,9 +23,19 @@ pub(crate) fn check_broker(values: &Values, errors: &mut Errors) {
         check_role(values, errors);
         check_replicas(values, errors);
     }
+    check_cluster_name(values, errors);
     check_addresses(values, errors);
     check_store_paths(values, errors);
     check_store_size(values, errors);
+}
+
+/// The cluster's name is part of POP's revive topic, whose offsets are saved under the key `topic@group`.
+fn check_cluster_name(values: &Values, errors: &mut Errors) {
+    const KEY: &str = "brokerClusterName";
+    if values.text(KEY).contains('@') {
+        let what = format!("{KEY} may not contain @, because it becomes part of topic names");
+        errors.push(Error::Contradiction { place: values.location(KEY), what });
+    }
 }
 
 /// Retention deletes whole files and never the active one, so a store needs room for two.

@@ -25,7 +25,7 @@ pub(super) const KEYS: &[Key] = &[
          same ones. A process's only broker can change them at run time.",
     )
     .reloadable(),
-    Key::new("brokerClusterName", Kind::Name, "DefaultCluster", "Cluster the broker belongs to."),
+    Key::new("brokerClusterName", Kind::Name, "DefaultCluster", "Cluster the broker belongs to. It may not contain @."),
     Key::required("brokerName", Kind::Name, "Name of the broker, shared by a master and its slaves."),
     Key::new(
         "brokerId",

@@ -295,7 +295,7 @@ pub enum Kind {
     },
     /// One of these words.
     Words(&'static [&'static str]),
-    /// The name of a cluster or broker: at most 127 letters, digits and characters from `_-.|%`.
+    /// The name of a cluster or broker: at most 127 letters, digits and characters from `_-.|%@`.
     Name,
     /// Any text.
     Text,
@@ -353,7 +353,7 @@ impl Kind {
                 format!("time in {suffix}, {min}{suffix} to {max}{suffix}")
             }
             Kind::Words(words) => format!("one of {}", words.join(", ")),
-            Kind::Name => "name of letters, digits and _-.|%, at most 127 characters".into(),
+            Kind::Name => "name of letters, digits and _-.|%@, at most 127 characters".into(),
             Kind::Text => "text".into(),
             Kind::Path => "path".into(),
             Kind::Ip => "IP address".into(),

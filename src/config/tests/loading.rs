@@ -63,6 +63,16 @@ broker-d-2  DefaultCluster  DLEDGER      127.0.0.1:20931  20929  20932  async  d
 }
 
 #[test]
+fn a_broker_name_may_name_its_machine_room_but_a_cluster_name_may_not() {
+    let table = "[[broker]]\nbrokerName = \"east@orders\"\n";
+    assert_eq!(load_config(table).brokers[0].identity.name, "east@orders");
+    assert_diagnostics(
+        &format!("{table}brokerClusterName = \"east@c\"\n"),
+        &["container.toml:3: brokerClusterName may not contain @, because it becomes part of topic names"],
+    );
+}
+
+#[test]
 fn a_stock_java_file_loads_unchanged() {
     let text = "[[broker]]\ninclude = \"broker-b.conf\"\nfileReservedTime = \"3d\"";
     assert_diagnostics(
@@ -188,7 +198,7 @@ fn errors_for_invalid_values_say_what_is_expected() {
          deleteWhen = \"24\"\nmappedFileSizeCommitLog = \"3GiB\"\nfileReservedTime = \"90m\"\nautoCreateTopicEnable = \"yes\"\n\
          messageDelayLevel = \"1s 2x\"\ntraceOn = 1.5\n",
         &[
-            "container.toml:2: brokerName = \"a b\": expected name of letters, digits and _-.|%, at most 127 \
+            "container.toml:2: brokerName = \"a b\": expected name of letters, digits and _-.|%@, at most 127 \
              characters",
             "container.toml:3: brokerRole = \"MASTER\": expected one of ASYNC_MASTER, SYNC_MASTER, SLAVE",
             "container.toml:4: listenPort = 2: expected number, 3 to 65534",
