@@ -133,7 +133,7 @@ hooks:
   # How long a change that replaces the pods waits for a pod that is not ready. Helm's --timeout must also cover
   # the 75 seconds for which the pods must then stay ready.
   rolloutTimeoutSeconds: 240
-  resources: {}  # defaults to requests of 100m and 128Mi, and the servers' limits
+  resources: {}  # defaults to the servers' limits, and requests of at most 100m and 128Mi
   podAnnotations: {}
   podLabels: {}
 

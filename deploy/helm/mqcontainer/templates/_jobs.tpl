@@ -92,7 +92,7 @@ spec:
         {{- with dig "hooks" "resources" dict $values }}
         {{- toYaml . | nindent 8 }}
         {{- else }}
-        requests: {cpu: 100m, memory: 128Mi}
+        requests: {{ dig "resources" "limits" dict $values | default dict | include "mqcontainer.hookRequests" }}
         {{- with dig "resources" "limits" dict $values }}
         # Some defaults of the configuration follow the limits.
         limits: {{ toJson . }}
@@ -138,4 +138,18 @@ spec:
           {{- end }}
     {{- end }}
     {{- include "mqcontainer.sharedVolumes" $root | trim | nindent 4 }}
+{{- end }}
+
+{{/* The default requests of a Job, lowered to the given limits, because Kubernetes rejects a request above its limit. */}}
+{{- define "mqcontainer.hookRequests" -}}
+{{- $requests := dict "cpu" "100m" "memory" "128Mi" -}}
+{{- with .cpu -}}
+  {{- $millis := toString . | trimSuffix "m" | mulf (toString . | hasSuffix "m" | ternary 1 1000) -}}
+  {{- if lt $millis 100.0 }}{{ $_ := set $requests "cpu" . }}{{ end -}}
+{{- end -}}
+{{- with .memory -}}
+  {{- $bytes := toJson . | trimAll `"` | include "mqcontainer.bytes" | int64 -}}
+  {{- if lt $bytes (mul 128 1024 1024) }}{{ $_ := set $requests "memory" . }}{{ end -}}
+{{- end -}}
+{{- toJson $requests -}}
 {{- end }}

@@ -117,6 +117,24 @@ fn affinity_adds_to_the_rule_that_separates_the_pods() {
 }
 
 #[test]
+fn the_jobs_request_no_more_than_the_limits() {
+    if !is_installed("helm", "version") {
+        return;
+    }
+    for (limits, requests) in [
+        (json!({ "cpu": "50m", "memory": "96Mi" }), json!({ "cpu": "50m", "memory": "96Mi" })),
+        (json!({ "cpu": "0.05", "memory": "1G" }), json!({ "cpu": "0.05", "memory": "128Mi" })),
+        (json!({ "cpu": 2 }), json!({ "cpu": "100m", "memory": "128Mi" })),
+    ] {
+        let values = json!({ "resources": { "requests": limits, "limits": limits } });
+        let release = Release::with_values(&with_all_resources(&values));
+        for job in &pods(&release)[1..] {
+            assert_eq!(job["spec"]["containers"][0]["resources"]["requests"], requests);
+        }
+    }
+}
+
+#[test]
 fn all_pods_get_the_extra_volumes() {
     if !is_installed("helm", "version") {
         return;
