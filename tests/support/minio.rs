@@ -198,9 +198,9 @@ fn is_seaweedfs() -> bool {
     env::var_os("TEST_S3_SERVER").is_some_and(|name| name == "seaweedfs")
 }
 
-/// Returns the path of MinIO.
-pub fn find_program() -> Option<PathBuf> {
-    find_installed("minio")
+/// Returns the path of SeaweedFS.
+pub fn find_seaweedfs() -> Option<PathBuf> {
+    find_installed("weed")
 }
 
 /// Looks on the PATH and in the directory into which the scripts in `.ci` install a program.

@@ -1,8 +1,8 @@
-# One container with a NameServer, a Proxy and a broker, and MinIO as the bucket of its archive. Start them with:
+# One container with a NameServer, a Proxy and a broker, and SeaweedFS as the bucket of its archive. Start them with:
 #
 #   docker compose -f deploy/docker/archive/compose.yaml up --build --wait
 #
-# Access control is off and MinIO has a well-known password, so the ports are published on loopback only.
+# Access control is off and SeaweedFS has a well-known password, so the ports are published on loopback only.
 name: mqcontainer-archive
 
 services:
@@ -13,7 +13,7 @@ services:
     command: [mqcontainer, --config, /etc/mqcontainer/container.toml]
     environment:
       AWS_ACCESS_KEY_ID: &user mqcontainer
-      AWS_SECRET_ACCESS_KEY: &password ${MINIO_PASSWORD:-example-password}
+      AWS_SECRET_ACCESS_KEY: &password ${BUCKET_PASSWORD:-${MINIO_PASSWORD:-example-password}}
     restart: unless-stopped
     # A graceful shutdown waits for the disks for up to 75 seconds.
     stop_grace_period: 90s
@@ -29,20 +29,30 @@ services:
       - 127.0.0.1:8081:8081    # gRPC
       - 127.0.0.1:5557:5557    # status page and metrics
 
-  minio:
-    image: ${MINIO_IMAGE:-minio/minio:RELEASE.2025-09-07T16-13-09Z}
-    # MinIO serves each top-level directory as a bucket.
-    entrypoint: [sh, -c, mkdir -p /data/archive && exec minio server /data]
+  # SeaweedFS creates the bucket with its first object.
+  seaweedfs:
+    image: ${SEAWEEDFS_IMAGE:-chrislusf/seaweedfs:4.18}
+    entrypoint: [weed, -logtostderr, server]
+    command:
+      - -dir=/data
+      # Only the S3 service checks credentials, so the others stay on loopback.
+      - -ip=127.0.0.1
+      - -s3
+      - -s3.ip.bind=0.0.0.0
+      - -s3.port.iceberg=0
+      - -master.telemetry=false
+      - -master.volumeSizeLimitMB=1024
+      - -volume.max=100
     environment:
-      MINIO_ROOT_USER: *user
-      MINIO_ROOT_PASSWORD: *password
-      MINIO_BROWSER: "off"
-      MINIO_UPDATE: "off"
+      AWS_ACCESS_KEY_ID: *user
+      AWS_SECRET_ACCESS_KEY: *password
     restart: unless-stopped
     cap_drop: [ALL]
+    # The image's /data may belong to another user.
+    cap_add: [DAC_OVERRIDE]
     volumes:
-      - bucket:/data
+      - seaweedfs:/data
 
 volumes:
   store:
-  bucket:
+  seaweedfs:

@@ -85,19 +85,19 @@ fn three_nodes_fail_over_and_are_monitored() {
 
 #[test]
 fn a_node_reaches_its_bucket_and_restarts_without_it() {
-    let Some(minio) = minio::find_program() else { return skip("minio is not installed") };
+    let Some(weed) = minio::find_seaweedfs() else { return skip("weed is not installed") };
     let Some(host) = &Host::start(Kind::Docker) else { return };
     run(host.script("base-images").arg(PROGRAM));
-    // The host reaches no registry, so the image is built from this machine's MinIO.
-    let image = text(&checked_services(host, ARCHIVE)["minio"]["image"]).to_owned();
-    host.write("/shared/minio/Dockerfile", "FROM debian:bookworm-slim\nCOPY minio /usr/bin/\n");
-    fs::copy(minio, host.shared().join("minio/minio")).unwrap();
-    host.exec(&format!("docker build --tag {image} /shared/minio")).ok();
+    // The host reaches no registry, so the image is built from this machine's SeaweedFS.
+    let image = text(&checked_services(host, ARCHIVE)["seaweedfs"]["image"]).to_owned();
+    host.write("/shared/seaweedfs/Dockerfile", "FROM debian:bookworm-slim\nCOPY weed /usr/bin/\n");
+    fs::copy(weed, host.shared().join("seaweedfs/weed")).unwrap();
+    host.exec(&format!("docker build --tag {image} /shared/seaweedfs")).ok();
 
     host.exec(&format!("{ARCHIVE} up --build --wait")).ok();
     host.exec(&format!("{ARCHIVE} exec rocketmq test -s /etc/ssl/certs/ca-certificates.crt")).ok();
     let check = format!("{ARCHIVE} exec rocketmq mqcontainer check -c /etc/mqcontainer/container.toml");
-    host.await_exec(&check, "s3://archive at http://minio:9000");
+    host.await_exec(&check, "s3://archive at http://seaweedfs:8333");
 
     host.exec(&format!("{ARCHIVE} stop; {ARCHIVE} up --wait rocketmq")).ok();
     host.exec(&format!("{ARCHIVE} exec rocketmq mqcontainer send greetings Hello --timeout 1m")).ok();
