@@ -1,12 +1,13 @@
 //! Carrying out a plan.
 //!
 //! Masters go first, because most slaves copy their users. Deletions go last, and only if everything else has
-//! succeeded, so that a renamed definition is never left with neither name.
+//! succeeded, so that a renamed definition is never left with neither name. `order` sorts the changes on each broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::diff::{Difference, diff, passwords_differ};
 use super::model::{Definition, Definitions, ForbiddenTopic, Group, Key, Kind, NORMAL, Policy, Topic};
+use super::order::{Order, Stage, enables_user};
 use super::plan::{Plan, Step};
 use crate::admin::client::{CONCURRENT_CALLS_MAX, command, concurrently, try_concurrently};
 use crate::admin::topic_kind::MESSAGE_TYPE;
@@ -101,8 +102,15 @@ impl AdminClient {
     /// Makes the steps that have no obstacle, marks those that succeed, and returns the failures. `on_progress` is
     /// called after each step. Topics are visible to clients when this returns.
     pub(crate) async fn apply_plan(&self, plan: &mut Plan, on_progress: &dyn Fn()) -> Vec<Error> {
+        // A disabled user loses its surplus policies before it is enabled, or it would briefly have their rights.
+        let enabling = plan.steps.iter().filter(|step| enables_user(&step.difference));
+        let enabled_users: BTreeSet<String> = enabling.map(|step| step.difference.key.name.clone()).collect();
+        let is_postponed = |step: &Step| match &step.difference.current {
+            Some(Definition::Policy(policy)) if !policy.denies() && enabled_users.contains(&policy.user) => false,
+            _ => is_deletion(step),
+        };
         let (mut deletions, updates): (Vec<_>, Vec<_>) =
-            plan.steps.iter_mut().filter(|step| step.obstacle.is_none()).partition(|step| is_deletion(step));
+            plan.steps.iter_mut().filter(|step| step.obstacle.is_none()).partition(|step| is_postponed(step));
         let mut errors = self.apply_on_each_broker(updates, on_progress).await;
         if errors.is_empty() {
             let (topics_and_groups, others) =
@@ -137,21 +145,16 @@ impl AdminClient {
                 Err(error) => return vec![error],
             }
         }
-        // New users get their policies before a topic's route leads their clients to this broker. Changes of existing
-        // users stay last, because they may take away the caller's own rights.
-        let differences = steps.iter().map(|step| &step.difference);
-        let created_users = differences.filter(|it| it.key.kind == Kind::User && it.current.is_none());
-        let new_users: BTreeSet<String> = created_users.map(|it| it.key.name.clone()).collect();
-        // Denials are added first and removed last, so that no user has more rights midway than before or after.
-        steps.sort_by_key(|step| {
-            let Difference { key, current, desired } = &step.difference;
-            let denies = |side: &Option<_>| matches!(side, Some(Definition::Policy(policy)) if policy.denies());
-            let is_for_new_user = key.kind.is_access_control() && new_users.contains(&key.name);
-            (!is_for_new_user, key.kind, !denies(desired), denies(current))
-        });
+        let order = Order::new(steps.iter().map(|step| &step.difference), self.access_key());
+        steps.sort_by_cached_key(|step| order.rank(&step.difference));
+        let section = |step: &Step| (order.stage(&step.difference), step.difference.key.kind);
         let mut errors = Vec::new();
-        for same_kind in steps.chunk_by_mut(|one, other| one.difference.key.kind == other.difference.key.kind) {
-            let is_access_control = same_kind[0].difference.key.kind.is_access_control();
+        for same_kind in steps.chunk_by_mut(|one, other| section(one) == section(other)) {
+            let kind = same_kind[0].difference.key.kind;
+            let is_access_control = kind.is_access_control();
+            let may_restrict = is_access_control
+                || kind == Kind::ForbiddenTopic
+                || order.stage(&same_kind[0].difference) != Stage::Define;
             for batch in same_kind.chunks_mut(if is_access_control { 1 } else { CONCURRENT_CALLS_MAX }) {
                 let calls = batch.iter_mut().map(|step| async {
                     let result = if step.is_applied { Ok(()) } else { self.send_step(step).await };
@@ -162,7 +165,7 @@ impl AdminClient {
                 let mut must_stop = false;
                 for (has_responded, error) in concurrently(calls.collect()).await.into_iter().flatten() {
                     // Each further request to a broker that hangs would cost a timeout.
-                    must_stop |= !has_responded || is_access_control;
+                    must_stop |= !has_responded || may_restrict;
                     errors.push(error);
                 }
                 if must_stop {

@@ -23,6 +23,7 @@ mod document;
 mod drift;
 mod fetch;
 mod model;
+mod order;
 mod plan;
 mod review;
 mod risks;

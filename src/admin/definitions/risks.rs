@@ -113,6 +113,11 @@ fn changed_policy(old: &Policy, new: &Policy) -> Candidates {
     ]
 }
 
+/// Returns whether `new` allows something that `old` does not.
+pub(super) fn widens_policy(old: &Policy, new: &Policy) -> bool {
+    changed_policy(old, new).iter().any(|(applies, _)| *applies)
+}
+
 /// Returns whether `policy` has the effect of `entry` on each of its actions and addresses.
 fn includes(policy: &Policy, entry: &PolicyEntry) -> bool {
     entry.actions.iter().all(|action| {

@@ -220,13 +220,15 @@ async fn no_right_is_granted_after_the_broker_has_rejected_a_denial() -> TestRes
     let (_running, shell, _) = one_master(ROOT_USER).await?;
     shell.ok("user create app");
     shell.ok("acl create app Group:g Sub");
+    shell.ok("user update app --enabled false");
     // The denial is valid by itself, but too long for a user that already has an entry.
     let deny = |number: usize| json!({ "actions": ["Sub"], "deny": true, "source_ips": [format!("10.0.{}.{}", number / 256, number % 256)] });
-    let file = json!({ "policy": [
+    let file = json!({ "user": [{ "name": "app" }], "policy": [
         { "user": "app", "resource": "Topic:*", "entries": [{ "actions": ["Sub"] }] },
         { "user": "app", "resource": "Topic:secret", "entries": Vec::from_iter((0..ENTRIES_PER_USER_MAX).map(deny)) },
     ] });
     definitions(&shell, "apply - --yes", &file.to_string()).expect(FAILED, "no further change was tried on a");
     assert_eq!(column(&shell.json("acl show app")[0]["entries"], "resource"), json!(["Group:g"]));
+    assert!(shell.ok("definitions export").contains("enabled = false"), "the user must stay disabled");
     Ok(())
 }
