@@ -1,12 +1,13 @@
 //! `mqcontainer doctor`: finds conditions that lead to outages or lost messages, and names the next step for each.
 //!
-//! `facts` queries the cluster and this machine. `rules` and `placement` turn the facts into findings without any I/O.
+//! `facts` queries the cluster and this machine. `rules`, `placement` and `replicas` judge the facts without any I/O.
 
 mod bucket;
 mod dead_letters;
 mod definitions;
 pub(super) mod facts;
 mod placement;
+mod replicas;
 mod rules;
 
 use clap::{Args, ValueEnum};
@@ -40,6 +41,7 @@ pub(super) enum Check {
     Definitions,
     Bucket,
     Placement,
+    Replicas,
 }
 
 impl Check {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::facts::{BrokerFacts, Facts, Subscriptions};
-use super::{Check, Report, placement};
+use super::{Check, Report, placement, replicas};
 use crate::admin::{Error, Finding, FindingKind, Group, Subject};
 use crate::protocol::retention::RESERVE_TIME;
 use crate::tools::commands::format;
@@ -63,6 +63,7 @@ pub(in crate::tools::commands) fn diagnose(facts: &Facts) -> Report {
         }
     }
     placement::check(&facts.health, &mut report);
+    replicas::check(&facts.brokers, &mut report);
     for address in &facts.unprotected_namesrvs {
         let problem = format!("NameServer {address} accepts admin requests without credentials");
         let next_step =
