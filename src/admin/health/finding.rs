@@ -17,6 +17,8 @@ pub(crate) struct Finding {
     pub(crate) failed_host: Option<String>,
     /// Whether the finding only suggests an improvement. `doctor` leaves it out, because it fails on every warning.
     pub(crate) is_suggestion: bool,
+    /// Whether the finding says no more than that servers are down, so that the report of a dead host can replace it.
+    pub(crate) is_outage: bool,
 }
 
 /// The kinds of findings, from the least to the most severe.
@@ -64,11 +66,16 @@ impl Finding {
             next_step: None,
             failed_host: None,
             is_suggestion: false,
+            is_outage: false,
         }
     }
 
     pub(crate) fn problem(subject: impl Into<Subject>, description: impl Into<String>) -> Finding {
         Finding::new(FindingKind::Problem, subject, description)
+    }
+
+    pub(crate) fn outage(subject: impl Into<Subject>, description: impl Into<String>) -> Finding {
+        Finding { is_outage: true, ..Finding::problem(subject, description) }
     }
 
     pub(crate) fn warning(subject: impl Into<Subject>, description: impl Into<String>) -> Finding {

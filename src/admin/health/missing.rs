@@ -23,7 +23,7 @@ impl Health {
             )
         };
         self.missing_brokers.extend_from_slice(missing);
-        self.add_findings_of_name(name, vec![Finding::problem(Subject::BrokerName(name.to_owned()), description)]);
+        self.add_findings_of_name(name, vec![Finding::outage(Subject::BrokerName(name.to_owned()), description)]);
     }
 
     /// Reports a broker name that a Controller knows, but the NameServers do not.
@@ -77,9 +77,7 @@ impl Health {
 
     /// Returns the host on which all missing and unreachable replicas of a broker name are, if it is a single one.
     pub(crate) fn host_of_failed_replicas(&self, name: &str) -> Option<&str> {
-        let unreachable = self.brokers.iter().filter(|state| state.is_down());
-        let failed = unreachable.map(|state| &state.broker).chain(&self.missing_brokers);
-        let mut hosts = failed.filter(|broker| broker.name == name).map(Broker::host);
+        let mut hosts = self.failed_brokers().filter(|broker| broker.name == name).map(Broker::host);
         let first = hosts.next()?;
         hosts.all(|host| host == first).then_some(first)
     }

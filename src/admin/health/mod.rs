@@ -4,6 +4,7 @@
 mod archive;
 mod clock;
 mod cluster_files;
+mod dead_hosts;
 mod drift;
 mod finding;
 mod missing;

@@ -70,7 +70,7 @@ pub(super) fn check_namesrv(
 /// Reports a failed query to the NameServer or Controller at `address`.
 fn server_failure(address: &str, error: &Error) -> Finding {
     let failed_host = matches!(error, Error::Unreachable { .. }).then(|| host_of(address).to_owned());
-    Finding { failed_host, ..Finding::problem(Subject::Cluster, error.to_string()) }
+    Finding { is_outage: failed_host.is_some(), failed_host, ..Finding::problem(Subject::Cluster, error.to_string()) }
 }
 
 /// Checks one broker name. `reports` is sorted by broker id, and `controlled` is what its Controller knows.
@@ -83,7 +83,7 @@ pub(super) fn check_group(
     let mut findings = check_brokers(reports);
     findings.extend(check_writability(&primary.broker, permissions));
     findings.extend(check_replicas_exist(primary, reports.len(), controlled));
-    findings.extend(check_replication(primary, reports.len() - 1).or_else(|| check_catch_up(reports)));
+    findings.extend(check_replication(primary, &reports[1..]).or_else(|| check_catch_up(reports)));
     findings
 }
 
@@ -98,6 +98,7 @@ fn check_broker(report: &Report, disk_full_percent: f64) -> Vec<Finding> {
     let broker = &report.broker;
     let mut findings = Vec::from_iter(match &report.runtime {
         Err(error) if error.is_denial() => Some(Finding::not_checked(broker, error.to_string())),
+        Err(error @ Error::Unreachable { .. }) => Some(Finding::outage(broker, error.to_string())),
         Err(error) => Some(Finding::problem(broker, error.to_string())),
         Ok(_) if report.config.is_empty() => Some(Finding::not_checked(
             broker,
@@ -130,7 +131,7 @@ fn check_broker(report: &Report, disk_full_percent: f64) -> Vec<Finding> {
 fn check_writability(primary: &Broker, permissions: &WritePermissions) -> Option<Finding> {
     let name = &primary.name;
     if !primary.is_master() {
-        return Some(Finding::problem(primary, format!("{name} has no master, so it accepts no messages")));
+        return Some(Finding::outage(primary, format!("{name} has no master, so it accepts no messages")));
     }
     let description = if permissions.is_disputed(name) {
         format!(
@@ -159,9 +160,9 @@ fn check_replicas_exist(primary: &Report, registered: usize, controlled: Option<
                  {name} --id {id}\""
             )
         };
-        dead.into_iter().map(|replica| Finding::problem(broker, describe(replica))).collect()
+        dead.into_iter().map(|replica| Finding::outage(broker, describe(replica))).collect()
     } else if let Some(required) = primary.required_replicas().filter(is_more_than_registered) {
-        vec![Finding::problem(broker, format!("only {registered} of the {required} replicas of {name} are registered"))]
+        vec![Finding::outage(broker, format!("only {registered} of the {required} replicas of {name} are registered"))]
     } else if let Some(known) = primary.known_replicas().filter(is_more_than_registered) {
         // The slave may have been removed on purpose.
         let description = format!(
@@ -169,7 +170,7 @@ fn check_replicas_exist(primary: &Report, registered: usize, controlled: Option<
              the number that it needs, and run \"mqcontainer broker forget {name} --id ID\" for a slave that will not \
              return"
         );
-        vec![Finding::warning(broker, description)]
+        vec![Finding { is_outage: true, ..Finding::warning(broker, description) }]
     } else {
         Vec::new()
     }
@@ -181,13 +182,15 @@ pub(super) fn all_replicas(controlled: &ReplicasInfo) -> impl Iterator<Item = &R
 }
 
 /// Checks that a master replicates to all its registered `slaves`.
-fn check_replication(Report { broker, replication, .. }: &Report, slaves: usize) -> Option<Finding> {
+fn check_replication(Report { broker, replication, .. }: &Report, slaves: &[Report]) -> Option<Finding> {
     let replication = replication.as_ref()?;
     let in_sync = replication.ha_connection_info.iter().filter(|slave| slave.in_sync).count();
     if !replication.master {
         Some(Finding::problem(broker, format!("{broker} is registered as a master but acts as a slave")))
-    } else if in_sync < slaves {
-        Some(Finding::problem(broker, format!("only {in_sync} of the {slaves} slaves of {} are in sync", broker.name)))
+    } else if in_sync < slaves.len() {
+        let description = format!("only {in_sync} of the {} slaves of {} are in sync", slaves.len(), broker.name);
+        let responding = slaves.iter().filter(|slave| slave.runtime.is_ok()).count();
+        Some(Finding { is_outage: in_sync >= responding, ..Finding::problem(broker, description) })
     } else {
         None
     }

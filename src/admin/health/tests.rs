@@ -260,6 +260,34 @@ fn a_missing_name_points_to_a_machine_only_if_all_its_replicas_were_there() {
     }
 }
 
+/// Returns the merged problems after a NameServer, `b` and the slave of `a` have failed on `host`. The master of `a` has
+/// a full disk.
+fn problems_after_failures_on(host: &str) -> Vec<String> {
+    let address = format!("{host}:1");
+    let broker = Broker { address: address.clone(), ..report(1, "0").broker };
+    let master = reporting("commitLogDiskRatio", "0.95", master_report(&[], &[]));
+    let reports = [master, Report { broker: broker.clone(), runtime: Err(unreachable(&address)), ..report(1, "0") }];
+    let mut health = Health::default();
+    let reference = Membership::from(ExtendedClusterInfo::default());
+    health.add_findings(rules::check_namesrv(&address, &Err(unreachable(&address)), &reference));
+    health.add_brokers(&reports, None);
+    health.add_findings_of_name("a", rules::check_group(&reports, None, &WritePermissions::default()));
+    health.add_missing_name("b", &[Broker { name: "b".into(), ..broker }], None);
+    health.merge_dead_hosts();
+    health.problems
+}
+
+#[test]
+fn a_dead_host_is_one_problem_that_hides_no_other() {
+    let dead_host = "the servers on host dead are down or unreachable; messages are unavailable on b; one or more \
+                     replicas are missing from a. Start or replace the host. If it will not return, run \
+                     \"mqcontainer broker forget-host dead\" in Controller mode. \"mqcontainer doctor\" lists each of \
+                     its servers.";
+    let full_disk = "the disk of a (host:0) is 95% full, so it accepts no messages";
+    assert_eq!(problems_after_failures_on("dead"), [dead_host, full_disk]);
+    assert_eq!(problems_after_failures_on("host").len(), 5, "the master responds on this host");
+}
+
 #[test]
 fn a_name_that_only_a_controller_knows_is_a_problem_if_it_has_no_master() {
     for (master, kind, missing_replicas) in [(None, Problem, 2), (Some(1), Warning, 0)] {

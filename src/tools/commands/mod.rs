@@ -11,6 +11,7 @@
 
 mod acl;
 mod broker;
+mod containers;
 mod definitions;
 mod dlq;
 mod doctor;

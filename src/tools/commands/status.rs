@@ -7,6 +7,7 @@ use clap::Args;
 use indicatif::BinaryBytes;
 use serde::Serialize;
 
+use super::containers::{self, ContainerSummary};
 use super::output::Table;
 use super::{Error, Output, format};
 use crate::admin::{self, AdminClient, BrokerHealth, Finding, FindingKind, Health, PendingWork, Subject};
@@ -30,6 +31,7 @@ struct Status {
     is_healthy: bool,
     #[serde(flatten)]
     health: Health,
+    containers: Vec<ContainerSummary>,
 }
 
 impl Status {
@@ -70,20 +72,22 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     // This reads all tables of all brokers, so `--wait` does it only once.
     let drift = admin.drift_warnings(&status.health).await;
     status.health.add_findings(drift);
-    out.show(&status, |out| print_health(&status.health, out))
+    out.show(&status, |out| print_status(&status, out))
 }
 
 async fn fetch_status(admin: &AdminClient, brokers_min: usize) -> Result<Status, admin::Error> {
     let mut health = admin.health().await?;
+    health.merge_dead_hosts();
     if health.brokers.len() < brokers_min {
         let description = format!("only {} of the {brokers_min} expected brokers are registered", health.brokers.len());
         health.add_findings([Finding::problem(Subject::Cluster, description)]);
     }
     let is_healthy = health.problems.is_empty() && health.brokers.iter().all(|broker| !broker.is_denied);
-    Ok(Status { is_healthy, health })
+    Ok(Status { is_healthy, containers: containers::summarize(&health), health })
 }
 
-fn print_health(health: &Health, out: &mut Output) -> Result<(), Error> {
+fn print_status(status: &Status, out: &mut Output) -> Result<(), Error> {
+    let health = &status.health;
     if health.problems.is_empty() && health.not_checked.is_empty() {
         let brokers = format::count(health.brokers.len(), "broker");
         out.line(format!("Healthy: {brokers}, {}.", format::count(health.namesrvs.len(), "NameServer")))?;
@@ -94,6 +98,7 @@ fn print_health(health: &Health, out: &mut Output) -> Result<(), Error> {
         out.line(title)?;
         list.iter().try_for_each(|entry| out.line(format!("- {entry}")))?;
     }
+    out.section(&containers::table(&status.containers))?;
     out.section(&broker_table(&health.brokers))
 }
 

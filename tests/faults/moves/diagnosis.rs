@@ -79,6 +79,28 @@ async fn a_master_forgets_a_slave_whose_container_was_stopped_instead_of_reloade
     Ok(())
 }
 
+#[test]
+fn status_has_a_line_for_each_container_and_one_problem_for_a_dead_host() -> TestResult<()> {
+    let store = tempfile::tempdir()?;
+    let mut cluster = Cluster::new(&[LOOPBACK, "127.0.0.2"], BYTES_PER_SECOND)?;
+    let neighbor = format!("{}storePathRootDir = {:?}\n", broker_table("b", free_port()), store.path());
+    cluster.nodes[0].write_replica("totalReplicas = 2\n")?;
+    cluster.nodes[1].write_replica(&(slave(1) + &neighbor))?;
+    cluster.start();
+    cluster.await_health(3);
+    let has_line = |text: &str, cells: [&str; 4]| text.lines().any(|line| line.split_whitespace().take(4).eq(cells));
+    let text = cluster.shell.ok("status");
+    assert!(has_line(&text, [cluster.nodes[0].container.as_str(), "1", "0", "0"]), "{text}");
+    assert!(has_line(&text, [cluster.nodes[1].container.as_str(), "1", "1", "0"]), "{text}");
+
+    cluster.kill(1)?;
+    let text = cluster.shell.run("status").expect(UNHEALTHY, "");
+    let problems = Vec::from_iter(text.lines().filter(|line| line.starts_with("- ")));
+    assert!(problems.len() == 1 && problems[0].contains("host 127.0.0.2 are down"), "{text}");
+    assert!(has_line(&text, ["127.0.0.2", "0", "0", "2"]), "{text}");
+    Ok(())
+}
+
 /// Starts a master on the first of two `hosts`, and its slave on the second. The master's container also has both
 /// replicas of `b`, and `c`, which has no slave. Returns what the check `placement` finds.
 fn placement_findings(hosts: [&str; 2]) -> TestResult<Vec<String>> {

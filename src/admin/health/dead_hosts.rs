@@ -1,0 +1,82 @@
+//! Reports a host on which no server responds once, instead of once for each of its servers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Finding, FindingKind, Health, Subject};
+use crate::admin::Broker;
+use crate::admin::brokers::host_of;
+
+impl Health {
+    /// Replaces the findings that only say that servers of a dead host are down with one finding for that host.
+    pub(crate) fn merge_dead_hosts(&mut self) {
+        let mut by_host: BTreeMap<&str, Vec<&Finding>> = BTreeMap::new();
+        let mut others = Vec::new();
+        for finding in &self.findings {
+            let hosts = self.hosts_behind(finding);
+            if hosts.is_empty() || hosts.iter().any(|host| self.responds_on(host)) {
+                others.push(finding.clone());
+                continue;
+            }
+            for host in hosts {
+                by_host.entry(host).or_default().push(finding);
+            }
+        }
+        let merged = Vec::from_iter(by_host.iter().map(|(host, findings)| self.dead_host(host, findings)));
+        self.findings.clear();
+        self.problems.clear();
+        self.warnings.clear();
+        self.not_checked.clear();
+        self.add_findings(merged.into_iter().chain(others));
+    }
+
+    /// Returns the replicas that are missing or do not respond.
+    pub(crate) fn failed_brokers(&self) -> impl Iterator<Item = &Broker> {
+        self.brokers.iter().filter(|state| state.is_down()).map(|state| &state.broker).chain(&self.missing_brokers)
+    }
+
+    /// Returns the hosts of the servers whose outage a finding reports.
+    fn hosts_behind<'a>(&'a self, finding: &'a Finding) -> BTreeSet<&'a str> {
+        match &finding.subject {
+            _ if !finding.is_outage => BTreeSet::new(),
+            Subject::BrokerName(name) => {
+                self.failed_brokers().filter(|it| it.name == *name).map(Broker::host).collect()
+            }
+            _ => finding.failed_host.as_deref().into_iter().collect(),
+        }
+    }
+
+    fn responds_on(&self, host: &str) -> bool {
+        self.brokers.iter().any(|state| !state.is_down() && state.broker.host() == host)
+            || self.namesrvs.iter().any(|server| server.brokers.is_some() && host_of(&server.address) == host)
+    }
+
+    fn dead_host(&self, host: &str, findings: &[&Finding]) -> Finding {
+        if let [only] = findings
+            && self.hosts_behind(only).len() == 1
+        {
+            return (*only).clone();
+        }
+        let mut names_by_effect: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for Broker { name, .. } in self.failed_brokers().filter(|broker| broker.host() == host) {
+            // A master comes before its slaves.
+            let effect = match self.brokers.iter().find(|state| state.broker.name == *name && !state.is_down()) {
+                None => "messages are unavailable on",
+                Some(state) if state.broker.is_master() => "one or more replicas are missing from",
+                Some(_) => "no master accepts messages for",
+            };
+            names_by_effect.entry(effect).or_default().insert(name.as_str());
+        }
+        let mut clauses = vec![format!("the servers on host {host} are down or unreachable")];
+        clauses.extend(
+            names_by_effect.into_iter().map(|(effect, names)| format!("{effect} {}", Vec::from_iter(names).join(", "))),
+        );
+        let kind = findings.iter().map(|finding| finding.kind).fold(FindingKind::Warning, Ord::max);
+        Finding {
+            next_step: Some(format!(
+                "Start or replace the host. If it will not return, run \"mqcontainer broker forget-host {host}\" in \
+                 Controller mode. \"mqcontainer doctor\" lists each of its servers."
+            )),
+            ..Finding::new(kind, Subject::Machine(host.to_owned()), clauses.join("; "))
+        }
+    }
+}
