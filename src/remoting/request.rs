@@ -13,6 +13,7 @@ use super::Connection;
 use super::connection::Writer;
 use super::outgoing::{EchoedFields, LazyResponse, Outgoing};
 use super::reservation::PendingReservation;
+use crate::auth::Credentials;
 use crate::env::mailbox::oneshot;
 use crate::protocol::codes::{language, response};
 use crate::protocol::command::{Command, ExtFields};
@@ -101,6 +102,7 @@ pub struct ReplySlot {
     /// The request's header as it arrived, if access control has changed it.
     original_header: Option<Box<ExtFields>>,
     is_from_local_proxy: bool,
+    proxy_remote_credentials: Option<Arc<Credentials>>,
 }
 
 /// How the request that a service has received relates to the one that its client has signed.
@@ -111,7 +113,10 @@ pub(crate) enum Provenance<'a> {
         original: &'a ExtFields,
     },
     /// The Proxy of this process has checked the client, and has signed with a key that no other broker knows.
-    LocalProxy,
+    LocalProxy {
+        /// The credentials with which it signs for brokers in other processes.
+        remote_credentials: Option<&'a Credentials>,
+    },
 }
 
 /// A callback that receives a response before it is queued, and returns the response to send.
@@ -154,6 +159,7 @@ impl ReplySlot {
             filter: None,
             original_header: None,
             is_from_local_proxy: false,
+            proxy_remote_credentials: None,
         }
     }
 
@@ -286,13 +292,16 @@ impl ReplySlot {
     }
 
     /// Records that the request has the verified signature of this process's Proxy.
-    pub(crate) fn attribute_to_local_proxy(&mut self) {
+    pub(crate) fn attribute_to_local_proxy(&mut self, remote_credentials: Option<Arc<Credentials>>) {
+        self.proxy_remote_credentials = remote_credentials;
         self.is_from_local_proxy = true;
     }
 
     pub(crate) fn provenance(&self) -> Provenance<'_> {
         match &self.original_header {
-            _ if self.is_from_local_proxy => Provenance::LocalProxy,
+            _ if self.is_from_local_proxy => {
+                Provenance::LocalProxy { remote_credentials: self.proxy_remote_credentials.as_deref() }
+            }
             Some(original) => Provenance::Edited { original },
             None => Provenance::AsReceived,
         }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
 use super::decision::{Caller, Denial, DenialCause, verify_container_signature};
-use super::{AclFiles, Quotas};
+use super::{AclFiles, ProxyRemoteCredentials, Quotas};
 use crate::auth::{
     AccessTable, AuthenticationError, Credentials, PlainAcl, PlainAllowReason, PlainRefusal, RecordActions,
     RecordRights, Right, Rights, Secret, SharedAccessTable, Signature, User, required_rights,
@@ -104,6 +104,7 @@ pub(crate) struct BrokerPolicy {
     /// The accounts and address whitelists of ACL 1.0.
     pub(super) acl_files: Arc<AclFiles>,
     proxy_credentials: Option<Credentials>,
+    pub(super) proxy_remote_credentials: ProxyRemoteCredentials,
     quotas: Arc<Quotas>,
 }
 
@@ -112,6 +113,7 @@ impl BrokerPolicy {
         config: &config::Broker,
         table: &SharedAccessTable,
         security: &Arc<Security>,
+        proxy_remote_credentials: &ProxyRemoteCredentials,
         env: &Env,
     ) -> Arc<Self> {
         Arc::new(BrokerPolicy {
@@ -122,6 +124,7 @@ impl BrokerPolicy {
             has_loaded_users: AtomicBool::new(false),
             acl_files: AclFiles::new(),
             proxy_credentials: random_secret(&*env.entropy).map(|secret| Credentials::new(PROXY_ACCESS_KEY, secret)),
+            proxy_remote_credentials: Arc::clone(proxy_remote_credentials),
             quotas: Quotas::new(&config.access.quotas, Arc::clone(&env.clock)),
         })
     }
@@ -403,6 +406,7 @@ mod tests {
             has_loaded_users: AtomicBool::new(true),
             acl_files: AclFiles::new(),
             proxy_credentials: None,
+            proxy_remote_credentials: Arc::default(),
             quotas: Quotas::new(&broker.access.quotas, Arc::new(SystemClock::new())),
         }
     }

@@ -153,6 +153,7 @@ impl Guard {
         }
         // If the request comes from the Proxy, the Proxy has already applied the quotas.
         if allowed.caller == Caller::Proxy {
+            reply.attribute_to_local_proxy(broker.proxy_remote_credentials.lock().clone());
             return Ok(());
         }
         let charge = broker.quotas().admit(allowed.caller.user(), None, command)?;
@@ -265,9 +266,6 @@ impl Guard {
 /// Writes what the guard has found out into an allowed request. That invalidates its signature, so `reply` keeps the
 /// original header in case the request is relayed.
 fn edit_for_service(allowed: &AllowedRequest, command: &mut Command, reply: &mut ReplySlot) {
-    if allowed.caller == Caller::Proxy {
-        reply.attribute_to_local_proxy();
-    }
     // Remove an unverified access key, so that the service does not take it for the caller's identity.
     if !allowed.caller.is_authenticated() && command.ext.get(ACCESS_KEY_FIELD).is_some() {
         reply.keep_original_header(command);

@@ -24,7 +24,7 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
-use crate::auth::SharedAccessTable;
+use crate::auth::{Credentials, SharedAccessTable};
 use crate::config::{self, LogFile, PortAccess, Security};
 use crate::env::{Env, RotatedFile, TaskKind, Tasks};
 use crate::protocol::ids::BrokerIdentity;
@@ -57,6 +57,9 @@ pub(crate) use quotas::{PendingCharge, Quotas};
 use server_policy::ServerPolicy;
 pub use session::WRONG_SIGNATURES_MAX;
 
+/// The credentials with which the container's Proxy signs for brokers in other processes, if it does.
+type ProxyRemoteCredentials = Arc<Mutex<Option<Arc<Credentials>>>>;
+
 /// The access control of one container: its audit log and its guards. Cloning is cheap.
 #[derive(Clone)]
 pub struct Access {
@@ -64,6 +67,7 @@ pub struct Access {
     audit: AuditLog,
     guards: GuardRegistry,
     local_brokers: LocalBrokers,
+    proxy_remote_credentials: ProxyRemoteCredentials,
     env: Env,
 }
 
@@ -113,6 +117,7 @@ impl Access {
             audit,
             guards: GuardRegistry::default(),
             local_brokers: LocalBrokers::default(),
+            proxy_remote_credentials: Arc::default(),
             env: env.clone(),
         })
     }
@@ -127,6 +132,11 @@ impl Access {
     #[must_use]
     pub(crate) fn local_brokers(&self) -> &LocalBrokers {
         &self.local_brokers
+    }
+
+    /// Records how the Proxy signs for brokers in other processes. A former master relays its requests in that form.
+    pub(crate) fn set_proxy_remote_credentials(&self, credentials: Option<Credentials>) {
+        *self.proxy_remote_credentials.lock() = credentials.map(Arc::new);
     }
 
     /// Returns the audit log.
@@ -174,7 +184,7 @@ impl Access {
         users: &SharedAccessTable,
         env: &Env,
     ) -> Result<RegisteredGuard, String> {
-        let policy = BrokerPolicy::new(config, users, &self.security, env);
+        let policy = BrokerPolicy::new(config, users, &self.security, &self.proxy_remote_credentials, env);
         let acl_files = match config.access.uses_acl_v1 {
             true => {
                 let loaded = acl_files::Watcher::load(owner, &config.access, &policy.acl_files, env).await;

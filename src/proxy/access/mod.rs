@@ -111,6 +111,7 @@ impl Access {
             true => Some(AclFiles::watch(&AUDIT_NAME.into(), &settings, env).await.map_err(Error::AclFiles)?),
             false => None,
         };
+        container.set_proxy_remote_credentials(credentials.clone());
         Ok(Access {
             remote_users: RemoteUsers::new(
                 client.with_credentials(credentials.clone()),

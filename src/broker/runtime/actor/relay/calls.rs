@@ -1,6 +1,6 @@
 //! The relay's tasks: connecting to the master, and passing requests in both directions. They report to the actor.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,9 +16,7 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::operations::runtime_key;
 use crate::protocol::ids::BrokerIdentity;
 use crate::protocol::{forwarded, json, long_poll};
-use crate::remoting::{
-    CallError, Client, Connection, ConnectionId, Provenance, PushError, ReplySlot, Request, Service,
-};
+use crate::remoting::{CallError, Client, Connection, ConnectionId, Provenance, PushError, Request, Service};
 
 /// The response timeout. It is longer than the clients' timeouts, so that theirs take effect first.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -99,17 +97,6 @@ impl Calls {
         &self.broker_label
     }
 
-    /// Returns a copy of a request with a signature that the master can verify, or `None` if there is no such form.
-    pub(super) fn for_master(&self, command: &Command, slot: &ReplySlot) -> Option<Command> {
-        let copy = Command { remark: None, ..command.clone() };
-        match slot.provenance() {
-            Provenance::AsReceived => Some(copy),
-            Provenance::Edited { original } => Some(Command { ext: original.clone(), ..copy }),
-            // The Proxy has checked the client, as it does before it signs for a master in another process.
-            Provenance::LocalProxy => self.client.access_key().map(|_| self.client.sign(copy)),
-        }
-    }
-
     /// Connects to `master` on behalf of `client`, and reports [`Outcome::Opened`].
     pub(super) fn open(self: &Arc<Self>, link: LinkId, client: Connection, master: Arc<str>) {
         let calls = Arc::clone(self);
@@ -139,6 +126,7 @@ impl Calls {
 
     /// Makes the master treat the connection as that of `client`, as soon as it serves clients.
     async fn dedicate(&self, master: &Connection, client: SocketAddr) -> Result<(), OpenError> {
+        let client = address_at_master(client, master.local().ip());
         let request = self.client.sign(forwarded::open_request(&self.identity, client));
         loop {
             let Command { code, remark, .. } = master.call(request.clone(), OPEN_TIMEOUT).await?;
@@ -212,6 +200,24 @@ impl Calls {
     }
 }
 
+/// Returns a request as its sender would have signed it for the master, or `None` if the sender could not have. The
+/// broker's own credentials would lend it their rights.
+pub(super) fn for_master(command: &Command, provenance: &Provenance<'_>) -> Option<Command> {
+    let mut copy = Command { remark: None, ..command.clone() };
+    match *provenance {
+        Provenance::AsReceived => {}
+        Provenance::Edited { original } => copy.ext.clone_from(original),
+        Provenance::LocalProxy { remote_credentials } => remote_credentials?.sign(&mut copy),
+    }
+    Some(copy)
+}
+
+/// Returns the address under which the master would see `client`, given that it sees this broker as `own`. A client on
+/// this host must not get the rights of the master's loopback address.
+fn address_at_master(client: SocketAddr, own: IpAddr) -> SocketAddr {
+    if client.ip().is_loopback() && !own.is_loopback() { SocketAddr::new(own, client.port()) } else { client }
+}
+
 /// Responds to a relayed request, or returns it if the master has certainly not executed it.
 fn respond_or_return(request: HeldRequest, result: Result<Command, CallError>) -> Option<HeldRequest> {
     let response = match result {
@@ -254,4 +260,29 @@ impl Service for MasterToClient {
     }
 
     fn closed(&self, _connection: &Connection) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::auth::{ACCESS_KEY_FIELD, Credentials};
+
+    #[test]
+    fn a_request_of_the_local_proxy_is_relayed_only_with_the_credentials_of_that_proxy() {
+        let credentials = Credentials::new("proxy", "secret-of-proxy");
+        let closed = Provenance::LocalProxy { remote_credentials: Some(&credentials) };
+        assert_eq!(for_master(&Command::default(), &closed).unwrap().ext.get(ACCESS_KEY_FIELD), Some("proxy"));
+        assert!(for_master(&Command::default(), &Provenance::LocalProxy { remote_credentials: None }).is_none());
+    }
+
+    #[test]
+    fn a_loopback_address_is_not_passed_to_another_host() {
+        for (client, own, expected) in [
+            ("127.0.0.1:7", "192.0.2.1", "192.0.2.1:7"),
+            ("127.0.0.2:7", "127.0.0.1", "127.0.0.2:7"),
+            ("192.0.2.9:7", "192.0.2.1", "192.0.2.9:7"),
+        ] {
+            assert_eq!(address_at_master(client.parse().unwrap(), own.parse().unwrap()).to_string(), expected);
+        }
+    }
 }

@@ -274,7 +274,7 @@ impl ActorHost {
     /// Returns the connection of a request, and the form in which the master gets the request.
     fn prepare_for_master(&self, id: RequestId, command: &Command) -> Option<(Connection, Command)> {
         let slot = self.reply_slots.get(&id)?;
-        Some((slot.connection()?.clone(), self.relay.calls.for_master(command, slot)?))
+        Some((slot.connection()?.clone(), calls::for_master(command, &slot.provenance())?))
     }
 
     /// Saves a heartbeat or an unregistration for a successor, and passes it on if there is one. The core handles it
