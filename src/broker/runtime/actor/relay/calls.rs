@@ -41,9 +41,11 @@ impl Drop for MasterConnection {
 }
 
 pub(super) enum OpenError {
-    /// The master will not accept the link.
+    /// The master runs Java or an older release, and will accept no link.
+    Unsupported(String),
+    /// The master has refused this link, for example because of this broker's credentials.
     Refused(String),
-    /// A later attempt may succeed.
+    /// The master was not reached, or is not ready.
     Failed(String),
 }
 
@@ -133,6 +135,7 @@ impl Calls {
             match code {
                 response::SUCCESS => return Ok(()),
                 response::SYSTEM_BUSY => tokio::time::sleep(OPEN_RETRY_DELAY).await,
+                response::REQUEST_CODE_NOT_SUPPORTED => return Err(OpenError::Unsupported(remark.unwrap_or_default())),
                 _ => return Err(OpenError::Refused(remark.unwrap_or_default())),
             }
         }
@@ -146,7 +149,7 @@ impl Calls {
         if info.table.contains_key(runtime_key::CHECKS_FORWARDED_CALLER) {
             return Ok(());
         }
-        Err(OpenError::Refused(format!(
+        Err(OpenError::Unsupported(format!(
             "its master at {} accepts no forwarded requests, as with Java or mqcontainer 0.1.1",
             master.remote()
         )))

@@ -15,8 +15,12 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::Moment;
 use crate::remoting::{Connection, ConnectionId};
 
-/// The pause after a failed attempt to reach the same master.
+/// The pause after a failed attempt to reach the same master, while requests are held and afterwards.
+const RETRY_WHILE_HOLDING_MILLIS: i64 = 100;
 const RETRY_MILLIS: i64 = 1_000;
+
+/// How long requests are held after a refusal. It may be permanent, and clients need time to try another broker.
+const HOLD_AFTER_REFUSAL_MILLIS: i64 = 500;
 
 pub(super) struct Link {
     id: LinkId,
@@ -71,9 +75,12 @@ impl Link {
             Ok(connection) => {
                 State::Open(OpenState { connection: Arc::new(connection), in_flight: 0, has_returned: false })
             }
-            Err(OpenError::Refused(cause) | OpenError::Failed(cause)) => {
-                self.hold_until = Some(now);
-                State::Failed { cause, retry_at: now.plus(RETRY_MILLIS) }
+            Err(error) => {
+                let hold_until = hold_end_after(&error, self.id.scope, now, self.hold_until.unwrap_or(now));
+                self.hold_until = Some(hold_until);
+                let pause = if now < hold_until { RETRY_WHILE_HOLDING_MILLIS } else { RETRY_MILLIS };
+                let (OpenError::Unsupported(cause) | OpenError::Refused(cause) | OpenError::Failed(cause)) = error;
+                State::Failed { cause, retry_at: now.plus(pause) }
             }
         };
     }
@@ -152,5 +159,28 @@ impl Link {
     pub(super) fn is_finished(&self) -> bool {
         let is_idle = self.held.is_empty() && !matches!(&self.state, State::Open(open) if open.in_flight > 0);
         is_idle && (self.id.scope == Scope::Creation || self.target == Target::Here || self.client.is_closed())
+    }
+}
+
+/// Returns when a wait for a master, which was to last until `end`, ends after a failed attempt.
+fn hold_end_after(error: &OpenError, scope: Scope, now: Moment, end: Moment) -> Moment {
+    match (scope, error) {
+        (Scope::Creation, _) | (_, OpenError::Unsupported(_)) => now,
+        (Scope::Messaging, OpenError::Refused(_)) => end.min(now.plus(HOLD_AFTER_REFUSAL_MILLIS)),
+        (Scope::Messaging, OpenError::Failed(_)) => end,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_stay_held_while_another_attempt_may_succeed() {
+        let end = |error: OpenError, now| hold_end_after(&error, Scope::Messaging, Moment(now), Moment(5_000)).0;
+        assert_eq!(end(OpenError::Failed(String::new()), 10), 5_000);
+        assert_eq!(end(OpenError::Refused(String::new()), 10), 10 + HOLD_AFTER_REFUSAL_MILLIS);
+        assert_eq!(end(OpenError::Refused(String::new()), 4_999), 5_000);
+        assert_eq!(end(OpenError::Unsupported(String::new()), 10), 10);
     }
 }

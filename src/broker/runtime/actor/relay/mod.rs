@@ -122,14 +122,18 @@ impl Relay {
                 let Some(link) = self.links.get_mut(&id).filter(|link| link.is_opening(Arc::clone(&master))) else {
                     return;
                 };
-                if let (Scope::Messaging, Err(OpenError::Refused(reason))) = (id.scope, &result)
+                if let (Scope::Messaging, Err(OpenError::Unsupported(_))) = (id.scope, &result) {
+                    self.period.on_unsupported();
+                }
+                if let (Scope::Messaging, Err(OpenError::Unsupported(reason) | OpenError::Refused(reason))) =
+                    (id.scope, &result)
                     && self.period.on_refused()
                 {
                     tracing::warn!(
                         broker = self.calls.broker_label(),
                         %master,
                         reason,
-                        "the new master accepts no relayed requests, so clients get errors until they fetch their \
+                        "the new master refuses relayed requests, so clients may get errors until they fetch their \
                          routes; check its version and this broker's credentials"
                     );
                 }

@@ -49,7 +49,9 @@ pub(super) struct Period {
     ends_at: Option<Moment>,
     master: Target,
     master_since: Moment,
-    /// Whether `master` has refused to accept the requests of producers and consumers.
+    /// Whether `master` does not know OPEN_RELAY.
+    is_unsupported: bool,
+    /// Whether `master` has refused a link. Only the first refusal is logged.
     is_refused: bool,
     is_stopped: bool,
 }
@@ -74,6 +76,7 @@ impl Period {
         if has_moved {
             self.master = master;
             self.master_since = now;
+            self.is_unsupported = false;
             self.is_refused = false;
         }
         has_moved || was_active != self.is_active()
@@ -85,7 +88,7 @@ impl Period {
 
     pub(super) fn target(&self, scope: Scope) -> Target {
         match scope {
-            Scope::Messaging if !self.is_active() || self.is_refused => Target::Here,
+            Scope::Messaging if !self.is_active() || self.is_unsupported => Target::Here,
             _ => self.master.clone(),
         }
     }
@@ -96,7 +99,12 @@ impl Period {
         matches!(self.master, Target::Master(_)) && now.since(self.master_since) >= REGISTRATION_MILLIS
     }
 
-    /// Records that the current master accepts no relayed messaging. Returns whether that is new.
+    /// Records that the current master accepts no relayed messaging.
+    pub(super) fn on_unsupported(&mut self) {
+        self.is_unsupported = true;
+    }
+
+    /// Records that the current master has refused a link. Returns whether that is its first refusal.
     pub(super) fn on_refused(&mut self) -> bool {
         !std::mem::replace(&mut self.is_refused, true)
     }
@@ -145,9 +153,11 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_lasts_until_the_master_changes() {
+    fn only_a_master_that_does_not_know_the_relay_stops_it() {
         let period = &mut relaying_to_b();
-        assert!(period.on_refused());
+        assert_eq!([period.on_refused(), period.on_refused()], [true, false]);
+        assert_eq!(observe(period, 3, Slave, Some("b")), Target::Master("b".into()));
+        period.on_unsupported();
         assert_eq!(observe(period, 3, Slave, Some("b")), Target::Here);
         assert_eq!(observe(period, 4, Slave, Some("c")), Target::Master("c".into()));
     }
