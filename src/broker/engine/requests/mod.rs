@@ -110,7 +110,11 @@ impl Core {
                 return deferred(self.send_handler().handle_send(now, to, client, command, actions));
             }
             request::SEND_REPLY_MESSAGE | request::SEND_REPLY_MESSAGE_V2 => {
-                return deferred(self.send_handler().handle_reply_message(now, to, client, command, actions));
+                if let Some(push) = self.send_handler().handle_reply_message(now, to, client, command, actions)? {
+                    actions.push(push);
+                    self.ha.term_state.pending_writes.insert(to);
+                }
+                return Ok(Outcome::Deferred);
             }
             _ if lite::is_lite_request(command) => {
                 return self.lite_handler().handle_request(to, client.connection, command, actions);

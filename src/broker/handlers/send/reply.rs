@@ -42,7 +42,8 @@ use crate::remoting::ConnectionId;
 use crate::store::{Append, Appended, NewMessage};
 
 impl SendHandler<'_> {
-    /// Validates a reply and pushes it to the requester.
+    /// Validates a reply and returns the action that pushes it to the requester. If there is no requester, it only
+    /// stores the reply.
     pub(crate) fn handle_reply_message(
         &mut self,
         now: Millis,
@@ -50,7 +51,7 @@ impl SendHandler<'_> {
         client: &Client,
         command: &Command,
         actions: &mut Vec<Action>,
-    ) -> Result<(), Error> {
+    ) -> Result<Option<Action>, Error> {
         let header = SendRequest::decode(&command.ext)?;
         let (mut topic, config) = check_send_and_resolve_topic(self.metadata, self.context, now, &header, client)?;
         let client_properties = header.properties.unwrap_or_default();
@@ -92,10 +93,12 @@ impl SendHandler<'_> {
             message,
         });
         match requester_connection(self.clients, client_properties) {
-            Ok(requester) => actions.push(Action::PushReply { to: requester, command: push, reply }),
-            Err(error) => store_reply(self.ha, self.stats, self.context, reply, Err(error), actions),
+            Ok(requester) => Ok(Some(Action::PushReply { to: requester, command: push, reply })),
+            Err(error) => {
+                store_reply(self.ha, self.stats, self.context, reply, Err(error), actions);
+                Ok(None)
+            }
         }
-        Ok(())
     }
 }
 
@@ -130,13 +133,14 @@ pub(in crate::broker) fn on_reply_stored(
 
 /// Handles the requester's response to a pushed reply, or the failure of the push.
 pub(in crate::broker) fn on_reply_pushed(
-    ha: &HaState,
+    ha: &mut HaState,
     stats: &mut Stats,
     context: &BrokerContext,
     reply: Box<PendingReply>,
     response: Result<Command, String>,
     actions: &mut Vec<Action>,
 ) {
+    ha.term_state.pending_writes.remove(&reply.request_id);
     let result = to_push_result(&reply.message.properties, response);
     store_reply(ha, stats, context, reply, result, actions);
 }

@@ -51,7 +51,7 @@ pub(crate) struct TermStateTransfer {
     pub(crate) read_count: u64,
     /// The requests that wait for the term state.
     pub(crate) deferred: DeferredQueries,
-    /// The send-backs and recalls that read the store before they append. Admission control limits their number.
+    /// The send-backs, recalls and replies that have yet to append. Admission control limits their number.
     pub(crate) pending_writes: BTreeSet<RequestId>,
     /// When this broker last was a master or replicated from one.
     pub(crate) master_seen_at: Option<Moment>,

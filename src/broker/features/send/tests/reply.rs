@@ -79,6 +79,20 @@ fn a_reply_is_pushed_unchanged_and_stored_without_transaction_flags() {
 }
 
 #[test]
+fn a_leaving_master_waits_for_a_reply_that_is_being_pushed() {
+    let mut broker = TestBroker::new();
+    broker.heartbeat(2, "g", &["t"]);
+    let id = broker.send_from(1, reply_request());
+    let (_, _, reply) = take_pushed_reply(&mut broker);
+    broker.machine.core.begin_ha_shutdown(broker.now);
+    broker.advance_millis(0);
+    assert!(!broker.machine.core.ha.term_state.is_frozen());
+    broker.handle_event(Event::ReplyPushed { reply, response: Ok(Command::default()) });
+    assert_eq!((broker.take_response(id).unwrap().code, stored_count(&broker)), (0, 1));
+    assert!(broker.machine.core.ha.term_state.is_passed_on());
+}
+
+#[test]
 fn a_failed_push_is_reported_to_the_replier() {
     let mut broker = TestBroker::new();
     let without_requester = command(SEND_REPLY_MESSAGE, &send_fields(TOPIC, "0", ""), "yes");
