@@ -4,6 +4,7 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::BytesMut;
 use futures_util::future::join_all;
@@ -27,7 +28,20 @@ use crate::support::{
     pull_command, send_command, tls, until,
 };
 
-const TOPICS: [&str; 7] = ["batches", "delayed", "direct", "proxied", "replies", "transactions", grpc::TOPIC];
+const TOPICS: [&str; 8] = ["batches", "delayed", "direct", "large", "proxied", "replies", "transactions", grpc::TOPIC];
+
+/// Settings that replica 0 lacks, so that only a successor can have applied them. The high quotas only count sends.
+const SUCCESSOR_SETTINGS: &str = r#"
+transactionTimeOut = 0
+transactionCheckInterval = 200
+transactionCheckMax = 100000
+quota.user.send_bytes_per_second = ["100000000", "limited=100"]
+quota.topic.send_bytes_per_second = 100000000
+"#;
+
+const PROXY_USER: &str = r#"initAuthenticationUser = '{"username":"proxy","password":"secret-of-proxy"}'"#;
+const PROXY_CREDENTIALS: &str =
+    r#"innerClientAuthenticationCredentials = '{"accessKey":"proxy","secretKey":"secret-of-proxy"}'"#;
 
 struct Group {
     first: AccessFixture,
@@ -58,17 +72,18 @@ impl Group {
             tables = vec![replica(0) + &controller_table(stores.path(), controller), replica(1), replica(2)];
         }
         let common = format!(
-            "{ACL_V2}slaveTimeout = 20000\n[security]\naccess_key = \"{CONTAINER}\"\nsecret_key = \"{}\"\n\
+            "{ACL_V2}{PROXY_USER}\nslaveTimeout = 20000\n\
+             [security]\naccess_key = \"{CONTAINER}\"\nsecret_key = \"{}\"\n\
              [tls]\nenable = true\n",
             password(CONTAINER)
         );
         let text = format!(
             "{common}{}[proxy]\nbindAddress = \"127.0.0.1\"\ngrpcServerPort = {grpc_port}\n\
-             remotingListenPort = {proxy}\n{ACL_V2}{NO_MINIMUM_TIMEOUTS}",
+             remotingListenPort = {proxy}\n{ACL_V2}{PROXY_CREDENTIALS}\n{NO_MINIMUM_TIMEOUTS}",
             tables[0]
         );
         let running = TestContainer::start_without_waiting(tempfile::tempdir()?, &text, |env| env).await?;
-        let text = format!("{common}server.mode = \"enforcing\"\n{}{}", tables[1], tables[2]);
+        let text = format!("{SUCCESSOR_SETTINGS}{common}server.mode = \"enforcing\"\n{}{}", tables[1], tables[2]);
         let second = running.start_peer(&text, |env| env).await?;
         let replicas = ports.map(|port| format!("127.0.0.1:{port}"));
         let broker = replicas[0].clone();
@@ -128,10 +143,14 @@ fn tls_client(user: &str) -> TestClient {
 }
 
 /// A client's side of the broker's requests, which it accepts.
-struct Accepting;
+#[derive(Default)]
+struct Accepting {
+    has_check_back: AtomicBool,
+}
 
 impl Service for Accepting {
     fn request(&self, request: Request) {
+        self.has_check_back.fetch_or(request.command.code == request::CHECK_TRANSACTION_STATE, Ordering::Relaxed);
         request.reply.respond(Command::default());
     }
 
@@ -197,10 +216,11 @@ async fn check_client_is_listed_once(stale: &User, master: &str) -> TestResult<(
 }
 
 /// Access control changes the header of END_TRANSACTION, and the master must still be able to verify the signature.
-async fn check_transaction_and_pull(stale: &User) -> TestResult<()> {
+async fn check_transaction_and_pull(stale: &User, service: &Accepting) -> TestResult<()> {
     let properties = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}examples\u{2}UNIQ_KEY\u{1}ID\u{2}";
     let response = stale.call(send_command("transactions", Some(properties), "half".into())).await?;
     let half = SendResponse::decode(&response.ext)?;
+    until("the producer gets a check-back", || async { service.has_check_back.load(Ordering::Relaxed) }).await;
     let fields = [("topic", "transactions"), ("producerGroup", "examples"), ("msgId", "ID"), ("commitOrRollback", "8")];
     let mut commit = request_with_fields(request::END_TRANSACTION, &fields);
     commit.ext.set("tranStateTableOffset", half.queue_offset);
@@ -232,6 +252,57 @@ async fn check_batched_and_delayed_sends(stale: &User) -> TestResult<()> {
     Ok(())
 }
 
+fn lite_subscription(name: &str) -> Command {
+    let change =
+        json!({"action": "PARTIAL_ADD", "clientId": "stale", "group": "lite", "topic": "chat", "liteTopicSet": [name]});
+    request_with_body(request::LITE_SUBSCRIPTION_CTL, &[], &json!({"subscriptionSet": [change]}))
+}
+
+async fn subscribe_to_lite_topic(operator: &User, stale: &User) -> TestResult<()> {
+    operator.call(create_topic_command("chat", "LITE", 1)).await?;
+    let config = json!({"groupName": "lite", "attributes": {"+lite.bind.topic": "chat"}});
+    operator.call(request_with_body(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &config)).await?;
+    stale.call(lite_subscription("before")).await.map(drop)
+}
+
+/// One subscription is from before the handovers, and the other is relayed.
+async fn check_lite_pop(stale: &User) -> TestResult<()> {
+    stale.call(lite_subscription("after")).await?;
+    let names = [("clientId", "stale"), ("consumerGroup", "lite"), ("topic", "chat")];
+    let limits = [("maxMsgNum", "1"), ("invisibleTime", "600000"), ("pollTime", "600000")];
+    for name in ["before", "after"] {
+        stale.call(send_command("chat", Some(&format!("__LITE_TOPIC\u{1}{name}\u{2}")), name.into())).await?;
+        let pop = request_with_fields(request::POP_LITE_MESSAGE, &[names, limits].concat());
+        let body = stale.call(pop).await?.body.to_bytes();
+        assert_eq!(records(&body, BodyCrc::Check).next().unwrap()?.body, name.as_bytes());
+    }
+    Ok(())
+}
+
+/// The first send exceeds the successor's quota by many minutes' worth.
+async fn check_quota(limited: &User) -> TestResult<()> {
+    limited.call(send_command("large", None, vec![0_u8; 100_000].into())).await?;
+    let refusal = limited.call_any_code(send_command("large", None, "body".into())).await?;
+    assert_eq!(refusal.code, response::SYSTEM_BUSY);
+    assert!(refusal.remark.unwrap().contains("quota of user limited"));
+    Ok(())
+}
+
+/// A gRPC send that was relayed with the container's credentials would count only for its topic.
+async fn check_every_send_counts_for_a_user(successors: &TestContainer) {
+    let (_, metrics) = successors.http_get("/metrics").await.unwrap();
+    let count = |scope: &str| -> u64 {
+        let series = metrics.lines().filter(|line| line.starts_with("mqcontainer_quota_messages_total{"));
+        series
+            .filter(|line| line.contains(scope))
+            .map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap())
+            .sum()
+    };
+    let by_users = count("scope=\"user\"");
+    assert!(by_users > 0);
+    assert_eq!(by_users, count("scope=\"topic\""));
+}
+
 async fn check_only_replicas_may_relay(master: &str) -> TestResult<()> {
     let open = |name| {
         let fields = [("clusterName", "DefaultCluster"), ("brokerName", name), ("clientAddress", "127.0.0.2:1")];
@@ -253,14 +324,17 @@ async fn check_handovers(group: Group) -> TestResult<()> {
     group.first.add_user("nobody", &[]).await?;
     let rights = [("Topic:*", "Pub,Sub"), ("Group:*", "Sub"), ("Cluster:*", "Update")];
     let direct = group.first.add_user("ann", &rights).await?;
+    let limited = group.first.add_user("limited", &rights).await?;
     for topic in TOPICS {
         group.first.operator.call(create_topic_command(topic, "NORMAL", 1)).await?;
         let route = || group.operator.route(&group.first.running.namesrv, topic);
         until("the topic has a route", || async { route().await.is_ok() }).await;
     }
     let credentials = Credentials::new("ann", password("ann"));
-    let stale = User::with(Some(credentials), &group.replicas[0], Some(Arc::new(Accepting)));
+    let service = Arc::new(Accepting::default());
+    let stale = User::with(Some(credentials), &group.replicas[0], Some(Arc::clone(&service) as Arc<dyn Service>));
     stale.call(heartbeat("stale")).await?;
+    subscribe_to_lite_topic(&group.first.operator, &stale).await?;
     let proxied = User::new("ann", &group.proxy);
     let is_done = Cell::new(false);
     let moves = async {
@@ -268,8 +342,10 @@ async fn check_handovers(group: Group) -> TestResult<()> {
             group.move_master(number).await.unwrap();
             check_registration(&group.replicas[number]).await.unwrap();
         }
+        check_transaction_and_pull(&stale, &service).await.unwrap();
         check_client_is_listed_once(&stale, &group.replicas[2]).await.unwrap();
-        check_transaction_and_pull(&stale).await.unwrap();
+        check_lite_pop(&stale).await.unwrap();
+        check_quota(&limited).await.unwrap();
         check_batched_and_delayed_sends(&stale).await.unwrap();
         check_only_replicas_may_relay(&group.replicas[2]).await.unwrap();
         group.move_master(0).await.unwrap();
@@ -281,6 +357,7 @@ async fn check_handovers(group: Group) -> TestResult<()> {
         pop_until(&is_done, &group),
         moves
     );
+    check_every_send_counts_for_a_user(&group.second).await;
     tokio::join!(group.second.stop(), group.first.running.stop());
     Ok(())
 }
