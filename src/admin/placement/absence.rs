@@ -18,13 +18,26 @@ pub(crate) fn assess<'a>(groups: &[Group], container: i64, names: impl IntoItera
     assessment
 }
 
+/// Assesses the broker names whose elected replica in `container` is starting, joining or stalled. Such a replica may
+/// be missing from `groups`, although its group waits for its vote or its log.
+pub(crate) fn assess_unready<'a>(
+    groups: &[Group],
+    container: i64,
+    names: impl IntoIterator<Item = &'a String>,
+    assessment: &mut Assessment,
+) {
+    for name in names {
+        match groups.iter().find(|group| group.name == *name && group.master().is_some_and(|it| it.is_in_sync)) {
+            Some(group) => assess_group(group, container, assessment),
+            None => assessment.obstacles.push(format!("{name} has no working master, and may need this replica")),
+        }
+    }
+}
+
 fn assess_group(group: &Group, container: i64, assessment: &mut Assessment) {
     let Group { name, replicas_needed, .. } = group;
     let (here, others): (Vec<&Replica>, Vec<&Replica>) =
         group.replicas.iter().partition(|replica| replica.container == Some(container));
-    if !here.iter().any(|replica| replica.is_in_sync) {
-        return;
-    }
     let Some(master) = group.master() else {
         if group.mode != Mode::Configured {
             assessment.obstacles.push(format!("{name} has no master"));

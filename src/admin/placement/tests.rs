@@ -1,7 +1,8 @@
-use super::absence::assess;
+use super::absence::{assess, assess_unready};
 use super::spread::{plan, uneven_counts};
 use super::{Group, Mode, Replica};
 use crate::admin::Broker;
+use crate::protocol::body::maintenance::Assessment;
 
 /// Returns a DLedger group with a replica in each of `containers`, and its master in the first.
 fn group(containers: &[i64]) -> Group {
@@ -89,8 +90,24 @@ fn a_container_is_spared_only_if_sends_do_not_need_it() {
     assert_eq!(outcome(changed(|it| it.replicas[2].is_unfit = true), 0), [0, 0, 1]);
     assert_eq!(outcome(changed(|it| it.replicas[2].is_unfit = true), 1), [0, 0, 1]);
     assert_eq!(outcome(changed(|it| it.replicas[2].is_unfit = true), 2), [0, 0, 0]);
+    assert_eq!(outcome(changed(|it| it.replicas[2].is_in_sync = false), 2), [0, 0, 0]);
+    let both_catch_up = changed(|it| it.replicas[1..].iter_mut().for_each(|replica| replica.is_in_sync = false));
+    assert_eq!(outcome(both_catch_up, 2), [0, 0, 1]);
     let pair = |replicas_needed| Group { mode: Mode::Configured, replicas_needed, ..group(&[0, 1]) };
     assert_eq!(outcome(pair(2), 0), [0, 1, 0]);
     assert_eq!(outcome(pair(2), 1), [0, 0, 1]);
     assert_eq!(outcome(pair(1), 1), [0, 0, 0]);
+}
+
+#[test]
+fn an_unready_replica_is_spared_only_if_its_group_works_without_it() {
+    let is_spared = |groups: &[Group]| {
+        let mut assessment = Assessment::default();
+        assess_unready(groups, 2, [&"g".to_owned()], &mut assessment);
+        assessment.obstacles.is_empty()
+    };
+    assert!(is_spared(&[changed(|it| it.replicas.truncate(2))]));
+    assert!(!is_spared(&[changed(|it| it.replicas.truncate(1))]));
+    assert!(!is_spared(&[changed(|it| it.replicas[0].is_in_sync = false)]));
+    assert!(!is_spared(&[]));
 }

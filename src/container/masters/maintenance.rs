@@ -94,14 +94,23 @@ impl Masters {
 
     async fn assess(&self) -> Assessment {
         let admin = self.client_for_replicas();
-        let mut brokers = self.supervisor.brokers();
-        // Sends cannot depend on a broker that is down or stalled.
-        brokers.retain(|broker| broker.state.is_ready() && !broker.state.is_stalled(self.supervisor.now()));
-        let names = BTreeSet::from_iter(brokers.into_iter().map(|broker| broker.identity.name));
+        let (mut ready, mut unready) = (BTreeSet::new(), BTreeSet::new());
+        for broker in self.supervisor.brokers() {
+            let is_running = matches!(broker.state, State::Starting { .. } | State::Serving(_));
+            if broker.state.is_ready() && !broker.state.is_stalled(self.supervisor.now()) {
+                ready.insert(broker.identity.name);
+            } else if is_running && self.is_elected(&broker.identity) {
+                unready.insert(broker.identity.name);
+            }
+        }
         let mut assessment = Assessment::default();
-        if !names.is_empty() {
-            match admin.survey(|name| names.contains(name)).await {
-                Ok(groups) => assessment = absence::assess(&groups, self.shared.process_status.incarnation(), &names),
+        if !ready.is_empty() || !unready.is_empty() {
+            match admin.survey(|name| ready.contains(name) || unready.contains(name)).await {
+                Ok(groups) => {
+                    let container = self.shared.process_status.incarnation();
+                    assessment = absence::assess(&groups, container, &ready);
+                    absence::assess_unready(&groups, container, unready.difference(&ready), &mut assessment);
+                }
                 Err(error) => assessment.obstacles.push(format!("the other replicas cannot be checked: {error}")),
             }
         }
