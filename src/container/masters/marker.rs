@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::env::{Disk, Env, PoolShare};
+use crate::protocol::headers::placement::MaintenanceFields;
 
 const FILE_NAME: &str = "maintenance";
 const CONTENT: &[u8] = b"The container of this store is in maintenance until \"mqcontainer maintenance off\".\n";
@@ -73,5 +74,33 @@ impl Markers {
             job(&*disk)
         });
         tokio::time::timeout(DISK_TIMEOUT, result).await.map_err(|_| HUNG)?.map_err(|error| error.to_string())?
+    }
+}
+
+/// Returns the maintenance in which a container starts, given the result of [`Markers::exist`]. In doubt, it stays out
+/// of service, because an operator may rely on being able to stop it.
+pub(super) fn maintenance_at_start(has_marker: Result<bool, String>) -> Option<MaintenanceFields> {
+    match has_marker {
+        Ok(has_marker) => has_marker.then_some(MaintenanceFields { is_on: true, ends_at_restart: false }),
+        Err(reason) => {
+            tracing::warn!(
+                reason,
+                "cannot tell whether the container was in maintenance, so it starts in maintenance; check its disks, \
+                 and then run \"mqcontainer maintenance off\""
+            );
+            Some(MaintenanceFields { is_on: true, ends_at_restart: true })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_starts_in_service_only_if_it_is_known_to_have_no_marker() {
+        assert!(maintenance_at_start(Ok(false)).is_none());
+        assert!(maintenance_at_start(Ok(true)).is_some_and(|it| it.is_on && !it.ends_at_restart));
+        assert!(maintenance_at_start(Err("hung".to_owned())).is_some_and(|it| it.is_on && it.ends_at_restart));
     }
 }

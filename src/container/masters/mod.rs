@@ -27,7 +27,6 @@ use crate::admin::AdminClient;
 use crate::auth::Credentials;
 use crate::controller;
 use crate::env::TaskKind;
-use crate::protocol::headers::placement::MaintenanceFields;
 use crate::protocol::ids::BrokerIdentity;
 use crate::raft::Placement;
 use marker::Markers;
@@ -61,12 +60,9 @@ impl Masters {
         if let Some(controller) = controller {
             self.controller.get_or_init(|| controller);
         }
-        match self.markers.lock().await.exist(self.all_store_dirs()).await {
-            Ok(true) => self.enter(MaintenanceFields { is_on: true, ends_at_restart: false }),
-            Ok(false) => {}
-            Err(reason) => {
-                tracing::warn!(reason, "cannot tell whether the container was in maintenance; it is in service")
-            }
+        let has_marker = self.markers.lock().await.exist(self.all_store_dirs()).await;
+        if let Some(state) = marker::maintenance_at_start(has_marker) {
+            self.enter(state);
         }
         let masters = Arc::clone(self);
         drop(self.shared.env.tasks.spawn(TaskKind::Placement, &CONTAINER_OWNER.into(), async move {
