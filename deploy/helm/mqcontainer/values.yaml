@@ -131,7 +131,7 @@ resources:
 # exclude them from a service mesh.
 hooks:
   # How long a change that replaces the pods waits for a pod that is not ready. Helm's --timeout must also cover
-  # the 75 seconds for which the pods must then stay ready.
+  # the 30 or 75 seconds for which the pods must then stay ready.
   rolloutTimeoutSeconds: 240
   resources: {}  # defaults to the servers' limits, and requests of at most 100m and 128Mi
   podAnnotations: {}

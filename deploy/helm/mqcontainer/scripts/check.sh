@@ -72,7 +72,7 @@ drain_removed_brokers() {
 # Kubernetes replaces pod 2 as soon as the template changes, whatever the state of the others, and goes on downwards
 # whenever a pod is ready. That is safe unless a ready pod comes after one that is not.
 await_safe_rollout() {
-  local state previous='' since=0
+  local state previous='' since=0 needed
   # The file is missing in an install, and in releases of older charts, which lack the Services.
   [ -n "$READY_ADDRESSES" ] && [ -e "$installed/pod-checksum" ] || return 0
   [ "$(<"$installed/pod-checksum")" != "$POD_CHECKSUM" ] || return 0
@@ -81,11 +81,14 @@ await_safe_rollout() {
     state=$(readiness)
     if [ "$state" != "$previous" ]; then
       echo "Pods 0, 1 and 2 (R is ready, N is not): $state"
+      # All pods also appear ready between two steps of a rollout, for minReadySeconds and the time that pre-stop.sh
+      # takes. No step follows that of pod 0.
+      needed=$STEADY_SECONDS
+      [[ $state != RRR || $previous = NRR ]] || needed=$((needed + MAINTENANCE_SECONDS))
       previous=$state
       since=$SECONDS
     fi
-    # All pods also appear ready between two steps of a rollout, for minReadySeconds and the pause in pre-stop.sh.
-    [[ $state = *NR* ]] || ((SECONDS - since < STEADY_SECONDS)) || return 0
+    [[ $state = *NR* ]] || ((SECONDS - since < needed)) || return 0
     # Only a safe state that began in time may outlast the timeout.
     [[ $state != *NR* ]] || since=$SECONDS
     ((since < ROLLOUT_TIMEOUT_SECONDS)) ||

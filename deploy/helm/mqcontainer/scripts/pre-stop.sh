@@ -5,11 +5,12 @@ set -eu
 source "$(dirname "$0")/common.sh"
 
 # Keep serving until the Services have dropped the pod, so that its clients reconnect to another one.
-sleep 5
+sleep 5 &
 
 # Move the masters, and wait until direct clients have fetched their routes. If that fails, the masters hand over when
-# the server stops. STEADY_SECONDS of check.sh must exceed the time that this script takes in a healthy cluster.
+# the server stops. MAINTENANCE_SECONDS of check.sh is the most that this adds to the pause above.
 timeout 50 mqcontainer maintenance on --until-restart --yes --config "$(dirname "$0")/$POD_NAME.toml" || true
+wait
 
 # If exactly one of the other two pods is ready, it needs this one for elections and sends. Wait for the third, which
 # helps when a pod fails during a rollout, or when check.sh has not delayed a change.

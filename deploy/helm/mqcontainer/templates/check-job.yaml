@@ -9,7 +9,8 @@
   "DRAIN_TIMEOUT" (dig "brokerRemoval" "timeout" "2m" $values)
   "POD_CHECKSUM" (include "mqcontainer.serverPod" . | sha256sum)
   "READY_ADDRESSES" (include "mqcontainer.readyAddresses" .)
-  "STEADY_SECONDS" 75
+  "STEADY_SECONDS" 30
+  "MAINTENANCE_SECONDS" 45
   "ROLLOUT_TIMEOUT_SECONDS" (dig "hooks" "rolloutTimeoutSeconds" 240 $values | int)
 }}
 {{- $job := dict "root" . "component" "check" "secret" $secret "env" $env }}

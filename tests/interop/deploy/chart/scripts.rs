@@ -83,7 +83,7 @@ fn the_check_refuses_new_pods_while_a_ready_pod_comes_after_an_unready_one() {
     let check = |release: &Release, state: &str| {
         let services = ReadyServices::new(state);
         let mut command = pod.job(release, "check");
-        command.env("READY_ADDRESSES", &services.addresses);
+        command.env("READY_ADDRESSES", &services.addresses).env("MAINTENANCE_SECONDS", "0");
         exit_of(command.env("STEADY_SECONDS", "0").env("ROLLOUT_TIMEOUT_SECONDS", "0"))
     };
     // Nothing is installed yet.
@@ -100,9 +100,14 @@ fn the_check_refuses_new_pods_while_a_ready_pod_comes_after_an_unready_one() {
 
     let services = ReadyServices::new("RRR");
     let mut command = pod.job(&changed, "check");
-    command.env("READY_ADDRESSES", &services.addresses).env("STEADY_SECONDS", "5");
+    command.env("READY_ADDRESSES", &services.addresses).env("STEADY_SECONDS", "1").env("MAINTENANCE_SECONDS", "4");
     // The shell counts whole seconds.
     assert!(duration_of(&mut command) >= Duration::from_secs(4));
+
+    // No rollout goes on while pod 2 is not ready.
+    let services = ReadyServices::new("RRN");
+    command.env("READY_ADDRESSES", &services.addresses).env("MAINTENANCE_SECONDS", "600");
+    assert!(duration_of(&mut command) < Duration::from_secs(599));
 }
 
 #[test]
