@@ -4,6 +4,7 @@
 //! POP, timers and transactions need no entry, because a master rebuilds their state from their own records.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,10 +14,20 @@ use crate::broker::features::lite::snapshot::LiteSnapshot;
 use crate::broker::handlers::ha::acting_master::resume_delays;
 use crate::broker::tables::clients::locks::SavedLock;
 use crate::broker::tables::offsets::term_state::SavedReset;
+use crate::protocol::ids::{Millis, Now};
+
+/// The wall clock to which the times in a snapshot refer.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Origin {
+    broker: SocketAddr,
+    taken_at: Millis,
+}
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct TermSnapshot {
+    origin: Option<Origin>,
     locks: Vec<SavedLock>,
     resets: Vec<SavedReset>,
     /// By client id, because the consumers have other connections to the successor.
@@ -47,11 +58,12 @@ impl Core {
         if snapshot == TermSnapshot::default() {
             return None;
         }
+        snapshot.origin = Some(Origin { broker: self.context.store_host(), taken_at: self.context.time.wall });
         let encode =
             |snapshot: &TermSnapshot| serde_json::to_vec(snapshot).ok().filter(|it| it.len() <= SNAPSHOT_BYTES_MAX);
         encode(&snapshot).or_else(|| {
-            let TermSnapshot { locks, delay_offsets, .. } = snapshot;
-            let reduced = encode(&TermSnapshot { locks, delay_offsets, ..TermSnapshot::default() });
+            let TermSnapshot { origin, locks, delay_offsets, .. } = snapshot;
+            let reduced = encode(&TermSnapshot { origin, locks, delay_offsets, ..TermSnapshot::default() });
             tracing::warn!(broker = %self.context.label, limit = SNAPSHOT_BYTES_MAX, keeps_locks = reduced.is_some(),
                 "the consumers' state is too large to pass on in full; the next master may repeat messages, as after a crash");
             reduced
@@ -59,8 +71,14 @@ impl Core {
     }
 
     pub(super) fn restore_term_snapshot(&mut self, snapshot: TermSnapshot) {
-        let TermSnapshot { locks, resets, broadcast_resets, added_queues, delay_offsets, lite } = snapshot;
-        self.clients.locks.restore(self.context.time, locks);
+        let TermSnapshot { origin, locks, resets, broadcast_resets, added_queues, delay_offsets, mut lite } = snapshot;
+        // The age of another broker's snapshot cannot be told from clock skew. It counts as new, so that no lock or
+        // lease ends early.
+        let now = self.context.time;
+        let other_origin = origin.filter(|origin| origin.broker != self.context.store_host());
+        let time_at_origin = other_origin.map_or(now.wall, |origin| origin.taken_at);
+        self.clients.locks.restore(Now { wall: time_at_origin, ..now }, locks);
+        lite.shift_times(now.wall.since(time_at_origin));
         self.consumer_state.offsets.restore_pending_resets(&resets);
         for (client, resets) in &broadcast_resets {
             resets.iter().for_each(|reset| self.restore_broadcast_reset(client, reset));

@@ -282,6 +282,12 @@ impl TestBroker {
         self.run_until_idle();
     }
 
+    /// Makes the next restart look like a move to another host, whose wall clock is `skew_millis` ahead.
+    pub(super) fn change_host(&mut self, skew_millis: i64) {
+        Arc::make_mut(&mut self.machine.core.context.config).addresses.client = [127_u8, 0, 0, 2].into();
+        self.now.wall = self.now.wall.plus(skew_millis);
+    }
+
     /// Runs turns until the broker is idle.
     fn run_until_idle(&mut self) {
         for _ in 0..TURNS_MAX {

@@ -48,6 +48,18 @@ struct SavedMessage {
     last_pop_time: Millis,
 }
 
+impl LiteSnapshot {
+    /// Converts the times to a clock that is `millis` ahead. Pop times stay, because they identify receipt handles.
+    pub(crate) fn shift_times(&mut self, millis: i64) {
+        for subscriber in &mut self.subscribers {
+            subscriber.last_contact = subscriber.last_contact.plus(millis);
+        }
+        for message in self.leases.iter_mut().flat_map(|lease| &mut lease.unacked) {
+            message.visible_at = message.visible_at.plus(millis);
+        }
+    }
+}
+
 impl SavedLease {
     fn new(now: Now, pair: &TopicGroup, lease: &QueueLease) -> SavedLease {
         let mut lease = lease.clone();

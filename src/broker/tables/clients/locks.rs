@@ -99,7 +99,7 @@ impl Locks {
         saved
     }
 
-    /// Takes over the previous master's locks. None lasts longer than a new one, even if that master's clock was ahead.
+    /// Takes over the previous master's locks. `now.wall` is by that master's clock. None lasts longer than a new one.
     pub(crate) fn restore(&mut self, now: Now, locks: Vec<SavedLock>) {
         for SavedLock { group, queue, client_id, renewed_at } in locks {
             let renewed_at = now.steady.plus(renewed_at.since(now.wall).min(0));

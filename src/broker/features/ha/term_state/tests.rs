@@ -50,6 +50,21 @@ fn locks_survive_a_graceful_restart_and_expire_on_time() {
 }
 
 #[test]
+fn locks_keep_their_remaining_time_on_a_host_with_another_clock() {
+    for skew_millis in [-600_000, 600_000] {
+        let mut broker = broker_with_locks();
+        broker.advance_millis(20_000);
+        let files = stop(&mut broker);
+        broker.change_host(skew_millis);
+        let mut broker = broker.reopen_with(&files);
+        broker.advance_millis(40_000);
+        assert_eq!(lock(&mut broker, "rival"), 0, "{skew_millis}");
+        broker.advance_millis(1);
+        assert_eq!(lock(&mut broker, "rival"), 100, "{skew_millis}");
+    }
+}
+
+#[test]
 fn a_snapshot_is_used_only_once() {
     let mut broker = broker_with_locks();
     let files = stop(&mut broker);

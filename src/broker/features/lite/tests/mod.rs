@@ -11,6 +11,7 @@ mod notifications;
 mod ownership;
 mod permissions;
 mod replicas;
+mod snapshots;
 mod unsubscribing;
 
 use std::collections::BTreeMap;
