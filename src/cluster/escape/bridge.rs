@@ -144,7 +144,8 @@ impl Bridge {
         if result_sender.is_closed() {
             return;
         }
-        let message = EscapeMessage::new(&message, &self.identity, write_queues).with_type_of(topic_config.as_deref());
+        let message =
+            EscapeMessage::new(&message, &self.identity, write_queues).with_attributes_of(topic_config.as_deref());
         let outcome = self.deliver(&message).await;
         if let Err(reason) = &outcome {
             tracing::debug!(broker = %self.identity, topic = message.topic, reason, "no other master accepted the message");
@@ -218,9 +219,8 @@ impl Bridge {
     async fn send(&self, message: &EscapeMessage, to: &Candidate, queue: QueueId) -> Result<(), (SendOutcome, String)> {
         let refused = |reason| (SendOutcome::Refused, reason);
         let mut response = self.call(to, message.command(queue)).await.map_err(refused)?;
-        if let Some(creation) = message.topic_creation.as_ref().filter(|_| response.code == response::TOPIC_NOT_EXIST) {
-            self.create_topic(to, creation).await.map_err(refused)?;
-            response = self.call(to, message.command(queue)).await.map_err(refused)?;
+        if response.code == response::TOPIC_NOT_EXIST && !message.topic_creations.is_empty() {
+            response = self.create_topic_and_send(message, to, queue).await.map_err(refused)?;
         }
         match candidates::classify_response(response.code) {
             SendOutcome::Stored => Ok(()),
@@ -228,19 +228,40 @@ impl Bridge {
         }
     }
 
-    /// Creates a topic on a master, provided that a send could have created it there.
-    async fn create_topic(&self, to: &Candidate, creation: &Command) -> Result<(), String> {
-        let successful = |response: Command| match response.code {
-            response::SUCCESS => Ok(response),
-            _ => Err(format!("the topic cannot be created there: {}", describe_response(&response))),
-        };
-        let query = Command { code: request::GET_BROKER_CONFIG, ..Command::default() };
-        let config = successful(self.call(to, query).await?)?.body.to_bytes();
-        let keys = properties_text::parse(&String::from_utf8_lossy(&config)).unwrap_or_default();
-        if !keys.iter().any(|(key, value)| key == "autoCreateTopicEnable" && value == "true") {
-            return Err("it has neither the topic nor autoCreateTopicEnable; create the topic there".to_owned());
+    /// Creates the message's topic on a master, provided that a send could have created it there, and sends the message.
+    /// A master that refuses only the retention still gets the message.
+    async fn create_topic_and_send(
+        &self,
+        message: &EscapeMessage,
+        to: &Candidate,
+        queue: QueueId,
+    ) -> Result<Command, String> {
+        let mut response = self.call(to, Command { code: request::GET_BROKER_CONFIG, ..Command::default() }).await?;
+        let mut has_retention = response.code == response::SUCCESS;
+        if response.code == response::SUCCESS {
+            let keys = properties_text::parse(&String::from_utf8_lossy(&response.body.to_bytes())).unwrap_or_default();
+            if !keys.iter().any(|(key, value)| key == "autoCreateTopicEnable" && value == "true") {
+                return Err("it has neither the topic nor autoCreateTopicEnable; create the topic there".to_owned());
+            }
+            for creation in &message.topic_creations {
+                response = self.call(to, creation.clone()).await?;
+                if response.code == response::SUCCESS {
+                    break;
+                }
+                has_retention = false;
+            }
         }
-        successful(self.call(to, creation.clone()).await?).map(drop)
+        let send = match response.code {
+            response::SUCCESS => message.command(queue),
+            _ if !message.needs_type => message.command_with_template(queue, topic_name::AUTO_CREATE),
+            _ => return Err(format!("the topic cannot be created there: {}", describe_response(&response))),
+        };
+        let response = self.call(to, send).await?;
+        if !has_retention && matches!(candidates::classify_response(response.code), SendOutcome::Stored) {
+            tracing::warn!(broker = %self.identity, topic = message.topic, master = %to.name,
+                "another master did not confirm the topic's retention, so forwarded messages may expire at another time; check the topic there");
+        }
+        Ok(response)
     }
 
     /// Sends a request to a master, and records whether it responded.

@@ -10,6 +10,7 @@ use crate::protocol::headers::send::SendRequest;
 use crate::protocol::headers::topic_admin::CreateTopicRequest;
 use crate::protocol::ids::{BrokerIdentity, Millis, QueueId};
 use crate::protocol::properties::{self, key};
+use crate::protocol::retention::{RESERVE_TIME, RETENTION_BYTES, RETENTION_MILLIS};
 use crate::protocol::{sys_flag, topic_name};
 use crate::store::NewMessage;
 
@@ -24,8 +25,10 @@ pub(crate) struct EscapeMessage {
     pub topic: String,
     /// The queue id on the originating broker.
     pub queue: QueueId,
-    /// The request that creates the topic, if the send must not create it.
-    pub topic_creation: Option<Command>,
+    /// The requests that can create the topic with its attributes, the most complete one first.
+    pub topic_creations: Vec<Command>,
+    /// Whether the topic has a message type other than NORMAL, so that a send must not create it.
+    pub needs_type: bool,
     producer_group: String,
     write_queue_count: i32,
     sys_flag: i32,
@@ -74,7 +77,8 @@ impl EscapeMessage {
         EscapeMessage {
             topic,
             queue,
-            topic_creation: None,
+            topic_creations: Vec::new(),
+            needs_type: false,
             producer_group,
             write_queue_count,
             // Clear the IPv6 flags. They describe the host fields of the stored record, and the new record has other
@@ -89,11 +93,26 @@ impl EscapeMessage {
         }
     }
 
-    /// Makes a copy of the topic on another master get the message type in `config`. A send would create a NORMAL
-    /// topic, and a Proxy that reads the type there would refuse the topic's producers.
-    pub fn with_type_of(self, config: Option<&TopicConfig>) -> EscapeMessage {
+    /// Makes a copy of the topic on another master get the message type and retention in `config`. A send would create
+    /// a NORMAL topic, and a Proxy that reads the type there would refuse the topic's producers.
+    pub fn with_attributes_of(self, config: Option<&TopicConfig>) -> EscapeMessage {
         let Some(config) = config.filter(|config| config.topic_name == self.topic) else { return self };
-        let Some(kind) = config.attributes.get(MESSAGE_TYPE).filter(|kind| *kind != "NORMAL") else { return self };
+        let change = |name: &str| config.attributes.get(name).map(|value| format!("+{name}={value}"));
+        let needs_type = config.attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind != "NORMAL");
+        let kind = change(MESSAGE_TYPE).filter(|_| needs_type);
+        let mut changes =
+            Vec::from_iter([RETENTION_MILLIS, RETENTION_BYTES, RESERVE_TIME].into_iter().filter_map(change));
+        let mut topic_creations = Vec::new();
+        if !changes.is_empty() {
+            changes.extend(kind.clone());
+            topic_creations.push(self.topic_creation(config, &changes.join(",")));
+        }
+        // A Java master refuses the attributes that it does not know.
+        topic_creations.extend(kind.map(|kind| self.topic_creation(config, &kind)));
+        EscapeMessage { topic_creations, needs_type, ..self }
+    }
+
+    fn topic_creation(&self, config: &TopicConfig, attributes: &str) -> Command {
         let mut creation = Command { code: request::UPDATE_AND_CREATE_TOPIC, ..Command::default() };
         let queues = config.write_queue_nums.max(1);
         CreateTopicRequest {
@@ -103,15 +122,22 @@ impl EscapeMessage {
             write_queue_nums: queues,
             perm: sys_flag::perm::READ | sys_flag::perm::WRITE,
             topic_filter_type: "SINGLE_TAG",
-            attributes: Some(&format!("+{MESSAGE_TYPE}={kind}")),
+            attributes: Some(attributes),
             ..CreateTopicRequest::default()
         }
         .encode(&mut creation.ext);
-        EscapeMessage { topic_creation: Some(creation), ..self }
+        creation
     }
 
     /// Builds the SEND_MESSAGE_V2 (310) request; a negative `queue` lets the master choose.
     pub fn command(&self, queue: QueueId) -> Command {
+        // A topic that is its own template cannot be created automatically.
+        let template = if self.topic_creations.is_empty() { topic_name::AUTO_CREATE } else { self.topic.as_str() };
+        self.command_with_template(queue, template)
+    }
+
+    /// Like `command`, with the topic from which the master creates a missing one.
+    pub fn command_with_template(&self, queue: QueueId, template: &str) -> Command {
         let mut command =
             Command { code: request::SEND_MESSAGE_V2, body: self.body.clone().into(), ..Command::default() };
         // The retry limit was already checked at send-back, using the consumer's limit. Pass a limit explicitly,
@@ -123,8 +149,7 @@ impl EscapeMessage {
         let header = SendRequest {
             producer_group: &self.producer_group,
             topic: &self.topic,
-            // A topic that is its own template cannot be created automatically.
-            default_topic: if self.topic_creation.is_some() { &self.topic } else { topic_name::AUTO_CREATE },
+            default_topic: template,
             default_topic_queue_nums: self.write_queue_count,
             queue_id: queue,
             sys_flag: self.sys_flag,

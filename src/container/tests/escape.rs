@@ -241,3 +241,26 @@ async fn a_topic_is_created_with_its_message_type_and_only_where_a_send_could_cr
         fixture.stop().await;
     }
 }
+
+#[tokio::test]
+async fn a_topic_is_created_with_its_retention_unless_the_master_refuses_that() {
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = Fixture::start(dir.path(), "", &[("b", "autoCreateTopicEnable = true")], &[]).await;
+    let master = &fixture.brokers[1];
+    // The master refuses a retention of 1 ms, as Java refuses every value.
+    for (kind, millis) in [("NORMAL", "86400000"), ("DELAY", "86400000"), ("NORMAL", "1"), ("DELAY", "1")] {
+        let name = format!("{}{millis}", kind.to_lowercase());
+        let attributes =
+            [("message.type".to_owned(), kind.to_owned()), ("retention.ms".to_owned(), millis.to_owned())].into();
+        let topic = TopicConfig { topic_name: name.clone(), write_queue_nums: 4, attributes, ..TopicConfig::default() };
+        assert_eq!(fixture.escape_from(Some(Arc::new(topic)), message(&name, &[])).await, Ok(()));
+        let mut query = Command { code: request::GET_TOPIC_CONFIG, ..Command::default() };
+        query.ext.set("topic", name.as_str());
+        let response =
+            fixture.shared.client.call(&master.client_endpoint(), query, Duration::from_secs(60)).await.unwrap();
+        let created = String::from_utf8_lossy(&response.body.to_bytes()).into_owned();
+        assert_eq!(created.contains("retention.ms"), millis != "1", "{created}");
+        assert_eq!(created.contains("DELAY"), kind == "DELAY", "{created}");
+    }
+    fixture.stop().await;
+}
