@@ -8,7 +8,7 @@ use futures_util::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
 use serde::de::DeserializeOwned;
 
 use super::error::none_if_rejected_with;
-use super::{Broker, Error};
+use super::{Broker, Error, send_timeout};
 use crate::auth::Credentials;
 use crate::env::{Clock, SystemClock, Tasks};
 use crate::protocol::body::oversized;
@@ -202,6 +202,24 @@ impl AdminClient {
     ) -> Result<Command, Error> {
         let response = self.call_address(&broker.address, command, self.timeout.saturating_add(extra_time)).await;
         response.map_err(|source| Error::Unreachable { server: broker.to_string(), source })
+    }
+
+    /// Sends a message, and waits longer than the broker may hold it.
+    pub(super) async fn call_send(&self, broker: &Broker, send: Command) -> Result<Command, Error> {
+        let unreachable = |source| Error::Unreachable { server: broker.to_string(), source };
+        let connected = self.remoting.connect(&broker.address).await;
+        let connected =
+            connected.inspect_err(|_| self.remoting.forget(&broker.address, "the connection attempt failed"));
+        let remote = connected.map_err(unreachable)?.remote();
+        // Boxed, because few sends get as far as this query.
+        let config = async { Box::pin(self.broker_config(broker)).await.unwrap_or_default() };
+        tokio::select! {
+            biased;
+            response = self.call_accepting_any_code(broker, send, send_timeout::DURABILITY_WAIT_MAX) => response,
+            timeout = send_timeout::elapse(self.timeout, config) => {
+                Err(unreachable(CallError::Timeout { remote, timeout }))
+            }
+        }
     }
 
     async fn call_address(&self, address: &str, command: Command, timeout: Duration) -> Result<Command, CallError> {

@@ -54,6 +54,7 @@ mod resend_record;
 mod reset;
 mod retention;
 mod retention_change;
+mod send_timeout;
 mod stores;
 mod topic_kind;
 mod topics;

@@ -28,10 +28,6 @@ const AUTO_CREATED_QUEUES: i32 = 4;
 /// The delays before the retries of a send whose broker is unavailable. Their sum is longer than an election takes.
 const RETRY_DELAYS_MILLIS: [u64; 5] = [0, 250, 750, 1_500, 2_500];
 
-/// How long a broker may hold a send by default: the longer of `slaveTimeout` and `syncFlushTimeout`. It is added to
-/// the timeout, because giving up first would repeat a message that the broker has stored.
-const DURABILITY_WAIT: Duration = Duration::from_secs(5);
-
 /// A placeholder broker id for a broker that is no longer registered with the NameServers. It makes `is_master` false.
 const UNREGISTERED_BROKER_ID: i64 = -1;
 
@@ -214,7 +210,7 @@ impl AdminClient {
         use response::{FLUSH_DISK_TIMEOUT, FLUSH_SLAVE_TIMEOUT, SLAVE_NOT_AVAILABLE, SUCCESS};
         let mut send = command(request::SEND_MESSAGE_V2, |ext| header.encode_v2(ext));
         send.body = body.into();
-        let reply = self.call_accepting_any_code(broker, send, DURABILITY_WAIT).await?;
+        let reply = self.call_send(broker, send).await?;
         let is_stored = matches!(reply.code, SUCCESS | FLUSH_DISK_TIMEOUT | FLUSH_SLAVE_TIMEOUT | SLAVE_NOT_AVAILABLE);
         let stored = match SendResponse::decode(&reply.ext) {
             Ok(stored) if is_stored => stored,
