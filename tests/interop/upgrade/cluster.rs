@@ -65,6 +65,10 @@ impl Node {
         self.server = Some(Server::container(release.program, &self.dir, &config, self.http_port, cluster));
     }
 
+    pub fn logs(&self) -> String {
+        self.server.as_ref().unwrap().logs()
+    }
+
     pub fn stop(&mut self) {
         self.server.take().unwrap().stop();
     }

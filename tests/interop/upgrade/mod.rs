@@ -5,6 +5,7 @@
 //! place of the program under test.
 
 mod cluster;
+mod handover;
 mod round_trip;
 
 use std::path::{Path, PathBuf};
