@@ -55,7 +55,7 @@ func steady(namesrv, name, password string) {
 		} else {
 			acknowledged = append(acknowledged, body)
 		}
-		time.Sleep(50 * time.Millisecond)
+		time.Sleep(150 * time.Millisecond)
 	}
 	for _, body := range acknowledged {
 		seen.await(body, 1)

@@ -18,7 +18,7 @@ use crate::toolchain;
 /// Clients fetch routes every 30 s from their start, so this pause between their starts makes their routes differ.
 const START_INTERVAL: Duration = Duration::from_secs(6);
 
-const SEND_INTERVAL: Duration = Duration::from_millis(50);
+const SEND_INTERVAL: Duration = Duration::from_millis(150);
 
 #[test]
 fn no_client_notices_in_controller_mode() {

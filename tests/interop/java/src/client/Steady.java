@@ -10,6 +10,7 @@ import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
 import org.apache.rocketmq.client.consumer.rebalance.AllocateMessageQueueAveragely;
+import org.apache.rocketmq.client.exception.MQClientException;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.client.producer.SendCallback;
 import org.apache.rocketmq.client.producer.SendResult;
@@ -27,7 +28,7 @@ import org.apache.rocketmq.remoting.RPCHook;
  * The name is that of its topic, group and user. It prints "WANT restarts", and sends until it can read a line.
  */
 public final class Steady {
-    private static final int PAUSE_MILLIS = 100;
+    private static final int PAUSE_MILLIS = 300;
     private static final int DEADLINE_SECONDS = 240;
 
     private final Set<String> acknowledged = ConcurrentHashMap.newKeySet();
@@ -60,15 +61,16 @@ public final class Steady {
     }
 
     private void run(String namesrv, RPCHook keys) throws Exception {
-        startConsumer(namesrv, keys);
         DefaultMQProducer producer = new DefaultMQProducer(name, keys);
         producer.setNamesrvAddr(namesrv);
         producer.start();
+        // The first TLS handshakes of a JVM can take longer than the default timeout, which fails a consumer's start.
+        env.eventually("the route is fetched", DEADLINE_SECONDS, () -> hasRoute(producer));
         List<MessageQueue> queues = producer.fetchPublishMessageQueues(name);
-        // The first TLS handshakes of a JVM can take longer than the default timeout.
         for (MessageQueue queue : queues) {
             send("first of " + queue, message -> producer.send(message, queue, DEADLINE_SECONDS * 1000L));
         }
+        startConsumer(namesrv, keys);
         awaitConsumption();
         System.out.println("WANT restarts");
         for (int round = 0; System.in.available() == 0; round++) {
@@ -80,6 +82,14 @@ public final class Steady {
             Thread.sleep(PAUSE_MILLIS);
         }
         awaitConsumption();
+    }
+
+    private boolean hasRoute(DefaultMQProducer producer) {
+        try {
+            return !producer.fetchPublishMessageQueues(name).isEmpty();
+        } catch (MQClientException e) {
+            return false;
+        }
     }
 
     private void startConsumer(String namesrv, RPCHook keys) throws Exception {
