@@ -20,6 +20,8 @@ pub(crate) struct ReplicaState {
     pub replicas_needed: Option<usize>,
     /// The member numbers in its `dLegerPeers`.
     pub peers: Vec<u32>,
+    /// The offset at which its commit log starts.
+    pub log_start: Option<i64>,
 }
 
 impl AdminClient {
@@ -53,6 +55,7 @@ fn replica_state(report: &Report, are_all_slaves_in_sync: bool) -> ReplicaState 
         container: replica.container,
         is_in_sync: report.runtime.as_ref().ok().map(is_in_sync),
         replicas_needed: report.replica_fields().replicas_needed.and_then(|needed| needed.try_into().ok()),
+        log_start: report.statistic("commitLogMinOffset"),
         peers: peers.filter_map(Peer::parse).map(|peer| peer.member).collect(),
     }
 }

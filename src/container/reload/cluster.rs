@@ -13,7 +13,7 @@ use crate::container::BrokerStatus;
 use crate::protocol::ids::BrokerIdentity;
 
 /// How long a NameServer or replica may take to respond.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Reloader {
     /// Plans a reload, with the risks that depend on other processes.
@@ -54,6 +54,10 @@ impl Reloader {
         let address_risks = join_all(probes).await;
         for (step, risks) in plan.steps.iter_mut().zip(address_risks) {
             step.risks.extend(risks);
+            if let Work::Remove(old) = &step.work {
+                let others = elsewhere.get(&old.identity.name).and_then(Option::as_deref);
+                step.risks.extend(self.risk_to_oldest_messages(old, &file.brokers, others).await);
+            }
             if let Some(new) = step.work.new_settings().filter(|_| step.changes_routes()) {
                 let risk = routes::check(new, elsewhere.get(&new.identity.name).and_then(Option::as_deref))?;
                 step.risks.extend(risk);
@@ -76,7 +80,9 @@ impl Reloader {
         old.replicas_elsewhere = self.replicas_elsewhere(&old.config).await;
         let others = self.replicas_here(&status.identity).await;
         let settings = Vec::from_iter(others.iter().map(|other| Broker::clone(&other.config)));
-        plan::removal_risks(&old, &Vec::from_iter(&others), &settings)
+        let mut risks = plan::removal_risks(&old, &Vec::from_iter(&others), &settings);
+        risks.extend(self.risk_to_oldest_messages(&old.config, &settings, old.replicas_elsewhere.as_deref()).await);
+        risks
     }
 
     /// Returns the other brokers of this container that have the same name.

@@ -46,6 +46,7 @@ fn remote(id: i64) -> ReplicaState {
         is_in_sync: Some(true),
         replicas_needed: None,
         peers: Vec::new(),
+        log_start: Some(0),
     }
 }
 

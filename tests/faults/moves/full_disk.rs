@@ -4,8 +4,8 @@ use std::fs;
 
 use mqcontainer::protocol::codes::request;
 
-use super::LOOPBACK;
 use super::cluster::Cluster;
+use super::{LOOPBACK, slave};
 use crate::disk;
 use crate::support::namespaces::{run_isolated, run_script};
 use crate::support::{TestClient, TestResult, broker_table, free_port, until};
@@ -109,4 +109,28 @@ fn a_dledger_member_waits_for_space() -> TestResult<()> {
         )
     };
     check_isolated(mode, Remedy::AddSpace)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removing_the_only_replica_with_the_oldest_messages_is_a_risk() -> TestResult<()> {
+    let mut cluster = Cluster::new(&[LOOPBACK; 2], 1 << 30)?;
+    cluster.nodes[0].write_replica(SMALL_FILES)?;
+    cluster.nodes[1]
+        .write_replica(&format!("{}{SMALL_FILES}{FORCED_CLEANING}limits.max_store_size = \"1MiB\"\n", slave(1)))?;
+    cluster.start();
+    cluster.await_health(2);
+    let client = TestClient::new();
+    for _ in 0..20 {
+        client.send(&cluster.nodes[0].broker, "t", &"x".repeat(BODY_BYTES)).await?;
+    }
+    until("the slave has deleted its first file", || async {
+        client.offset(&cluster.nodes[1].broker, request::GET_MIN_OFFSET, "t").await.is_ok_and(|offset| offset.0 > 0)
+    })
+    .await;
+    for (node, is_risky) in cluster.nodes.iter().zip([true, false]) {
+        node.delete_replica()?;
+        let plan = node.run("reload --dry-run").ok();
+        assert_eq!(plan.contains("the other replicas lack its oldest messages"), is_risky, "{plan}");
+    }
+    Ok(())
 }
