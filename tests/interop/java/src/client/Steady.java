@@ -1,4 +1,6 @@
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Instant;
 import java.util.List;
 import java.util.Set;
@@ -26,6 +28,7 @@ import org.apache.rocketmq.remoting.RPCHook;
  * <pre>java -cp CP Steady namesrvAddr name password</pre>
  *
  * The name is that of its topic, group and user. It prints "WANT restarts", and sends until it can read a line.
+ * With -Dcrash=true, it tolerates failed sends and duplicates. -Dacknowledged=FILE saves the acknowledged bodies.
  */
 public final class Steady {
     private static final int PAUSE_MILLIS = 300;
@@ -82,6 +85,10 @@ public final class Steady {
             Thread.sleep(PAUSE_MILLIS);
         }
         awaitConsumption();
+        String file = System.getProperty("acknowledged");
+        if (file != null) {
+            Files.write(Path.of(file), acknowledged);
+        }
     }
 
     private boolean hasRoute(DefaultMQProducer producer) {
@@ -100,7 +107,7 @@ public final class Steady {
         consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
             for (String body : Env.bodies(messages)) {
                 if (!consumed.add(body)) {
-                    fail("duplicate of " + body);
+                    failUnlessCrashing("duplicate of " + body);
                 }
             }
             return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
@@ -118,10 +125,10 @@ public final class Steady {
             if (status == SendStatus.SEND_OK) {
                 acknowledged.add(body);
             } else {
-                fail(body + ": " + status);
+                failUnlessCrashing(body + ": " + status);
             }
         } catch (Exception e) {
-            fail(body + ": " + e);
+            failUnlessCrashing(body + ": " + e);
         }
     }
 
@@ -139,6 +146,12 @@ public final class Steady {
             }
         });
         return result.get();
+    }
+
+    private void failUnlessCrashing(String reason) {
+        if (!Boolean.getBoolean("crash")) {
+            fail(reason);
+        }
     }
 
     private void fail(String reason) {
