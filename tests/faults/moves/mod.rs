@@ -1,5 +1,5 @@
-//! The procedures of `docs/operations/move-replicas.md`, with a process for each container and under load. The comments
-//! use the manual's step numbers. Every `reload` runs twice, and the new container is killed after it has begun to copy,
+//! The procedures of `docs/operations/move-replicas.md`, with a process for each container and under load. Each
+//! container has its own file. Every `reload` runs twice, and the new container is killed after it has begun to copy,
 //! to show that an interrupted procedure can be repeated.
 
 mod cluster;
@@ -25,7 +25,7 @@ fn slave(id: u32) -> String {
     format!("brokerRole = \"SLAVE\"\nbrokerId = {id}\ntotalReplicas = 2\ninSyncReplicas = 2\n")
 }
 
-/// Starts a master in container 0 and its slave in container 1, and adds slave 2 to container 2 (steps 1 and 2).
+/// Starts a master in container 0 and its slave in container 1, and adds slave 2 to container 2.
 async fn pair_with_new_slave() -> TestResult<(Cluster, Witness)> {
     let mut cluster = Cluster::new(&[LOOPBACK; 3], BYTES_PER_SECOND)?;
     cluster.nodes[0].write_replica(MASTER)?;
@@ -54,7 +54,6 @@ fn remove_replica(node: &Node) -> TestResult<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slave_moves() -> TestResult<()> {
     let (cluster, witness) = pair_with_new_slave().await?;
-    // Step 3.
     remove_replica(&cluster.nodes[1])?;
     cluster.assert_replicas_on(&[0, 2]);
     witness.assert_nothing_lost(&cluster).await
@@ -74,7 +73,6 @@ async fn a_master_moves_with_a_pause_of_sends() -> TestResult<()> {
     cluster.nodes[2].write_replica(MASTER)?;
     cluster.nodes[2].run_twice("reload --yes");
     cluster.await_health(3);
-    // Step 3 of "Move a master".
     remove_replica(&cluster.nodes[0])?;
     cluster.assert_replicas_on(&[1, 2]);
     assert_eq!(cluster.master(), 2);
@@ -114,11 +112,9 @@ async fn move_in_controller_mode(moved: Moved) -> TestResult<()> {
     let witness = Witness::start(&mut cluster, 2).await?;
     let sync_state_set = watch_sync_state_set(&cluster).await?;
     let old = moved.node(&cluster, 2);
-    // Steps 1 and 2.
     add_replica(&mut cluster, 2, &settings)?;
     cluster.await_health(3);
     witness.send_near_timer(&cluster).await?;
-    // Step 3.
     remove_replica(&cluster.nodes[old])?;
     cluster.assert_replicas_on(&[1 - old, 2]);
     sync_state_set.assert_never_below(2).await?;
