@@ -35,7 +35,9 @@ fn crossed_masters_and_slaves() {
 
 #[test]
 fn three_hosts_in_controller_mode() {
-    start_and_use("controller", &["a", "b", "c"], 9);
+    let mut hosts = start_and_use("controller", &["a", "b", "c"], 9);
+    hosts.edit("hosts.d = { id = 3, address = '127.0.0.4' }\ncontroller.hosts = ['a', 'b', 'd']");
+    hosts.run_on("a", "reload --yes").expect(2, "the Controllers must keep their ids n0, n1, n2");
 }
 
 #[test]

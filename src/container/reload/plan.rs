@@ -169,6 +169,7 @@ impl Step {
 /// # Errors
 /// The reason why no reload is possible now.
 pub(super) fn plan(process: &Config, running: &[RunningBroker], file: &Config) -> Result<Plan, String> {
+    check_controller_ids(process, file)?;
     let changes = process.process_changes_to(file);
     let update = |(section, changes)| Step::new(Work::UpdateProcess(section), changes, Phase::Update);
     let mut draft = Draft { steps: changes.live.into_iter().map(update).collect(), held: Vec::new() };
@@ -204,6 +205,23 @@ pub(super) fn plan(process: &Config, running: &[RunningBroker], file: &Config) -
     let Draft { steps, held } = draft.ordered(process, running);
     let held = held.iter().map(|Held { step, reason }| format!("{}, {reason}", step.describe().title()));
     Ok(Plan { steps, pending: changes.pending.into_iter().chain(held).collect() })
+}
+
+/// Refuses a cluster file whose list of hosts would add or remove a Controller. Its group would not follow.
+fn check_controller_ids(process: &Config, file: &Config) -> Result<(), String> {
+    let (Some(old), Some(new), Some(_)) = (&process.controller, &file.controller, &file.cluster_host) else {
+        return Ok(());
+    };
+    let [old_ids, new_ids] =
+        [old, new].map(|it| BTreeSet::from_iter(it.peers.iter().map(|peer| it.id_of(peer.member))));
+    if old_ids == new_ids {
+        return Ok(());
+    }
+    Err(format!(
+        "the Controllers must keep their ids {}; in [controller], list one host for each, and give a replacement its \
+         predecessor's id with on.HOST.controllerDLegerSelfId",
+        Vec::from_iter(old_ids).join(", ")
+    ))
 }
 
 /// Returns whether `new` may be `old` under another cluster, name or id.
