@@ -301,6 +301,8 @@ fn run_bench(mut arguments: bench::Arguments, file: ConfigFile<'_>, log_filter: 
             Ok((config, _)) => arguments.set_local_cluster(cluster_of(&config)),
             Err(errors) => return report_config_errors(&errors),
         }
+    } else if file.path.is_some() {
+        logs::print_stderr("warning: -c is ignored, because the other arguments of bench select the cluster");
     }
     if let Some(log_filter) = log_filter
         && let Err(error) = logs::start_with_optional_file(None, Some(log_filter), None)

@@ -83,7 +83,7 @@ impl AdminClient {
         let (clock, tasks): (Arc<dyn Clock>, _) = (Arc::new(SystemClock::new()), Tasks::new());
         AdminClient {
             remoting: Client::new(&"admin".into(), transport, Arc::clone(&clock), &tasks, None),
-            namesrvs: parse_addresses(namesrv, NAMESRV_PORT).into(),
+            namesrvs: parse_namesrv_addresses(namesrv).into(),
             timeout: DEFAULT_TIMEOUT,
             clock,
             _close_on_drop: Some(Arc::new(CancelOnDrop(tasks))),
@@ -277,6 +277,10 @@ impl AdminClient {
         let route = self.query_namesrvs(&route_query(topic), |route: &TopicRouteData| route.queue_datas.len()).await;
         none_if_rejected_with(response::TOPIC_NOT_EXIST, route)
     }
+}
+
+pub(crate) fn parse_namesrv_addresses(list: &str) -> Vec<String> {
+    parse_addresses(list, NAMESRV_PORT)
 }
 
 /// Splits a list of addresses that are separated by `;` or `,`, and adds `default_port` to those without a port.

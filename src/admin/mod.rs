@@ -65,6 +65,7 @@ mod write_permission;
 pub(crate) use broker_order::{Load, natural_order};
 pub use brokers::{Broker, ClientConnection, ReplicaGroup, RuntimeInfo, Scope};
 pub use client::AdminClient;
+pub(crate) use client::parse_namesrv_addresses;
 pub use compression::{Compression, DECOMPRESSED_BYTES_MAX};
 pub use controllers::{Controller, Election};
 pub(crate) use copy::MessageCopy;

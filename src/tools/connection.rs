@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 
+use super::conflicts::Conflicts;
 use super::durations::parse_duration;
 use crate::admin::AdminClient;
 use crate::auth::yaml::{Node, YamlError};
@@ -51,7 +52,8 @@ pub(crate) struct AccessOptions {
     /// MQCONTAINER_SECRET_KEY]
     #[arg(long, global = true, value_name = "PASSWORD", help_heading = HEADING)]
     secret_key: Option<Secret>,
-    /// The directory of `mqcontainer secure`, or a YAML file such as mqadmin's tools.yml [env: MQCONTAINER_CONNECTION]
+    /// The directory of `mqcontainer secure`, a YAML file such as mqadmin's tools.yml, or the NAME of
+    /// ~/.config/mqcontainer/NAME.yml [env: MQCONTAINER_CONNECTION]
     #[arg(long, global = true, value_name = "PATH", help_heading = HEADING)]
     connection: Option<PathBuf>,
     /// Use TLS; without --tls-ca, any server is accepted [env: MQCONTAINER_TLS=true]
@@ -86,19 +88,74 @@ struct ConnectionFile {
     tls_key: Option<PathBuf>,
     tls_key_password: Option<String>,
     tls_verify_host_name: bool,
+    has_unknown_keys: bool,
 }
 
+/// The connection file as the source of a setting in a warning.
+const FILE: &str = "the connection file";
+
+const BASIC_KEYS: [&str; 3] = ["namesrvAddr", "accessKey", "secretKey"];
 const TLS_KEYS: [&str; 6] = ["tls", "tlsCa", "tlsCert", "tlsKey", "tlsKeyPassword", "tlsVerifyHostName"];
 
 fn unreadable(path: &Path, reason: impl Display) -> InvalidConnectionSettings {
     InvalidConnectionSettings(format!("cannot read {}: {reason}", path.display()))
 }
 
+/// Returns the file or directory in the user's configuration directory that `name` stands for.
+fn find_by_name(name: &Path, host: &HostEnv) -> Option<PathBuf> {
+    let name = name.file_name().filter(|file_name| *file_name == name.as_os_str())?.to_str()?;
+    let dir = user_directory(host);
+    [".yml", ".yaml", ""].into_iter().map(|suffix| dir.join(format!("{name}{suffix}"))).find(|path| exists(path, host))
+}
+
+fn user_directory(host: &HostEnv) -> PathBuf {
+    env_var(host, "XDG_CONFIG_HOME").map_or_else(|| host.home().join(".config"), PathBuf::from).join("mqcontainer")
+}
+
+fn exists(path: &Path, host: &HostEnv) -> bool {
+    (host.read)(path).err().is_none_or(|error| error.kind() == ErrorKind::IsADirectory)
+}
+
 impl ConnectionFile {
+    /// Loads the path `given` or, if there is none, the file of that name in the user's configuration directory.
+    fn find(
+        given: &Path,
+        host: &HostEnv,
+        conflicts: &mut Conflicts,
+    ) -> Result<ConnectionFile, InvalidConnectionSettings> {
+        let source = given.display().to_string();
+        let file = match find_by_name(given, host) {
+            Some(named) if (host.read)(given).is_err_and(|error| error.kind() == ErrorKind::NotFound) => {
+                let mut file = ConnectionFile::load(&named, host)?;
+                // A named connection must work from every directory.
+                for path in [&mut file.tls_ca, &mut file.tls_cert, &mut file.tls_key].into_iter().flatten() {
+                    *path = user_directory(host).join(path.as_path());
+                }
+                file
+            }
+            named => {
+                if let Some(named) = named {
+                    conflicts.warn(format!("using ./{source}, not {}", named.display()));
+                }
+                ConnectionFile::load(given, host)?
+            }
+        };
+        conflicts.add_cluster(&source, file.namesrv_addr.clone());
+        if file.namesrv_addr.is_none() && file.has_unknown_keys {
+            conflicts
+                .add_unusable_source(format!("{source} has no namesrvAddr, but an unknown key; check its spelling"));
+        }
+        Ok(file)
+    }
+
     fn load(path: &Path, host: &HostEnv) -> Result<ConnectionFile, InvalidConnectionSettings> {
         match (host.read)(path) {
             Ok(content) => ConnectionFile::parse(&decode_yaml_text(&content)).map_err(|error| unreadable(path, error)),
             Err(error) if error.kind() == ErrorKind::IsADirectory => ConnectionFile::from_directory(path, host),
+            Err(error) if error.kind() == ErrorKind::NotFound && path.file_name() == Some(path.as_os_str()) => {
+                let dir = user_directory(host);
+                Err(unreadable(path, format!("{error}, and {} has no readable connection of that name", dir.display())))
+            }
             Err(error) => Err(unreadable(path, error)),
         }
     }
@@ -124,6 +181,8 @@ impl ConnectionFile {
             let reason = format!("a TLS key is misspelled; the keys are {}", TLS_KEYS.join(", "));
             return Err(YamlError { line: member.line(), reason });
         }
+        let is_known = |key: &str| BASIC_KEYS.contains(&key) || TLS_KEYS.contains(&key);
+        let has_unknown_keys = file.members("the file")?.iter().any(|member| !is_known(member.key()));
         let text = |key| file.get_text(key).map(|text| text.map(str::to_owned));
         // An empty path is kept, so that it fails instead of switching off verification.
         let path = |key| file.get(key)?.map_or(Ok(None), |value| value.text(key).map(|text| text.map(PathBuf::from)));
@@ -138,6 +197,7 @@ impl ConnectionFile {
             tls_key: path("tlsKey")?,
             tls_key_password: text("tlsKeyPassword")?,
             tls_verify_host_name: flag("tlsVerifyHostName")?,
+            has_unknown_keys,
         })
     }
 }
@@ -153,6 +213,8 @@ pub(crate) struct ConnectionSettings {
     pub tls: Option<TlsClient>,
     /// The time limit for each request.
     pub timeout: Duration,
+    /// Where the sources disagree.
+    pub conflicts: Conflicts,
 }
 
 /// How the container of a configuration file reaches its own cluster.
@@ -177,12 +239,8 @@ impl ConnectionOptions {
     /// # Errors
     /// The connection file cannot be read or is invalid, the settings are incomplete, or TLS cannot be set up.
     pub(crate) fn resolve(&self, host: &HostEnv) -> Result<ConnectionSettings, InvalidConnectionSettings> {
-        let connection = self.access.resolve(host)?;
-        Ok(ConnectionSettings {
-            namesrv: self.namesrv.clone().or_else(|| env_var(host, "NAMESRV_ADDR")).or(connection.namesrv),
-            timeout: self.timeout.unwrap_or(connection.timeout),
-            ..connection
-        })
+        let connection = self.access.resolve(host)?.with_namesrv(self.namesrv.clone(), host);
+        Ok(ConnectionSettings { timeout: self.timeout.unwrap_or(connection.timeout), ..connection })
     }
 }
 
@@ -201,21 +259,33 @@ impl AccessOptions {
     /// file, because these options do not include `--namesrv`.
     pub(super) fn resolve(&self, host: &HostEnv) -> Result<ConnectionSettings, InvalidConnectionSettings> {
         let env_var = |name: &str| env_var(host, name);
-        let file = match self.connection.clone().or_else(|| env_var("MQCONTAINER_CONNECTION").map(PathBuf::from)) {
-            Some(path) => ConnectionFile::load(&path, host)?,
+        let mut conflicts = Conflicts::default();
+        let env_path = env_var("MQCONTAINER_CONNECTION").map(PathBuf::from);
+        let paths = [("--connection", self.connection.clone()), ("MQCONTAINER_CONNECTION", env_path)];
+        let file = match conflicts.choose("connection file", paths) {
+            Some(path) => ConnectionFile::find(&path, host, &mut conflicts)?,
             None => ConnectionFile::default(),
         };
-        let tls = self.tls_client(host, &file)?;
+        let tls = self.tls_client(host, &file, &mut conflicts)?;
         let chosen_user = self.access_key.clone().or_else(|| env_var("MQCONTAINER_ACCESS_KEY"));
         // The secret key in the file applies only to the user that the file names.
         let is_other_user = chosen_user.is_some() && file.access_key.is_some() && chosen_user != file.access_key;
         let is_from_file_alone = chosen_user.is_none() && env_var("MQCONTAINER_SECRET_KEY").is_none();
-        let access_key = chosen_user.or(file.access_key);
+        let users = [
+            ("--access-key", self.access_key.clone()),
+            ("MQCONTAINER_ACCESS_KEY", env_var("MQCONTAINER_ACCESS_KEY")),
+            (FILE, file.access_key),
+        ];
+        let access_key = conflicts.choose("user", users);
         let file_secret = file.secret_key.filter(|_| !is_other_user);
         // If a Kubernetes Secret was created from a file, the variable includes that file's final line break.
         let env_secret = env_var("MQCONTAINER_SECRET_KEY").map(|key| key.trim_end_matches('\n').to_owned());
-        let secret_key = env_secret.or(file_secret).map(Secret::new);
-        let credentials = match (access_key, self.secret_key.clone().or(secret_key)) {
+        let secrets = [
+            ("--secret-key", self.secret_key.clone()),
+            ("MQCONTAINER_SECRET_KEY", env_secret.map(Secret::new)),
+            (FILE, file_secret.map(Secret::new)),
+        ];
+        let credentials = match (access_key, conflicts.choose("password", secrets)) {
             (Some(access_key), Some(secret_key)) => Some(Credentials { access_key, secret_key }),
             (None, None) => None,
             _ if self.ignores_incomplete_file && is_from_file_alone => None,
@@ -225,20 +295,26 @@ impl AccessOptions {
                 ));
             }
         };
-        Ok(ConnectionSettings { namesrv: file.namesrv_addr, credentials, tls, timeout: DEFAULT_TIMEOUT })
+        Ok(ConnectionSettings { namesrv: file.namesrv_addr, credentials, tls, timeout: DEFAULT_TIMEOUT, conflicts })
     }
 
     fn tls_client(
         &self,
         host: &HostEnv,
         file: &ConnectionFile,
+        conflicts: &mut Conflicts,
     ) -> Result<Option<TlsClient>, InvalidConnectionSettings> {
         let invalid = |reason: &str| InvalidConnectionSettings(reason.to_owned());
-        let path = |flag: &Option<PathBuf>, name: &str, in_file: &Option<PathBuf>| {
-            flag.clone().or_else(|| env_var(host, name).map(PathBuf::from)).or_else(|| in_file.clone())
+        let passwords = [
+            ("MQCONTAINER_TLS_KEY_PASSWORD", env_var(host, "MQCONTAINER_TLS_KEY_PASSWORD")),
+            (FILE, file.tls_key_password.clone()),
+        ];
+        let password = conflicts.choose("password of the TLS key", passwords);
+        let mut path = |flag: &Option<PathBuf>, name: &'static str, in_file: &Option<PathBuf>| {
+            let in_env = env_var(host, name).map(PathBuf::from);
+            conflicts.choose("TLS file", [("the command line", flag.clone()), (name, in_env), (FILE, in_file.clone())])
         };
         let certificate = path(&self.tls_cert, "MQCONTAINER_TLS_CERT", &file.tls_cert);
-        let password = env_var(host, "MQCONTAINER_TLS_KEY_PASSWORD").or_else(|| file.tls_key_password.clone());
         let identity = match (certificate, path(&self.tls_key, "MQCONTAINER_TLS_KEY", &file.tls_key)) {
             (Some(certificate), Some(key)) => {
                 Some(TlsIdentity { certificate, key, password: password.as_deref().map(Into::into) })
@@ -258,6 +334,10 @@ impl AccessOptions {
         };
         // Any TLS option, such as a CA file, also enables TLS.
         if !self.tls && !is_enabled_by_env_or_file && options == TlsClientOptions::default() {
+            if file.tls {
+                conflicts
+                    .warn(format!("using plaintext because MQCONTAINER_TLS is false, although {FILE} asks for TLS"));
+            }
             return Ok(None);
         }
         TlsClient::new(&options)
@@ -272,6 +352,19 @@ pub(super) fn env_var(host: &HostEnv, name: &str) -> Option<String> {
 }
 
 impl ConnectionSettings {
+    /// Replaces the NameServers of the connection file with those of the flag or else of the environment, if any.
+    pub(super) fn with_namesrv(mut self, flag: Option<String>, host: &HostEnv) -> ConnectionSettings {
+        let variable = env_var(host, "NAMESRV_ADDR");
+        self.conflicts.add_cluster("the command line", flag.clone());
+        self.conflicts.add_cluster("NAMESRV_ADDR", variable.clone());
+        self.namesrv = flag.or(variable).or(self.namesrv);
+        self
+    }
+
+    pub(super) fn namesrv_or_default(&self) -> &str {
+        self.namesrv.as_deref().unwrap_or(LOCAL_NAMESRV)
+    }
+
     /// Takes the NameServers, the credentials and the TLS settings from `local`, each unless the user has given them.
     pub(super) fn or_local(self, local: &LocalCluster) -> Result<ConnectionSettings, InvalidConnectionSettings> {
         let local_tls = local.tls.as_ref().filter(|_| self.tls.is_none()).map(TlsClient::new).transpose();
@@ -283,6 +376,7 @@ impl ConnectionSettings {
             credentials: self.credentials.or_else(|| local.credentials.clone()),
             tls: self.tls.or(local_tls),
             timeout: self.timeout,
+            conflicts: self.conflicts,
         })
     }
 
@@ -299,7 +393,7 @@ impl ConnectionSettings {
     #[must_use]
     pub(crate) fn admin_client(&self) -> AdminClient {
         let transport = Transport::with_tls(AdminClient::limits(), self.tls.clone());
-        AdminClient::with_transport(self.namesrv.as_deref().unwrap_or(LOCAL_NAMESRV), &transport)
+        AdminClient::with_transport(self.namesrv_or_default(), &transport)
             .with_credentials(self.credentials.clone())
             .with_timeout(self.timeout)
     }

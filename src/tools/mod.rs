@@ -11,6 +11,7 @@ pub(crate) mod archive;
 pub(crate) mod backup;
 pub mod bench;
 pub mod commands;
+mod conflicts;
 pub mod connection;
 mod durations;
 pub mod import;

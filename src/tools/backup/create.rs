@@ -64,6 +64,7 @@ pub(crate) fn run_backup(arguments: &BackupArguments, context: &Context<'_>) -> 
     let is_local = |source: &Source<'_>| arguments.local || arguments.store.is_some() || is_fixed_master(source.broker);
     let mut connection = arguments.connection.resolve(context.host_env)?;
     if !sources.iter().all(is_local) {
+        connection.conflicts.add_cluster("the configuration", context.local_cluster.namesrv.clone());
         connection = connection.or_local(&context.local_cluster)?;
     }
     commands::run_connected(&connection, arguments.json, async |admin, out| {

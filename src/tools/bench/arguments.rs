@@ -10,7 +10,7 @@ use super::message::RequestShape;
 use super::{Error, colocated};
 use crate::config::HostEnv;
 use crate::config::units::{self};
-use crate::tools::connection::{AccessOptions, ConnectionSettings, LocalCluster};
+use crate::tools::connection::{AccessOptions, ConnectionSettings, LocalCluster, env_var};
 use crate::tools::durations::parse_duration_or_seconds;
 
 /// Maximum size of a message. Java clients do not send larger ones, and brokers reject them.
@@ -84,16 +84,19 @@ impl Arguments {
     }
 
     /// Loads the credentials and TLS settings from the options, the environment, the connection file and the container's
-    /// configuration.
-    pub(super) fn resolve_connection(&mut self, host: &HostEnv) -> Result<(), Error> {
+    /// configuration. Returns a warning for each conflict between them.
+    pub(super) fn resolve_connection(&mut self, host: &HostEnv) -> Result<Vec<String>, Error> {
+        let mut warnings = Vec::new();
         if let Command::Load(load) = &mut self.command {
             let common = load.common_mut();
             let connection = common.access.resolve(host).and_then(|given| given.or_local(&common.local_cluster));
-            let connection = connection.map_err(|error| Error::Arguments(error.to_string()))?;
+            let mut connection = connection.map_err(|error| Error::Arguments(error.to_string()))?;
             common.namesrv = common.namesrv.take().or_else(|| connection.namesrv.clone());
+            connection.conflicts.add_cluster("NAMESRV_ADDR; bench needs --namesrv", env_var(host, "NAMESRV_ADDR"));
+            warnings = connection.conflicts.warnings(common.namesrv.as_deref().unwrap_or(DEFAULT_NAMESRV));
             common.resolved_access = Some(connection);
         }
-        Ok(())
+        Ok(warnings)
     }
 }
 

@@ -22,6 +22,7 @@ use crate::env::{Clock, Disk, Env, IoPool, SystemClock, SystemDisk, SystemEntrop
 use crate::protocol::codes::response_name;
 use crate::protocol::command::Command as Response;
 use crate::remoting::{CallError, PushError};
+use crate::tools::commands::escape;
 
 /// Maximum number of queues listed in the report.
 const TARGETS_LISTED_MAX: usize = 64;
@@ -67,7 +68,9 @@ impl Workload {
 /// Fails if nothing could be measured, a server process exited, or the JSON report could not be written.
 pub fn run(arguments: &Arguments) -> Result<(), Error> {
     let mut arguments = arguments.clone();
-    arguments.resolve_connection(&host_env())?;
+    for warning in arguments.resolve_connection(&host_env())? {
+        let _write_result = writeln!(io::stderr(), "warning: {}", escape(&warning));
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(Error::Start)?;
     let env = Env {
         clock: Arc::new(SystemClock::new()),

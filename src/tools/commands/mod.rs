@@ -186,10 +186,13 @@ impl<A: Args> ClusterCommand<A> {
         // The credentials of a file that merely lies in the working directory must not go to another cluster.
         if connection.namesrv.is_none() {
             connection = connection.or_local(&(context.local_cluster)().map_err(Error::Failed)?)?;
-        } else if context.is_config_named
-            && let Ok(local) = (context.local_cluster)()
-        {
-            connection = connection.or_local(&local)?;
+        } else if context.is_config_named {
+            if let Ok(local) = (context.local_cluster)() {
+                connection.conflicts.add_cluster("-c", local.namesrv.clone());
+                connection = connection.or_local(&local)?;
+            } else {
+                connection.conflicts.add_unusable_source("the configuration of -c cannot be loaded".to_owned());
+            }
         }
         run_connected(&connection, self.json, async |admin, out| command(self.arguments, admin, out).await)
     }
@@ -204,6 +207,11 @@ pub(super) fn run_connected(
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.map_err(|error| Error::Failed(format!("cannot start: {error}")))?;
     let outcome = Output::run_command(is_json, |out| {
+        let namesrv = connection.namesrv_or_default();
+        for warning in connection.conflicts.warnings(namesrv) {
+            out.note(format_args!("warning: {warning}"));
+        }
+        out.set_target(format!("the cluster at {namesrv}"));
         runtime.block_on(async {
             let admin = connection.clone().with_fetched_name_servers().await?.admin_client();
             command(&admin, out).await

@@ -23,6 +23,8 @@ pub(in crate::tools) struct Output {
     is_json: bool,
     outcome: Outcome,
     progress: Progress,
+    /// What the command changes, as confirmations name it.
+    target: String,
 }
 
 /// Rows of text under a header. A column whose title starts with `>` is aligned to the right.
@@ -81,9 +83,14 @@ impl Output {
         command: impl FnOnce(&mut Output) -> Result<(), Error>,
     ) -> Result<Outcome, Error> {
         let stdout = BufWriter::with_capacity(64 << 10, io::stdout().lock());
-        let mut out = Output { stdout, is_json, outcome: Outcome::Complete, progress: Progress::hidden() };
+        let target = "this machine".to_owned();
+        let mut out = Output { stdout, is_json, outcome: Outcome::Complete, progress: Progress::hidden(), target };
         let result = command(&mut out);
         ignore_closed_pipe(result.and(out.flush())).map(|()| out.outcome)
+    }
+
+    pub fn set_target(&mut self, target: String) {
+        self.target = target;
     }
 
     pub fn is_json(&self) -> bool {
@@ -219,10 +226,11 @@ impl Output {
             return Ok(());
         }
         if !io::stdin().is_terminal() {
-            return Err(Error::Failed(format!("this would {action}; add --yes to confirm")));
+            return Err(Error::Failed(format!("on {}, this would {action}; add --yes to confirm", self.target)));
         }
         let mut answer = String::new();
-        let prompt_result = write!(io::stderr(), "This will {}. Continue? [y/N] ", escape(&action.to_string()));
+        let question = format!("On {}, this will {action}. Continue? [y/N] ", self.target);
+        let prompt_result = write!(io::stderr(), "{}", escape(&question));
         match prompt_result.and_then(|()| io::stdin().read_line(&mut answer)) {
             Ok(_) if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") => Ok(()),
             _ => Err(Error::Failed("cancelled; nothing was changed".to_owned())),

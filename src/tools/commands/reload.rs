@@ -8,6 +8,7 @@ use super::{Error, Outcome, Output, format, run_connected};
 use crate::admin::AdminClient;
 use crate::config::HostEnv;
 use crate::protocol::body::reload::{Reload, State};
+use crate::tools::conflicts::is_same_cluster;
 use crate::tools::connection::{ConnectionOptions, LocalCluster};
 
 /// The interval at which the command asks for the progress.
@@ -64,11 +65,33 @@ impl ContainerOptions {
         const NO_PORT: &str = "this configuration is for a single server, which has no admin port; restart it instead";
         let mut connection = self.connection.resolve(host_env)?;
         if let Some(local) = &local {
+            if let Some(warning) = self.describe_conflict(local, connection.namesrv.as_deref()) {
+                connection.conflicts.warn(warning);
+            }
             connection = connection.or_local(&local.cluster)?;
         }
         let address = self.container.clone().or_else(|| local?.address);
         let address = address.ok_or_else(|| Error::Failed(NO_PORT.to_owned()))?;
-        run_connected(&connection, self.json, async |admin, out| command(&address, admin, out).await)
+        run_connected(&connection, self.json, async |admin, out| {
+            out.set_target(format!("the container at {address}"));
+            command(&address, admin, out).await
+        })
+    }
+
+    /// Returns a warning if the user has named another container or cluster than that of the configuration.
+    fn describe_conflict(&self, local: &LocalContainer, namesrv: Option<&str>) -> Option<String> {
+        let configured = local.address.as_deref()?;
+        if let Some(given) = &self.container {
+            return (given != configured)
+                .then(|| format!("using the container at {given}, not the one at {configured} (from -c)"));
+        }
+        let namesrv = namesrv?;
+        (!is_same_cluster(namesrv, local.cluster.namesrv.as_deref()?)).then(|| {
+            format!(
+                "using the container at {configured} (from the configuration), which may not belong to the cluster at \
+                 {namesrv}; name another with --container"
+            )
+        })
     }
 }
 

@@ -20,9 +20,8 @@ pub(super) fn connection(
     host: &HostEnv,
 ) -> Result<(ConnectionSettings, Vec<String>), Error> {
     let file = env_var(host, "MQCONTAINER_CONNECTION").map(PathBuf::from).or_else(|| tools_file(host));
-    let mut connection = AccessOptions::for_mqadmin(file).resolve(host)?;
+    let mut connection = AccessOptions::for_mqadmin(file).resolve(host)?.with_namesrv(namesrv, host);
     connection.timeout = timeout;
-    connection.namesrv = namesrv.or_else(|| env_var(host, "NAMESRV_ADDR")).or(connection.namesrv);
     connection.namesrv = connection.namesrv.or_else(|| address_server_of_tools(host));
     let mut warnings = socks_warnings(host);
     if host.system_property("tls.enable").is_none_or(|value| value.eq_ignore_ascii_case("false")) {

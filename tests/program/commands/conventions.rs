@@ -28,11 +28,21 @@ fn namesrv_address_precedence_is_flag_environment_connection_file_then_container
     let run = |arguments: &[&str], variable: &str| {
         Exited::run(mqcontainer(arguments).current_dir(dir.path()).env("NAMESRV_ADDR", variable), b"")
     };
-    run(&["topic", "-n", &flag, "list", "--connection", "tools.yml"], &variable).expect(FAILED, &flag);
-    run(&["status", "--connection", "tools.yml"], &variable).expect(FAILED, &variable);
+    let conflict = |used: &str, source: &str, other: &str| {
+        format!("warning: using the cluster at {used} (from {source}), not the one at {other}")
+    };
+    run(&["topic", "-n", &flag, "list", "--connection", "tools.yml"], &variable)
+        .expect(FAILED, &conflict(&flag, "the command line", &variable));
+    run(&["status", "--connection", "tools.yml"], &variable)
+        .expect(FAILED, &conflict(&variable, "NAMESRV_ADDR", &file));
+    run(&["-c", "container.toml", "status"], &variable).expect(FAILED, &conflict(&variable, "NAMESRV_ADDR", &local));
+    run(&["bench", "send"], &variable).expect(FAILED, &format!("at {local}, not the one at {variable}"));
     run(&["status", "--connection", "tools.yml"], "").expect(FAILED, &file);
     run(&["status"], "").expect(FAILED, &local);
     run(&["status", "--access-key", "me"], "").expect(FAILED, "must be given together");
+
+    std::fs::write(dir.path().join("tools.yml"), format!("namesrv: {file}\n"))?;
+    run(&["status", "--connection", "tools.yml"], "").expect(FAILED, &format!("{local}; tools.yml has no namesrvAddr"));
 
     std::fs::write(dir.path().join("tools.yml"), "tls: true\ntlsCA: ca.crt\n")?;
     run(&["status", "--connection", "tools.yml"], "").expect(FAILED, "a TLS key is misspelled");
@@ -41,6 +51,27 @@ fn namesrv_address_precedence_is_flag_environment_connection_file_then_container
     let exited = run(&["status", "--connection", "tools.yml"], "");
     assert!(!exited.stderr.contains("hunter2"), "{exited:?}");
     exited.expect(FAILED, "cannot read tools.yml");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_named_connection_selects_the_cluster_that_the_confirmation_names() -> TestResult<()> {
+    let (running, shell, _) = one_master("").await?;
+    shell.ok("topic create t");
+    let dir = tempfile::tempdir()?;
+    std::fs::create_dir(dir.path().join("mqcontainer"))?;
+    let content = format!("namesrvAddr: {}\n", running.namesrv);
+    std::fs::write(dir.path().join("mqcontainer/staging.yml"), &content)?;
+    let delete = |name: &str| {
+        let mut command = Shell::new("").command(&format!("topic delete t --connection {name}"));
+        Exited::run(command.current_dir(dir.path()).env("XDG_CONFIG_HOME", dir.path()), b"")
+    };
+    let exited = delete("staging");
+    assert!(!exited.stderr.contains("warning"), "{exited:?}");
+    exited.expect(FAILED, &format!("on the cluster at {}, this would delete topic t", running.namesrv));
+    delete("absent").expect(FAILED, "mqcontainer has no readable connection of that name");
+    std::fs::write(dir.path().join("staging"), &content)?;
+    delete("staging").expect(FAILED, "warning: using ./staging, not ");
     Ok(())
 }
 
