@@ -445,6 +445,22 @@ impl Resender {
         Ok(retry_topic)
     }
 
+    /// Returns whether the current dead letter has been neither resent nor dropped.
+    pub(crate) fn is_pending(&self, dead_letter: &Message) -> bool {
+        self.queues.front().is_some_and(|queue| !queue.record.contains(dead_letter.offset))
+    }
+
+    /// Records the current dead letter like a resent one, without sending it.
+    pub(crate) async fn skip(&mut self, dead_letter: &Message) -> Result<(), Error> {
+        self.record(dead_letter).await?;
+        if self.is_pending(dead_letter) {
+            return Err(Error::invalid(
+                "too many dead letters were dropped or resent out of turn; resend or drop the oldest ones first",
+            ));
+        }
+        Ok(())
+    }
+
     /// Records that the current dead letter has been resent.
     async fn record(&mut self, dead_letter: &Message) -> Result<(), Error> {
         let Some(OpenQueue { cursor, record }) = self.queues.front_mut() else { return Ok(()) };

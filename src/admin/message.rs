@@ -167,6 +167,10 @@ impl MessageFilter {
             && self.id.as_ref().is_none_or(|id| *id == message.id || *id == message.offset_id)
     }
 
+    pub(super) fn accepts_all(&self) -> bool {
+        self.tags.is_empty() && self.sql.is_none() && self.key.is_none() && self.id.is_none()
+    }
+
     /// Returns the tag expression to send in a pull. The broker compares only the hash codes of tags, so its results
     /// must still be checked with `matches`.
     pub(super) fn subscription(&self) -> String {

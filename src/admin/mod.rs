@@ -86,6 +86,7 @@ pub use message::{Message, MessageFilter};
 pub use pending_work::PendingWork;
 pub use producer::{NewMessage, Producer, SendReceipt};
 pub use purge::Purged;
+pub(crate) use reader::range::ReadRange;
 pub use reader::{Position, ReadEvent, ReadOptions, ReadProgress, Reader};
 pub(crate) use removal::Removal;
 pub use reset::{OffsetChange, ResetPlan};

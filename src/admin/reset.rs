@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::client::{command, concurrently, decode_body, try_concurrently};
 use super::error::{none_if_rejected_with, split_off_errors};
-use super::{AdminClient, Broker, Error, Partial, Position, Scope};
+use super::{AdminClient, Broker, Error, Partial, Position, ReadRange, Scope};
 use crate::protocol::body::MessageQueue;
 use crate::protocol::body::connection::ConsumerConnection;
 use crate::protocol::body::heartbeat::MessageModel;
@@ -35,11 +35,17 @@ pub struct OffsetChange {
     pub to: i64,
 }
 
+#[derive(Clone, Copy, Debug)]
+enum Target {
+    AllQueues(Position),
+    OneQueue { queue: i32, offset: i64 },
+}
+
 /// A reset that has not been executed yet.
 #[derive(Clone, Debug)]
 pub struct ResetPlan {
     group: String,
-    position: Position,
+    target: Target,
     /// The number of broadcasting consumers that are connected to each master that has any.
     broadcast_consumers: BTreeMap<Broker, usize>,
     /// One step for each topic on each master: the master, the topic and the changes in its queues.
@@ -182,7 +188,44 @@ impl AdminClient {
         steps.sort_by_key(|(_, topic, _)| (topic_name::is_retry(topic), topic.clone()));
         let broadcast_consumers =
             masters.iter().filter_map(|master| Some((master.broker.clone(), master.broadcast_consumers()?))).collect();
-        Ok(Partial { value: ResetPlan { group: group.to_owned(), position, broadcast_consumers, steps }, errors })
+        let target = Target::AllQueues(position);
+        Ok(Partial { value: ResetPlan { group: group.to_owned(), target, broadcast_consumers, steps }, errors })
+    }
+
+    /// Plans to move a group to `offset` in one queue. `broker` may be omitted if only one has the topic.
+    pub(crate) async fn plan_queue_reset(
+        &self,
+        group: &str,
+        topic: &str,
+        broker: Option<String>,
+        queue: i32,
+        offset: i64,
+    ) -> Result<ResetPlan, Error> {
+        let range = ReadRange { broker, queue: Some(queue), offset: Some(offset), ..ReadRange::default() };
+        let broker = range.brokers(self, topic).await?.into_complete()?.pop();
+        let broker = &broker.ok_or_else(|| Error::not_found("topic", topic))?;
+        let master = self.group_on_master(broker, group).await?;
+        if !master.exists {
+            return Err(Error::not_found("group", &format!("{group} on {}", broker.name)));
+        }
+        let name = format!("{queue} of topic {topic} on {}", broker.name);
+        let changes = self.plan_on_broker(broker, group, &BTreeSet::from([topic.to_owned()]), Position::Last).await?;
+        let change = changes.into_iter().find(|change| change.topic == topic && change.queue == queue);
+        let change = change.ok_or_else(|| Error::not_found("queue", &name))?;
+        let min = self.min_offset(broker, topic, queue).await?;
+        if !(min..=change.to).contains(&offset) {
+            return Err(Error::Invalid(format!("the offset in queue {name} must be from {min} to {}", change.to)));
+        }
+        Ok(ResetPlan {
+            group: group.to_owned(),
+            target: Target::OneQueue { queue, offset },
+            broadcast_consumers: master
+                .broadcast_consumers()
+                .map(|count| (broker.clone(), count))
+                .into_iter()
+                .collect(),
+            steps: vec![(broker.clone(), topic.to_owned(), vec![OffsetChange { to: offset, ..change }])],
+        })
     }
 
     async fn group_on_master<'a>(&self, broker: &'a Broker, group: &str) -> Result<GroupOnMaster<'a>, Error> {
@@ -248,14 +291,27 @@ impl AdminClient {
         planned: &[OffsetChange],
     ) -> Result<Partial<Vec<OffsetChange>>, Error> {
         // In this request, the timestamp -1 means the end of the queue, and the queue id -1 means all queues.
-        let timestamp = match plan.position {
-            Position::First => Millis(0),
-            Position::Last => Millis(-1),
-            Position::Time(time) => time.max(Millis(0)),
-        };
         let group = plan.group.as_str();
-        let header =
-            ResetOffsetRequest { topic, group, queue_id: Some(QueueId(-1)), offset: None, timestamp, is_force: true };
+        let mut header = ResetOffsetRequest {
+            topic,
+            group,
+            queue_id: Some(QueueId(-1)),
+            offset: None,
+            timestamp: Millis(-1),
+            is_force: true,
+        };
+        match plan.target {
+            Target::AllQueues(Position::First) => header.timestamp = Millis(0),
+            Target::AllQueues(Position::Last) => {}
+            Target::AllQueues(Position::Time(time)) => header.timestamp = time.max(Millis(0)),
+            Target::OneQueue { queue, offset } => {
+                header.queue_id = Some(QueueId(queue));
+                header.offset = Some(QueueOffset(offset));
+                // Without `useServerSideResetOffset`, a Java broker ignores both fields. A forced reset would then skip
+                // all messages of all queues.
+                header.is_force = false;
+            }
+        }
         let reset = self.call(broker, command(request::INVOKE_BROKER_TO_RESET_OFFSET, |ext| header.encode(ext)));
         let mut changes = planned.to_vec();
         let Some(response) = none_if_rejected_with(response::CONSUMER_NOT_ONLINE, reset.await)? else {
@@ -267,6 +323,14 @@ impl AdminClient {
             return Ok(Partial { value: changes, errors: Vec::from_iter(plan.missed_consumers(broker, None)) });
         };
         let ResetOffsetBody { offset_table } = decode_body(broker, &response)?;
+        if let Target::OneQueue { queue, offset } = plan.target
+            && !offset_table.iter().any(|(moved, to)| moved.queue_id == queue && *to == offset)
+        {
+            return Err(Error::Invalid(format!(
+                "{broker} has not moved the queue, because it lacks useServerSideResetOffset; stop the group's \
+                 consumers and repeat the reset"
+            )));
+        }
         for (queue, offset) in offset_table {
             if let Ok(index) = changes.binary_search_by_key(&queue.queue_id, |change| change.queue) {
                 changes[index].to = offset;
@@ -299,8 +363,12 @@ mod tests {
         let brokers = ["a:1", "b:1"].map(Broker::from_address);
         let misses = |connected: &[usize], reported| {
             let broadcast_consumers = brokers.iter().cloned().zip(connected.iter().copied()).collect();
-            let plan =
-                ResetPlan { group: "g".into(), position: Position::First, broadcast_consumers, steps: Vec::new() };
+            let plan = ResetPlan {
+                group: "g".into(),
+                target: Target::AllQueues(Position::First),
+                broadcast_consumers,
+                steps: Vec::new(),
+            };
             plan.missed_consumers(&brokers[0], reported).is_some()
         };
         assert!(!misses(&[], None), "the group does not broadcast");

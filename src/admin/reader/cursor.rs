@@ -128,12 +128,13 @@ impl Cursor {
     pub async fn pull(&mut self, long_poll_time: Duration) -> Result<PullOutcome, Error> {
         let ReadContext { admin, topic, group, filter, scanned } = &*self.context;
         let subscription = filter.subscription();
+        let remaining = i32::try_from(self.remaining()).ok().filter(|count| (1..PULL_MESSAGES_MAX).contains(count));
         let header = PullRequest {
             consumer_group: group,
             topic,
             queue_id: QueueId(self.queue),
             queue_offset: QueueOffset(self.next),
-            max_msg_nums: PULL_MESSAGES_MAX,
+            max_msg_nums: remaining.unwrap_or(PULL_MESSAGES_MAX),
             sys_flag: pull::SUBSCRIPTION | if long_poll_time.is_zero() { 0 } else { pull::SUSPEND },
             suspend_timeout_millis: i64::try_from(long_poll_time.as_millis()).unwrap_or(i64::MAX),
             subscription: Some(&subscription),

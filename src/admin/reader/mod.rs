@@ -9,9 +9,10 @@
 //!
 //! A reader holds at most one pull response per queue, so its memory does not depend on the number of messages. The
 //! exception is a search by key or id without `follow`: if the brokers' indexes can serve it, all matches are fetched
-//! at the start.
+//! at the start. A reader of the last N messages also holds those.
 
 pub(super) mod cursor;
+pub(super) mod range;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -23,9 +24,10 @@ use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use self::cursor::{Cursor, PullOutcome, ReadContext};
+use self::range::ReadRange;
 use super::client::{concurrently, try_concurrently};
 use super::error::split_off_errors;
-use super::{AdminClient, Broker, Error, Message, MessageFilter, Partial, Scope};
+use super::{AdminClient, Broker, Error, Message, MessageFilter, Partial};
 use crate::protocol::codes::response;
 use crate::protocol::ids::Millis;
 use crate::protocol::topic_name;
@@ -124,6 +126,9 @@ enum LiveEvent {
 pub struct Reader {
     context: Arc<ReadContext>,
     follow: bool,
+    range: ReadRange,
+    /// With `range.last`, the newest messages so far. They are yielded at the end of the backlog.
+    last_messages: VecDeque<Message>,
     /// Where to start in a queue that appears later.
     new_queue_start: Position,
     /// The events that `next` returns before it reads any further.
@@ -153,11 +158,21 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds, or the topic does not exist and `options.follow` is false.
     pub async fn read(&self, topic: &str, options: ReadOptions) -> Result<Reader, Error> {
+        self.read_range(topic, options, &ReadRange::default()).await
+    }
+
+    /// Like [`AdminClient::read`], for a part of the topic.
+    pub(crate) async fn read_range(
+        &self,
+        topic: &str,
+        options: ReadOptions,
+        range: &ReadRange,
+    ) -> Result<Reader, Error> {
         let ReadOptions { from, follow, filter, group } = options;
         let context = ReadContext::new(self, topic, group.as_deref(), filter);
         let new_queue_start = if from == Position::Last { Position::Time(self.now()) } else { from };
-        let mut reader = Reader::new(Arc::clone(&context), follow, new_queue_start);
-        let Partial { value: brokers, mut errors } = match self.brokers_to_query_for(topic, &Scope::default()).await {
+        let mut reader = Reader::new(Arc::clone(&context), follow, range.clone(), new_queue_start);
+        let Partial { value: brokers, mut errors } = match range.brokers(self, topic).await {
             // A light message queue never gets a route, so there is nothing to wait for.
             Err(error @ (Error::NotFound { .. } | Error::BrokerMissing { .. }))
                 if follow && !topic_name::is_lmq(topic) =>
@@ -170,10 +185,21 @@ impl AdminClient {
         if let Some(found) = found {
             let mut messages = found.collect_errors_into(&mut errors);
             messages.retain(|message| !matches!(new_queue_start, Position::Time(time) if message.stored_at < time.0));
-            reader.ready_events.extend(messages.into_iter().map(ReadEvent::Message));
+            for message in messages.into_iter().filter(|message| range.contains(message)) {
+                reader.on_backlog_message(message);
+            }
         } else {
-            let cursors =
-                open_cursors(&context, &brokers, from, &BTreeSet::new()).await.collect_errors_into(&mut errors);
+            let mut cursors =
+                open_cursors(&context, &brokers, from, range, &BTreeSet::new()).await.collect_errors_into(&mut errors);
+            if let Some(queue) = range.queue.filter(|_| cursors.is_empty() && errors.is_empty()) {
+                return Err(Error::not_found("queue", &format!("{queue} of topic {topic}")));
+            }
+            // With a filter, the last matches can be anywhere in a queue.
+            if let Some(last) = range.last.filter(|_| context.filter.accepts_all()) {
+                for cursor in &mut cursors {
+                    cursor.next = cursor.next.max(cursor.end - i64::try_from(last).unwrap_or(i64::MAX));
+                }
+            }
             reader.queues = cursors.iter().map(|cursor| (cursor.broker.name.clone(), cursor.queue)).collect();
             reader.total = cursors.iter().map(Cursor::remaining).sum();
             reader.backlog = cursors;
@@ -185,11 +211,12 @@ impl AdminClient {
     }
 }
 
-/// Opens a cursor for each readable queue of `brokers` that is not in `known_queues`.
-async fn open_cursors(
+/// Opens a cursor for each readable queue of `brokers` that is in `range` and not in `known_queues`.
+pub(super) async fn open_cursors(
     context: &Arc<ReadContext>,
     brokers: &[Broker],
     from: Position,
+    range: &ReadRange,
     known_queues: &BTreeSet<(String, i32)>,
 ) -> Partial<Vec<Cursor>> {
     let route = match context.admin.route(&context.topic).await {
@@ -200,8 +227,8 @@ async fn open_cursors(
     for broker in brokers {
         let data = route.queue_datas.iter().find(|data| data.broker_name == broker.name);
         let queues = (0..data.map_or(0, |data| data.read_queue_nums))
-            .filter(|queue| !known_queues.contains(&(broker.name.clone(), *queue)))
-            .map(|queue| Cursor::open(Arc::clone(context), broker.clone(), queue, from));
+            .filter(|queue| range.has_queue(*queue) && !known_queues.contains(&(broker.name.clone(), *queue)))
+            .map(|queue| range.open(context, broker, queue, from));
         open_futures.push(try_concurrently(queues.collect()));
     }
     let mut errors = Vec::new();
@@ -210,10 +237,12 @@ async fn open_cursors(
 }
 
 impl Reader {
-    fn new(context: Arc<ReadContext>, follow: bool, new_queue_start: Position) -> Reader {
+    fn new(context: Arc<ReadContext>, follow: bool, range: ReadRange, new_queue_start: Position) -> Reader {
         Reader {
             context,
             follow,
+            range,
+            last_messages: VecDeque::new(),
             new_queue_start,
             ready_events: VecDeque::new(),
             backlog: Vec::new(),
@@ -242,7 +271,11 @@ impl Reader {
                 self.on_filled(index, fill_result);
             } else if let Some(Reverse((_, _, index))) = self.next_messages.pop() {
                 self.cursor_to_refill = Some(index);
-                self.ready_events.extend(self.backlog[index].buffer.pop_front().map(ReadEvent::Message));
+                if let Some(message) = self.backlog[index].buffer.pop_front() {
+                    self.on_backlog_message(message);
+                }
+            } else if let Some(message) = self.last_messages.pop_front() {
+                return Some(ReadEvent::Message(message));
             } else if self.follow && self.phase == Phase::Backlog {
                 self.start_live();
             } else {
@@ -256,6 +289,17 @@ impl Reader {
     #[must_use]
     pub fn progress(&self) -> ReadProgress {
         ReadProgress { scanned: Arc::clone(&self.context.scanned), total: self.total }
+    }
+
+    fn on_backlog_message(&mut self, message: Message) {
+        if let Some(last) = self.range.last {
+            self.last_messages.push_back(message);
+            if self.last_messages.len() > last {
+                self.last_messages.pop_front();
+            }
+        } else {
+            self.ready_events.push_back(ReadEvent::Message(message));
+        }
     }
 
     async fn start_backlog(&mut self) {
@@ -320,12 +364,14 @@ impl Reader {
 
     fn schedule_route_refresh(&mut self) {
         let (context, from, known_queues) = (Arc::clone(&self.context), self.new_queue_start, self.queues.clone());
+        let range = self.range.clone();
         let refresh = async move {
             tokio::time::sleep(ROUTE_REFRESH_INTERVAL).await;
-            let primaries = context.admin.brokers_to_query_for(&context.topic, &Scope::default()).await;
+            let primaries = range.brokers(&context.admin, &context.topic).await;
             let Partial { value: brokers, mut errors } =
                 primaries.unwrap_or_else(|error| Partial { value: Vec::new(), errors: vec![error] });
-            let cursors = open_cursors(&context, &brokers, from, &known_queues).await.collect_errors_into(&mut errors);
+            let cursors =
+                open_cursors(&context, &brokers, from, &range, &known_queues).await.collect_errors_into(&mut errors);
             LiveEvent::RouteRefreshed(Partial { value: (brokers, cursors), errors })
         };
         self.live_requests.push(refresh.boxed());

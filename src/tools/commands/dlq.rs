@@ -1,4 +1,4 @@
-//! `mqcontainer dlq`: lists, shows and resends dead letters.
+//! `mqcontainer dlq`: lists, shows, resends and drops dead letters.
 //!
 //! A dead letter is a message that a consumer group has failed to consume after all retries. It is resent through one
 //! of the group's retry topics, so that no other group receives it.
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum, value_parser};
 use serde::Serialize;
+use serde_json::json;
 use tokio::time::MissedTickBehavior;
 
 use super::output::Table;
@@ -30,15 +31,29 @@ enum Action {
         /// Only this group
         group: Option<String>,
     },
-    /// Print the dead letters of a group, including those that have been resent
+    /// Print the dead letters of a group, including those that have been resent or dropped
     Show {
         /// The group
         group: String,
         #[command(flatten)]
-        selection: MessageSelection,
+        selection: Box<MessageSelection>,
     },
     /// Deliver the dead letters of a group again, to that group only
     Resend(Resend),
+    /// Exclude a dead letter from those that are to be resent; it stays readable
+    Drop(DropArguments),
+}
+
+#[derive(Args)]
+struct DropArguments {
+    /// The group
+    group: String,
+    /// The id or offset id of the dead letter
+    #[arg(long)]
+    id: String,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
 }
 
 #[derive(Args)]
@@ -99,9 +114,10 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             })
         }
         Action::Show { group, selection } => {
-            let result = print_topic(&topic_name::dlq_topic(&group), selection, Style::Verbose, admin, out).await;
+            let result = print_topic(&topic_name::dlq_topic(&group), *selection, Style::Verbose, admin, out).await;
             allow_missing_topic(result, &group, admin, out).await
         }
+        Action::Drop(arguments) => drop_dead_letter(arguments, admin, out).await,
         Action::Resend(arguments) => {
             let result = resend(&arguments, admin, out).await;
             allow_missing_topic(result, &arguments.group, admin, out).await
@@ -123,6 +139,30 @@ async fn allow_missing_topic(
     out.warn_and_take_value(admin.group(group).await?);
     out.note(format_args!("Group {group} has no dead letters."));
     Ok(())
+}
+
+/// Drops every pending dead letter with the id. There are several if the message has failed more than once.
+async fn drop_dead_letter(arguments: DropArguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let DropArguments { group, id, yes } = arguments;
+    let mut resender = out.warn_and_take_value(admin.resender(&group, None, Some(&id), None).await?);
+    let mut is_found = false;
+    let mut dropped = 0_u64;
+    while let Some(next) = resender.next().await {
+        let Ok(dead_letter) = next.map_err(|error| out.warn_incomplete(error)) else { continue };
+        is_found = true;
+        if resender.is_pending(&dead_letter) {
+            out.confirm(yes || dropped > 0, format_args!("drop message {id} from the dead letters of group {group}"))?;
+            resender.skip(&dead_letter).await?;
+            dropped += 1;
+        }
+    }
+    if !is_found {
+        return Err(Error::Failed(format!("no dead letter of group {group} with the id {id} was found")));
+    }
+    out.show(&json!({ "group": group, "id": id, "dropped": dropped }), |out| match dropped {
+        0 => out.line(format!("Message {id} has already been resent or dropped.")),
+        _ => out.line(format!("Dropped {} of group {group}.", format::count(dropped, "dead letter"))),
+    })
 }
 
 async fn resend(arguments: &Resend, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {

@@ -98,11 +98,20 @@ struct Reset {
     /// The group
     group: String,
     /// Where to continue: first, last, an age such as 15m, or a time such as 2026-03-01T14:30
-    #[arg(long, value_name = "POSITION", value_parser = parse_position)]
-    to: PositionOption,
+    #[arg(long, value_name = "POSITION", value_parser = parse_position, required_unless_present = "offset")]
+    to: Option<PositionOption>,
     /// Only this topic [default: every topic that the group consumes]
     #[arg(long)]
     topic: Option<String>,
+    /// The broker of --queue, if the topic is on several
+    #[arg(long, value_name = "NAME", conflicts_with = "to")]
+    broker: Option<String>,
+    /// The queue of --topic to move to --offset
+    #[arg(long, value_name = "ID", value_parser = value_parser!(i32).range(0..), conflicts_with = "to")]
+    queue: Option<i32>,
+    /// The offset of the next message to consume in --queue
+    #[arg(long, value_parser = value_parser!(i64).range(0..), conflicts_with = "to")]
+    offset: Option<i64>,
     /// Print the new offsets without setting them
     #[arg(long)]
     dry_run: bool,
@@ -208,13 +217,28 @@ fn print_limit_change(group: &str, result: Partial<Vec<Applied>>, out: &mut Outp
 }
 
 async fn reset(arguments: Reset, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
-    let Reset { group, to, topic, dry_run, yes } = arguments;
-    let plan = out.warn_and_take_value(admin.plan_reset(&group, topic.as_deref(), to.resolve(admin.now())?).await?);
+    let Reset { group, to, topic, broker, queue, offset, dry_run, yes } = arguments;
+    let plan = match (to, topic.as_deref(), queue.zip(offset)) {
+        (Some(to), topic, _) => {
+            out.warn_and_take_value(admin.plan_reset(&group, topic, to.resolve(admin.now())?).await?)
+        }
+        (None, Some(topic), Some((queue, offset))) => {
+            admin.plan_queue_reset(&group, topic, broker, queue, offset).await?
+        }
+        _ => return Err(Error::Failed("--offset needs --topic and --queue".to_owned())),
+    };
     let mut changes: Vec<OffsetChange> = plan.changes().cloned().collect();
+    let mut action = describe_reset(&group, &plan);
+    if let Some(change) = changes.first().filter(|_| offset.is_some()) {
+        action += &format!(" in queue {} of {}", change.queue, change.broker);
+        if change.to >= change.from && !plan.is_broadcasting() {
+            action += ", which can also discard the pending retries from that queue";
+        }
+    }
     if dry_run {
-        out.note(format_args!("This would {}. Nothing was changed.", describe_reset(&group, &plan)));
+        out.note(format_args!("This would {action}. Nothing was changed."));
     } else {
-        out.confirm(yes, describe_reset(&group, &plan))?;
+        out.confirm(yes, action)?;
         changes = out.warn_and_take_value(admin.reset(&plan).await);
         if changes.is_empty() {
             return Err(Error::Failed("no broker has confirmed the reset".to_owned()));

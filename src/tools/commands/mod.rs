@@ -64,7 +64,7 @@ pub enum Command {
     Topic(ClusterCommand<topic::Arguments>),
     /// List, show, create, update, reset and delete consumer groups
     Group(ClusterCommand<group::Arguments>),
-    /// List, show and resend dead letters
+    /// List, show, resend and drop dead letters
     Dlq(ClusterCommand<dlq::Arguments>),
     /// List, show, add, remove, drain and verify brokers, and manage their replicas
     Broker(ClusterCommand<broker::Arguments>),

@@ -13,17 +13,21 @@ use super::message_json::MessageJson;
 use super::output::pipe_closed;
 use super::position::{PositionOption, parse_position};
 use super::{Error, Output, format};
-use crate::admin::{AdminClient, Message, MessageFilter, Position, ReadEvent, ReadOptions, ReadProgress};
+use crate::admin::{AdminClient, Message, MessageFilter, Position, ReadEvent, ReadOptions, ReadProgress, ReadRange};
 use crate::tools::progress::Progress;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
   mqcontainer read orders --from 15m --follow
   mqcontainer read orders --sql 'amount > 100' --count 10 --json
-  mqcontainer read orders --key order-17 --verbose";
+  mqcontainer read orders --key order-17 --verbose
+  mqcontainer read orders --broker broker-a --queue 1 --offset 87102 --count 1";
 
 /// The interval between updates of the progress bar while no message arrives.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The maximum of `--last`. That many messages are held in memory.
+const LAST_MAX: i64 = 10_000;
 
 #[derive(Args)]
 pub struct Arguments {
@@ -44,6 +48,21 @@ pub(super) struct MessageSelection {
     /// Where to start: first, last (implies --follow), an age such as 15m, or a time such as 2026-03-01T14:30
     #[arg(long, value_name = "POSITION", default_value = "first", value_parser = parse_position)]
     from: PositionOption,
+    /// Only messages that were stored before this time, or longer ago than this age
+    #[arg(long, value_name = "TIME", value_parser = parse_position, conflicts_with = "follow")]
+    until: Option<PositionOption>,
+    /// Only the newest N of the matching messages, at most 10000
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=LAST_MAX))]
+    last: Option<u16>,
+    /// Only this broker
+    #[arg(long, value_name = "NAME")]
+    broker: Option<String>,
+    /// Only the queues with this id
+    #[arg(long, value_name = "ID", value_parser = value_parser!(i32).range(0..))]
+    queue: Option<i32>,
+    /// Start at this offset of --queue
+    #[arg(long, value_parser = value_parser!(i64).range(0..), requires = "queue", conflicts_with = "from")]
+    offset: Option<i64>,
     /// Keep waiting for new messages
     #[arg(short, long)]
     follow: bool,
@@ -92,6 +111,17 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
 }
 
 impl MessageSelection {
+    fn range(&self, from: Position, admin: &AdminClient) -> Result<ReadRange, Error> {
+        let before = match (from, self.until.map(|until| until.resolve(admin.now())).transpose()?) {
+            (_, None) => None,
+            (Position::First, Some(Position::Time(end))) => Some(end),
+            (Position::Time(start), Some(Position::Time(end))) if start < end => Some(end),
+            _ => return Err(Error::Failed("--until must be a time or an age, and later than --from".to_owned())),
+        };
+        let last = self.last.map(usize::from);
+        Ok(ReadRange { broker: self.broker.clone(), queue: self.queue, offset: self.offset, before, last })
+    }
+
     fn options(&self, admin: &AdminClient) -> Result<ReadOptions, Error> {
         let mut filter = MessageFilter::default().with_tags(self.tag.as_deref().unwrap_or("*"))?;
         if let Some(sql) = &self.sql {
@@ -117,7 +147,8 @@ pub(super) async fn print_topic(
 ) -> Result<(), Error> {
     let options = selection.options(admin)?;
     let (is_following, writes_to_file) = (options.follow, out.is_file());
-    let mut reader = admin.read(topic, options).await?;
+    let range = selection.range(options.from, admin)?;
+    let mut reader = admin.read_range(topic, options, &range).await?;
     // Show no progress bar if stdout is a pipe. The program that reads it may write to the same terminal, which would
     // garble the bar.
     let scan_progress = Some(reader.progress())

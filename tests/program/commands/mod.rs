@@ -17,6 +17,7 @@ mod import;
 mod messages;
 mod missing_brokers;
 mod mqadmin;
+mod poison_messages;
 mod reload;
 mod resets;
 mod safeguards;
