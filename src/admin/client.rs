@@ -4,13 +4,14 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
 use serde::de::DeserializeOwned;
 
 use super::error::none_if_rejected_with;
-use super::{Broker, Error, send_timeout};
+use super::{Broker, Error, Viewer, send_timeout};
 use crate::auth::Credentials;
-use crate::env::{Clock, SystemClock, Tasks};
+use crate::env::{Clock, Env, SystemClock, Tasks};
 use crate::protocol::body::oversized;
 use crate::protocol::body::route::TopicRouteData;
 use crate::protocol::codes::{own, request, response};
@@ -53,6 +54,7 @@ pub struct AdminClient {
     namesrvs: Arc<[String]>,
     timeout: Duration,
     pub(super) clock: Arc<dyn Clock>,
+    viewer: Option<Arc<Viewer>>,
     _close_on_drop: Option<Arc<CancelOnDrop>>,
 }
 
@@ -86,13 +88,38 @@ impl AdminClient {
             namesrvs: parse_namesrv_addresses(namesrv).into(),
             timeout: DEFAULT_TIMEOUT,
             clock,
+            viewer: None,
             _close_on_drop: Some(Arc::new(CancelOnDrop(tasks))),
         }
     }
 
     /// Creates a client that uses the connections and credentials of `remoting`, and leaves them open when dropped.
     pub(crate) fn over(remoting: Client, namesrvs: Vec<String>, clock: Arc<dyn Clock>) -> AdminClient {
-        AdminClient { remoting, namesrvs: namesrvs.into(), timeout: DEFAULT_TIMEOUT, clock, _close_on_drop: None }
+        AdminClient {
+            remoting,
+            namesrvs: namesrvs.into(),
+            timeout: DEFAULT_TIMEOUT,
+            clock,
+            viewer: None,
+            _close_on_drop: None,
+        }
+    }
+
+    /// Creates a client that acts for `viewer`. It has its own connections, because a broker closes a connection after
+    /// too many wrong signatures.
+    pub(crate) fn for_viewer(
+        viewer: &Arc<Viewer>,
+        namesrvs: Vec<String>,
+        transport: &Arc<Transport>,
+        env: &Env,
+    ) -> AdminClient {
+        let tasks = env.tasks.child();
+        let remoting = Client::new(&"viewer".into(), transport, Arc::clone(&env.clock), &tasks, None);
+        AdminClient {
+            viewer: Some(Arc::clone(viewer)),
+            _close_on_drop: Some(Arc::new(CancelOnDrop(tasks))),
+            ..AdminClient::over(remoting, namesrvs, Arc::clone(&env.clock))
+        }
     }
 
     /// Returns the transport limits that the client needs.
@@ -200,7 +227,12 @@ impl AdminClient {
         command: Command,
         extra_time: Duration,
     ) -> Result<Command, Error> {
-        let response = self.call_address(&broker.address, command, self.timeout.saturating_add(extra_time)).await;
+        let timeout = self.timeout.saturating_add(extra_time);
+        if let Some(viewer) = &self.viewer {
+            // Boxed, because it would enlarge the future of every call.
+            return viewer.call(&self.remoting, broker, command, timeout).boxed().await;
+        }
+        let response = self.call_address(&broker.address, command, timeout).await;
         response.map_err(|source| Error::Unreachable { server: broker.to_string(), source })
     }
 

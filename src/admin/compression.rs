@@ -73,6 +73,15 @@ impl Compression {
     /// # Errors
     /// The body is corrupt, or expands to more than `bytes_max`.
     pub fn decompress(self, body: &[u8], bytes_max: usize) -> io::Result<Vec<u8>> {
+        let decompressed = self.decompress_start(body, bytes_max.saturating_add(1))?;
+        if decompressed.len() > bytes_max {
+            return Err(io::Error::other(format!("it expands to more than {bytes_max} bytes")));
+        }
+        Ok(decompressed)
+    }
+
+    /// Returns at most the first `length` bytes of the decompressed body.
+    pub(super) fn decompress_start(self, body: &[u8], length: usize) -> io::Result<Vec<u8>> {
         let decoder: Box<dyn Read + '_> = match self {
             Compression::Zlib => Box::new(ZlibDecoder::new(body)),
             Compression::Lz4 => Box::new(FrameDecoder::new(body)),
@@ -82,10 +91,7 @@ impl Compression {
             }
         };
         let mut decompressed = Vec::new();
-        decoder.take((bytes_max as u64).saturating_add(1)).read_to_end(&mut decompressed)?;
-        if decompressed.len() > bytes_max {
-            return Err(io::Error::other(format!("it expands to more than {bytes_max} bytes")));
-        }
+        decoder.take(length as u64).read_to_end(&mut decompressed)?;
         Ok(decompressed)
     }
 }

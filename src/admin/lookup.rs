@@ -17,7 +17,7 @@ const INDEX_RESULTS_MAX: usize = 32;
 /// A result of at least this many bytes also counts as truncated, because brokers limit the size of a response.
 const INDEX_RESULT_BYTES_MAX: usize = 1 << 20;
 
-/// The result of a query of one broker's key index.
+/// The result of a query of the key index.
 pub(super) struct IndexMatches {
     pub messages: Vec<Message>,
     pub may_be_truncated: bool,
@@ -59,14 +59,23 @@ impl AdminClient {
         topic: &str,
         filter: &MessageFilter,
     ) -> Option<Partial<Vec<Message>>> {
+        let Partial { value: found, errors } = self.search_indexes(brokers, topic, filter).await?;
+        (!found.may_be_truncated).then_some(Partial { value: found.messages, errors })
+    }
+
+    /// Like [`AdminClient::look_up_in_indexes`], but also returns a result that may be truncated.
+    pub(super) async fn search_indexes(
+        &self,
+        brokers: &[Broker],
+        topic: &str,
+        filter: &MessageFilter,
+    ) -> Option<Partial<IndexMatches>> {
         let key = filter.id.as_deref().or(filter.key.as_deref())?;
         let is_id = filter.id.is_some();
         let results = concurrently(brokers.iter().map(|broker| self.query_index(broker, topic, key, is_id)).collect());
         let mut errors = Vec::new();
         let found = split_off_errors(results.await, &mut errors);
-        if found.iter().any(|matches| matches.may_be_truncated) {
-            return None;
-        }
+        let may_be_truncated = found.iter().any(|matches| matches.may_be_truncated);
         let mut messages: Vec<Message> = found.into_iter().flat_map(|matches| matches.messages).collect();
         // The id may be an `offsetMsgId`, which is not indexed.
         if is_id && messages.is_empty() {
@@ -76,7 +85,7 @@ impl AdminClient {
         messages.retain(|message| message.topic == topic && filter.matches(message));
         messages.sort_by(|a, b| (a.stored_at, &a.offset_id).cmp(&(b.stored_at, &b.offset_id)));
         messages.dedup_by(|a, b| a.offset_id == b.offset_id);
-        Some(Partial { value: messages, errors })
+        Some(Partial { value: IndexMatches { messages, may_be_truncated }, errors })
     }
 
     /// Queries one broker's key index. `is_id` says that `key` is a unique message id (index type `U`) rather than a

@@ -25,6 +25,7 @@
 
 mod broker_order;
 mod brokers;
+pub(crate) mod browse;
 mod client;
 mod compression;
 mod containers;
@@ -60,6 +61,7 @@ mod topic_kind;
 mod topics;
 pub(crate) mod trace;
 mod users;
+mod viewer;
 mod write_permission;
 
 pub(crate) use broker_order::{Load, natural_order};
@@ -95,4 +97,5 @@ pub(crate) use retention::{lite_retention_warning, parse_max_size, parse_retenti
 pub(crate) use topic_kind::MESSAGE_TYPE;
 pub use topics::{Applied, Change, QueueRange, Topic, TopicOnBroker, TopicSettings};
 pub use users::{AclEntry, Explanation, User, UserSettings};
+pub(crate) use viewer::Viewer;
 pub use write_permission::WritePermissions;

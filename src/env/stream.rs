@@ -95,6 +95,10 @@ impl Stream {
         socket.set_tcp_user_timeout(Some(VANISHED_PEER_TIMEOUT))
     }
 
+    pub(crate) fn is_encrypted(&self) -> bool {
+        matches!(self.inner, Inner::Tls(_))
+    }
+
     /// Returns the peer's address.
     #[must_use]
     pub fn remote(&self) -> SocketAddr {

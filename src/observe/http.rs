@@ -14,8 +14,8 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::header::{
-    ACCEPT, ACCEPT_ENCODING, ALLOW, AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderValue, LOCATION,
-    WWW_AUTHENTICATE,
+    ACCEPT, ACCEPT_ENCODING, ALLOW, AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderName, HeaderValue,
+    LOCATION, WWW_AUTHENTICATE,
 };
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -111,6 +111,19 @@ pub struct HttpRequest<'a> {
     pub authorization: &'a str,
     /// The client's address.
     pub source: IpAddr,
+    /// Whether the connection uses TLS.
+    pub is_encrypted: bool,
+    /// The value of the `Host` header.
+    pub host: &'a str,
+    /// The value of the `Broker-Authorization` header, which is a secret too.
+    pub broker_authorization: &'a str,
+}
+
+/// The other end of a connection.
+#[derive(Clone, Copy)]
+struct Caller {
+    address: IpAddr,
+    is_encrypted: bool,
 }
 
 /// The future that a route returns. It resolves to `None` for an unknown path.
@@ -226,8 +239,8 @@ async fn accept_connections(
             let (routes, tls, connection_tasks) = (Arc::clone(&routes), tls.clone(), tasks.clone());
             let connection = async move {
                 if let Some(stream) = negotiate_tls(stream, tls, &connection_tasks).await {
-                    let source = stream.remote().ip();
-                    serve(stream, source, routes, connection_tasks, permit).await;
+                    let caller = Caller { address: stream.remote().ip(), is_encrypted: stream.is_encrypted() };
+                    serve(stream, caller, routes, connection_tasks, permit).await;
                 }
             };
             drop(tasks.spawn(TaskKind::Http, &owner, connection));
@@ -247,13 +260,13 @@ async fn negotiate_tls(stream: Stream, tls: Option<(TlsMode, TlsServer)>, tasks:
 }
 
 /// Serves one connection. `_permit` holds its slot under the connection limit until it ends.
-async fn serve<S>(stream: S, source: IpAddr, routes: Arc<dyn Routes>, tasks: Tasks, _permit: Permit)
+async fn serve<S>(stream: S, caller: Caller, routes: Arc<dyn Routes>, tasks: Tasks, _permit: Permit)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let service = service_fn(move |request: Request<Incoming>| {
         let routes = Arc::clone(&routes);
-        async move { Ok::<_, Infallible>(respond(&*routes, &request, source).await) }
+        async move { Ok::<_, Infallible>(respond(&*routes, &request, caller).await) }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -278,7 +291,7 @@ where
     }
 }
 
-async fn respond(routes: &dyn Routes, request: &Request<Incoming>, source: IpAddr) -> Response<Body> {
+async fn respond(routes: &dyn Routes, request: &Request<Incoming>, caller: Caller) -> Response<Body> {
     let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (method, uri) = (request.method(), request.uri());
     let route_response = if method == Method::GET || method == Method::HEAD {
@@ -288,7 +301,10 @@ async fn respond(routes: &dyn Routes, request: &Request<Incoming>, source: IpAdd
             query,
             accept: header(ACCEPT),
             authorization: header(AUTHORIZATION),
-            source,
+            source: caller.address,
+            is_encrypted: caller.is_encrypted,
+            host: header(HOST),
+            broker_authorization: header(HeaderName::from_static("broker-authorization")),
         };
         routes.handle(http_request).await.unwrap_or_else(|| HttpResponse {
             status: 404,
@@ -463,7 +479,8 @@ mod tests {
             peer.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
             peer.read_to_string(&mut response).await.unwrap();
         };
-        tokio::join!(serve(stream, [127, 0, 0, 1].into(), Arc::new(SlowRoute(delay)), Tasks::new(), permit), client);
+        let caller = Caller { address: [127, 0, 0, 1].into(), is_encrypted: false };
+        tokio::join!(serve(stream, caller, Arc::new(SlowRoute(delay)), Tasks::new(), permit), client);
         assert_eq!(response.split("\r\n\r\n").nth(1).unwrap_or_default(), expected, "{delay:?}: {response}");
     }
 

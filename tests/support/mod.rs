@@ -158,6 +158,17 @@ impl TestContainer {
         TestContainer::from_text(dir, &text, (admin, namesrv), customize_env).await
     }
 
+    /// Starts a container like `start_in`, whose status page shows messages.
+    pub async fn start_showing_messages(dir: TempDir, brokers: &str) -> TestResult<TestContainer> {
+        let admin = free_port();
+        let namesrv = free_port();
+        let text =
+            configuration(dir.path(), admin, namesrv, brokers).replace("[http]\n", "[http]\nshow_messages = true\n");
+        let running = TestContainer::from_text(dir, &text, (admin, namesrv), |env| env).await?;
+        tokio::time::timeout(LONG_DEADLINE, running.container.ready()).await??;
+        Ok(running)
+    }
+
     /// Starts a container from a complete configuration, without waiting for the brokers. `admin` and `namesrv` must be
     /// the ports that `text` sets for the container and its NameServer.
     pub async fn from_text(

@@ -147,12 +147,21 @@ pub struct LogFile {
 pub struct Http {
     /// `listen`.
     pub listen: SocketAddr,
+    /// `show_messages`.
+    pub(crate) shows_messages: bool,
+    /// `host_names`.
+    pub(crate) host_names: Vec<String>,
     pub(in crate::config) values: Values,
 }
 
 impl Http {
     pub(in crate::config) fn from_values(values: Values) -> Http {
-        Http { listen: values.socket_addr("listen"), values }
+        Http {
+            listen: values.socket_addr("listen"),
+            shows_messages: values.bool("show_messages"),
+            host_names: values.list("host_names"),
+            values,
+        }
     }
 }
 

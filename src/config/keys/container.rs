@@ -145,13 +145,22 @@ pub(super) const CONTAINER: &[Key] = &[
     Key::new("log.files", int(1, 1_000), "10", "Number of log files to keep, including the current one."),
 ];
 
-pub(super) const HTTP: &[Key] = &[Key::new(
-    "listen",
-    // An IP address with a port. Host names are not accepted.
-    Kind::Endpoint,
-    "127.0.0.1:5557",
-    "Address of /metrics, /livez, /readyz and /brokers, one endpoint for the whole process.",
-)];
+pub(super) const HTTP: &[Key] = &[
+    Key::new(
+        "listen",
+        // An IP address with a port. Host names are not accepted.
+        Kind::Endpoint,
+        "127.0.0.1:5557",
+        "Address of /metrics, /livez, /readyz and /brokers, one endpoint for the whole process.",
+    ),
+    Key::new("show_messages", Kind::Bool, "false", "Let the status page show messages with their bodies."),
+    Key::new(
+        "host_names",
+        Kind::List(';'),
+        "",
+        "Names under which the page shows messages without credentials, besides localhost and IP addresses.",
+    ),
+];
 
 /// Keys of both `[container]` and a broker. They apply to the whole process.
 pub(super) const ADDRESS_SERVER: &[Key] = &[

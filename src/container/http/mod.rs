@@ -4,7 +4,7 @@
 //! `reference` lists and documents the paths, `access` authenticates the requests, and `routes` handles them. `scrape`
 //! collects the metrics of the process and of every broker, and `broker_metrics` converts a broker's snapshot to series
 //! with the Java broker's names (Java: `BrokerMetricsManager`). `cluster_state` queries the other servers of the
-//! cluster for both the page and the metrics.
+//! cluster for both the page and the metrics. `messages` reads messages for the page.
 //!
 //! Invariant: requests are served only after the configured brokers are in the supervisor's table. With an empty table,
 //! `/readyz` would report that all brokers are ready.
@@ -13,6 +13,7 @@ mod access;
 pub(super) mod api;
 mod broker_metrics;
 pub(super) mod cluster_state;
+mod messages;
 pub(super) mod metrics_ports;
 mod reference;
 pub(super) mod routes;

@@ -12,11 +12,12 @@ pub(super) enum Handler {
     Readyz,
     Brokers,
     Ui,
+    Messages,
     Api,
 }
 
 struct Route {
-    /// The path. A route whose handler is `Ui` or `Api` also receives the paths below it.
+    /// The path. A route whose handler is `Ui`, `Messages` or `Api` also receives the paths below it.
     path: &'static str,
     handler: Handler,
     /// The description on the index page, or `None` if the route is not listed there.
@@ -96,6 +97,21 @@ const ROUTES: &[Route] = &[
         purpose: "The [status page](../operations/status-page.md). Its scripts and styles are below this path.",
         statuses: &[(200, "Always.")],
         format: "HTML.",
+    },
+    Route {
+        path: "/api/messages",
+        handler: Handler::Messages,
+        summary: None,
+        purpose: "The paths below this one [read messages](../operations/status-page.md#messages) for the status \
+                  page, and may change with it. Scripts should use `mqcontainer read --json`.",
+        statuses: &[
+            (200, "The read succeeded on at least some brokers."),
+            (400, "The request is invalid or exceeds a limit."),
+            (403, "`show_messages` is off, or access is refused."),
+            (404, "There is no such path, topic or message."),
+            (503, "The cluster did not respond in time, or too many reads are in progress."),
+        ],
+        format: "A JSON object.",
     },
     Route {
         path: "/api/v1",
@@ -197,7 +213,7 @@ A value that is not known, such as the leader during an election, is `null`.
 pub(super) fn handler_for(path: &str) -> Option<Handler> {
     let is_match = |route: &&Route| match path.strip_prefix(route.path) {
         Some("") => true,
-        Some(rest) => rest.starts_with('/') && matches!(route.handler, Handler::Ui | Handler::Api),
+        Some(rest) => rest.starts_with('/') && matches!(route.handler, Handler::Ui | Handler::Messages | Handler::Api),
         None => false,
     };
     ROUTES.iter().find(is_match).map(|route| route.handler)

@@ -14,6 +14,7 @@ use crate::observe::http::{self, Content, HttpRequest, HttpResponse, ResponseFut
 
 use super::access::{self, AuthOutcome};
 use super::api::Api;
+use super::messages::Messages;
 use super::reference::{self, Handler};
 use super::scrape::{Detail, Scraper};
 use super::ui;
@@ -30,6 +31,7 @@ pub(crate) struct ContainerRoutes {
     pub(super) scraper: Scraper,
     security: Security,
     api: Api,
+    messages: Messages,
 }
 
 impl ContainerRoutes {
@@ -39,6 +41,7 @@ impl ContainerRoutes {
             registrar: scraper.registrar.clone(),
             env: scraper.env.clone(),
             security: scraper.config.security.clone(),
+            messages: Messages::new(&scraper),
             scraper,
             api,
         }
@@ -173,6 +176,7 @@ impl http::Routes for ContainerRoutes {
             let response = match reference::handler_for(request.path)? {
                 Handler::Index if http::accept_quality(request.accept, "text/html") > 0.0 => ui::redirect_from_index(),
                 Handler::Ui => ui::file_response(request.path)?,
+                Handler::Messages => self.messages.respond(request).await,
                 Handler::Api => self.api.respond(request).await,
                 Handler::Index => text(&reference::index()),
                 Handler::Livez => text("alive\n"),

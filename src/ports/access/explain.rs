@@ -8,9 +8,7 @@ use super::decision::Caller;
 use crate::auth::{Action, Actions, PlainAcl, Resource, Right};
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
-use crate::protocol::headers::access::{ExplainRequest, ExplainResponse};
-
-const ACCESS_CONTROL_OFF: &str = "access control is off on this broker";
+use crate::protocol::headers::access::{ACCESS_CONTROL_OFF, ExplainRequest, ExplainResponse};
 
 /// A parsed [`ExplainRequest`].
 struct Query<'a> {

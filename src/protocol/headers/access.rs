@@ -6,6 +6,9 @@
 use super::header;
 use crate::protocol::ids::BrokerId;
 
+/// The reason in an [`ExplainResponse`] of a broker that verifies no signatures. Clients rely on this exact text.
+pub(crate) const ACCESS_CONTROL_OFF: &str = "access control is off on this broker";
+
 header! {
     /// Create, update, delete or get a user (3001 to 3004).
     UserRequest<'a> = "CreateUserRequestHeader, UpdateUserRequestHeader, DeleteUserRequestHeader, \

@@ -20,6 +20,7 @@ mod log_repair;
 mod old_passwords;
 mod own_credentials;
 mod own_group;
+mod page_messages;
 mod proxy_cluster;
 mod proxy_grpc;
 mod proxy_headers;

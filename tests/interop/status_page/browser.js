@@ -42,6 +42,17 @@ async function openTab(title, scope = 'Cluster') {
   await follow('nav a', title);
 }
 
+async function submit(button, fields) {
+  for (const [label, value] of Object.entries(fields)) await page.getByLabel(label, { exact: true }).fill(value);
+  await follow('button', button);
+}
+
+/** Returns the text of the elements that are wider than their space. */
+const overflowing = () =>
+  page.$$eval('html, .card, .scroll', (elements) =>
+    elements.filter((element) => element.scrollWidth > element.clientWidth).map((element) => element.textContent),
+  );
+
 const checks = {
   async open({ url, credentials }) {
     await page?.context().close();
@@ -121,10 +132,7 @@ const checks = {
     await page.setViewportSize({ width: 360, height: 740 });
     for (const view of [...LISTS, ...CONTAINER_VIEWS, 'broker?name=a', 'topic?name=orders', 'group?name=billing']) {
       await visit(`#${view}`);
-      const overflowing = await page.$$eval('html, .card, .scroll', (elements) =>
-        elements.filter((element) => element.scrollWidth > element.clientWidth).map((element) => element.textContent),
-      );
-      assert.deepEqual(overflowing, [], view);
+      assert.deepEqual(await overflowing(), [], view);
     }
   },
 
@@ -162,7 +170,8 @@ const checks = {
       assert.doesNotMatch(text, /Nothing matches|not valid|No data|matches are shown|undefined|NaN|confidential/, hash);
       // A slave has neither groups nor clients of its own.
       const mayBeEmpty = ['#container/groups', '#container/clients'].includes(hash);
-      assert.ok(mayBeEmpty || (await page.locator('#view tbody tr, #view dl').count()) > 0, hash);
+      if (hash.startsWith('#messages')) assert.match(text, /set show_messages = true in \[http\]/);
+      else assert.ok(mayBeEmpty || (await page.locator('#view tbody tr, #view dl').count()) > 0, hash);
       const targets = await page.$$eval('a[href]', (links) => links.map((link) => link.getAttribute('href')));
       targets.forEach((target) => found.add(target));
     }
@@ -209,6 +218,83 @@ const checks = {
     await see('.health.idle', /No problems found.*only this container is shown: access control is on/);
     await follow('table.topics a', 'orders');
     await see('table.topics tr', /^ordersnone1/);
+  },
+
+  async newestMessages() {
+    await visit('#topic?name=orders');
+    await follow('.tile a', 'Show messages');
+    assert.equal(await rows().count(), 50);
+    await see('table.messages tr:first-child', 'binaryhexff004142');
+    await see('table.messages tr:nth-child(2)', /largex{200}…$/);
+    // An update must neither read the messages again nor clear the form.
+    const requests = [];
+    page.on('request', (request) => requests.push(request.url()));
+    await page.getByLabel('Key').fill('typed');
+    await page.getByLabel('Broker').focus();
+    await page.evaluate(() => delete document.body.dataset.shown);
+    await untilShown('#messages?topic=orders');
+    assert.equal(await page.getByLabel('Key').inputValue(), 'typed');
+    assert.doesNotMatch(requests.join(), /api\/messages/);
+  },
+
+  async messageSearch(large) {
+    await follow('.card-head a', 'Older');
+    await see('table.messages tr:last-child', 'order-1');
+    const time = new Date(large.stored_at - new Date(large.stored_at).getTimezoneOffset() * 60_000);
+    await page.getByLabel('Stored before').evaluate((input, millis) => (input.valueAsNumber = millis), time.getTime());
+    await submit('Search', {});
+    await see('table.messages tr:first-child', 'routine');
+    assert.equal(await rows().count(), 50);
+    await submit('Search', { 'Stored before': '', 'Message id': large.id });
+    await follow('table.messages tr:only-child a');
+    assert.equal((await page.textContent('pre')).length, 65_536);
+    await see('.card-foot', 'Only the start is shown');
+    await follow('.heading a', 'orders');
+    await submit('Search', { Key: 'binary' });
+    await follow('table.messages tr:only-child a');
+    await see('pre', /^0000 +ff 00 41 42 +\.\.AB$/);
+    await see('table.states tr', /^ordersstored/);
+  },
+
+  async deadLetter(markup) {
+    await visit('#group?name=billing');
+    await follow('.tile a', 'Show dead letters');
+    await see('table.messages code', '<img src=x');
+    await follow('table.messages a');
+    assert.equal(await page.textContent('pre'), `{\n  "id": 9007199254740993,\n  "note": ${JSON.stringify(markup)}\n}`);
+    await see('dl div', 'note<img>');
+    await see('table.states tr', /^billingdead letter/);
+    await see('table.copies tr', '%DLQ%billing');
+    assert.equal(await page.locator('main img, main script').count(), 0);
+  },
+
+  async messageOnAPhone() {
+    await page.emulateMedia({ colorScheme: 'dark' });
+    await page.setViewportSize({ width: 360, height: 740 });
+    await page.selectOption('select', 'Hex');
+    await see('pre', '7b 22 69 64');
+    assert.deepEqual(await overflowing(), []);
+    await follow('.heading a');
+    assert.deepEqual(await overflowing(), []);
+  },
+
+  async wrongSecretKey() {
+    await visit('#messages?topic=orders');
+    await submit('Sign in', { 'Access key': 'ann', 'Secret key': 'wrong' });
+    await see('.notice', 'the secret key is wrong');
+  },
+
+  async signedIn(secret) {
+    await submit('Sign in', { 'Access key': 'ann', 'Secret key': secret });
+    await see('table.messages', 'confidential');
+    const stored = await page.evaluate(() => [location.hash, document.cookie, window.localStorage.length]);
+    assert.deepEqual(stored, ['#messages?topic=orders', '', 0]);
+  },
+
+  async signedOut() {
+    await submit('Sign out', {});
+    await see('.notice', 'your own access key');
+    assert.doesNotMatch(await page.textContent('#view'), /confidential/);
   },
 
   async largeLists() {

@@ -262,6 +262,53 @@ async fn check_withheld_cluster(browser: &mut Browser) -> TestResult<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_page_shows_messages() -> TestResult<()> {
+    let Some(mut browser) = Browser::start() else { return Ok(()) };
+    let port = free_port();
+    let running = TestContainer::start_showing_messages(tempfile::tempdir()?, &broker_table("a", port)).await?;
+    let shell = Shell::new(&running.namesrv);
+    shell.ok("status --wait 60s");
+    shell.ok("topic create orders --queues 1");
+    shell.ok("group create billing");
+    let order = format!(r#"{{"id":9007199254740993,"note":{}}}"#, json!(MARKUP));
+    shell.run_with_input("send orders --file - --key order-1 --tag paid --property note=<img>", order.as_bytes()).ok();
+    shell.await_messages("orders", 1);
+    let consumer = Consumer::new(&format!("127.0.0.1:{port}"), "billing");
+    consumer.send_to_dead_letter_queue(&consumer.pull("orders").await[0]).await;
+    consumer.commit("orders", 1).await;
+    shell.ok("topic update orders --queues 3");
+    shell.ok("send orders routine --count 50");
+    shell.run_with_input("send orders --file - --key large --compress zlib", "x".repeat(100_000).as_bytes()).ok();
+    shell.run_with_input("send orders --file - --key binary", b"\xff\x00AB").ok();
+    shell.await_messages("orders", 53);
+    shell.await_messages("%DLQ%billing", 1);
+    let progress = || json!([shell.json("group show billing")["lag"], shell.json("dlq list")]);
+    let before = progress();
+
+    browser.open(&running);
+    browser.check("newestMessages", json!(null));
+    browser.check("messageSearch", shell.json("read orders --key large"));
+    browser.check("deadLetter", json!(MARKUP));
+    browser.check("messageOnAPhone", json!(null));
+    assert_eq!(progress(), before);
+    running.stop().await;
+
+    let access = "authenticationEnabled = true\n\
+                  initAuthenticationUser = '{\"username\":\"ann\",\"password\":\"her-password\"}'\n";
+    let tables = broker_table("a", free_port()) + access;
+    let running = TestContainer::start_showing_messages(tempfile::tempdir()?, &tables).await?;
+    for line in ["status --wait 60s", "send orders confidential", "read orders --follow --count 1"] {
+        Shell::new(&running.namesrv).ok(&format!("{line} --access-key ann --secret-key her-password"));
+    }
+    browser.open(&running);
+    browser.check("wrongSecretKey", json!(null));
+    browser.check("signedIn", json!("her-password"));
+    browser.check("signedOut", json!(null));
+    running.stop().await;
+    Ok(())
+}
+
 /// A debug build needs both cores of a small machine to query 200 brokers within the page's timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_container_is_shown_in_pages() -> TestResult<()> {

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 
 use super::api::CollectionCost;
 use crate::admin::definitions::{Drift, Kind};
-use crate::admin::{self, AdminClient, Broker, Finding, Health, Inventory, Partial};
+use crate::admin::{self, AdminClient, Broker, Finding, Health, Inventory, Partial, Viewer};
 use crate::cluster::registration::Registrar;
 use crate::config::Config;
 use crate::container::supervisor::Supervisor;
@@ -268,8 +268,7 @@ impl ClusterState {
         for_tables(admin, health).definition_drift(&health.reachable_brokers(), &kinds).await
     }
 
-    /// Returns a client for the current NameServers.
-    fn admin(&self) -> Result<AdminClient, Unavailable> {
+    fn namesrvs(&self) -> Result<Vec<String>, Unavailable> {
         let proxy = self.config.proxy.as_ref();
         let mut namesrvs: Vec<String> = self.registrar.status().into_iter().map(|server| server.address).collect();
         if namesrvs.is_empty() {
@@ -278,12 +277,27 @@ impl ClusterState {
         if namesrvs.is_empty() {
             return Err(Unavailable::because("this container knows no NameServer; set namesrvAddr in [container]"));
         }
+        Ok(namesrvs)
+    }
+
+    /// Returns whether a broker or the Proxy of this container has access control.
+    pub(super) fn has_access_control(&self) -> bool {
+        let proxy = self.config.proxy.as_ref();
         let brokers = self.supervisor.brokers();
         let mut configs = brokers.iter().filter_map(|broker| self.supervisor.initial_config(&broker.identity));
-        let has_access_control =
-            configs.any(|broker| broker.access.is_enabled()) || proxy.is_some_and(|proxy| proxy.access.is_enabled());
+        configs.any(|broker| broker.access.is_enabled()) || proxy.is_some_and(|proxy| proxy.access.is_enabled())
+    }
+
+    /// Returns a client that acts for `viewer`. It shares neither credentials nor connections with the collections.
+    pub(super) fn admin_for(&self, viewer: &Arc<Viewer>) -> Result<AdminClient, Unavailable> {
+        Ok(AdminClient::for_viewer(viewer, self.namesrvs()?, &self.transport, &self.env))
+    }
+
+    /// Returns a client for the current NameServers.
+    fn admin(&self) -> Result<AdminClient, Unavailable> {
+        let namesrvs = self.namesrvs()?;
         let credentials =
-            rights::credentials(&self.config.security, has_access_control).map_err(Unavailable::because)?;
+            rights::credentials(&self.config.security, self.has_access_control()).map_err(Unavailable::because)?;
         let Env { clock, tasks, .. } = &self.env;
         let client =
             self.client.get_or_init(|| Client::new(&OWNER.into(), &self.transport, Arc::clone(clock), tasks, None));

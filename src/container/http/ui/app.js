@@ -3,6 +3,8 @@
 import { get, RequestError, UnavailableError } from './api.js';
 import { div, html, patch, span } from './dom.js';
 import * as format from './format.js';
+import { submit } from './messages.js';
+import { forgetReads } from './reads.js';
 import { CONTAINER, link } from './route.js';
 import { VIEWS } from './views.js';
 
@@ -126,7 +128,8 @@ function showTabs(route) {
   show('tabs', ...views.flatMap(([view, { title }]) => (title ? [tab(view, title, view === selected)] : [])));
   const name = selected.replace(CONTAINER, '');
   const clusterView = VIEWS.has(name) ? name : 'overview';
-  show('scope', tab(clusterView, 'Cluster', !isLocal), tab(CONTAINER + name, 'This container', isLocal));
+  const localView = CONTAINER + (VIEWS.has(CONTAINER + name) ? name : 'overview');
+  show('scope', tab(clusterView, 'Cluster', !isLocal), tab(localView, 'This container', isLocal));
 }
 
 /**
@@ -229,6 +232,8 @@ async function update() {
  */
 function onInput({ target }) {
   if (!(target instanceof HTMLInputElement || target instanceof HTMLSelectElement)) return;
+  // The fields of a form apply only when it is submitted, and may hold a secret.
+  if (target.form) return;
   const isCheckbox = target instanceof HTMLInputElement && target.type === 'checkbox';
   const value = isCheckbox ? (target.checked ? 'true' : '') : target.value;
   const { view, parameters } = currentRoute();
@@ -239,10 +244,18 @@ function onInput({ target }) {
 }
 
 document.addEventListener('input', onInput);
+document.addEventListener('submit', (event) => {
+  event.preventDefault();
+  if (!(event.target instanceof HTMLFormElement)) return;
+  const address = submit(event.target);
+  if (address === location.hash) update();
+  else location.hash = address;
+});
 document.addEventListener('visibilitychange', () => {
   if (!document.hidden) update();
 });
 window.addEventListener('hashchange', async ({ oldURL, newURL }) => {
+  forgetReads();
   await update();
   // Sorting and paging keep the scroll position.
   if (oldURL.split('?')[0] !== newURL.split('?')[0]) window.scrollTo(0, 0);

@@ -155,6 +155,9 @@ const heading = (parent, name, ...badges) =>
 /** @type {(...children: Child[]) => Element} */
 const remark = (...children) => div('remark', ...children);
 
+/** @type {(topic: string, text: string) => Element} */
+const messagesLink = (topic, text) => remark(html('a', { href: link('messages', { topic }) }, text));
+
 /** @type {(text: string) => Element} */
 const notice = (text) => html('p', { class: 'card notice' }, text);
 
@@ -200,11 +203,12 @@ function topicTiles({ summary: topic, groups: [slowest] }) {
   const known = [timers, transactions, in_flight].filter((count) => count !== null);
   const pending = known.reduce((sum, count) => sum + count, 0);
   const placement = `in ${format.plural(topic.queues, 'queue')} on ${format.plural(topic.brokers, 'broker')}`;
+  const show = messagesLink(topic.name, 'Show messages');
   const laggard = slowest?.lag_messages ? nameLink('group', slowest.name) : 'no group lags';
   return div(
     'tiles',
     tile('', 'Messages in', format.rate(topic.in_per_second), '/ s', remark('in the last minute')),
-    tile('', 'Retained', format.count(topic.messages), 'messages', remark(placement)),
+    tile('', 'Retained', format.count(topic.messages), 'messages', remark(placement), show),
     tile('', 'Highest lag', format.count(slowest?.lag_messages ?? 0), 'messages', remark(laggard)),
     tile(
       '',
@@ -240,6 +244,7 @@ export async function topicView(route) {
 function groupTiles({ summary: group, max_retries, retry_messages, last_dead_letter_at: lastDeadLetterAt }) {
   const oldest = group.lag_ms !== null && `the oldest has waited ${format.duration(group.lag_ms)}`;
   const inFlight = `${format.count(group.inflight_messages)} in flight`;
+  const show = lastDeadLetterAt !== null && messagesLink(`%DLQ%${group.name}`, 'Show dead letters');
   const deadLetters =
     lastDeadLetterAt !== null &&
     html('a', { href: link('topic', { name: `%DLQ%${group.name}` }) }, `last on ${format.time(lastDeadLetterAt)}`);
@@ -248,7 +253,7 @@ function groupTiles({ summary: group, max_retries, retry_messages, last_dead_let
     tile('', 'Lag', group.broadcasting ? '–' : format.count(group.lag_messages), 'messages', remark(oldest)),
     tile('', 'Messages out', format.rate(group.out_per_second), '/ s', remark(inFlight)),
     tile('', 'Retries due', format.count(retry_messages), 'messages', remark(`at most ${max_retries} per message`)),
-    tile('', 'Dead letters', format.count(group.dead_letters), 'not resent', remark(deadLetters)),
+    tile('', 'Dead letters', format.count(group.dead_letters), 'not resent', remark(deadLetters), show),
   );
 }
 

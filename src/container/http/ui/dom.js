@@ -45,6 +45,9 @@ export function patch(parent, children) {
       parent.append(wanted);
     } else if (existing.nodeName !== wanted.nodeName) {
       existing.replaceWith(wanted);
+    } else if (existing instanceof HTMLFormElement && wanted instanceof HTMLFormElement) {
+      // A form keeps what has been typed into it for as long as it stands for the same state.
+      if (existing.dataset.state !== wanted.dataset.state) existing.replaceWith(wanted);
     } else if (existing instanceof Element && wanted instanceof Element) {
       patchAttributes(existing, wanted);
       patch(existing, [...wanted.childNodes]);

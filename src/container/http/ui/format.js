@@ -16,7 +16,8 @@ export function exact(value) {
 
 /** @param {number} epochMillis */
 export function time(epochMillis) {
-  return TIME.format(epochMillis);
+  // A producer can put any number into a message.
+  return Number.isNaN(new Date(epochMillis).getTime()) ? String(epochMillis) : TIME.format(epochMillis);
 }
 
 /** @param {number} perSecond */

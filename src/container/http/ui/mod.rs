@@ -7,7 +7,7 @@ use crate::observe::http::{Content, HttpResponse};
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, media type and content of each file.
-const FILES: [(&str, &str, &str); 14] = [
+const FILES: [(&str, &str, &str); 17] = [
     ("/ui", "text/html; charset=utf-8", include_str!("index.html")),
     ("/ui/style.css", "text/css; charset=utf-8", include_str!("style.css")),
     ("/ui/icon.svg", "image/svg+xml", include_str!("icon.svg")),
@@ -19,6 +19,9 @@ const FILES: [(&str, &str, &str); 14] = [
     ("/ui/cells.js", JAVASCRIPT, include_str!("cells.js")),
     ("/ui/details.js", JAVASCRIPT, include_str!("details.js")),
     ("/ui/lists.js", JAVASCRIPT, include_str!("lists.js")),
+    ("/ui/body.js", JAVASCRIPT, include_str!("body.js")),
+    ("/ui/messages.js", JAVASCRIPT, include_str!("messages.js")),
+    ("/ui/reads.js", JAVASCRIPT, include_str!("reads.js")),
     ("/ui/route.js", JAVASCRIPT, include_str!("route.js")),
     ("/ui/table.js", JAVASCRIPT, include_str!("table.js")),
     ("/ui/views.js", JAVASCRIPT, include_str!("views.js")),

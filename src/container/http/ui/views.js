@@ -7,6 +7,7 @@ import { brokerView, groupView, topicView } from './details.js';
 import { div, html, span } from './dom.js';
 import * as format from './format.js';
 import * as lists from './lists.js';
+import { messagesView, messageView } from './messages.js';
 import { card, listView, searchField, summary } from './table.js';
 
 /** @import { ClusterOverview, Overview } from './api.js' */
@@ -126,6 +127,8 @@ export const VIEWS = new Map([
   listEntry('Topics', lists.TOPICS),
   listEntry('Consumers', lists.GROUPS),
   listEntry('Clients', lists.CLIENTS),
+  ['messages', { title: 'Messages', render: messagesView }],
+  ['message', { parent: 'messages', render: messageView }],
   ['broker', { parent: 'brokers', render: brokerView }],
   ['topic', { parent: 'topics', render: topicView }],
   ['group', { parent: 'groups', render: groupView }],

@@ -1,0 +1,139 @@
+//! Decides whether a request that the HTTP port has admitted may read messages, and with which credentials.
+
+use std::net::IpAddr;
+
+use hyper::http::uri::Authority;
+
+use crate::auth::{Credentials, parse_basic_header};
+use crate::config::Config;
+use crate::env::ClientAuth;
+use crate::observe::http::HttpRequest;
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error("messages are hidden; to show them, set show_messages = true in [http] and restart the container")]
+    Disabled,
+    #[error("access control is on, so messages are shown beyond loopback only over HTTPS")]
+    Plaintext,
+    #[error("access control is on, so messages are read with your own access key and secret key")]
+    NoCredentials,
+    #[error("messages are never read with the container's credentials; add a user with \"mqcontainer user create\"")]
+    ContainerCredentials,
+    #[error("this host name is not listed in host_names of [http]; add it there, or use the IP address")]
+    UnknownHost,
+}
+
+/// Returns whether credentials may be sent over the connection of `request`.
+pub(super) fn is_confidential(request: &HttpRequest<'_>) -> bool {
+    request.is_encrypted || request.source.to_canonical().is_loopback()
+}
+
+/// Returns the viewer's credentials, which the brokers must still confirm, or `None` to read without any.
+///
+/// The `Authorization` header is never used to read, because it holds the container's or the monitoring credentials.
+pub(super) fn admit(
+    config: &Config,
+    has_access_control: bool,
+    request: &HttpRequest<'_>,
+) -> Result<Option<Credentials>, Refusal> {
+    let Config { http, security, tls, .. } = config;
+    let http = http.as_ref().filter(|http| http.shows_messages).ok_or(Refusal::Disabled)?;
+    // A viewer must not get past a check of client certificates merely because the container does.
+    let uses_client_certificates =
+        tls.server.client_auth == ClientAuth::Require || (tls.is_enabled && tls.client.identity.is_some());
+    let needs_user = has_access_control || security.routes_require_credentials || uses_client_certificates;
+    let credentials = parse_basic_header(request.broker_authorization);
+    if (needs_user || security.http.requires_credentials || credentials.is_some()) && !is_confidential(request) {
+        return Err(Refusal::Plaintext);
+    }
+    match credentials {
+        Some(given) if security.accepted_secrets(&given.access_key).next().is_some() => {
+            Err(Refusal::ContainerCredentials)
+        }
+        Some(given) => Ok(Some(given)),
+        None if needs_user => Err(Refusal::NoCredentials),
+        None if has_port_password(config, request) || is_own_host(request.host, &http.host_names) => Ok(None),
+        None => Err(Refusal::UnknownHost),
+    }
+}
+
+/// Returns whether the port has verified the `Authorization` header of a request that it has admitted.
+pub(super) fn has_port_password(config: &Config, request: &HttpRequest<'_>) -> bool {
+    let port = &config.security.http;
+    port.requires_credentials && !port.unsigned_addresses.contains(request.source)
+}
+
+/// Guards against DNS rebinding, in which a foreign web page points its own name at this port to read the responses.
+fn is_own_host(header: &str, host_names: &[String]) -> bool {
+    let Ok(authority) = header.parse::<Authority>() else { return false };
+    let host = authority.host();
+    host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+        || host.eq_ignore_ascii_case("localhost")
+        || host_names.iter().any(|name| name.eq_ignore_ascii_case(host))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+    use std::path::Path;
+
+    use super::*;
+
+    /// `ann:pw`
+    const ANN: &str = "Basic YW5uOnB3";
+    const LOCAL: HttpRequest<'static> = HttpRequest {
+        path: "",
+        query: "",
+        accept: "",
+        authorization: "",
+        source: IpAddr::V4(Ipv4Addr::LOCALHOST),
+        is_encrypted: false,
+        host: "localhost:5557",
+        broker_authorization: "",
+    };
+    const REMOTE: HttpRequest<'static> = HttpRequest { source: IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), ..LOCAL };
+
+    fn config(lines: &str) -> Config {
+        let text = format!("[namesrv]\n[http]\n{lines}");
+        Config::load(Path::new("container.toml"), text.as_bytes(), &crate::container::host_env()).unwrap().0
+    }
+
+    #[test]
+    fn messages_are_hidden_by_default() {
+        assert_eq!(admit(&config(""), false, &LOCAL), Err(Refusal::Disabled));
+    }
+
+    #[test]
+    fn without_credentials_the_host_must_be_known() {
+        let open = config("show_messages = true\nhost_names = ['mq.example']");
+        for host in ["localhost", "127.0.0.1:1", "[::1]:5557", "MQ.example:443"] {
+            assert_eq!(admit(&open, false, &HttpRequest { host, ..REMOTE }), Ok(None), "{host}");
+        }
+        for host in ["", "other.example", "localhost.example", "127.0.0.1.example:1", "x.mq.example"] {
+            let request = HttpRequest { host, authorization: ANN, ..LOCAL };
+            assert_eq!(admit(&open, false, &request), Err(Refusal::UnknownHost), "{host}");
+        }
+        let closed = config(
+            "show_messages = true\n[security]\nhttp.require_credentials = true\nhttp.user = 'monitor'\n\
+             http.password = 'long-enough'\nhttp.unsigned_addresses = '127.0.0.1'",
+        );
+        let host = "other.example";
+        assert_eq!(admit(&closed, false, &HttpRequest { host, ..LOCAL }), Err(Refusal::UnknownHost));
+        assert_eq!(admit(&closed, false, &HttpRequest { host, is_encrypted: true, ..REMOTE }), Ok(None));
+        assert_eq!(admit(&closed, false, &REMOTE), Err(Refusal::Plaintext));
+    }
+
+    #[test]
+    fn access_control_needs_the_viewers_credentials_and_tls_beyond_loopback() {
+        let mut config = config("show_messages = true");
+        let ann = Ok(Some(Credentials::new("ann", "pw")));
+        let remote_ann = HttpRequest { broker_authorization: ANN, ..REMOTE };
+        assert_eq!(admit(&config, true, &REMOTE), Err(Refusal::Plaintext));
+        assert_eq!(admit(&config, false, &remote_ann), Err(Refusal::Plaintext));
+        assert_eq!(admit(&config, true, &HttpRequest { is_encrypted: true, ..remote_ann }), ann);
+        assert_eq!(admit(&config, true, &HttpRequest { broker_authorization: ANN, ..LOCAL }), ann);
+        assert_eq!(admit(&config, true, &HttpRequest { authorization: ANN, ..LOCAL }), Err(Refusal::NoCredentials));
+        config.tls.server.client_auth = ClientAuth::Require;
+        assert_eq!(admit(&config, false, &LOCAL), Err(Refusal::NoCredentials));
+    }
+}
