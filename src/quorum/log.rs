@@ -1,7 +1,7 @@
 //! Metadata of a replicated log: its epochs, follower progress and Raft member. The methods do no I/O. Instead, they
 //! push the actions that the caller must carry out onto `effects`.
 
-use crate::config::Dledger;
+use crate::config::{Dledger, Peer};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::protocol::raft::{LogEnd, Term};
 use crate::raft::Event;
@@ -68,10 +68,16 @@ impl ReplicatedLog {
 
     /// On a leader, brings the Raft group in line with `config`: adds or removes members, and transfers leadership to
     /// a preferred leader. Also transfers leadership if the disk is full or the log has missing messages.
-    pub(crate) fn reconcile(&mut self, extent: LogExtent, config: &Dledger, effects: &mut Vec<Effect>) {
+    pub(crate) fn reconcile(
+        &mut self,
+        extent: LogExtent,
+        config: &Dledger,
+        dropped: &[Peer],
+        effects: &mut Vec<Effect>,
+    ) {
         let end = self.log_end(extent.end);
         if let Some(member) = &mut self.raft_member {
-            member.reconcile(end, config, effects);
+            member.reconcile(end, config, dropped, effects);
         }
     }
 

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::config::Dledger;
+use crate::config::{Dledger, Peer};
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::protocol::raft::{Gossip, LogEnd, MemberId, Membership, Message, Term};
@@ -449,16 +449,17 @@ impl Member {
 
     /// On the leader, periodically adjusts the members to their configurations. If they need no change, transfers
     /// leadership to a requested or preferred leader, or away from this member if it is not fit to lead.
-    pub(super) fn reconcile(&mut self, log_end: LogEnd, config: &Dledger, effects: &mut Vec<Effect>) {
+    pub(super) fn reconcile(&mut self, log_end: LogEnd, config: &Dledger, dropped: &[Peer], effects: &mut Vec<Effect>) {
         self.preferences.record(self.me, config.preferred.iter().copied().map(MemberId));
         self.agreement.set_own(config);
+        self.agreement.observe(self.raft.membership());
         if !self.is_leader() || self.now < self.reconcile_at {
             return;
         }
         self.reconcile_at = self.now.plus(RECONCILE_MILLIS);
         let change = self
             .agreement
-            .next_change(&self.raft, self.me, self.now)
+            .next_change(&self.raft, self.me, dropped, self.now)
             .filter(|change| self.raft.check_change(*change).is_ok())
             .map(|change| Event::ChangeMembership { change });
         if let Some(event) = change.or_else(|| self.next_transfer(log_end, effects)) {

@@ -10,7 +10,8 @@
 //! A member that was added at runtime is missing from configuration files that were not updated, but it still votes.
 //! Without its address, the other members would neither accept its messages nor follow it. `raftPeers` therefore stores
 //! the last effective peer list. It also names the peers that came from a file. If the file no longer lists one of
-//! those, the operator has dropped it, so only its address is kept.
+//! those, the operator has dropped it, so only its address is kept. If the file still lists one that is not in
+//! the group, the file is outdated, and only a reload brings that member back.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 
 use crate::config::{Broker, Dledger, Peer};
 use crate::env::{Disk, Env};
-use crate::protocol::raft::{MemberId, Membership};
+use crate::protocol::raft::{MemberId, Membership, Term};
 use crate::raft::HardState;
 use crate::store::file_names::{RAFT_PEERS, RAFT_STATE};
 
@@ -26,6 +27,10 @@ use crate::container::supervisor::display_name::display_name;
 
 /// In `raftPeers`, precedes the number of a peer that came from a file. Releases before 0.1.3 skip such items.
 const FROM_FILE: &str = "file=";
+
+/// In `raftPeers`, precedes the version that the membership had when a file last added a peer. Until the version
+/// changes, a peer outside the group has yet to join.
+const LISTED_AT: &str = "listedAt=";
 
 /// Returns the broker's configuration with the effective peer list. A broker without DLedger is returned unchanged.
 pub(crate) async fn with_effective_peers(env: &Env, broker: &Arc<Broker>) -> Arc<Broker> {
@@ -54,7 +59,12 @@ pub(super) async fn save(env: &Env, root: &Path, text: String) {
 
 fn write_peers_file(disk: &dyn Disk, root: &Path, text: &str) {
     let path = root.join(RAFT_PEERS);
-    if disk.read(&path).is_ok_and(|content| content == text.as_bytes()) {
+    let saved = String::from_utf8_lossy(&disk.read(&path).unwrap_or_default()).into_owned();
+    let has_new_peer = !numbers(text, FROM_FILE).is_subset(&numbers(&saved, FROM_FILE));
+    let listed_at = numbers(&saved, LISTED_AT).pop_first().filter(|_| !has_new_peer);
+    let listed_at = listed_at.or_else(|| Some(read_membership(disk, root)?.id.version)).unwrap_or(0);
+    let text = format!("{text};{LISTED_AT}{listed_at}");
+    if saved == text {
         return;
     }
     // A failed write is not fatal: the next start uses the previously saved list or, if there is none, only the
@@ -64,14 +74,21 @@ fn write_peers_file(disk: &dyn Disk, root: &Path, text: &str) {
     }
 }
 
+/// Ignores a corrupt `raftState`. The broker reports it, with advice, when it starts.
+fn read_membership(disk: &dyn Disk, root: &Path) -> Option<Membership> {
+    let state = disk.read(&root.join(RAFT_STATE)).ok()?;
+    Some(HardState::from_file(&String::from_utf8_lossy(&state)).ok()?.membership)
+}
+
+/// Returns the numbers that follow `prefix` in the content of `raftPeers`.
+fn numbers(content: &str, prefix: &str) -> BTreeSet<u64> {
+    content.trim().split(';').filter_map(|item| item.strip_prefix(prefix)?.parse().ok()).collect()
+}
+
 /// The blocking part of `with_effective_peers`.
 fn load_effective_peers(disk: &dyn Disk, broker: &Arc<Broker>) -> Arc<Broker> {
     let (Some(dledger), root) = (&broker.dledger, &broker.store.root) else { return Arc::clone(broker) };
-    let state = disk.read(&root.join(RAFT_STATE)).unwrap_or_default();
-    // Ignore a corrupt `raftState` here. The broker reports it, with advice, when it starts.
-    let Ok(HardState { membership, .. }) = HardState::from_file(&String::from_utf8_lossy(&state)) else {
-        return Arc::clone(broker);
-    };
+    let Some(membership) = read_membership(disk, root) else { return Arc::clone(broker) };
     if let Some(warning) = describe_mismatch(dledger, &membership) {
         tracing::warn!(broker = display_name(broker), "{warning}");
     }
@@ -81,14 +98,27 @@ fn load_effective_peers(disk: &dyn Disk, broker: &Arc<Broker>) -> Arc<Broker> {
 
 /// `saved` is the content of `raftPeers`.
 fn with_saved_peers(broker: &Broker, configured: &Dledger, group: &Membership, saved: &str) -> Broker {
-    let items = || saved.trim().split(';');
-    let from_file: BTreeSet<u32> = items().filter_map(|item| item.strip_prefix(FROM_FILE)?.parse().ok()).collect();
+    let from_file = numbers(saved, FROM_FILE);
+    let has_changed = numbers(saved, LISTED_AT).iter().all(|version| *version < group.id.version);
     let is_missing = |peer: &Peer| group.contains(MemberId(peer.member)) && configured.peer(peer.member).is_none();
-    let (dropped, added): (Vec<Peer>, Vec<Peer>) =
-        items().filter_map(Peer::parse).filter(is_missing).partition(|peer| from_file.contains(&peer.member));
-    let mut effective = match effective_properties(configured, group, &added).map(|text| broker.update(&text)) {
+    let (mut dropped, added): (Vec<Peer>, Vec<Peer>) = saved
+        .trim()
+        .split(';')
+        .filter_map(Peer::parse)
+        .filter(is_missing)
+        .partition(|peer| from_file.contains(&u64::from(peer.member)));
+    let has_left = |peer: &&Peer| {
+        let is_absent = group.id.term > Term(0) && !group.contains(MemberId(peer.member));
+        is_absent && has_changed && peer.member != configured.me && from_file.contains(&u64::from(peer.member))
+    };
+    let left = Vec::from_iter(configured.peers.iter().filter(has_left).cloned());
+    let properties = effective_properties(configured, group, &added, &left);
+    let mut effective = match properties.map(|text| broker.update(&text)) {
         None => broker.clone(),
-        Some(Ok((updated, _))) => updated,
+        Some(Ok((updated, _))) => {
+            dropped.extend(left);
+            updated
+        }
         Some(Err(errors)) => {
             tracing::warn!(broker = display_name(broker), %errors, "the addresses of members that are missing in dLegerPeers cannot be used");
             broker.clone()
@@ -103,25 +133,25 @@ fn format_peers(peers: &[Peer]) -> String {
     peers.iter().map(|peer| format!("{}-{}", MemberId(peer.member), peer.address)).collect::<Vec<_>>().join(";")
 }
 
-/// Returns properties text that adds the `missing` members to the configuration, and keeps an outdated `raft.learners`
-/// from demoting a voter. Returns `None` if neither is needed.
-fn effective_properties(configured: &Dledger, group: &Membership, missing: &[Peer]) -> Option<String> {
+/// Returns properties text that adds the `missing` members to the configuration, omits those that have `left`, and keeps
+/// an outdated `raft.learners` from demoting a voter. Returns `None` if nothing changes.
+fn effective_properties(configured: &Dledger, group: &Membership, missing: &[Peer], left: &[Peer]) -> Option<String> {
     let is_voter = |member: &u32| group.voters.contains(&MemberId(*member));
-    if missing.is_empty() && !configured.learners.iter().any(is_voter) {
+    if missing.is_empty() && left.is_empty() && !configured.learners.iter().any(is_voter) {
         return None;
     }
-    let missing_learners =
-        missing.iter().map(|peer| peer.member).filter(|member| group.learners.contains(&MemberId(*member)));
-    let learners: Vec<String> = configured
-        .learners
-        .iter()
-        .copied()
-        .filter(|member| !is_voter(member))
-        .chain(missing_learners)
-        .map(|member| MemberId(member).to_string())
-        .collect();
-    let peers = [&configured.peers[..], missing].concat();
-    Some(format!("dLegerPeers={}\nraft.learners={}\n", format_peers(&peers), learners.join(";")))
+    let stays = |member: u32| left.iter().all(|peer| peer.member != member);
+    let list = |members: &[u32]| {
+        Vec::from_iter(members.iter().filter(|it| stays(**it)).map(|it| MemberId(*it).to_string())).join(";")
+    };
+    let mut learners = Vec::from_iter(configured.learners.iter().copied().filter(|member| !is_voter(member)));
+    learners.extend(missing.iter().map(|peer| peer.member).filter(|member| !is_voter(member)));
+    let peers = Vec::from_iter(configured.peers.iter().chain(missing).filter(|peer| stays(peer.member)).cloned());
+    let mut text = format!("dLegerPeers={}\nraft.learners={}\n", format_peers(&peers), list(&learners));
+    if !configured.preferred.iter().copied().all(stays) {
+        text += &format!("preferredLeaderId={}\n", list(&configured.preferred));
+    }
+    Some(text)
 }
 
 /// Returns a warning if the configured voters differ from the group's voters as last known to this member.
@@ -213,5 +243,13 @@ mod tests {
             let reloaded = effective.with_live_values_of(&file).unwrap();
             assert_eq!(reloaded.peer_history.dropped, [3, 4, 2].map(peer));
         }
+
+        let mut alone = membership(&[0], &[]);
+        alone.id.term = Term(1);
+        let start = |saved: &str| with_saved_peers(&file, file.dledger.as_ref().unwrap(), &alone, saved);
+        assert_eq!(start("file=0").dledger, file.dledger, "n1 is new in the file");
+        assert_eq!(start("file=0;file=1;listedAt=1").dledger, file.dledger, "n1 has yet to join");
+        let restarted = start(&file_content(&start("file=0;file=1")));
+        assert_eq!(restarted.dledger, Some(dledger_config(&[0], &[])), "n1 has left the group");
     }
 }

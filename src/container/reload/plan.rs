@@ -314,7 +314,7 @@ fn live_update(old: &RunningBroker, new: &Arc<Broker>) -> Result<Option<Step>, S
     Ok((!step.changes.is_empty()).then_some(step))
 }
 
-/// Names the DLedger members that `changes` remove or demote.
+/// Names the DLedger members that `changes` remove, demote or bring back.
 fn membership_risks(old: &RunningBroker, new: &Broker, changes: &[KeyChange]) -> Vec<String> {
     let (Some(old_group), Some(new_group)) = (&old.config.dledger, &new.dledger) else { return Vec::new() };
     let is_changed = |key: &str| changes.iter().any(|change| change.key == key);
@@ -326,7 +326,14 @@ fn membership_risks(old: &RunningBroker, new: &Broker, changes: &[KeyChange]) ->
         (is_voter && is_changed("raft.learners") && new_group.learners.contains(&member.0))
             .then(|| format!("{member} loses its vote"))
     };
-    old_group.peers.iter().map(|peer| MemberId(peer.member)).filter_map(risk).collect()
+    let mut risks = Vec::from_iter(old_group.peers.iter().map(|peer| MemberId(peer.member)).filter_map(risk));
+    for member in old.config.peer_history.dropped.iter().map(|peer| MemberId(peer.member)) {
+        let has_left = old.voters.as_ref().is_none_or(|voters| !voters.contains(&member));
+        if has_left && is_changed("dLegerPeers") && new_group.peer(member.0).is_some() {
+            risks.push(format!("{member} rejoins the group, although it may have been removed on purpose"));
+        }
+    }
+    risks
 }
 
 fn restart(old: &RunningBroker, new: &Arc<Broker>) -> Option<Step> {

@@ -60,7 +60,7 @@ pub struct Gossip {
     /// Whether the sender has caught up with a leader since its start. Releases before 0.1.3 do not send it.
     pub has_caught_up: bool,
     /// The members in the sender's configuration. Releases before 0.1.3 do not send them.
-    pub configured: Option<ConfiguredMembers>,
+    pub configured: Option<Arc<ConfiguredMembers>>,
 }
 
 /// The members that a configuration gives its group.
@@ -221,7 +221,7 @@ impl Parcel {
                     gossip.has_caught_up = reader.u8()? != 0;
                     let configured =
                         ConfiguredMembers { voters: read_members(reader)?, learners: read_members(reader)? };
-                    gossip.configured = Some(configured).filter(|it| !it.voters.is_empty());
+                    gossip.configured = Some(configured).filter(|it| !it.voters.is_empty()).map(Arc::new);
                 }
                 Content::Message { message, gossip }
             }
@@ -256,7 +256,7 @@ impl Gossip {
             out.push(u8::from(self.is_last_resort));
             out.push(u8::from(self.has_caught_up));
             let unknown = ConfiguredMembers::default();
-            let configured = self.configured.as_ref().unwrap_or(&unknown);
+            let configured = self.configured.as_deref().unwrap_or(&unknown);
             put_members(&configured.voters, out);
             put_members(&configured.learners, out);
         }
@@ -304,7 +304,7 @@ mod tests {
             preferred,
             is_last_resort: true,
             has_caught_up: true,
-            configured: Some(ConfiguredMembers { voters: members, learners: [MemberId(99)].into() }),
+            configured: Some(Arc::new(ConfiguredMembers { voters: members, learners: [MemberId(99)].into() })),
         };
         let parcel =
             |content| Parcel { group: "g".repeat(GROUP_BYTES_MAX).into(), from: MemberId(1), to: MemberId(2), content };

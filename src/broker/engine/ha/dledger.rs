@@ -49,7 +49,8 @@ impl Core {
         self.apply_quorum_effects(now, std::mem::take(&mut effects), actions);
         append_changed_offsets(&mut self.consumer_state, &mut self.ha, &self.context, now, actions);
         if let Some(config) = &self.context.config.dledger {
-            self.ha.log.reconcile(log_extent(&self.context), config, &mut effects);
+            let dropped = &self.context.config.peer_history.dropped;
+            self.ha.log.reconcile(log_extent(&self.context), config, dropped, &mut effects);
         }
         self.apply_quorum_effects(now, effects, actions);
     }

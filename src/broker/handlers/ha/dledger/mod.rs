@@ -61,7 +61,7 @@ impl HaState {
             let peers = config.peers.iter().map(|peer| format!("{}-{}", MemberId(peer.member), peer.address));
             format!(
                 "leads the voters {voters}, which differ from its dLegerPeers; reload all members with the same list, \
-                 and let new ones catch up; if a member runs a release before 0.1.3, \
+                 and let new ones catch up; if the difference remains and the list is right, \
                  apply it with: mqcontainer mqadmin updateBrokerConfig -b {} -k dLegerPeers -v '{}'",
                 context.config.client_endpoint(),
                 Vec::from_iter(peers).join(";")
