@@ -32,6 +32,14 @@ impl<const BUCKETS: usize> Histogram<BUCKETS> {
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
+
+    /// Adds the values of a histogram with the same bounds.
+    pub(crate) fn merge(&mut self, other: &Self) {
+        for (count, added) in self.buckets.iter_mut().zip(other.buckets) {
+            *count += added;
+        }
+        self.sum = self.sum.saturating_add(other.sum);
+    }
 }
 
 /// A histogram that several threads update, and that a scrape reads without a lock.

@@ -4,10 +4,12 @@
 //! once for each family (metric name) while the response is rendered. The `owner` of a sample is the set of labels that
 //! identifies its broker or port. A `guard` is the object that enforces the access control and quotas of a port.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::broker::tables::metrics::snapshot::OVERFLOW_LABEL;
 use crate::broker::tables::metrics::stages::{BATCH_BOUNDS, NANOS_BOUNDS, StageMetrics};
 use crate::broker::{RaftStatus, ReplicaRole, ReplicaStatus, Snapshot};
 use crate::config::{Config, MetricsAddress};
@@ -15,6 +17,7 @@ use crate::env::{Env, ProcessInfo, ProcessUsage, TaskKind};
 use crate::observe::build_info;
 use crate::observe::catalogue as series;
 use crate::observe::exposition::{Buckets, Exposition, Format, MetricsSource, OwnerLabels, ScrapeResponse, to_sample};
+use crate::observe::histogram::Histogram;
 use crate::observe::http::query_parameter;
 use crate::observe::recorder::ProcessMetrics;
 use crate::ports::access::Access;
@@ -46,13 +49,13 @@ pub(crate) fn process_metrics(config: &Config, env: &Env) -> ProcessMetrics {
     metrics
 }
 
-/// How many latency buckets a scrape contains.
+/// How many latency histograms a scrape contains.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Detail {
-    /// Admin queries have only the bucket `+Inf`, which both formats require. Tools send many kinds of them to every
-    /// broker, so their other buckets would be most of the response.
+    /// Admin queries share one request code. Tools send many kinds of them to every broker, so separate histograms would
+    /// be most of the response.
     Normal,
-    /// Every request code has all buckets.
+    /// Every request code has its own histograms.
     Full,
 }
 
@@ -393,17 +396,17 @@ fn add_latencies(out: &mut Exposition, owner: &OwnerLabels, admission: &Admissio
         return;
     }
     let bounds = LATENCY_BOUNDS_MICROS.map(|micros| to_sample(micros) / 1_000.0);
+    let mut histograms = BTreeMap::<_, Histogram<{ LATENCY_BOUNDS_MICROS.len() + 1 }>>::new();
     for (rpc, latency) in admission.latencies().all() {
+        let request =
+            if detail == Detail::Normal && rpc.is_admin_query() { OVERFLOW_LABEL } else { rpc.request_name() };
         let long_polling_label = if rpc.long_polling { "true" } else { "false" };
-        let labels =
-            [broker_metrics::PROTOCOL, rpc.request_name(), rpc.response_name(), long_polling_label, rpc.result.label()];
+        let labels = [broker_metrics::PROTOCOL, request, rpc.response_name(), long_polling_label, rpc.result.label()];
+        histograms.entry(labels).or_default().merge(&latency);
+    }
+    for (labels, latency) in histograms {
         let sum = Duration::from_micros(latency.sum).as_secs_f64() * 1_000.0;
-        let total = [latency.count()];
-        let buckets: Buckets<'_, f64> = if detail == Detail::Normal && rpc.is_admin_query() {
-            Buckets { bounds: &[], counts: &total, sum }
-        } else {
-            Buckets { bounds: &bounds, counts: &latency.buckets, sum }
-        };
+        let buckets = Buckets { bounds: &bounds, counts: &latency.buckets, sum };
         out.add_histogram(&series::RPC_LATENCY, Some(owner), &labels, buckets);
     }
 }

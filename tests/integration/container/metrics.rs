@@ -283,19 +283,17 @@ async fn timers_are_counted() -> TestResult<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn admin_queries_keep_their_counts_but_have_buckets_only_on_request() -> TestResult<()> {
-    const BUCKET: &str = "rocketmq_rpc_latency_milliseconds_bucket";
+async fn admin_queries_share_a_histogram_unless_the_scrape_asks_for_detail() -> TestResult<()> {
     const COUNT: &str = "rocketmq_rpc_latency_milliseconds_count";
     let running = TestContainer::start(&broker_table("a", free_port())).await?;
     let shell = Shell::new(&running.namesrv);
     shell.ok("status --wait 60s --brokers 1");
     shell.ok("doctor --skip file-limit,disk,inodes,warnings");
-    for (path, buckets) in [("/metrics", 1), ("/metrics?detail=full", 16)] {
-        let (_, metrics) = running.http_get(path).await?;
-        assert!(series_values(&metrics, COUNT, "GET_BROKER_RUNTIME_INFO")[0] >= 2.0, "{path}");
-        let histograms = series_values(&metrics, COUNT, "").len();
-        assert_eq!(series_values(&metrics, BUCKET, "").len(), buckets * histograms, "{path}");
-    }
+    let (_, full) = running.http_get("/metrics?detail=full").await?;
+    assert_eq!(series_values(&full, COUNT, "GET_BROKER_RUNTIME_INFO").len(), 1);
+    let requests: f64 = series_values(&full, COUNT, "").iter().sum();
+    let merged = scrape_values(&running, COUNT, "").await;
+    assert!(merged.len() == 1 && merged[0] >= requests, "{merged:?} should cover {requests} requests");
     running.stop().await;
     Ok(())
 }
