@@ -58,8 +58,8 @@ pub(super) async fn announce(shared: &Shared, broker: &Broker, replica_id: Optio
     }
 }
 
-/// Checks that the leader no longer lists a DLedger member that is about to be removed. If the leader cannot be asked,
-/// the check passes, and `status` reports the member as missing.
+/// Checks that the group no longer lists a DLedger member that is about to be removed. It asks the leader or, if the
+/// routes still name this member as the leader, a follower. Without a response, `status` reports a missing member.
 ///
 /// # Errors
 /// What the operator still has to do.
@@ -68,7 +68,9 @@ pub(super) async fn check_membership(shared: &Shared, broker: &Broker) -> Result
     let admin = shared.admin_client(broker);
     let is_listed = async {
         let replicas = admin.replica_group(&broker.identity.name).await.ok()?;
-        let settings = admin.broker_config(replicas.master().ok()?).await.ok()?;
+        let own_address = broker.client_endpoint();
+        let other = replicas.members().find(|member| member.address != own_address)?;
+        let settings = admin.broker_config(other).await.ok()?;
         Some(settings.get("dLegerPeers")?.split(';').filter_map(Peer::parse).any(|peer| peer.member == group.me))
     };
     if is_listed.await == Some(true) {
