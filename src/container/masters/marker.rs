@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crate::env::{Disk, Env, PoolShare};
 use crate::protocol::headers::placement::MaintenanceFields;
+use crate::store::file_names::MAINTENANCE;
 
-const FILE_NAME: &str = "maintenance";
 const CONTENT: &[u8] = b"The container of this store is in maintenance until \"mqcontainer maintenance off\".\n";
 
 const DISK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,14 +31,14 @@ impl Markers {
     }
 
     pub(super) async fn exist(&self, dirs: Vec<PathBuf>) -> Result<bool, String> {
-        self.run(move |disk| Ok(dirs.iter().any(|dir| disk.exists(&dir.join(FILE_NAME))))).await
+        self.run(move |disk| Ok(dirs.iter().any(|dir| disk.exists(&dir.join(MAINTENANCE))))).await
     }
 
     /// Succeeds if at least one file is written, because a failed disk is a common reason for a maintenance.
     pub(super) async fn write(&self, dirs: Vec<PathBuf>) -> Result<(), String> {
         self.run(move |disk| {
             let mut result = Err("no store is open".to_owned());
-            for path in dirs.iter().map(|dir| dir.join(FILE_NAME)) {
+            for path in dirs.iter().map(|dir| dir.join(MAINTENANCE)) {
                 let written =
                     disk.replace(&path, CONTENT, None).map_err(|error| format!("{}: {error}", path.display()));
                 result = result.or(written);
@@ -51,7 +51,7 @@ impl Markers {
     pub(super) async fn remove(&self, dirs: Vec<PathBuf>) -> Result<(), String> {
         self.run(move |disk| {
             for dir in dirs {
-                let path = dir.join(FILE_NAME);
+                let path = dir.join(MAINTENANCE);
                 if disk.exists(&path) {
                     let removed = disk.remove(&path).and_then(|()| disk.sync_dir(&dir));
                     removed.map_err(|error| format!("{}: {error}", path.display()))?;
