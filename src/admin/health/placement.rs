@@ -1,6 +1,7 @@
 //! Where the masters are and where they could be, according to the brokers' reports.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::{Finding, Report, Subject};
 use crate::admin::client::concurrently;
@@ -9,6 +10,13 @@ use crate::admin::{AdminClient, Error, ReplicaGroup};
 use crate::config::parse_member_number;
 use crate::protocol::headers::operations::runtime_key;
 use crate::protocol::headers::placement::ReplicaFields;
+use crate::protocol::ids::millis;
+
+/// How long after an election the former master may be missing from the NameServers. It exceeds the registration's
+/// `DEMOTION_DELAY`.
+const REGISTRATION_WAIT: Duration = Duration::from_secs(4);
+
+const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl AdminClient {
     /// Queries the registered replicas of the broker names that `is_wanted` selects.
@@ -16,15 +24,37 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds, or a broker refuses the caller.
     pub(crate) async fn survey(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Group>, Error> {
-        let mut registered = self.replica_groups().await?;
-        registered.retain(|group| is_wanted(&group.primary.name));
-        let queries = Vec::from_iter(registered.iter().flat_map(ReplicaGroup::members).map(|it| self.fetch_report(it)));
-        let reports = concurrently(queries).await;
+        let reports = self.fetch_settled_reports(is_wanted).await?;
         match reports.iter().filter_map(|report| report.runtime.as_ref().err()).find(|error| error.is_denial()) {
             Some(denial) => Err(denial.clone()),
             None => Ok(groups(&reports)),
         }
     }
+
+    /// Returns the reports of the broker names that `is_wanted` selects. Right after a handover, it waits for the former
+    /// master to register as a slave, so that it does not count as down.
+    pub(super) async fn fetch_settled_reports(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Report>, Error> {
+        let deadline = self.clock.monotonic() + REGISTRATION_WAIT;
+        loop {
+            let mut registered = self.replica_groups().await?;
+            registered.retain(|group| is_wanted(&group.primary.name));
+            let queries =
+                Vec::from_iter(registered.iter().flat_map(ReplicaGroup::members).map(|it| self.fetch_report(it)));
+            let reports = concurrently(queries).await;
+            let is_settled = !reports.chunk_by(|a, b| a.broker.name == b.broker.name).any(may_lack_former_master);
+            if is_settled || self.clock.monotonic() >= deadline {
+                return Ok(reports);
+            }
+            tokio::time::sleep(REGISTRATION_POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Returns whether a broker name has just elected a master, and lacks a replica.
+fn may_lack_former_master(reports: &[Report]) -> bool {
+    let mut ages = reports.iter().filter_map(|report| report.replica_fields().millis_since_promotion);
+    ages.any(|age| age < millis(REGISTRATION_WAIT))
+        && reports.iter().filter_map(Report::required_replicas).any(|required| required > reports.len())
 }
 
 impl Report {

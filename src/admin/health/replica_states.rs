@@ -1,9 +1,8 @@
 //! The state of one broker name's replicas, against which a container judges a change.
 
 use super::Report;
-use crate::admin::client::concurrently;
 use crate::admin::placement::Mode;
-use crate::admin::{AdminClient, Broker, Error, ReplicaGroup, RuntimeInfo};
+use crate::admin::{AdminClient, Broker, Error, RuntimeInfo};
 use crate::config::Peer;
 
 /// What a registered replica has reported.
@@ -30,10 +29,7 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds.
     pub(crate) async fn replica_states(&self, name: &str) -> Result<Vec<ReplicaState>, Error> {
-        let mut groups = self.replica_groups().await?;
-        groups.retain(|group| group.primary.name == name);
-        let queries = Vec::from_iter(groups.iter().flat_map(ReplicaGroup::members).map(|it| self.fetch_report(it)));
-        let reports = concurrently(queries).await;
+        let reports = self.fetch_settled_reports(|other| other == name).await?;
         let links =
             reports.iter().filter_map(|report| report.replication.as_ref()).flat_map(|it| &it.ha_connection_info);
         let are_all_slaves_in_sync = links.filter(|link| link.in_sync).count() + 1 >= reports.len();

@@ -27,6 +27,7 @@ impl Core {
             recreate_topics_from_queues(&mut self.metadata, &self.context, now);
             self.consumer_state.offsets.set_change_logging(true);
         }
+        self.ha.term_state.promoted_at = Some(self.context.time.steady);
         self.begin_loading_term_state();
         resume_delays(&mut self.schedule, &self.ha, &self.context);
         actions.push(Action::PublishRegistration);

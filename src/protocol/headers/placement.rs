@@ -38,5 +38,7 @@ header! {
         is_unfit: bool => "unfitToLead" or false,
         /// The fewest replicas with which this one would acknowledge a send as master.
         replicas_needed: Option<i64> => "replicasNeeded",
+        /// The time since an election last made this replica the master.
+        millis_since_promotion: Option<i64> => "millisSincePromotion",
     }
 }

@@ -127,6 +127,8 @@ async fn a_container_leads_nothing_from_maintenance_on_until_off() -> TestResult
     assert_eq!(cluster.run(host, "maintenance off --dry-run").ok().matches("Would move").count(), 2);
     assert_eq!(cluster.masters()[host], 0);
     cluster.run(host, "maintenance off").ok();
+    // The next host follows at once, although its former masters have yet to register as slaves.
+    cluster.run((host + 1) % 3, "maintenance on --dry-run").ok();
     assert_eq!(cluster.warnings(), "[]");
     assert_eq!(cluster.masters(), [2, 2, 2]);
     cluster.stop().await;

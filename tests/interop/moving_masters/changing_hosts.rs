@@ -96,8 +96,6 @@ fn add_host(hosts: &mut Hosts) {
     hosts.start(&["d"]);
     hosts.await_health(4 * GROUPS);
     until("the masters have spread by themselves", || masters_per_host(hosts) == [GROUPS / 4; 4]);
-    // A former master is briefly unregistered, and maintenance is refused meanwhile.
-    hosts.await_health(4 * GROUPS);
 }
 
 fn retire_host(hosts: &mut Hosts, mode: Mode) {

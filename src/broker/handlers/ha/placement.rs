@@ -35,11 +35,13 @@ impl HaState {
     }
 
     pub(in crate::broker) fn replica_fields(&self, context: &BrokerContext) -> ReplicaFields {
+        let millis_since_promotion = self.term_state.promoted_at.map(|at| context.time.steady.since(at));
         if let Some(member) = self.dledger_member() {
             return ReplicaFields {
                 id: member.raft().is_voter().then_some(member.me().0.into()),
                 is_unfit: !member.is_fit_to_lead(),
                 replicas_needed: (member.raft().membership().voters.len() / 2 + 1).try_into().ok(),
+                millis_since_promotion,
             };
         }
         let replica = self.controller_replica();
@@ -47,6 +49,7 @@ impl HaState {
             id: replica.and_then(|replica| Some(replica.id_for_handover()?.0)),
             is_unfit: replica.is_some_and(|replica| replica.is_unfit_to_lead()),
             replicas_needed: replicas_needed(&context.config).try_into().ok(),
+            millis_since_promotion,
         }
     }
 }

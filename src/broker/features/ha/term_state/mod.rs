@@ -55,6 +55,8 @@ pub(crate) struct TermStateTransfer {
     pub(crate) pending_writes: BTreeSet<RequestId>,
     /// When this broker last was a master or replicated from one.
     pub(crate) master_seen_at: Option<Moment>,
+    /// When an election last made this broker the master.
+    pub(crate) promoted_at: Option<Moment>,
 }
 
 impl TermStateTransfer {
