@@ -142,7 +142,9 @@ fn read_requested_conf(path: &Path, host_env: &HostEnv) -> Result<RawTable, Erro
         let place = table.location;
         return Err(Error::Syntax { place, message: "this is not a broker's configuration file".to_owned() });
     }
-    Ok(variables::expand(table, host_env))
+    // Another file, such as the log, may quote a request, whose sender could then read the environment.
+    let is_conf = path.extension().is_some_and(|extension| extension == "conf" || extension == "properties");
+    Ok(if is_conf { variables::expand(table, host_env) } else { table })
 }
 
 /// Converts a properties file into the equivalent `container.toml` document.

@@ -206,8 +206,10 @@ fn resolve_entry(
     // `env:NAME`) is expanded like any other text.
     let is_expanded = !is_secret || matches!(&entry.value, RawValue::Text(text) if secrets::is_reference(text));
     if is_expanded && let Some(name) = variables::first_unexpanded(&entry.value) {
-        let what =
-            format!("{}: the environment variable {name} is unset or empty, or is used outside a file", entry.key);
+        let what = format!(
+            "{}: the environment variable {name} is unset or empty, or is used outside a configuration file",
+            entry.key
+        );
         return Err(Error::Contradiction { place: entry.location.clone(), what });
     }
     let raw = match &entry.value {

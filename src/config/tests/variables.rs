@@ -75,3 +75,13 @@ fn a_request_can_neither_expand_nor_save_a_variable() {
         assert!(error.contains("${env:POD_IP}") && !error.contains("10.1.2.3"), "{error}");
     }
 }
+
+#[test]
+fn a_request_cannot_expand_the_variables_in_a_log_by_adding_it_as_a_broker() {
+    const TEXT: &str = "brokerName=b\nlistenPort=${env:PORT}";
+    let host_env = fake_host(&[("/mq/b.conf", TEXT), ("/mq/b.log", TEXT)], &[("PORT", "7000")]);
+    let (config, _) = load(BROKER, &host_env).unwrap();
+    assert_eq!(config.broker_from_conf(Path::new("/mq/b.conf"), &host_env).unwrap().0.ports.main, 7000);
+    let error = config.broker_from_conf(Path::new("/mq/b.log"), &host_env).unwrap_err().to_string();
+    assert!(error.contains("outside a configuration file") && !error.contains("7000"), "{error}");
+}
