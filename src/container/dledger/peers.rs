@@ -32,6 +32,9 @@ const FROM_FILE: &str = "file=";
 /// changes, a peer outside the group has yet to join.
 const LISTED_AT: &str = "listedAt=";
 
+/// The version of a membership that has never changed.
+const INITIAL_VERSION: u64 = 1;
+
 /// Returns the broker's configuration with the effective peer list. A broker without DLedger is returned unchanged.
 pub(crate) async fn with_effective_peers(env: &Env, broker: &Arc<Broker>) -> Arc<Broker> {
     if broker.dledger.is_none() {
@@ -60,9 +63,8 @@ pub(super) async fn save(env: &Env, root: &Path, text: String) {
 fn write_peers_file(disk: &dyn Disk, root: &Path, text: &str) {
     let path = root.join(RAFT_PEERS);
     let saved = String::from_utf8_lossy(&disk.read(&path).unwrap_or_default()).into_owned();
-    let has_new_peer = !numbers(text, FROM_FILE).is_subset(&numbers(&saved, FROM_FILE));
-    let listed_at = numbers(&saved, LISTED_AT).pop_first().filter(|_| !has_new_peer);
-    let listed_at = listed_at.or_else(|| Some(read_membership(disk, root)?.id.version)).unwrap_or(0);
+    let current = || read_membership(disk, root).map_or(INITIAL_VERSION, |membership| membership.id.version);
+    let listed_at = if adds_peer(text, &saved) { current() } else { listed_at(&saved) };
     let text = format!("{text};{LISTED_AT}{listed_at}");
     if saved == text {
         return;
@@ -85,6 +87,21 @@ fn numbers(content: &str, prefix: &str) -> BTreeSet<u64> {
     content.trim().split(';').filter_map(|item| item.strip_prefix(prefix)?.parse().ok()).collect()
 }
 
+fn listed_at(saved: &str) -> u64 {
+    numbers(saved, LISTED_AT).pop_first().unwrap_or(INITIAL_VERSION)
+}
+
+/// Returns whether `saved` shows that earlier files lacked `member`. Releases before 0.1.3 did not record their files,
+/// so an upgrade counts as no edit.
+fn is_new_in_file(member: u64, saved: &str) -> bool {
+    let from_file = numbers(saved, FROM_FILE);
+    !from_file.is_empty() && !from_file.contains(&member)
+}
+
+fn adds_peer(content: &str, saved: &str) -> bool {
+    numbers(content, FROM_FILE).into_iter().any(|member| is_new_in_file(member, saved))
+}
+
 /// The blocking part of `with_effective_peers`.
 fn load_effective_peers(disk: &dyn Disk, broker: &Arc<Broker>) -> Arc<Broker> {
     let (Some(dledger), root) = (&broker.dledger, &broker.store.root) else { return Arc::clone(broker) };
@@ -99,7 +116,7 @@ fn load_effective_peers(disk: &dyn Disk, broker: &Arc<Broker>) -> Arc<Broker> {
 /// `saved` is the content of `raftPeers`.
 fn with_saved_peers(broker: &Broker, configured: &Dledger, group: &Membership, saved: &str) -> Broker {
     let from_file = numbers(saved, FROM_FILE);
-    let has_changed = numbers(saved, LISTED_AT).iter().all(|version| *version < group.id.version);
+    let has_changed = listed_at(saved) < group.id.version;
     let is_missing = |peer: &Peer| group.contains(MemberId(peer.member)) && configured.peer(peer.member).is_none();
     let (mut dropped, added): (Vec<Peer>, Vec<Peer>) = saved
         .trim()
@@ -109,7 +126,7 @@ fn with_saved_peers(broker: &Broker, configured: &Dledger, group: &Membership, s
         .partition(|peer| from_file.contains(&u64::from(peer.member)));
     let has_left = |peer: &&Peer| {
         let is_absent = group.id.term > Term(0) && !group.contains(MemberId(peer.member));
-        is_absent && has_changed && peer.member != configured.me && from_file.contains(&u64::from(peer.member))
+        is_absent && has_changed && peer.member != configured.me && !is_new_in_file(u64::from(peer.member), saved)
     };
     let left = Vec::from_iter(configured.peers.iter().filter(has_left).cloned());
     let properties = effective_properties(configured, group, &added, &left);
@@ -246,10 +263,16 @@ mod tests {
 
         let mut alone = membership(&[0], &[]);
         alone.id.term = Term(1);
+        alone.id.version = 2;
         let start = |saved: &str| with_saved_peers(&file, file.dledger.as_ref().unwrap(), &alone, saved);
         assert_eq!(start("file=0").dledger, file.dledger, "n1 is new in the file");
-        assert_eq!(start("file=0;file=1;listedAt=1").dledger, file.dledger, "n1 has yet to join");
+        assert_eq!(start("file=0;file=1;listedAt=2").dledger, file.dledger, "n1 has yet to join");
         let restarted = start(&file_content(&start("file=0;file=1")));
         assert_eq!(restarted.dledger, Some(dledger_config(&[0], &[])), "n1 has left the group");
+        for older_release in ["", "n0-h0:1", "n0-h0:1;n1-h1:1"] {
+            let upgraded = start(older_release);
+            assert_eq!(upgraded.dledger, restarted.dledger, "{older_release}");
+            assert!(!adds_peer(&file_content(&upgraded), older_release), "n1 must stay out at the next start too");
+        }
     }
 }
