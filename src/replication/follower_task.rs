@@ -271,6 +271,8 @@ impl<T> FollowerTask<T> {
             HandshakeResponse::Java(buffer) => {
                 follower.on_java_response(self.now(), &state);
                 self.adopt_epochs(Epochs::default(), None).await?;
+                // A Java master announces no end, but it sends a new slave none of its finished files either.
+                self.notify_broker(LinkEvent::Backlog { end: state.end }).await?;
                 (Dialect::Java, buffer, None)
             }
         };
@@ -304,6 +306,7 @@ impl<T> FollowerTask<T> {
     async fn finish_handshake(&mut self, epochs: Epochs, welcome: &Welcome) -> Result<(), DisconnectReason> {
         let term = welcome.reign.map(|leader_info| leader_info.term);
         self.adopt_epochs(epochs, term).await?;
+        self.notify_broker(LinkEvent::Backlog { end: welcome.end }).await?;
         match term {
             Some(term) => self.notify_broker(LinkEvent::LogsCompared { term, leader_end: welcome.end }).await,
             None => Ok(()),

@@ -123,6 +123,11 @@ pub enum LinkEvent {
         /// End offset of the leader's log when it accepted the link.
         leader_end: PhysicalOffset,
     },
+    /// The handshake has shown how much of the leader's existing log this link will copy.
+    Backlog {
+        /// The offset at which that part ends.
+        end: PhysicalOffset,
+    },
     /// The log must be truncated before the leader's bytes can be appended.
     Truncate {
         /// The new end offset.

@@ -134,3 +134,23 @@ async fn removing_the_only_replica_with_the_oldest_messages_is_a_risk() -> TestR
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_that_knows_only_the_ha_address_completes_its_first_copy() -> TestResult<()> {
+    let mut cluster = Cluster::new(&[LOOPBACK; 2], 1 << 30)?;
+    let ha_port = free_port();
+    // No NameServer can report a master to a slave of another name.
+    let master = broker_table("other", free_port());
+    cluster.nodes[0].write_tables(&format!("{master}haListenPort = {ha_port}\n"))?;
+    cluster.start();
+    cluster.await_health(1);
+    cluster.shell.ok("send t hello");
+    cluster.nodes[1].write_replica(&format!("{}haMasterAddress = \"{LOOPBACK}:{ha_port}\"\n", slave(1)))?;
+    cluster.crash(1)?;
+    let store = &cluster.nodes[1].store;
+    until("the copy is complete", || async {
+        store.join("commitlog/00000000000000000000").exists() && !store.join("first-copy").exists()
+    })
+    .await;
+    Ok(())
+}

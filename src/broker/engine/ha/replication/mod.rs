@@ -72,6 +72,7 @@ impl Core {
             LinkEvent::LogGap { term, leader_start } => {
                 self.handle_raft_event(now, raft::Event::LogGap { term, leader_start }, actions);
             }
+            LinkEvent::Backlog { end } => self.ha.catch_up.on_backlog(end),
             LinkEvent::LeaderRestored { from } => self.ha.on_master_restored(&self.context, from),
             LinkEvent::LogsCompared { term, leader_end } => self.on_log_compared(now, term, leader_end, actions),
             // A master accepts a slave's epochs only while it is pre-online and catches up from that slave.

@@ -25,7 +25,6 @@
 use bytes::Bytes;
 
 use crate::broker::engine::core::Core;
-use crate::broker::features::ha::replication::catch_up::UpstreamStatus;
 use crate::broker::handlers::ha::acting_master::may_truncate;
 use crate::broker::handlers::ha::replication::slave::{LocalLog, POWER_FAILURE_LOSS_MILLIS_MAX, TOO_MUCH_LOST};
 use crate::broker::messages::action::Action;
@@ -78,11 +77,11 @@ pub enum ReplicationError {
 impl Core {
     /// Tells the store how far its first copy of the leader's log must go, or that the copy is complete.
     pub(crate) fn update_first_copy(&self, store: &mut Store) {
-        let catch_up = &self.ha.catch_up;
-        if catch_up.has_caught_up() || catch_up.is_unobservable() {
+        let Some(target) = self.ha.catch_up.copy_target() else { return };
+        if self.ha.catch_up.has_caught_up() || store.written() >= target {
             store.end_first_copy();
-        } else if let UpstreamStatus::EndsAt(end) = catch_up.upstream() {
-            store.set_first_copy_target(end);
+        } else {
+            store.set_first_copy_target(target);
         }
     }
 

@@ -13,9 +13,6 @@
 
 use crate::protocol::ids::PhysicalOffset;
 
-/// A master that keeps replicating while this many polls in a row fail does not let its slave query it.
-const FAILED_POLLS_MAX: u32 = 30;
-
 /// The last known state of the upstream broker, from which this one replicates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UpstreamStatus {
@@ -66,8 +63,8 @@ impl CatchUpStatus {
 pub(crate) struct CatchUp {
     upstream: UpstreamStatus,
     has_caught_up: bool,
-    /// The number of consecutive polls that have failed while the link was open.
-    failed_polls: u32,
+    /// The end of the backlog when the replication link was last opened.
+    backlog_end: Option<PhysicalOffset>,
 }
 
 impl CatchUp {
@@ -79,17 +76,23 @@ impl CatchUp {
         self.has_caught_up
     }
 
-    /// Returns whether the replica has no way to learn that it has caught up.
-    pub(crate) fn is_unobservable(&self) -> bool {
-        self.failed_polls >= FAILED_POLLS_MAX
+    pub(crate) fn on_backlog(&mut self, end: PhysicalOffset) {
+        self.backlog_end = Some(end);
+    }
+
+    /// Returns the offset that a first copy must reach. A slave that cannot poll its master learns it from the link.
+    pub(crate) fn copy_target(&self) -> Option<PhysicalOffset> {
+        let backlog_end = self.backlog_end?;
+        Some(match self.upstream {
+            UpstreamStatus::EndsAt(end) => end.max(backlog_end),
+            UpstreamStatus::Unknown | UpstreamStatus::Unreachable => backlog_end,
+        })
     }
 
     /// Records the state of the upstream broker. If that broker is alive but there is no link, it may have data that
     /// never arrives, so the replica no longer counts as caught up.
     pub(crate) fn on_upstream_status(&mut self, upstream: UpstreamStatus, is_linked: bool) {
         self.upstream = upstream;
-        let has_failed = upstream == UpstreamStatus::Unreachable && is_linked;
-        self.failed_polls = if has_failed { self.failed_polls.saturating_add(1) } else { 0 };
         if matches!(upstream, UpstreamStatus::EndsAt(_)) && !is_linked {
             self.has_caught_up = false;
         }
@@ -136,14 +139,19 @@ mod tests {
     }
 
     #[test]
-    fn progress_is_unobservable_only_if_polls_keep_failing_while_the_link_is_open() {
-        for is_linked in [false, true] {
-            let mut catch_up = CatchUp::default();
-            for _ in 0..FAILED_POLLS_MAX {
-                assert!(!catch_up.is_unobservable());
-                catch_up.on_upstream_status(UpstreamStatus::Unreachable, is_linked);
-            }
-            assert_eq!(catch_up.is_unobservable(), is_linked);
+    fn a_first_copy_has_a_target_without_polls_and_keeps_it_if_they_fail() {
+        let mut catch_up = CatchUp::default();
+        assert_eq!(catch_up.copy_target(), None);
+        catch_up.on_backlog(PhysicalOffset(500));
+        let ends_at = |end| UpstreamStatus::EndsAt(PhysicalOffset(end));
+        for (status, target) in [
+            (UpstreamStatus::Unknown, 500),
+            (UpstreamStatus::Unreachable, 500),
+            (ends_at(100), 500),
+            (ends_at(900), 900),
+        ] {
+            catch_up.on_upstream_status(status, true);
+            assert_eq!(catch_up.copy_target(), Some(PhysicalOffset(target)));
         }
     }
 
