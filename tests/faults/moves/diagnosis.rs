@@ -80,11 +80,11 @@ async fn a_master_forgets_a_slave_whose_container_was_stopped_instead_of_reloade
 }
 
 #[test]
-fn status_has_a_line_for_each_container_and_one_problem_for_a_dead_host() -> TestResult<()> {
+fn status_and_doctor_show_containers_differing_settings_and_a_dead_host() -> TestResult<()> {
     let store = tempfile::tempdir()?;
     let mut cluster = Cluster::new(&[LOOPBACK, "127.0.0.2"], BYTES_PER_SECOND)?;
     let neighbor = format!("{}storePathRootDir = {:?}\n", broker_table("b", free_port()), store.path());
-    cluster.nodes[0].write_replica("totalReplicas = 2\n")?;
+    cluster.nodes[0].write_replica("totalReplicas = 2\nfileReservedTime = 1\nenabledAppendPropCRC = true\n")?;
     cluster.nodes[1].write_replica(&(slave(1) + &neighbor))?;
     cluster.start();
     cluster.await_health(3);
@@ -92,6 +92,13 @@ fn status_has_a_line_for_each_container_and_one_problem_for_a_dead_host() -> Tes
     let text = cluster.shell.ok("status");
     assert!(has_line(&text, [cluster.nodes[0].container.as_str(), "1", "0", "0"]), "{text}");
     assert!(has_line(&text, [cluster.nodes[1].container.as_str(), "1", "1", "0"]), "{text}");
+
+    let text = cluster.shell.run(DOCTOR).expect(UNHEALTHY, "");
+    for key in ["fileReservedTime", "enabledAppendPropCRC"] {
+        assert!(text.contains(&format!("PROBLEM [replicas] the replicas of a disagree on {key}")), "{text}");
+    }
+    assert_eq!(text.matches("[replicas]").count(), 2, "{text}");
+    assert!(!cluster.shell.run(&format!("{DOCTOR},replicas")).stdout.contains("[replicas]"));
 
     cluster.kill(1)?;
     let text = cluster.shell.run("status").expect(UNHEALTHY, "");
