@@ -22,6 +22,7 @@ fn one_broker() {
 fn crossed_masters_and_slaves() {
     const DIFFERENCE: &str = "cluster files differ: one version runs on a, and another on b;";
     let mut hosts = start_and_use("crossed", &["a", "b"], 4);
+    assert!(hosts.run("status").stdout.contains(" (b) "));
     hosts.run_on("b", "backup backups").ok();
 
     // The edit gives the second reload nothing to do.

@@ -151,6 +151,9 @@ pub struct BrokerHealth {
     pub pending: PendingWork,
     /// The address of the admin port of the broker's container.
     pub container: Option<String>,
+    /// The container's name in its cluster file.
+    #[serde(skip)]
+    pub(crate) host_name: Option<String>,
     /// A number that is the same for all brokers of one process.
     #[serde(skip)]
     pub(crate) process_incarnation: Option<i64>,
@@ -396,6 +399,7 @@ fn broker_health(report: &Report, replicas: &[Report], is_drained: Option<bool>)
         replication_lag_bytes: log_ends.map(|(reference, own)| reference.saturating_sub(own).max(0)),
         pending: runtime.map(RuntimeInfo::pending_work).unwrap_or_default(),
         container: report.container.admin_port.map(|port| format!("{}:{port}", report.broker.host())),
+        host_name: report.cluster_host.as_ref().map(|host| host.name.clone()),
         process_incarnation: report.container.incarnation,
         is_loopback_only: report.process.as_ref().is_some_and(|process| process.is_loopback_only),
         is_drained: is_drained.filter(|_| report.broker.is_master()),

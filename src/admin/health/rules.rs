@@ -240,10 +240,11 @@ pub(super) fn check_controllers(controllers: &ControllersReport, users: &[&Repor
 /// Describes what reloads have left pending. All brokers of a container report the same, so it is described once.
 fn describe_pending_changes(reports: &[Report]) -> Vec<String> {
     let mut seen = std::collections::BTreeSet::new();
-    let describe = |Report { broker, pending_changes, .. }: &Report| {
+    let describe = |Report { broker, pending_changes, cluster_host, .. }: &Report| {
         let changes = pending_changes.as_ref()?;
+        let owner = cluster_host.as_ref().map_or_else(|| broker.to_string(), |host| format!("host {}", host.name));
         seen.insert((host_of(&broker.address).to_owned(), changes.clone()))
-            .then(|| format!("the container of {broker} has pending changes; {changes}"))
+            .then(|| format!("the container of {owner} has pending changes; {changes}"))
     };
     reports.iter().filter_map(describe).collect()
 }

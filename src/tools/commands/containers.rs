@@ -13,6 +13,9 @@ use crate::admin::Health;
 pub(super) struct ContainerSummary {
     /// The address of the admin port, or else the host.
     address: String,
+    /// The container's name in its cluster file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    host: Option<String>,
     masters: usize,
     slaves: usize,
     /// The replicas that are missing or do not respond.
@@ -30,6 +33,7 @@ pub(super) fn summarize(health: &Health) -> Vec<ContainerSummary> {
     for state in health.brokers.iter().filter(|state| !state.is_down()) {
         let address = state.container.as_deref().unwrap_or(state.broker.host());
         let summary = by_process.entry((address, state.process_incarnation)).or_default();
+        summary.host.clone_from(&state.host_name);
         if state.broker.is_master() {
             summary.masters += 1;
             summary.put_rate = add(summary.put_rate, state.put_rate);
@@ -54,15 +58,9 @@ pub(super) fn table(containers: &[ContainerSummary]) -> Table {
         let [in_rate, out_rate] =
             [container.put_rate, container.get_rate].map(|rate| format::value_or_dash(rate.map(format::rate)));
         let disk = format::value_or_dash(container.disk_used_ratio.map(|ratio| format!("{:.0}%", 100.0 * ratio)));
-        table.row(&[
-            &container.address,
-            &container.masters,
-            &container.slaves,
-            &container.down,
-            &in_rate,
-            &out_rate,
-            &disk,
-        ]);
+        let address = &container.address;
+        let label = container.host.as_ref().map_or_else(|| address.clone(), |host| format!("{address} ({host})"));
+        table.row(&[&label, &container.masters, &container.slaves, &container.down, &in_rate, &out_rate, &disk]);
     }
     table
 }
