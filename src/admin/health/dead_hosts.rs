@@ -34,6 +34,16 @@ impl Health {
         self.brokers.iter().filter(|state| state.is_down()).map(|state| &state.broker).chain(&self.missing_brokers)
     }
 
+    /// Returns advice that names the replicas whose outage `finding` reports, if any are known.
+    pub(crate) fn advice_for_outage(&self, finding: &Finding) -> Option<String> {
+        let Subject::BrokerName(name) = &finding.subject else { return None };
+        let addresses =
+            Vec::from_iter(self.failed_brokers().filter(|it| it.name == *name).map(|it| it.address.as_str()));
+        (finding.is_outage && !addresses.is_empty()).then(|| {
+            format!("Read the log of {name} at {}, and start it or replace its host.", addresses.join(" and "))
+        })
+    }
+
     /// Returns the hosts of the servers whose outage a finding reports.
     fn hosts_behind<'a>(&'a self, finding: &'a Finding) -> BTreeSet<&'a str> {
         match &finding.subject {
@@ -71,11 +81,12 @@ impl Health {
             names_by_effect.into_iter().map(|(effect, names)| format!("{effect} {}", Vec::from_iter(names).join(", "))),
         );
         let kind = findings.iter().map(|finding| finding.kind).fold(FindingKind::Warning, Ord::max);
+        let mut next_step = "Start or replace the host.".to_owned();
+        if self.has_controllers {
+            next_step += &format!(" If it will not return, run \"mqcontainer broker forget-host {host}\".");
+        }
         Finding {
-            next_step: Some(format!(
-                "Start or replace the host. If it will not return, run \"mqcontainer broker forget-host {host}\" in \
-                 Controller mode. \"mqcontainer doctor\" lists each of its servers."
-            )),
+            next_step: Some(next_step + " \"mqcontainer doctor\" lists each of its servers."),
             ..Finding::new(kind, Subject::Machine(host.to_owned()), clauses.join("; "))
         }
     }

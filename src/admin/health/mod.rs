@@ -58,6 +58,9 @@ pub struct Health {
     /// The number of replicas that should exist, but are not among `brokers`.
     #[serde(skip)]
     pub(crate) missing_replicas: usize,
+    /// Whether a broker has reported that it runs in Controller mode.
+    #[serde(skip)]
+    has_controllers: bool,
 }
 
 impl Health {
@@ -230,6 +233,7 @@ impl AdminClient {
         let permissions = self.write_permissions().await.value;
         let mut replicas = BTreeMap::new();
         for (addresses, users) in reports_by_controllers(&reports) {
+            health.has_controllers = true;
             let controllers = self.fetch_controllers_report(&addresses, &users).await;
             health.add_findings(rules::check_controllers(&controllers, &users));
             replicas.extend(controllers.replicas.unwrap_or_default());

@@ -278,10 +278,16 @@ fn problems_after_failures_on(host: &str) -> Vec<String> {
 }
 
 #[test]
+fn the_advice_for_an_outage_names_the_missing_replica() {
+    let health = Health { missing_brokers: vec![report(1, "0").broker], ..Health::default() };
+    assert!(health.advice_for_outage(&Finding::outage(name_a(), "down")).unwrap().contains("a at host:1,"));
+    assert_eq!(health.advice_for_outage(&Finding::problem(name_a(), "full")), None);
+}
+
+#[test]
 fn a_dead_host_is_one_problem_that_hides_no_other() {
     let dead_host = "the servers on host dead are down or unreachable; messages are unavailable on b; one or more \
-                     replicas are missing from a. Start or replace the host. If it will not return, run \
-                     \"mqcontainer broker forget-host dead\" in Controller mode. \"mqcontainer doctor\" lists each of \
+                     replicas are missing from a. Start or replace the host. \"mqcontainer doctor\" lists each of \
                      its servers.";
     let full_disk = "the disk of a (host:0) is 95% full, so it accepts no messages";
     assert_eq!(problems_after_failures_on("dead"), [dead_host, full_disk]);
