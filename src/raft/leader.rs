@@ -91,6 +91,20 @@ impl Raft {
         self.become_follower(now, None);
     }
 
+    /// Explains to an operator why this member has just stopped leading `term` without a handover.
+    pub(crate) fn step_down_reason(&self, term: Term) -> &'static str {
+        if self.has_disk_failed {
+            "its disk has failed"
+        } else if !self.is_voter() {
+            "it is no longer a voter"
+        } else if self.hard_state.term > term {
+            "another member has begun a newer term; check the network and the CPU load"
+        } else {
+            "no majority confirmed its heartbeats in time; check the other members, the network and the CPU load, or \
+             raise raft.election_timeout_millis"
+        }
+    }
+
     pub(super) fn next_leader_deadline(&self, leader_state: &LeaderState) -> Moment {
         let transfer_deadline = leader_state.transfer.map_or(Moment(i64::MAX), |transfer| transfer.deadline);
         // In `step_down_deadline`, the leader counts towards the majority as if it had acknowledged its own heartbeat

@@ -58,7 +58,8 @@ impl Core {
                 tracing::info!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "stepped down as leader to hand over to another replica")
             }
             None => {
-                tracing::warn!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "stepped down as leader")
+                let reason = self.ha.dledger_member().map(|member| member.raft().step_down_reason(term));
+                tracing::warn!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, reason, "stepped down as leader")
             }
         }
         self.responder().release_watches(actions);

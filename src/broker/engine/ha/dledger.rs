@@ -63,7 +63,8 @@ impl Core {
                 Effect::Probe { member } => actions.push(Action::ProbeMember { member }),
                 Effect::Commit { end } => self.on_committed(end, actions),
                 Effect::StepDown { term, has_led } => {
-                    let is_handover = false;
+                    // Raft has already forgotten its transfer, but only a leaving leader takes a snapshot.
+                    let is_handover = self.ha.term_state.is_frozen();
                     self.step_down_as_leader(now, (term, has_led), is_handover, actions);
                 }
                 Effect::Elected { term } => {

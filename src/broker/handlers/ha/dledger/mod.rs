@@ -116,6 +116,8 @@ impl HaState {
             term: raft_status.map_or(0, |raft_status| raft_status.term.0),
             leader: raft_status
                 .and_then(|raft_status| raft_status.leader)
+                // A leader that refuses requests lacks its lease or is changing its role, so it must not name itself.
+                .filter(|leader| self.dledger_member().is_none_or(|member| member.me() != *leader))
                 .map_or_else(|| "not known yet".to_owned(), |leader| leader.to_string()),
         }
     }
