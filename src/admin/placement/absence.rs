@@ -54,9 +54,18 @@ fn assess_group(group: &Group, container: i64, assessment: &mut Assessment) {
     } else if here.len() >= group.size {
         "it has no replica in another container"
     } else if is_needed {
+        if let Some(absent) = others.iter().find(|it| it.is_in_maintenance) {
+            // The cause is the same for all groups of that container, so it is reported once.
+            let obstacle =
+                format!("sends need this container while the one on {} is in maintenance", absent.broker.host());
+            if !assessment.obstacles.contains(&obstacle) {
+                assessment.obstacles.push(obstacle);
+            }
+            return;
+        }
         return assessment.obstacles.push(format!(
-            "{name} needs {replicas_needed} of its replicas for sends, and has {available} elsewhere that are in sync, \
-             have a healthy store and are not in maintenance"
+            "{name} needs {replicas_needed} of its replicas for sends, and has {available} elsewhere that are in sync \
+             and have a healthy store"
         ));
     } else if !is_master_here {
         return;

@@ -118,7 +118,8 @@ async fn a_container_leads_nothing_from_maintenance_on_until_off() -> TestResult
     assert_ne!(cluster.controller_leader().await?, host);
     let second = cluster.run((host + 1) % 3, "maintenance on --yes");
     assert!(second.stderr.contains("the other Controllers would lack a majority"), "{second:?}");
-    second.expect(FAILED, "d0 needs 2 of its replicas");
+    assert_eq!(second.stderr.matches("sends need this container").count(), 1, "{second:?}");
+    second.expect(FAILED, "the one on 127.0.0.1 is in maintenance");
     cluster.shell.run(&format!("broker elect d0 --id {host} --yes")).expect(FAILED, "in maintenance");
 
     cluster.run(host, "maintenance on --until-restart").ok();
