@@ -7,6 +7,7 @@ use crate::admin::AdminClient;
 use crate::admin::placement::Mode;
 use crate::admin::placement::spread::{self, Move};
 use crate::protocol::body::maintenance::MasterMove;
+use crate::tools::commands::output::Table;
 use crate::tools::commands::{Error, Output};
 
 const NOTHING_TO_MOVE: &str = "The masters are spread as evenly as the replicas and their preferences allow.";
@@ -42,6 +43,19 @@ fn print_moves(moves: &[MasterMove], verb: &str, out: &mut Output) -> Result<(),
         [] => out.line(NOTHING_TO_MOVE),
         _ => moves.iter().filter(|it| it.error.is_none()).try_for_each(|it| out.line(format!("{verb} {it}."))),
     })
+}
+
+/// Lists the running voters of a DLedger group under the ids that `broker elect` takes, which differ from their broker
+/// ids. The table is empty in other modes, or if the brokers cannot be queried.
+pub(super) async fn member_table(name: &str, admin: &AdminClient) -> Table {
+    let groups = admin.survey(|other| other == name).await.unwrap_or_default();
+    let mut table = Table::new(&[">REPLICA", "MEMBER", "ADDRESS"]);
+    for replica in groups.iter().filter(|group| group.mode == Mode::Dledger).flat_map(|group| &group.replicas) {
+        if let Some(id) = replica.id {
+            table.row(&[&id, &format!("n{id}"), &replica.broker.address]);
+        }
+    }
+    table
 }
 
 /// Makes the member with the number `id` the leader of a broker name that has no Controller.

@@ -162,11 +162,15 @@ async fn show(name: String, controller: Option<&str>, admin: &AdminClient, out: 
         remaining: remaining.map_err(|error| out.warn_incomplete(error)).ok(),
         name,
     };
+    let replica_table = match details.replicas.is_empty() {
+        true => masters::member_table(&details.name, admin).await,
+        false => replicas::table(&details.replicas),
+    };
     out.show(&details, |out| {
         out.line(format!("Broker:    {}", details.name))?;
         out.line(format!("Writable:  {}", if details.is_writable { "yes" } else { "no" }))?;
         out.section(&status::broker_table(&details.brokers))?;
-        out.section(&replicas::table(&details.replicas))?;
+        out.section(&replica_table)?;
         details.remaining.iter().try_for_each(|remaining| out.section(&drain::table(remaining)))
     })
 }
