@@ -60,6 +60,14 @@ async fn a_member_that_is_listed_before_it_runs_costs_no_majority() -> TestResul
     site.reload(&members(2).concat(), "").ok();
     until("n1 is a voter", || async { has_line("voters=n0;n1") }).await;
     site.await_healthy(2);
+    site.reload(&(members(1).remove(0) + &members(2)[1]), "--yes").ok();
+    until("status reports that n1 still runs", || async {
+        site.shell.run("status").stdout.contains("is not a member of its DLedger group")
+    })
+    .await;
+    site.reload(&members(2).concat(), "--yes").ok();
+    until("n1 has returned", || async { has_line("voters=n0;n1") }).await;
+    site.await_healthy(2);
     site.reload(&members(1)[0], "--yes").ok();
     assert!(has_line("voters=n0"), "a member that the majority needs must leave before it stops");
     TestClient::new().send(&address(ports[0]), "t", "after").await?;

@@ -48,6 +48,18 @@ impl HaState {
         self.log.raft_member.as_ref().map(Member::raft_status)
     }
 
+    /// On a broker that its group has removed, says what to do. It keeps following its last leader, to relay requests.
+    pub(in crate::broker) fn describe_removal(&self) -> Option<String> {
+        let member = self.dledger_member()?;
+        let membership = member.raft().membership();
+        (membership.id.term > Term(0) && !membership.contains(member.me())).then(|| {
+            format!(
+                "is not a member of its DLedger group; stop it, or add {} to the files of the other members",
+                member.me()
+            )
+        })
+    }
+
     /// On a leader whose `dLegerPeers` adds a voter or omits a stopped one, says what the change waits for.
     pub(in crate::broker) fn describe_unapplied_peers(&self, context: &BrokerContext) -> Option<String> {
         let config = context.config.dledger.as_ref()?;

@@ -54,7 +54,7 @@ impl HaState {
         if self.dledger_member().is_some_and(|member| member.raft_status().needs_all_voters) {
             return Some(format!("has no leader: the running members may lack messages, so {ALL_VOTERS_REMEDY}"));
         }
-        if let Some(reason) = self.describe_unapplied_peers(context) {
+        if let Some(reason) = self.describe_removal().or_else(|| self.describe_unapplied_peers(context)) {
             return Some(reason);
         }
         let reason = self.divergence_reason().map(str::to_owned).or_else(|| context.view.copy_obstacle());
