@@ -77,7 +77,7 @@ fn host_of_master(cluster: &mut Cluster) -> &mut Host {
     cluster.hosts.iter_mut().find(has_master).unwrap()
 }
 
-/// The health check uses HTTP, because the kernel accepts connections even for a frozen process.
+/// Uses the settings for remoting clients in docs/deployment/load-balancers.md.
 fn start_haproxy(cluster: &Cluster, address: &str) -> KillOnDrop {
     let mut config = format!(
         "global
