@@ -120,6 +120,9 @@ fn build_unless_cached(
     }
     let build_dir =
         Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("interop-{source_dir_name}-{:08x}", hash.finalize()));
+    // A second build would replace the files that another test is already using.
+    let lock = fs::File::create(build_dir.with_added_extension("lock")).unwrap();
+    lock.lock().unwrap();
     let done_marker = build_dir.join("done");
     if !done_marker.exists() {
         fs::create_dir_all(&build_dir).unwrap();
