@@ -50,7 +50,7 @@ use crate::cluster::escape;
 use crate::cluster::local_masters;
 use crate::cluster::registration::DuplicateMaster;
 use crate::container::dledger::group_member::{self, DledgerMember};
-use crate::container::dledger::peers;
+use crate::container::dledger::{first_start, peers};
 use crate::container::shared::Shared;
 
 /// Maximum number of start attempts for a master while the NameServers route its broker name to another live master.
@@ -279,8 +279,7 @@ impl LifecycleTask {
         let started_at = self.now();
         let progress = Arc::new(Progress::default());
         self.state.send_replace(State::Starting { progress: Arc::clone(&progress) });
-        self.config = startup::resolve_hosts(&self.config, self.shared.bind).await;
-        self.config = peers::with_effective_peers(&self.shared.env, &self.config).await;
+        self.resolve_config().await.map_err(StopReason::Failed)?;
         let gate = StartupGate::new(&self.config, &progress, &self.shared);
         let weight = usize::try_from(self.config.limits.cpu_weight).unwrap_or(1);
         let env = Env { tasks: self.shared.env.tasks.with_cpu_share(weight), ..self.shared.env.clone() };
@@ -363,6 +362,13 @@ impl LifecycleTask {
         let is_visible_to_local_slaves = !is_pre_online || !self.config.group.acting_master;
         self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, is_visible_to_local_slaves);
         Ok(RunningBroker { started, ports, members, dledger_member })
+    }
+
+    /// Resolves the host names and the DLedger peers, and fails if it is not safe to start with those peers.
+    async fn resolve_config(&mut self) -> Result<(), String> {
+        self.config = startup::resolve_hosts(&self.config, self.shared.bind).await;
+        self.config = peers::with_effective_peers(&self.shared.env, &self.config).await;
+        first_start::check(&self.shared, &self.config).await
     }
 
     /// Binds the client ports. A guard applies access control and quotas to each request on them. `users` is the table

@@ -74,3 +74,26 @@ async fn a_member_that_is_listed_before_it_runs_costs_no_majority() -> TestResul
     site.running.stop().await;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_members_that_start_too_early_form_no_second_group() -> TestResult<()> {
+    let ports = [free_port(), free_port(), free_port()];
+    let members = |count: usize| member_tables("d", &ports[..count], Path::new("DIR"));
+    let old = Site::start(&members(1)[0]).await?;
+    old.await_healthy(1);
+    TestClient::new().send(&address(ports[0]), "t", "before").await?;
+
+    let tables = members(3)[1..].concat() + &broker_table("neighbor", free_port());
+    let new = Site::start_with(&format!("namesrvAddr = '{}'", old.running.namesrv), &tables).await?;
+    until("both members report why they do not start", || async {
+        new.running.http_get("/brokers").await.unwrap().1.matches("would form a second group").count() >= 2
+    })
+    .await;
+
+    old.reload(&members(3)[0], "").ok();
+    old.await_healthy(4);
+    assert!(old.shell.ok("read t").contains("before"));
+    new.running.stop().await;
+    old.running.stop().await;
+    Ok(())
+}

@@ -1,0 +1,71 @@
+//! Keeps new members from founding a second group beside the running one.
+//!
+//! A member without Raft state takes the voters from its file. If those that the running group does not know are a
+//! majority, they elect their own leader, which acknowledges messages that the running group never gets.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::admin::AdminClient;
+use crate::config::{Broker, Peer};
+use crate::container::shared::Shared;
+use crate::store::file_names::RAFT_STATE;
+
+/// How long a NameServer or member may take to respond.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Compares a member that has never run with the registered members of its broker name. Servers that do not respond
+/// cannot prevent the start, because a new cluster starts in any order.
+///
+/// # Errors
+/// The reason why the member must not start yet.
+pub(crate) async fn check(shared: &Shared, broker: &Broker) -> Result<(), String> {
+    let Some(dledger) = &broker.dledger else { return Ok(()) };
+    let (disk, state) = (Arc::clone(&shared.env.disk), broker.store.root.join(RAFT_STATE));
+    if shared.env.pool.create_share(1, 1).run(move || disk.read(&state).is_ok()).await.unwrap_or(false) {
+        return Ok(());
+    }
+    let groups = shared.admin_client(broker).with_timeout(QUERY_TIMEOUT).replica_groups().await.unwrap_or_default();
+    let Some(group) = groups.iter().find(|group| group.primary.name == broker.identity.name) else { return Ok(()) };
+    let admin = AdminClient::over(shared.broker_client(broker), Vec::new(), Arc::clone(&shared.env.clock))
+        .with_timeout(QUERY_TIMEOUT);
+    let queries = Vec::from_iter(group.members().map(|member| admin.broker_config(member)));
+    let configs = join_all(queries).await;
+    let voters = Vec::from_iter(dledger.voters());
+    for (member, config) in group.members().zip(configs) {
+        let peers = config.ok().and_then(|mut config| config.remove("dLegerPeers")).unwrap_or_default();
+        let known = Vec::from_iter(peers.split(';').filter_map(Peer::parse).map(|peer| peer.member));
+        if could_found_group(dledger.me, &voters, &known) {
+            return Err(format!(
+                "the running member at {} does not know most voters in dLegerPeers, so they would form a second \
+                 group; reload the running members with the new list first",
+                member.address
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// `known` are the members that a running member lists.
+fn could_found_group(me: u32, voters: &[u32], known: &[u32]) -> bool {
+    let unknown = Vec::from_iter(voters.iter().copied().filter(|voter| !known.contains(voter)));
+    !known.is_empty() && unknown.contains(&me) && unknown.len() > voters.len() / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unknown_majority_can_found_a_group() {
+        assert!(could_found_group(1, &[0, 1, 2], &[0]));
+        assert!(could_found_group(3, &[0, 3, 4], &[0, 1, 2]));
+        assert!(!could_found_group(1, &[0, 1], &[0]));
+        assert!(!could_found_group(3, &[0, 1, 2, 3, 4, 5], &[0, 1, 2]));
+        assert!(!could_found_group(1, &[0, 1, 2], &[0, 1, 2]));
+        assert!(!could_found_group(3, &[0, 1, 2], &[0]), "a learner does not vote");
+        assert!(!could_found_group(1, &[0, 1, 2], &[]), "the other broker is not a DLedger member");
+    }
+}
