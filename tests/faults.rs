@@ -13,6 +13,7 @@ mod faults {
     pub mod hosts;
     pub mod idle_priority;
     pub mod ipv6;
+    pub mod maintenance;
     pub mod many_connections;
     pub mod moves;
     pub mod queued_requests;

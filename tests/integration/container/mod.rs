@@ -27,7 +27,6 @@ mod large_tables;
 mod light_queues;
 mod limits;
 mod live_settings;
-mod maintenance;
 mod metadata_files;
 mod metrics;
 mod metrics_ports;

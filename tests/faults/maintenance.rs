@@ -1,4 +1,7 @@
 //! Maintenance and the spread of masters, on three containers that each have a Controller and a replica of every name.
+//!
+//! Run these tests with `--test-threads 1`. In a debug build, one such cluster needs most of a core, and its Controllers
+//! keep no leader if they get less.
 
 use std::fs;
 
