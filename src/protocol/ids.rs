@@ -37,6 +37,18 @@ macro_rules! time_arithmetic {
 }
 time_arithmetic!(Millis, Moment);
 
+impl Moment {
+    /// Returns the first multiple of `period_millis` after this moment, which is at most one period away.
+    ///
+    /// The brokers of a process share the monotonic clock. If they schedule periodic work this way, one wake-up serves
+    /// all of them, and all periods that divide each other.
+    #[must_use]
+    pub(crate) fn next_tick(self, period_millis: i64) -> Moment {
+        let period_millis = period_millis.max(1);
+        self.plus(period_millis - self.0.rem_euclid(period_millis))
+    }
+}
+
 impl From<Duration> for Moment {
     /// Converts a reading of the monotonic clock, given as the time since its origin.
     fn from(monotonic: Duration) -> Moment {
@@ -148,3 +160,16 @@ macro_rules! display_as_number {
     )*};
 }
 display_as_number!(Millis, Moment, PhysicalOffset, QueueOffset, QueueId, BrokerId);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_moments_of_a_period_share_the_next_tick() {
+        assert_eq!([500, 501, 999].map(|at| Moment(at).next_tick(500)), [Moment(1_000); 3]);
+        assert_eq!(Moment(-1).next_tick(500), Moment(0));
+        assert_eq!(Moment(7).next_tick(0), Moment(8));
+        assert_eq!(Moment(i64::MAX).next_tick(500), Moment(i64::MAX));
+    }
+}
