@@ -7,7 +7,7 @@
 //! ADD_BROKER 902 --/
 //! ```
 //!
-//! Each broker has a lifecycle task (`lifecycle.rs`). The task binds the broker's ports (`ports.rs`), checks its
+//! Each broker has a lifecycle task (`lifecycle/`). The task binds the broker's ports (`ports.rs`), checks its
 //! directories (`store_dirs.rs`), opens it (`startup.rs`), registers it with the NameServers (`registration.rs`) and
 //! restarts it after a failure (`restart.rs`). `status.rs` and `display_name.rs` describe a broker to operators.
 //!

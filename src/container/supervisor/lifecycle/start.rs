@@ -1,0 +1,188 @@
+//! Starts a broker: its ports, its store and its first registration.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::serve::pre_online_reason;
+use super::stop::{stop_links, stop_replication};
+use super::{LifecycleTask, RunningBroker, StopReason};
+use crate::auth::SharedAccessTable;
+use crate::broker::{PeerChannels, StartedBroker};
+use crate::cluster::escape;
+use crate::container::dledger::group_member::DledgerMember;
+use crate::container::dledger::{first_start, peers};
+use crate::container::supervisor::ports::{BrokerPorts, StartupGate};
+use crate::container::supervisor::registration::{empty_master_unready_reason, registration};
+use crate::container::supervisor::startup::{self, start_broker};
+use crate::container::supervisor::status::{Serving, State};
+use crate::env::{Env, ListeningSocket};
+use crate::ports;
+use crate::raft::Placement;
+use crate::remoting::{self, BACKLOG};
+use crate::store::Progress;
+
+impl LifecycleTask {
+    /// Binds the ports, opens the store, opens the startup gate and registers, in this order. If a step fails, the
+    /// earlier steps are undone.
+    pub(super) async fn start(&mut self) -> Result<RunningBroker, StopReason> {
+        let started_at = self.now();
+        let progress = Arc::new(Progress::default());
+        self.state.send_replace(State::Starting { progress: Arc::clone(&progress) });
+        self.resolve_config().await.map_err(StopReason::Failed)?;
+        let gate = StartupGate::new(&self.config, &progress, &self.shared);
+        let weight = usize::try_from(self.config.limits.cpu_weight).unwrap_or(1);
+        let env = Env { tasks: self.shared.env.tasks.with_cpu_share(weight), ..self.shared.env.clone() };
+        let users = SharedAccessTable::new();
+        let ports = self.open_ports(&gate, &users, &env).await.map_err(StopReason::Failed)?;
+        let ha_listener = match self.bind_ha_port() {
+            Ok(listener) => listener,
+            Err(error) => {
+                ports.close().await;
+                return Err(StopReason::Failed(error.reason()));
+            }
+        };
+        self.update_upstream();
+        let (members, members_receiver) = watch::channel(None);
+        // Through `escapes`, an acting master forwards messages to another master (Java: `EscapeBridge`).
+        let escapes =
+            escape::start(|| self.shared.escape_context(&self.config), &self.config, &self.tasks, &self.label);
+        let (listener, local_links, mut dledger_member) =
+            DledgerMember::prepare(&self.shared.dledger_transport, &self.config, ha_listener);
+        let peer_channels = PeerChannels {
+            listener,
+            link_security: self.shared.link_security.clone(),
+            client: self.shared.broker_client(&self.config),
+            namesrv_and_controller_client: self.shared.namesrv_and_controller_client(&self.config),
+            upstream: Arc::clone(&self.upstream),
+            members: members_receiver,
+            escapes,
+            name_servers: self.shared.registrar.name_servers(),
+            outgoing_raft_messages: self.shared.dledger_transport.envelope_sender(),
+            local_links,
+            access: self.shared.access_context(&self.config, &users),
+            archive: self.shared.archive.clone(),
+            disk_shares: self.shared.disk_shares.clone(),
+        };
+        let startup = start_broker(&env, &self.label, (&self.config, &self.other_store_dirs), &progress, peer_channels);
+        let mut started = match startup.await {
+            Ok(started) => started,
+            Err(reason) => {
+                ports.close().await;
+                return Err(StopReason::Failed(reason));
+            }
+        };
+        // A master with an empty store checks for other brokers with its broker name, because they may hold messages
+        // that it lacks. The check is skipped if the only NameServer is the embedded one and has just started, because
+        // that NameServer cannot know those brokers yet.
+        started.must_check_for_replicas &= self.shared.namesrv_knows_other_brokers();
+        if self.tasks.is_cancelled() {
+            tokio::join!(ports.close(), started.handle.stop());
+            stop_links(&started.replication_tasks).await;
+            return Err(StopReason::Requested);
+        }
+        if let Some(dledger_member) = &mut dledger_member {
+            dledger_member.register(&self.shared.env, &self.config, &self.label, &started).await;
+        }
+        let waiting_for = pre_online_reason(&started);
+        if let Err(reason) = self.open_to_clients(&started, &gate, waiting_for.is_none()).await {
+            tokio::join!(ports.close(), started.handle.stop(), self.shared.registrar.remove(&self.config.identity));
+            stop_replication(&started, dledger_member.as_ref()).await;
+            return Err(StopReason::Failed(reason));
+        }
+        let serving = Serving {
+            handle: started.handle.clone(),
+            admission: Arc::clone(ports.admission()),
+            ports: ports.counters(),
+            took: self.now().saturating_sub(started_at),
+            recovered: progress.records(),
+            messages: started.retained_messages,
+            joining: waiting_for,
+            // `apart` warns operators that the commit log has, or may have, diverged from that of another broker.
+            apart: empty_master_unready_reason(&self.config.identity, &started, &self.shared.registrar),
+        };
+        log_start(&self.label, &serving);
+        let is_pre_online = serving.joining.is_some();
+        // Look up the master before publishing the state. A slave with a known master is ready only after it has caught
+        // up, so in the opposite order it could briefly be reported as ready.
+        self.update_upstream();
+        self.state.send_replace(State::Serving(serving));
+        // `group.acting_master` is the setting `enableSlaveActingMaster`. Without it, a pre-online master waits for its
+        // slaves to connect to it. Slaves in this process must therefore be able to find it before it is online.
+        let is_visible_to_local_slaves = !is_pre_online || !self.config.group.acting_master;
+        self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, is_visible_to_local_slaves);
+        Ok(RunningBroker { started, ports, members, dledger_member })
+    }
+
+    /// Resolves the host names and the DLedger peers, and fails if it is not safe to start with those peers.
+    async fn resolve_config(&mut self) -> Result<(), String> {
+        self.config = startup::resolve_hosts(&self.config, self.shared.bind).await;
+        self.config = peers::with_effective_peers(&self.shared.env, &self.config).await;
+        first_start::check(&self.shared, &self.config).await
+    }
+
+    /// Binds the client ports. A guard applies access control and quotas to each request on them. `users` is the table
+    /// in which the broker publishes its ACL users. The container's Proxy is given access to these users too.
+    async fn open_ports(
+        &self,
+        gate: &Arc<StartupGate>,
+        users: &SharedAccessTable,
+        env: &Env,
+    ) -> Result<BrokerPorts, String> {
+        let guard = self.shared.access.create_broker_guard(&self.label, &self.config, users, env).await?;
+        let proxy_registration = self.shared.access.register_broker(&self.config, users, &guard);
+        let port_table = self.shared.port_table.with_tasks(&env.tasks).with_guard(Some(guard));
+        BrokerPorts::open(&port_table, self.shared.bind, &self.label, &self.config, gate, proxy_registration)
+            .await
+            .map_err(|error| error.reason())
+    }
+
+    /// Opens the startup gate and, if the broker is online, registers it with the NameServers. If the previous start
+    /// found a duplicate master, the gate opens only after the duplicate check has passed, so that no client can send
+    /// to this broker before then.
+    async fn open_to_clients(
+        &mut self,
+        started: &StartedBroker,
+        gate: &StartupGate,
+        is_online: bool,
+    ) -> Result<(), String> {
+        self.shared.access.set_users_loaded(&self.config.identity);
+        // An election can take place before the broker is listed as serving and gets its full placement.
+        let is_in_maintenance = self.shared.process_status.maintenance().is_on;
+        started.handle.try_set_placement(Placement { is_in_maintenance, successor: None });
+        let previous_refusals = std::mem::take(&mut self.duplicate_master_refusals);
+        if previous_refusals == 0 {
+            gate.open(started.handle.clone());
+        }
+        let registration = registration(&self.shared, &self.config, started, is_online);
+        if is_online {
+            self.shared.registrar.update_and_wait(registration).await;
+        } else if self.config.group.acting_master {
+            // The registrar does not register a pre-online broker. It only queries the members of the broker's group.
+            self.shared.registrar.update(registration).await;
+        }
+        if let Some(reason) = self.check_duplicate_master(previous_refusals) {
+            return Err(reason);
+        }
+        if previous_refusals > 0 {
+            gate.open(started.handle.clone());
+        }
+        Ok(())
+    }
+
+    /// Binds the HA port, to which slaves connect.
+    fn bind_ha_port(&self) -> Result<ListeningSocket, ports::Error> {
+        let address = SocketAddr::new(self.shared.bind, self.config.ports.ha);
+        match remoting::bind(address, BACKLOG) {
+            Ok(listener) => Ok(listener.into_socket()),
+            Err(source) => Err(ports::Error::Bind { owner: Arc::clone(&self.label), address, source }),
+        }
+    }
+}
+
+fn log_start(label: &str, serving: &Serving) {
+    let Serving { messages, recovered, .. } = serving;
+    let took_ms = serving.took.as_millis();
+    tracing::info!(broker = %label, messages, recovered, took_ms, joins = serving.joining.is_some(), "broker started");
+}
