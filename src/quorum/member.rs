@@ -456,7 +456,7 @@ impl Member {
         if !self.is_leader() || self.now < self.reconcile_at {
             return;
         }
-        self.reconcile_at = self.now.plus(RECONCILE_MILLIS);
+        self.reconcile_at = self.raft.next_period(self.now, RECONCILE_MILLIS);
         let change = self
             .agreement
             .next_change(&self.raft, self.me, dropped, self.now)

@@ -52,6 +52,8 @@ enum ReportedRole {
 #[derive(Debug)]
 pub struct Raft {
     pub(super) options: Options,
+    /// Whether heartbeats are due at multiples of their interval.
+    has_common_tick: bool,
     pub(super) me: MemberId,
     /// The current hard state, which the member obeys even before it is saved.
     pub(super) hard_state: HardState,
@@ -133,6 +135,7 @@ impl Raft {
         let ignore_leaders_until = has_lost_state.then_some(bootstrap_until);
         Raft {
             options,
+            has_common_tick: false,
             me,
             known_marks: KnownMarks::new(hard_state.marks.clone(), now),
             reachability: Reachability::default(),
@@ -162,6 +165,23 @@ impl Raft {
             awaiting_save: Vec::new(),
             outbox: Vec::new(),
             has_unreported_membership: false,
+        }
+    }
+
+    /// Makes this member send its heartbeats at the same moments as the leaders of other groups that share its clock,
+    /// so that one wake-up and one write can serve all of them.
+    #[must_use]
+    pub(crate) fn with_common_tick(self) -> Raft {
+        Raft { has_common_tick: true, ..self }
+    }
+
+    /// Returns when periodic work is due again: after its interval, or on the last common tick within that.
+    pub(crate) fn next_period(&self, now: Moment, interval_millis: i64) -> Moment {
+        let tick_millis = self.options.heartbeat_millis;
+        if self.has_common_tick && tick_millis <= interval_millis {
+            now.plus(interval_millis - tick_millis).next_tick(tick_millis)
+        } else {
+            now.plus(interval_millis)
         }
     }
 

@@ -129,8 +129,9 @@ impl Raft {
     }
 
     fn send_heartbeats(&mut self, now: Moment) {
+        let next_heartbeat_at = self.next_period(now, self.options.heartbeat_millis);
         let State::Leader(leader_state) = &mut self.state else { return };
-        leader_state.next_heartbeat_at = now.plus(self.options.heartbeat_millis);
+        leader_state.next_heartbeat_at = next_heartbeat_at;
         let membership = self.saved_hard_state.membership.clone();
         let mut others: BTreeSet<MemberId> = membership.members().chain(leader_state.leaving.iter().copied()).collect();
         others.remove(&self.me);

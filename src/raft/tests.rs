@@ -479,3 +479,28 @@ fn only_the_marks_of_members_are_passed_on() {
     [2, 7].into_iter().for_each(|member| deliver_mark(&mut raft, member, 10));
     assert_eq!(Vec::from_iter(raft.gossip(Moment(0)).marks.into_keys()), [MemberId(2)]);
 }
+
+/// Returns a member on the common tick that became the leader of term 3 at `now`, and has written its marker.
+fn new_leader(now: i64) -> Raft {
+    let mut raft = new_member().with_common_tick();
+    raft.tick(Moment(now), LOG, &mut Vec::new());
+    let membership = raft.membership().clone();
+    let pre_vote = Message::PreVoteAnswer { term: Term(2), asked: Term(3), granted: true, membership };
+    deliver_message(&mut raft, now, 1, pre_vote);
+    deliver_message(&mut raft, now, 1, Message::VoteAnswer { term: Term(3), granted: true });
+    handle_event(&mut raft, now, Event::MarkerAppended { term: Term(3), start: PhysicalOffset(90), end: LOG.end });
+    handle_event(&mut raft, now, Event::Durable { end: LOG.end });
+    raft
+}
+
+#[test]
+fn leaders_share_a_tick_whenever_they_were_elected_and_however_late_they_run() {
+    for phase in [0, 7, 199] {
+        let mut raft = new_leader(phase);
+        assert_eq!(raft.next_deadline(), Moment(200));
+        raft.tick(Moment(200 + phase), LOG, &mut Vec::new());
+        assert_eq!(raft.next_deadline(), Moment(400));
+        assert_eq!(raft.next_period(Moment(200 + phase), 1_000), Moment(1_200));
+        assert_eq!(raft.next_period(Moment(phase), 50), Moment(phase + 50));
+    }
+}

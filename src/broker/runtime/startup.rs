@@ -532,7 +532,7 @@ fn new_dledger_member(
         ..raft::Options::default()
     };
     let me = MemberId(config.me);
-    Member::new(Raft::new(options, me, hard_state, committed, now, seed), me, &config.group, now)
+    Member::new(Raft::new(options, me, hard_state, committed, now, seed).with_common_tick(), me, &config.group, now)
 }
 
 /// Returns a master's known slaves, and those it must wait for before accepting writes.
