@@ -21,7 +21,7 @@ use crate::config::Peer;
 use crate::env::mailbox::{self, Receiver, Sender};
 use crate::env::sleep_or_pending;
 use crate::env::{Env, Stream, TaskKind};
-use crate::protocol::raft::{Content, Greeting, MemberId, Parcel, Roster};
+use crate::protocol::raft::{Content, Greeting, MemberId, Message, Parcel, Roster};
 use crate::quorum::DUPLICATE_REMEDY;
 use crate::replication::link::security::LinkSecurity;
 
@@ -30,6 +30,9 @@ const QUEUED_ENVELOPES_MAX: usize = 1_024;
 
 /// Maximum number of envelopes from local brokers that the actor takes in one batch.
 const BATCH_MAX: usize = 256;
+
+/// How long a heartbeat or its response waits for those of other groups, which are sent on the same tick.
+pub(super) const HEARTBEAT_LINGER: Duration = Duration::from_millis(2);
 
 /// An input of the transport actor.
 pub(super) enum Event {
@@ -57,6 +60,8 @@ pub(super) struct TransportActor {
     roster: watch::Sender<Arc<Roster>>,
     /// The envelopes that the members in this process send.
     envelopes: Receiver<Parcel>,
+    /// Envelopes that wait to be routed together. Between two inputs, there are fewer than `BATCH_MAX`.
+    batch: Vec<Parcel>,
     event_receiver: Receiver<Event>,
     events: Sender<Event>,
     counters: Arc<Counters>,
@@ -81,6 +86,7 @@ impl TransportActor {
             streams: BTreeMap::new(),
             roster: watch::Sender::new(Arc::default()),
             envelopes,
+            batch: Vec::new(),
             event_receiver,
             events,
             counters,
@@ -93,23 +99,29 @@ impl TransportActor {
 
     async fn run(mut self) {
         let tasks = self.env.tasks.clone();
-        let mut batch = Vec::new();
+        let mut cancelled = std::pin::pin!(tasks.cancelled());
+        let mut linger = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
+            let waiting_count = self.batch.len();
             let until_next_dial = self.plan.next_dial_due().map(|due| due.saturating_sub(self.now()));
             tokio::select! {
-                () = tasks.cancelled() => return,
+                () = &mut cancelled => return,
                 event = self.event_receiver.recv() => match event {
                     Some(event) => self.handle(event),
                     None => return,
                 },
-                envelope_count = self.envelopes.recv_many(&mut batch, BATCH_MAX) => {
+                envelope_count = self.envelopes.recv_many(&mut self.batch, BATCH_MAX - waiting_count) => {
                     if envelope_count == 0 {
                         return;
                     }
-                    for envelope in batch.drain(..) {
-                        self.route_outgoing(envelope);
+                    let may_grow = self.members.len() > 1 && self.batch.len() < BATCH_MAX;
+                    if !may_grow || !self.batch[waiting_count..].iter().all(is_periodic) {
+                        self.route_batch();
+                    } else if waiting_count == 0 {
+                        linger.set(tokio::time::sleep(HEARTBEAT_LINGER));
                     }
                 }
+                () = &mut linger, if waiting_count > 0 => self.route_batch(),
                 () = sleep_or_pending(until_next_dial) => {}
             }
             let dials = self.plan.take_due_dials(self.now());
@@ -130,6 +142,7 @@ impl TransportActor {
             Event::PeersChanged { group_member, peers } => self.plan.update_peers(&group_member, peers, now),
             Event::MemberStopped { group_member } => {
                 // Route the member's last envelopes before its peers learn that it has stopped.
+                self.route_batch();
                 while let Ok(envelope) = self.envelopes.try_recv() {
                     self.route_outgoing(envelope);
                 }
@@ -158,6 +171,12 @@ impl TransportActor {
             }
         }
         self.execute(actions);
+    }
+
+    fn route_batch(&mut self) {
+        let mut batch = std::mem::take(&mut self.batch);
+        batch.drain(..).for_each(|envelope| self.route_outgoing(envelope));
+        self.batch = batch;
     }
 
     /// Routes an envelope sent by a member of this process.
@@ -287,4 +306,11 @@ impl TransportActor {
     fn now(&self) -> Duration {
         self.env.clock.monotonic()
     }
+}
+
+fn is_periodic(envelope: &Parcel) -> bool {
+    matches!(
+        envelope.content,
+        Content::Message { message: Message::Heartbeat { .. } | Message::HeartbeatAnswer { .. }, .. }
+    )
 }

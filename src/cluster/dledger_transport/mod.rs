@@ -23,6 +23,8 @@
 //!   ([`MemberSink::on_peer_stopped`]), after all its messages have been delivered.
 //! - If two connected containers list the same member, the one that listed it first keeps it for as long as it is
 //!   connected. The other's envelopes are dropped, and it is told why once the first has proved to be alive.
+//! - Heartbeats and their responses linger briefly, so that one write carries those of many groups. Any other envelope
+//!   ends the wait.
 //! - Envelopes are dropped when a queue is full or no route is known. This is safe because Raft retransmits.
 //!
 //! Invariants: one task makes all decisions, which preserves order. An envelope is accepted only from a container whose

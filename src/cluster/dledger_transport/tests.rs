@@ -13,8 +13,10 @@ use tokio::net::TcpStream;
 
 use super::*;
 use crate::env::{IoPool, SystemClock, SystemDisk, SystemEntropy, listen};
+use crate::protocol::ids::Moment;
 use crate::protocol::raft::{
-    Envelope, Frame, GREETING, GREETING_BYTES, Gossip, Greeting, Incarnation, Message, Roster, Term, encode_frame,
+    Envelope, Frame, GREETING, GREETING_BYTES, Gossip, Greeting, Incarnation, MembershipId, Message, Roster, Term,
+    encode_frame,
 };
 
 /// Records the events that one member receives, in order: `n1 7` is a message with term 7 from member 1, and `n1 gone`
@@ -98,7 +100,10 @@ impl Container {
 impl TestMember {
     /// Sends member `to` a message that is labelled with `term`.
     fn send(&self, to: u32, term: i32) {
-        let message = Message::TakeOver { term: Term(term) };
+        self.send_message(to, Message::TakeOver { term: Term(term) });
+    }
+
+    fn send_message(&self, to: u32, message: Message) {
         let envelope = Parcel {
             group: Arc::clone(&self.group_member.group),
             from: self.group_member.member,
@@ -392,4 +397,36 @@ async fn a_container_that_does_not_announce_parcels_gets_envelopes() {
             break;
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_periodic_messages_wait_for_a_batch() {
+    let container = Container::new();
+    let (mut peers, mut listeners) = bind_group(2).await;
+    // Peers without addresses are not dialed, so only the paused clock orders the steps.
+    peers.iter_mut().for_each(|peer| peer.address.clear());
+    let one = container.join("g", 1, &peers, listeners.remove(1)).await;
+    let zero = container.join("g", 0, &peers, listeners.remove(0)).await;
+    let half_linger = || tokio::time::sleep(actor::HEARTBEAT_LINGER / 2);
+    let membership = MembershipId::default();
+    let response = |term| Message::HeartbeatAnswer { term: Term(term), sent: Moment(0), membership, has_room: true };
+    half_linger().await;
+
+    one.send_message(0, response(1));
+    one.send(0, 2);
+    half_linger().await;
+    assert_eq!(zero.received(), ["n1 1", "n1 2"]);
+
+    one.send_message(0, response(3));
+    half_linger().await;
+    assert_eq!(zero.received().len(), 2);
+    one.send_message(0, response(4));
+    tokio::time::sleep(actor::HEARTBEAT_LINGER).await;
+    assert_eq!(zero.received()[2..], ["n1 3", "n1 4"]);
+
+    one.send_message(0, response(5));
+    half_linger().await;
+    one.stop().await;
+    half_linger().await;
+    assert_eq!(zero.received()[4..], ["n1 5", "n1 gone"]);
 }
