@@ -1,19 +1,17 @@
 //! Calculation of the commit offset: the log position below which everything is committed (Raft's `commitIndex`).
 
-use std::collections::BTreeMap;
-
 use super::{LogEnd, MemberId, Membership, Raft};
 use crate::protocol::ids::PhysicalOffset;
 
 /// Returns the offset that a majority of the voters has reached. `durable` is the leader's own durable offset, and
-/// `matched` holds the offsets that the followers have reported. Learners and non-members do not count.
+/// `matched` returns the offset that a follower has reported. Learners and non-members do not count.
 pub(super) fn majority_matched(
     membership: &Membership,
     me: MemberId,
     durable: PhysicalOffset,
-    matched: &BTreeMap<MemberId, PhysicalOffset>,
+    matched: impl Fn(MemberId) -> Option<PhysicalOffset>,
 ) -> PhysicalOffset {
-    let offset_of = |member| if member == me { durable } else { matched.get(&member).copied().unwrap_or_default() };
+    let offset_of = |member| if member == me { durable } else { matched(member).unwrap_or_default() };
     membership.quorum_value(offset_of).unwrap_or_default()
 }
 
@@ -52,8 +50,8 @@ mod tests {
         let mut membership = Membership::initial([MemberId(0), MemberId(1), MemberId(2)]);
         membership.learners.insert(MemberId(3));
         let matched = [others[0], others[1], learner].map(PhysicalOffset);
-        let matched = (1..).map(MemberId).zip(matched).collect();
-        let actual = majority_matched(&membership, MemberId(0), PhysicalOffset(own), &matched);
+        let matched = |member: MemberId| matched.get(usize::try_from(member.0 - 1).unwrap()).copied();
+        let actual = majority_matched(&membership, MemberId(0), PhysicalOffset(own), matched);
         assert_eq!(actual, PhysicalOffset(expected));
     }
 

@@ -204,8 +204,8 @@ impl Raft {
 
     /// Returns the offset up to which a majority of the voters has the leader's log.
     pub(super) fn majority_matched_offset(&self, leader_state: &LeaderState) -> PhysicalOffset {
-        let matched = leader_state.progress.iter().map(|(member, progress)| (*member, progress.matched)).collect();
-        majority_matched(&self.saved_hard_state.membership, self.me, leader_state.durable, &matched)
+        let matched = |member: MemberId| leader_state.progress.get(&member).map(|progress| progress.matched);
+        majority_matched(&self.saved_hard_state.membership, self.me, leader_state.durable, matched)
     }
 
     /// Returns whether the saved membership's id carries the current term and a majority of the voters has that

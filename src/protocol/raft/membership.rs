@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use smallvec::SmallVec;
+
 use super::{MemberId, Term};
 
 /// Maximum number of members in a group, including learners. A larger group can only come from a mistake in
@@ -54,7 +56,8 @@ impl Membership {
     /// Returns the highest `value` that a majority of the voters has reached, or `None` if there are no voters.
     #[must_use]
     pub fn quorum_value<T: Ord>(&self, value: impl Fn(MemberId) -> T) -> Option<T> {
-        let mut values: Vec<T> = self.voters.iter().map(|member| value(*member)).collect();
+        // A leader calls this several times in each turn, so groups of the usual sizes must not allocate.
+        let mut values: SmallVec<[T; 8]> = self.voters.iter().map(|member| value(*member)).collect();
         values.sort_unstable_by(|one, other| other.cmp(one));
         values.into_iter().nth(self.quorum() - 1)
     }
