@@ -136,13 +136,18 @@ fn put_envelope(envelope: &Envelope, out: &mut Vec<u8>) -> bool {
     }
     out.extend_from_slice(&from.0.to_be_bytes());
     out.extend_from_slice(&to.0.to_be_bytes());
+    put_message(message, out);
+    true
+}
+
+/// Appends `message length u16 | message`.
+pub(super) fn put_message(message: &Message, out: &mut Vec<u8>) {
     let length_position = out.len();
     out.extend_from_slice(&[0; 2]);
     message.encode(out);
     // A group has at most `MEMBERS_MAX` members, which limits a message to about 200 bytes. The length therefore fits.
     let length = u16::try_from(out.len() - length_position - 2).unwrap_or(u16::MAX);
     out[length_position..length_position + 2].copy_from_slice(&length.to_be_bytes());
-    true
 }
 
 /// Returns the length of the frame at the start of `bytes`, including its four-byte length field, or `None` if that

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::codec::Reader;
-use super::envelopes::{put_group, read_group};
+use super::envelopes::{put_group, put_message, read_group};
 use super::{Envelope, EnvelopeError, GREETING_BYTES, Greeting, MEMBERS_MAX, MemberId, Message, MessageError};
 use crate::protocol::ids::PhysicalOffset;
 
@@ -172,7 +172,8 @@ impl Parcel {
         if usize::from(count) > PARCELS_MAX {
             return Err(EnvelopeError::Count(count));
         }
-        let parcels = (0..count).map(|_| Parcel::decode(&mut reader)).collect::<Result<_, _>>()?;
+        let mut configured = ConfiguredDecoder::default();
+        let parcels = (0..count).map(|_| Parcel::decode(&mut reader, &mut configured)).collect::<Result<_, _>>()?;
         match reader.0.len() {
             0 => Ok(Some(parcels)),
             trailing_bytes => Err(MessageError::Long(trailing_bytes).into()),
@@ -195,17 +196,14 @@ impl Parcel {
             Some(gossip) if gossip.has_preferences() => 3,
             Some(_) => 2,
         });
-        let mut encoded = Vec::new();
-        message.encode(&mut encoded);
-        out.extend_from_slice(&u16::try_from(encoded.len()).unwrap_or(u16::MAX).to_be_bytes());
-        out.append(&mut encoded);
+        put_message(message, out);
         if let Some(gossip) = gossip {
             gossip.encode(out);
         }
         true
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Result<Parcel, EnvelopeError> {
+    fn decode<'a>(reader: &mut Reader<'a>, configured: &mut ConfiguredDecoder<'a>) -> Result<Parcel, EnvelopeError> {
         let group = read_group(reader)?.into();
         let from = reader.member()?;
         let to = reader.member()?;
@@ -219,9 +217,7 @@ impl Parcel {
                     gossip.preferred = (0..read_count(reader)?).map(|_| reader.member()).collect::<Result<_, _>>()?;
                     gossip.is_last_resort = reader.u8()? != 0;
                     gossip.has_caught_up = reader.u8()? != 0;
-                    let configured =
-                        ConfiguredMembers { voters: read_members(reader)?, learners: read_members(reader)? };
-                    gossip.configured = Some(configured).filter(|it| !it.voters.is_empty()).map(Arc::new);
+                    gossip.configured = configured.decode(reader)?;
                 }
                 Content::Message { message, gossip }
             }
@@ -272,6 +268,27 @@ impl Gossip {
         gossip.probe_requests = read_members(reader)?;
         gossip.reached = read_members(reader)?;
         Ok(gossip)
+    }
+}
+
+/// Decodes the configured members in one frame. Its groups usually have the same member ids, and then share one value.
+#[derive(Default)]
+struct ConfiguredDecoder<'a> {
+    last_encoding: Option<&'a [u8]>,
+    last_value: Option<Arc<ConfiguredMembers>>,
+}
+
+impl<'a> ConfiguredDecoder<'a> {
+    fn decode(&mut self, reader: &mut Reader<'a>) -> Result<Option<Arc<ConfiguredMembers>>, MessageError> {
+        let bytes = reader.0;
+        if let Some(rest) = self.last_encoding.and_then(|encoding| bytes.strip_prefix(encoding)) {
+            reader.0 = rest;
+        } else {
+            let members = ConfiguredMembers { voters: read_members(reader)?, learners: read_members(reader)? };
+            self.last_value = Some(members).filter(|it| !it.voters.is_empty()).map(Arc::new);
+            self.last_encoding = Some(&bytes[..bytes.len() - reader.0.len()]);
+        }
+        Ok(self.last_value.clone())
     }
 }
 
@@ -331,7 +348,20 @@ mod tests {
         parcel.encode(&mut bytes);
         let kind_at = 2 + GROUP_BYTES_MAX + 4 + 4;
         assert_eq!(bytes[kind_at], 2);
-        assert_eq!(Parcel::decode(&mut Reader(&bytes)), Ok(parcel));
+        assert_eq!(Parcel::decode(&mut Reader(&bytes), &mut ConfiguredDecoder::default()), Ok(parcel));
+    }
+
+    #[test]
+    fn only_equal_member_lists_share_a_value() {
+        // Voter 7 twice, the same with learner 8, and no members.
+        let bytes = [1, 0, 0, 0, 7, 0, 1, 0, 0, 0, 7, 0, 1, 0, 0, 0, 7, 1, 0, 0, 0, 8, 0, 0];
+        let mut reader = Reader(&bytes);
+        let mut decoder = ConfiguredDecoder::default();
+        let mut next = || decoder.decode(&mut reader).unwrap();
+        assert!(Arc::ptr_eq(&next().unwrap(), &next().unwrap()));
+        assert_eq!(next().unwrap().learners, BTreeSet::from([MemberId(8)]));
+        assert_eq!(next(), None);
+        assert!(reader.0.is_empty());
     }
 
     #[test]
