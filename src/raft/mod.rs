@@ -73,6 +73,7 @@ mod membership_change;
 mod placement;
 mod reachability;
 mod rng;
+mod settled;
 mod transfer;
 
 #[cfg(test)]

@@ -504,3 +504,51 @@ fn leaders_share_a_tick_whenever_they_were_elected_and_however_late_they_run() {
         assert_eq!(raft.next_period(Moment(phase), 50), Moment(phase + 50));
     }
 }
+
+fn acknowledge_heartbeat(raft: &mut Raft, now: i64, from: u32, sent: i64) {
+    let membership = raft.membership().id;
+    let message = Message::HeartbeatAnswer { term: Term(3), sent: Moment(sent), membership, has_room: true };
+    deliver_message(raft, now, from, message);
+}
+
+/// Returns a leader that was elected at time 0. Both followers have responded, and member 1 has the whole log.
+fn settled_leader() -> Raft {
+    let mut raft = new_leader(0);
+    for member in [1, 2] {
+        assert!(!raft.is_settled());
+        acknowledge_heartbeat(&mut raft, 0, member, 0);
+    }
+    handle_event(&mut raft, 0, Event::Matched { member: MemberId(1), term: Term(3), end: LOG.end });
+    assert!(raft.is_settled());
+    raft
+}
+
+#[test]
+fn a_leader_that_wakes_only_for_heartbeats_keeps_its_lease_and_steps_down_on_time() {
+    let mut raft = settled_leader();
+    for now in (200..=2_000).step_by(200) {
+        assert_eq!(raft.next_deadline(), Moment(now));
+        assert!(raft.is_settled() && raft.may_accept_writes(Moment(now)));
+        acknowledge_heartbeat(&mut raft, now, 1, now - 200);
+        acknowledge_heartbeat(&mut raft, now, 2, now - 200);
+        let mut actions = Vec::new();
+        raft.tick(Moment(now), LOG, &mut actions);
+        assert!(matches!(actions[..], [Action::Send { .. }, Action::Send { .. }]), "{actions:?}");
+    }
+    // The last acknowledged heartbeat was sent at 1,800, so the lease ends at 2,700.
+    raft.tick(Moment(2_600), LOG, &mut Vec::new());
+    assert!(!raft.is_settled() && raft.may_accept_writes(Moment(2_699)) && !raft.may_accept_writes(Moment(2_700)));
+    raft.tick(Moment(2_800), LOG, &mut Vec::new());
+    assert_eq!(raft.role(), Role::Follower);
+    assert!(!raft.is_settled());
+}
+
+#[test]
+fn a_transfer_or_a_membership_change_unsettles_the_leader() {
+    let removal = Event::ChangeMembership { change: MemberChange::RemoveVoter(MemberId(2)) };
+    for event in [Event::TransferLeadership { to: MemberId(1) }, removal] {
+        let mut raft = settled_leader();
+        handle_event(&mut raft, 0, event);
+        assert!(!raft.is_settled());
+    }
+}

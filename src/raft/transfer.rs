@@ -59,7 +59,7 @@ impl Raft {
         }
     }
 
-    fn is_responsive(&self, now: Moment, progress: Progress) -> bool {
+    pub(super) fn is_responsive(&self, now: Moment, progress: Progress) -> bool {
         progress.acked_heartbeat_sent_at.is_some_and(|sent_at| now.since(sent_at) < self.options.lease_millis())
     }
 

@@ -39,7 +39,22 @@ pub(super) struct FollowedLeader {
     request_address: Option<SocketAddr>,
 }
 
+/// The queues that need not wake the actor. Every turn reads them, and the next heartbeat starts one at the latest.
+#[derive(Clone, Copy, Default)]
+pub(super) struct DeferredInputs {
+    pub(super) raft_events: bool,
+}
+
 impl ActorHost {
+    pub(super) fn deferred_inputs(&self, core: &Core) -> DeferredInputs {
+        match core.ha.dledger_member() {
+            Some(member) if member.raft().is_settled() && core.ha.pending_shutdown.is_none() => {
+                DeferredInputs { raft_events: self.resources.raft.events.len() < RAFT_EVENTS_MAX }
+            }
+            _ => DeferredInputs::default(),
+        }
+    }
+
     pub(super) fn send_raft_message(&self, core: &Core, to: MemberId, message: Message) {
         let Some(member) = core.ha.dledger_member() else { return };
         let content = Content::Message { message, gossip: Some(member.gossip()) };

@@ -217,6 +217,7 @@ impl Actor {
                 timer_deadline = Some(deadline);
                 timer.set(tokio::time::sleep(self.host.time_until(deadline)));
             }
+            let deferred = self.host.deferred_inputs(&self.machine.core);
             let InputBuffers { requests, results, link_events, raft_events } = &mut buffers;
             let resources = &mut self.host.resources;
             tokio::select! {
@@ -228,9 +229,15 @@ impl Actor {
                         self.machine.core.begin_ha_shutdown(self.host.now());
                         stop_waiter = Some(done);
                     }
-                    control => self.handle_control(control),
+                    control => {
+                        // Reports and reloads must see the latest state of the followers.
+                        if deferred.raft_events {
+                            self.process_batch(&mut buffers);
+                        }
+                        self.handle_control(control);
+                    }
                 },
-                _ = resources.raft.events.recv_many(raft_events, RAFT_EVENTS_MAX) => {}
+                _ = resources.raft.events.recv_many(raft_events, RAFT_EVENTS_MAX), if !deferred.raft_events => {}
                 _ = resources.task_results.recv_many(results, RESULTS_MAX) => {}
                 1.. = resources.mailbox.recv_many(requests, TURN_REQUESTS_MAX) => {}
                 _ = resources.replication.link_events.recv_many(link_events, LINK_EVENTS_MAX) => {}
