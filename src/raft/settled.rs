@@ -6,6 +6,10 @@
 
 use super::Raft;
 use super::core::State;
+use crate::protocol::ids::PhysicalOffset;
+
+/// A follower that lacks more than this is catching up. Its link would stall if its reports filled their queue.
+const DEFERRED_LAG_BYTES_MAX: i64 = 64 << 10;
 
 impl Raft {
     /// Returns whether this member is a leader for which messages can wait until its next heartbeat: no transfer or
@@ -20,5 +24,10 @@ impl Raft {
                 let progress = leader_state.progress.get(&member);
                 progress.is_some_and(|it| it.membership == membership.id && self.is_responsive(until, *it))
             })
+    }
+
+    /// Returns whether a settled leader, whose log ends at `end`, needs its followers' offsets without delay.
+    pub(crate) fn awaits_offsets(&self, end: PhysicalOffset) -> bool {
+        self.committed < end || self.progress().any(|(_, progress)| end - progress.matched > DEFERRED_LAG_BYTES_MAX)
     }
 }

@@ -552,3 +552,15 @@ fn a_transfer_or_a_membership_change_unsettles_the_leader() {
         assert!(!raft.is_settled());
     }
 }
+
+#[test]
+fn a_leader_awaits_offsets_only_to_commit_or_for_a_follower_that_catches_up() {
+    let mut raft = settled_leader();
+    assert!(!raft.awaits_offsets(LOG.end), "the slower follower's report would commit nothing");
+    assert!(raft.awaits_offsets(LOG.end + 1));
+    let end = PhysicalOffset(1 << 20);
+    for event in [Event::Durable { end }, Event::Matched { member: MemberId(1), term: Term(3), end }] {
+        raft.handle(Moment(0), event, LogEnd { epoch: Term(3), end }, &mut Vec::new());
+    }
+    assert!(raft.committed() == end && raft.awaits_offsets(end));
+}

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::replication::LINK_EVENTS_MAX;
 use super::{ActorHost, TaskResult};
 use crate::broker::engine::core::Core;
 use crate::broker::features::ha::dledger::RaftStatus;
@@ -43,14 +44,17 @@ pub(super) struct FollowedLeader {
 #[derive(Clone, Copy, Default)]
 pub(super) struct DeferredInputs {
     pub(super) raft_events: bool,
+    pub(super) link_events: bool,
 }
 
 impl ActorHost {
     pub(super) fn deferred_inputs(&self, core: &Core) -> DeferredInputs {
         match core.ha.dledger_member() {
-            Some(member) if member.raft().is_settled() && core.ha.pending_shutdown.is_none() => {
-                DeferredInputs { raft_events: self.resources.raft.events.len() < RAFT_EVENTS_MAX }
-            }
+            Some(member) if member.raft().is_settled() && core.ha.pending_shutdown.is_none() => DeferredInputs {
+                raft_events: self.resources.raft.events.len() < RAFT_EVENTS_MAX,
+                link_events: !member.raft().awaits_offsets(core.context.view.log_range().1)
+                    && self.resources.replication.link_events.len() < LINK_EVENTS_MAX,
+            },
             _ => DeferredInputs::default(),
         }
     }

@@ -231,7 +231,7 @@ impl Actor {
                     }
                     control => {
                         // Reports and reloads must see the latest state of the followers.
-                        if deferred.raft_events {
+                        if deferred.raft_events || deferred.link_events {
                             self.process_batch(&mut buffers);
                         }
                         self.handle_control(control);
@@ -240,7 +240,7 @@ impl Actor {
                 _ = resources.raft.events.recv_many(raft_events, RAFT_EVENTS_MAX), if !deferred.raft_events => {}
                 _ = resources.task_results.recv_many(results, RESULTS_MAX) => {}
                 1.. = resources.mailbox.recv_many(requests, TURN_REQUESTS_MAX) => {}
-                _ = resources.replication.link_events.recv_many(link_events, LINK_EVENTS_MAX) => {}
+                _ = resources.replication.link_events.recv_many(link_events, LINK_EVENTS_MAX), if !deferred.link_events => {}
                 receiver = &mut members_changed => {
                     members_changed.set(wait_for_change(receiver));
                     self.on_members_updated();
