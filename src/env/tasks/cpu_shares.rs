@@ -5,8 +5,12 @@
 //! the I/O pool (`pool/scheduler.rs`), a share's *virtual time* is its tasks' run time divided by its weight. A share
 //! with a higher virtual time is *ahead*: it has had more CPU time for its weight. While it is too far ahead of a share
 //! with waiting tasks, its own tasks are deferred to the end of the run queue.
+//!
+//! Only *busy* shares, which have recently used more than a twentieth of a thread, are compared in this way. The others
+//! are *quiet*: their tasks run in wakeup order, and busy shares give way to them. The cost of a poll therefore does not
+//! depend on the number of brokers, and every deferral ends, because a share that does not run becomes quiet.
 
-use std::sync::atomic::{AtomicIsize, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 use parking_lot::RwLock;
@@ -27,14 +31,21 @@ const DEBT_MAX_NANOS: u64 = 10_000_000;
 const POLL_CHARGE_MAX_NANOS: u64 = 500_000;
 /// How often a share compares its virtual time with the others'.
 const CHECK_INTERVAL_NANOS: u64 = 100_000;
+/// The time that must pass to pay for one nanosecond of run time. A share that runs more than that becomes busy.
+const RUN_TIME_PRICE: u64 = 20;
+/// The unpaid time above which a share is busy. It lets a quiet share run for [`LEAD_MAX_NANOS`] at once.
+const UNPAID_QUIET_MAX_NANOS: u64 = LEAD_MAX_NANOS * RUN_TIME_PRICE;
+/// How long a share stays busy without running, and so the longest time for which all its tasks are deferred.
+const BUSY_MAX_NANOS: u64 = 20_000_000;
 
 /// All shares of one runtime.
 #[derive(Debug, Default)]
 pub(super) struct CpuShares {
-    all: RwLock<Vec<Weak<CpuShare>>>,
+    /// The busy and the saturated shares. One that is neither any more is removed when the next is added.
+    busy: RwLock<Vec<Weak<CpuShare>>>,
     /// The number of shares. It is read on every poll, so it is kept outside the lock.
     count: AtomicUsize,
-    /// The number of shares with waiting tasks. Most of the time, it saves a scan of all shares.
+    /// The number of shares with waiting tasks, whether busy or quiet.
     waiting_shares: AtomicIsize,
 }
 
@@ -49,6 +60,10 @@ pub(super) struct CpuShare {
     waiting: AtomicUsize,
     /// The monotonic time in nanoseconds at which the virtual times are next compared.
     next_check_at: AtomicU64,
+    /// The monotonic time in nanoseconds at which the share's run time is paid for.
+    paid_at: AtomicU64,
+    /// Whether the share is in [`CpuShares::busy`]. It changes only under that lock.
+    is_listed: AtomicBool,
     saturation: Saturation,
     pub(super) usage: Arc<CpuUsage>,
 }
@@ -61,33 +76,58 @@ impl CpuShares {
             virtual_time: AtomicU64::new(0),
             waiting: AtomicUsize::new(0),
             next_check_at: AtomicU64::new(0),
+            paid_at: AtomicU64::new(0),
+            is_listed: AtomicBool::new(false),
             saturation: Saturation::default(),
             usage: Arc::default(),
         });
         share.set_weight(weight);
         self.count.fetch_add(1, Relaxed);
-        let mut all = self.all.write();
-        all.retain(|share| share.strong_count() > 0);
-        all.push(Arc::downgrade(&share));
         share
     }
 
-    /// Returns whether the tasks of any share belong on the second runtime, or false while a share is being added.
-    /// The caller rescues starved threads, so it must not wait for a lock that one of them may hold.
-    pub(super) fn has_saturated(&self) -> bool {
-        let Some(all) = self.all.try_read() else { return false };
-        all.iter().filter_map(Weak::upgrade).any(|share| share.is_saturated())
+    /// Adds a share to the busy ones. A starved thread may hold the lock, in which case the share's next poll tries again.
+    fn list_as_busy(&self, share: &Arc<CpuShare>, now: u64) {
+        let Some(mut busy) = self.busy.try_write() else { return };
+        busy.retain(|other| {
+            let Some(other) = other.upgrade() else { return false };
+            let stays = other.is_busy(now) || other.is_saturated();
+            other.is_listed.store(stays, Relaxed);
+            stays
+        });
+        if !share.is_listed.swap(true, Relaxed) {
+            busy.push(Arc::downgrade(share));
+        }
     }
 
-    /// Returns the lowest virtual time among the other shares that have waiting tasks.
-    fn min_virtual_time_of_other_waiting_shares(&self, share: &CpuShare) -> Option<u64> {
-        if self.waiting_shares.load(Relaxed) <= isize::from(share.has_waiting()) {
+    /// Returns whether the tasks of any share belong on the second runtime, or false while a share is being listed.
+    /// The caller rescues starved threads, so it must not wait for a lock that one of them may hold.
+    pub(super) fn has_saturated(&self) -> bool {
+        let Some(busy) = self.busy.try_read() else { return false };
+        busy.iter().filter_map(Weak::upgrade).any(|share| share.is_saturated())
+    }
+
+    /// Returns the most urgent of the other shares that have waiting tasks, or `None` while a share is being listed.
+    fn competitor_of(&self, share: &CpuShare, now: u64) -> Option<Competitor> {
+        let mut waiting = self.waiting_shares.load(Relaxed) - isize::from(share.has_waiting());
+        if waiting <= 0 {
             return None;
         }
-        let all = self.all.read();
-        let others = all.iter().filter_map(Weak::upgrade).filter(|other| !std::ptr::eq(&raw const **other, share));
-        others.filter(|other| other.has_waiting()).map(|other| other.virtual_time.load(Relaxed)).min()
+        let mut virtual_time = u64::MAX;
+        for other in self.busy.try_read()?.iter().filter_map(Weak::upgrade) {
+            if !std::ptr::eq(&raw const *other, share) && other.has_waiting() && other.is_busy(now) {
+                waiting -= 1;
+                virtual_time = virtual_time.min(other.virtual_time.load(Relaxed));
+            }
+        }
+        Some(if waiting > 0 { Competitor::Quiet } else { Competitor::Busy { virtual_time } })
     }
+}
+
+/// A share whose tasks wait for a thread.
+enum Competitor {
+    Quiet,
+    Busy { virtual_time: u64 },
 }
 
 impl CpuShare {
@@ -124,18 +164,22 @@ impl CpuShare {
     /// the other tasks in its thread's queue. This method also clamps the share's virtual time to the credit and debt
     /// limits, and schedules the next comparison.
     pub(super) fn try_admit_task(&self, now: u64) -> bool {
-        if now < self.next_check_at.load(Relaxed) {
+        if now < self.next_check_at.load(Relaxed) || !self.is_busy(now) {
             return true;
         }
-        let virtual_time = self.virtual_time.load(Relaxed);
-        if let Some(lowest) = self.shares.min_virtual_time_of_other_waiting_shares(self) {
-            let clamped = virtual_time.clamp(lowest.saturating_sub(CREDIT_MAX_NANOS), lowest + DEBT_MAX_NANOS);
-            if clamped != virtual_time {
-                // This may overwrite a concurrent charge, which is acceptable.
-                self.virtual_time.store(clamped, Relaxed);
-            }
-            if clamped > lowest + LEAD_MAX_NANOS {
-                return false;
+        match self.shares.competitor_of(self, now) {
+            None => {}
+            Some(Competitor::Quiet) => return false,
+            Some(Competitor::Busy { virtual_time: lowest }) => {
+                let virtual_time = self.virtual_time.load(Relaxed);
+                let clamped = virtual_time.clamp(lowest.saturating_sub(CREDIT_MAX_NANOS), lowest + DEBT_MAX_NANOS);
+                if clamped != virtual_time {
+                    // This may overwrite a concurrent charge, which is acceptable.
+                    self.virtual_time.store(clamped, Relaxed);
+                }
+                if clamped > lowest + LEAD_MAX_NANOS {
+                    return false;
+                }
             }
         }
         self.next_check_at.store(now + CHECK_INTERVAL_NANOS, Relaxed);
@@ -143,10 +187,19 @@ impl CpuShare {
     }
 
     /// Charges the share for a poll that began at the monotonic time `started_at` and ran for `nanos`.
-    pub(super) fn record_poll(&self, started_at: u64, nanos: u64) {
+    pub(super) fn record_poll(self: &Arc<CpuShare>, started_at: u64, nanos: u64) {
         let nanos = nanos.min(POLL_CHARGE_MAX_NANOS);
         self.virtual_time.fetch_add(nanos / self.weight.load(Relaxed), Relaxed);
         self.saturation.record_poll(started_at, nanos);
+        let paid_at = self.paid_at.load(Relaxed).max(started_at) + nanos * RUN_TIME_PRICE;
+        self.paid_at.store(paid_at.min(started_at + UNPAID_QUIET_MAX_NANOS + BUSY_MAX_NANOS), Relaxed);
+        if !self.is_listed.load(Relaxed) && (self.is_busy(started_at) || self.is_saturated()) {
+            self.shares.list_as_busy(self, started_at);
+        }
+    }
+
+    fn is_busy(&self, now: u64) -> bool {
+        self.paid_at.load(Relaxed) > now + UNPAID_QUIET_MAX_NANOS
     }
 
     /// Returns whether the share's tasks would delay those of other shares on the same runtime.
@@ -268,10 +321,46 @@ mod tests {
     }
 
     #[test]
+    fn weights_apply_beside_quiet_shares() {
+        // Deferring 64 tasks again and again takes the remaining time.
+        assert_percentages(&[busy(3, 4, 100_000), busy(1, 64, 100_000), LIGHT, LIGHT], &[69, 23, 2, 2]);
+    }
+
+    #[test]
+    fn quiet_shares_are_neither_compared_nor_deferred() {
+        let shares = Arc::new(CpuShares::default());
+        let quiet = Vec::from_iter((0..64).map(|_| shares.add_share(1)));
+        quiet.iter().for_each(|share| share.add_waiting());
+        let mut now = 0;
+        // Every third share needs four times as long, as a master does beside slaves.
+        for (index, share) in quiet.iter().enumerate().cycle().take(10_000) {
+            assert!(share.try_admit_task(now));
+            let nanos = if index % 3 == 0 { 80_000 } else { 20_000 };
+            share.record_poll(now, nanos);
+            now += nanos;
+        }
+        assert!(shares.busy.read().is_empty());
+    }
+
+    #[test]
+    fn a_deferral_ends_although_other_shares_keep_waiting() {
+        let shares = Arc::new(CpuShares::default());
+        let (busy, other) = (shares.add_share(1), shares.add_share(1));
+        (0..20_000).for_each(|_| busy.record_poll(0, POLL_CHARGE_MAX_NANOS));
+        other.add_waiting();
+        assert!(!busy.try_admit_task(BUSY_MAX_NANOS - 1));
+        assert!(busy.try_admit_task(BUSY_MAX_NANOS));
+
+        (0..3).for_each(|_| other.record_poll(BUSY_MAX_NANOS, POLL_CHARGE_MAX_NANOS));
+        assert_eq!(shares.busy.read().len(), 1, "the share that became quiet is no longer listed");
+    }
+
+    #[test]
     fn debt_from_running_alone_is_capped() {
         let shares = Arc::new(CpuShares::default());
         let (early, late) = (shares.add_share(1), shares.add_share(1));
         (0..20_000).for_each(|_| early.record_poll(0, POLL_CHARGE_MAX_NANOS));
+        (0..3).for_each(|_| late.record_poll(0, POLL_CHARGE_MAX_NANOS));
         late.add_waiting();
         let refused_polls = (0..).take_while(|poll| {
             late.record_poll(0, 100_000);
