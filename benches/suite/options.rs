@@ -32,7 +32,18 @@ pub struct Options {
     /// The time limit of the part regression, which its loads share. That part ignores --rounds and --seconds
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..))]
     pub minutes: u32,
-    /// Servers to leave out. Java and Kafka need java and mvn, NATS needs go, and the part archive needs minio
+    /// The numbers of replicated groups in the part groups
+    #[arg(long, value_name = "COUNT", value_delimiter = ',', default_value = "1,16,64")]
+    #[arg(default_value_if("smoke", "true", "2"), value_parser = clap::value_parser!(u32).range(1..=128))]
+    pub groups: Vec<u32>,
+    /// How long the part groups measures each idle cluster. The default is the period of a broker's registration
+    #[arg(long, value_name = "SECONDS", default_value_t = 30.0, value_parser = parse_seconds)]
+    pub idle_seconds: f64,
+    /// The time limit for warming up a cluster of JVMs in the part groups
+    #[arg(long, value_name = "SECONDS", default_value_t = 180.0, value_parser = parse_seconds)]
+    pub warm_up_seconds: f64,
+    /// Servers to leave out. Java and Kafka need java and mvn, NATS needs go, and the part archive needs minio. dledger
+    /// and controller are mqcontainer's modes in the part groups
     #[arg(long, value_name = "SERVER", value_delimiter = ',')]
     pub without: Vec<OtherServer>,
     /// The revision from which --server was built. Default: the last commit that changed the program
@@ -62,6 +73,8 @@ pub enum OtherServer {
     Kafka,
     Nats,
     Minio,
+    Dledger,
+    Controller,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -80,7 +93,11 @@ impl Options {
         let command =
             Options::command().mut_arg("parts", |parts| parts.value_parser(PossibleValuesParser::new(part_names)));
         let options = Options::from_arg_matches(&command.get_matches()).unwrap_or_else(|error| error.exit());
-        if options.smoke { Options { rounds: 1, seconds: 0.5, ..options } } else { options }
+        if options.smoke {
+            Options { rounds: 1, seconds: 0.5, idle_seconds: 0.5, warm_up_seconds: 0.0, ..options }
+        } else {
+            options
+        }
     }
 }
 

@@ -66,6 +66,10 @@ impl Column<'_> {
         }
     }
 
+    pub fn has_samples(&self, workload: &str) -> bool {
+        self.suite.recorded.borrow().rows.iter().any(|row| row.server == self.server && row.workload == workload)
+    }
+
     /// Records the `metrics` of a load, and the number of failed requests.
     pub fn record_load(&self, workload: &str, metrics: &[&str], measured: &Measurement) {
         let values = [

@@ -1,4 +1,4 @@
-//! RocketMQ brokers, run by mqcontainer or by Java, with a NameServer in a process of its own that is not measured.
+//! RocketMQ brokers, run by mqcontainer or by Java, with a NameServer in a process of its own.
 
 use std::cell::{Cell, RefCell};
 use std::fs;
@@ -9,13 +9,14 @@ use std::time::Instant;
 
 use mqcontainer::bench::deployment;
 use mqcontainer::env::ChildPriority;
+use mqcontainer::protocol::body::controller::BrokerReplicasInfo;
 use mqcontainer::protocol::body::route::ClusterInfo;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::ids::BrokerId;
 use mqcontainer::protocol::json;
 use tempfile::TempDir;
 
-use super::connection::{Connection, request_with_fields};
+use super::connection::{Connection, request_with_fields, request_with_json};
 use super::driver::Driver;
 use super::generator::{self, Generator, UNTIL_DONE};
 use super::process::{PortLease, Processes, free_port, loopback};
@@ -49,6 +50,8 @@ pub enum Replication {
     MasterSlave,
     /// Groups of three members.
     Dledger,
+    /// Groups of three whose master waits for all replicas. Each process has a Controller. Only for mqcontainer.
+    Controller,
 }
 
 impl Replication {
@@ -57,7 +60,7 @@ impl Replication {
         match self {
             Replication::None => 1,
             Replication::MasterSlave => 2,
-            Replication::Dledger => 3,
+            Replication::Dledger | Replication::Controller => 3,
         }
     }
 }
@@ -80,6 +83,8 @@ pub struct Plan {
     pub grpc_port: Option<u16>,
     /// The mqcontainer binary that runs the NameServer, even for Java brokers.
     pub namesrv_program: PathBuf,
+    /// Whether the load generator also counts the NameServer's CPU time.
+    pub is_namesrv_measured: bool,
     /// The mqcontainer binary whose `bench` command generates the load.
     pub generator: PathBuf,
     /// Options for every run of the load generator, such as credentials.
@@ -100,6 +105,7 @@ impl Plan {
             container_toml: String::new(),
             grpc_port: None,
             namesrv_program: mqcontainer.to_owned(),
+            is_namesrv_measured: false,
             generator: generator.to_owned(),
             generator_options: Vec::new(),
             has_java_client: false,
@@ -132,20 +138,23 @@ impl Plan {
         (process..self.brokers).step_by(self.processes)
     }
 
-    /// Returns the ID of the member that should lead a group. Several DLedger groups spread their leaders evenly.
+    /// Returns the ID of the member that should lead a group. Elected leaders are spread evenly.
     pub fn preferred_leader(&self, group: usize) -> Option<usize> {
-        (self.replication == Replication::Dledger && self.groups() > 1).then(|| group % self.replication.group_size())
+        let has_elections = matches!(self.replication, Replication::Dledger | Replication::Controller);
+        (has_elections && self.groups() > 1).then(|| group % self.replication.group_size())
     }
 
     pub fn start(&self) -> Result<Cluster> {
         let port_lease = PortLease::default();
         let namesrv_port = port_lease.next()?;
+        let controllers = if self.replication == Replication::Controller { self.processes } else { 0 };
         let cluster = Cluster {
             plan: self.clone(),
             namesrv: loopback(namesrv_port),
             brokers: Processes::default(),
             namesrv_process: Processes::default(),
             ports: (0..self.brokers).map(|_| port_lease.next()).collect::<Result<_>>()?,
+            controllers: (0..controllers).map(|_| port_lease.next().map(loopback)).collect::<Result<_>>()?,
             port_lease,
             start_seconds: Cell::new(0.0),
             name_count: Cell::new(0),
@@ -176,6 +185,8 @@ pub struct Cluster {
     namesrv_process: Processes,
     /// The `listenPort` of each broker.
     ports: Vec<u16>,
+    /// The address of each process's Controller, in Controller mode.
+    controllers: Vec<String>,
     /// Declared after the processes, so that they end before their ports are reused.
     port_lease: PortLease,
     /// The time from the latest start of the brokers until all were registered.
@@ -228,6 +239,14 @@ impl Cluster {
         self.backlog_topic.borrow().clone()
     }
 
+    pub(super) fn measured_pids(&self) -> Vec<u32> {
+        let mut pids = self.brokers.pids();
+        if self.plan.is_namesrv_measured {
+            pids.extend(self.namesrv_process.pids());
+        }
+        pids
+    }
+
     /// Runs `mqcontainer bench` with `arguments`.
     pub fn run_generator(&self, arguments: &str) -> Result<Measurement> {
         self.start_generator(arguments, ChildPriority::Inherited)?.finish()
@@ -238,7 +257,7 @@ impl Cluster {
         let mut command = priority.command(&self.plan.generator);
         command.arg("bench").args(arguments.split_whitespace()).args(&self.plan.generator_options);
         command.args(["--namesrv", &self.namesrv]);
-        command.arg("--server-pid").args(self.brokers.pids().iter().map(u32::to_string));
+        command.arg("--server-pid").args(self.measured_pids().iter().map(u32::to_string));
         Generator::start(command, self.dir.path())
     }
 
@@ -296,10 +315,15 @@ impl Cluster {
         wait_for("the route of a new topic", || Ok(namesrv.call(&request).is_ok()))
     }
 
-    fn await_brokers(&self) -> Result {
+    pub(super) fn await_brokers(&self) -> Result {
         self.await_registrations(|info| {
             info.broker_addr_table.values().map(|group| group.broker_addrs.len()).sum::<usize>() == self.plan.brokers
                 && (0..self.plan.groups()).all(|group| self.has_planned_master(info, group))
+                && (self.controllers.is_empty()
+                    || self
+                        .controllers
+                        .iter()
+                        .any(|address| in_sync_replicas(address).is_ok_and(|count| count == self.plan.brokers)))
         })
     }
 
@@ -339,6 +363,14 @@ impl Cluster {
                 format!("enableDLegerCommitLog=true\ndLegerGroup={name}\ndLegerPeers={peers}\ndLegerSelfId=n{id}\n")
                     + &leader.unwrap_or_default()
             }
+            Replication::Controller => {
+                let controllers = self.controllers.join(";");
+                let priority = if self.plan.preferred_leader(group) == Some(id) { 1 } else { 2 };
+                format!(
+                    "enableControllerMode=true\ncontrollerAddr={controllers}\nbrokerElectionPriority={priority}\n\
+                     allAckInSyncStateSet=true\ntotalReplicas=3\ninSyncReplicas=2\nminInSyncReplicas=2\n"
+                )
+            }
         };
         let bind = if self.plan.is_java() { "bindAddress=127.0.0.1\n" } else { "" };
         let broker = deployment::Broker {
@@ -352,6 +384,21 @@ impl Cluster {
         self.write(&format!("broker-{index}.conf"), &broker.conf())
     }
 
+    /// Returns the `[controller]` table of a process, which is empty unless the cluster is in Controller mode.
+    fn controller_toml(&self, process: usize) -> String {
+        if self.controllers.is_empty() {
+            return String::new();
+        }
+        let peers: Vec<String> =
+            self.controllers.iter().enumerate().map(|(id, address)| format!("n{id}-{address}")).collect();
+        format!(
+            "\n[controller]\ncontrollerDLegerPeers = \"{}\"\ncontrollerDLegerSelfId = \"n{process}\"\n\
+             controllerStorePath = \"{}\"\nelection.rebalance_delay = 1000\n",
+            peers.join(";"),
+            self.dir.path().join("controllers").display(),
+        )
+    }
+
     /// Writes the configuration of the process with this index, and returns the command that starts it.
     pub(super) fn command(&self, process: usize) -> Result<Command> {
         let confs: Vec<PathBuf> =
@@ -361,7 +408,9 @@ impl Cluster {
         let home = self.dir.path();
         Ok(match (&self.plan.program, confs) {
             (Program::Mqcontainer(program), _) => {
-                let toml = deployment::container(port, &self.namesrv, confs, None) + &self.plan.container_toml;
+                let toml = deployment::container(port, &self.namesrv, confs, None)
+                    + &self.controller_toml(process)
+                    + &self.plan.container_toml;
                 mqcontainer_command(program, &self.write(&format!("container-{port}.toml"), &toml)?)
             }
             (Program::Java { class_path }, [conf]) if self.plan.grpc_port.is_some() => {
@@ -399,6 +448,14 @@ impl Cluster {
 
 fn broker_name(group: usize) -> String {
     format!("broker-{group}")
+}
+
+/// Returns the total size of all SyncStateSets. Only the Controllers' leader responds.
+fn in_sync_replicas(controller: &str) -> Result<usize> {
+    let request = request_with_json(request::CONTROLLER_GET_SYNC_STATE_DATA, &serde_json::json!([]));
+    let response = Connection::open(controller)?.call(&request)?;
+    let info: BrokerReplicasInfo = json::from_java(&response.body.to_bytes())?;
+    Ok(info.replicas_info_table.values().map(|group| group.in_sync_replicas.len()).sum())
 }
 
 fn mqcontainer_command(program: &Path, config: &Path) -> Command {

@@ -2,7 +2,7 @@
 //! long as its server does, so that the driver's JVM stays warm.
 //!
 //! The driver's first argument is a port of the suite, to which it connects. Each request is a line
-//! `LOAD SECONDS AMOUNT`, where the amount is a rate or a number of messages, and 0 means no limit. The response is a
+//! `LOAD SECONDS AMOUNT`, where the amount is a rate or a count, and 0 means no limit. The response is a
 //! line `MESSAGES FAILED ELAPSED P50 P99`, with times in nanoseconds. A driver that can change servers also accepts
 //! `use ADDRESS TOPIC`, and responds in the same way.
 

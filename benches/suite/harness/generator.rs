@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
@@ -62,14 +63,25 @@ impl Generator {
         Ok(())
     }
 
-    /// Waits for the end of the load.
-    pub fn finish(self) -> Result<Measurement> {
+    /// Ends the load, and returns its result so far.
+    pub fn interrupt(self) -> Result<Measurement> {
+        kill_process(Pid::from_child(&self.child), Signal::INT)?;
+        self.finish()
+    }
+
+    /// Waits for the end of the load, and returns its report.
+    pub fn wait(self) -> Result<Value> {
         let output = self.child.wait_with_output()?;
         if !output.status.success() {
             let reason = last_lines(&String::from_utf8_lossy(&output.stderr));
             return Err(format!("the load generator failed:\n{reason}").into());
         }
-        let report: Value = serde_json::from_slice(&fs::read(self.report.path())?)?;
+        Ok(serde_json::from_slice(&fs::read(self.report.path())?)?)
+    }
+
+    /// Waits for the end of the load, which must have handled a message.
+    pub fn finish(self) -> Result<Measurement> {
+        let report = self.wait()?;
         let number = |pointer: &str| {
             report.pointer(pointer).and_then(Value::as_f64).ok_or_else(|| format!("the load has no result {pointer}"))
         };

@@ -1,23 +1,15 @@
 //! The other products that the suite compares: Kafka and NATS JetStream. Each runs as a single server with a driver, a
 //! program that applies the loads through that product's own client.
 
-use std::fs;
-use std::net::TcpStream;
-use std::path::Path;
 use std::process::Command;
 
 use tempfile::TempDir;
 
 use super::driver::Driver;
-use super::process::{Processes, free_port, loopback, output};
-use super::{Contender, Load, Measurement, Pulls, Server, TIMEOUT, files, toolchain, wait_for};
+use super::peer_servers::{KAFKA, NATS, PeerServers, STORE};
+use super::process::Processes;
+use super::{Contender, Load, Measurement, Pulls, Server, TIMEOUT, files, toolchain};
 use crate::Result;
-
-/// The directory of the server's messages.
-const STORE: &str = "store";
-/// The options with which Kafka's start script runs the server.
-const KAFKA_JVM_OPTIONS: &str =
-    "-Xms1G -Xmx1G -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:MaxInlineLevel=15";
 
 /// A running Kafka or NATS server and its driver.
 pub struct Peer {
@@ -32,49 +24,21 @@ pub struct Peer {
 impl Peer {
     pub fn kafka() -> Result<Peer> {
         let (class_path, dir) = (toolchain::class_path("kafka")?, files::temporary_dir()?);
-        let (address, controller) = (loopback(free_port()?), loopback(free_port()?));
-        // The two `delay.ms` settings make Kafka delete a topic's files at once. The long session timeout lets the
-        // broker survive being suspended.
-        let settings = format!(
-            "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.voters=1@{controller}\n\
-             listeners=PLAINTEXT://{address},CONTROLLER://{controller}\ncontroller.listener.names=CONTROLLER\n\
-             log.dirs={STORE}\nmetadata.log.dir=metadata\nauto.create.topics.enable=false\n\
-             log.segment.delete.delay.ms=100\nlog.initial.task.delay.ms=100\n\
-             broker.session.timeout.ms=86400000\n"
-        );
-        fs::write(dir.path().join("server.properties"), settings)?;
-        let java = |arguments: &str| {
-            let mut java = Command::new("java");
-            java.current_dir(dir.path()).args(["-cp", &class_path]).args(arguments.split(' '));
-            java
-        };
-        output(&mut java("kafka.tools.StorageTool format -t bWFueS1icm9rZXJzLWJlbg -c server.properties"))?;
-        let server =
-            start(dir.path(), &mut java(&format!("{KAFKA_JVM_OPTIONS} kafka.Kafka server.properties")), &address)?;
-        let driver = Driver::java(dir.path(), &class_path, "KafkaDriver", &[&address])?;
-        Peer { name: "Kafka 4.1.1", is_batching: true, driver, server, dir }.with_empty_topic()
+        let servers = PeerServers::kafka(dir.path(), &class_path, 1)?;
+        let driver = Driver::java(dir.path(), &class_path, "KafkaDriver", &servers.addresses())?;
+        Peer { name: KAFKA, is_batching: true, driver, server: servers.processes, dir }.with_empty_topic()
     }
 
     pub fn nats() -> Result<Peer> {
-        let (dir, port) = (files::temporary_dir()?, free_port()?);
-        let mut command = Command::new(toolchain::go_program("github.com/nats-io/nats-server/v2", "nats-server")?);
-        command.args(["--jetstream", "--store_dir", STORE, "--addr", "127.0.0.1", "--port", &port.to_string()]);
-        let server = start(dir.path(), &mut command, &loopback(port))?;
-        let driver = Command::new(toolchain::go_program(".", "nats-driver")?);
-        let driver = Driver::start(dir.path(), driver, &[&loopback(port)])?;
-        Peer { name: "NATS 2.15.0", is_batching: false, driver, server, dir }.with_empty_topic()
+        let (program, dir) = (toolchain::go_program(".", "nats-driver")?, files::temporary_dir()?);
+        let servers = PeerServers::nats(dir.path(), 1)?;
+        let driver = Driver::start(dir.path(), Command::new(program), &servers.addresses())?;
+        Peer { name: NATS, is_batching: false, driver, server: servers.processes, dir }.with_empty_topic()
     }
 
     fn with_empty_topic(self) -> Result<Peer> {
         self.discard_messages().map(|()| self)
     }
-}
-
-fn start(dir: &Path, command: &mut Command, address: &str) -> Result<Processes> {
-    let server = Processes::default();
-    server.start("server", dir, command)?;
-    wait_for("the server's port", || server.ensure_running().map(|()| TcpStream::connect(address).is_ok()))?;
-    Ok(server)
 }
 
 impl Contender for Peer {

@@ -81,14 +81,13 @@ impl Processes {
     /// Runs a load, and sets its CPU time to what the processes have used meanwhile. This is more precise than
     /// [`Processes::cpu_seconds`].
     pub fn measure(&self, load: impl FnOnce() -> Result<Measurement>) -> Result<Measurement> {
-        let cpu_times = || self.pids().into_iter().map(cpu_time).collect::<Result<Vec<_>>>();
-        let before = cpu_times()?;
+        let meter = CpuMeter::start(self.pids())?;
         let measured = load()?;
-        let used: Duration = cpu_times()?.iter().zip(&before).map(|(after, before)| after.since(before)).sum();
+        let cpu_seconds = meter.seconds()?;
         if measured.messages == 0.0 {
             return Err("the load handled no message".into());
         }
-        Ok(Measurement { cpu_seconds: used.as_secs_f64(), ..measured })
+        Ok(Measurement { cpu_seconds, ..measured })
     }
 
     /// Returns the proportional set size, which counts shared pages once.
@@ -122,6 +121,36 @@ impl Processes {
 
     fn sum(&self, value: impl Fn(u32) -> Result<f64>) -> Result<f64> {
         self.pids().into_iter().map(value).sum()
+    }
+}
+
+/// Measures the CPU time that processes use from now on.
+pub struct CpuMeter {
+    start_by_pid: BTreeMap<u32, CpuTime>,
+}
+
+impl CpuMeter {
+    pub fn start(pids: Vec<u32>) -> Result<CpuMeter> {
+        let start_by_pid = pids.into_iter().map(|pid| cpu_time(pid).map(|time| (pid, time))).collect::<Result<_>>()?;
+        Ok(CpuMeter { start_by_pid })
+    }
+
+    pub fn seconds(&self) -> Result<f64> {
+        self.start_by_pid.iter().map(|(pid, start)| cpu_time(*pid).map(|now| now.since(start).as_secs_f64())).sum()
+    }
+
+    /// Returns the share of the JVMs' compiler threads, without those that have ended.
+    pub fn jit_compiler_percent(&self) -> Result<f64> {
+        let mut used = Duration::ZERO;
+        for (pid, start) in &self.start_by_pid {
+            for (id, time) in cpu_time(*pid)?.threads {
+                let name = fs::read_to_string(format!("/proc/{pid}/task/{id}/comm")).unwrap_or_default();
+                if name.starts_with("C1 Compiler") || name.starts_with("C2 Compiler") {
+                    used += time.saturating_sub(start.threads.get(&id).copied().unwrap_or_default());
+                }
+            }
+        }
+        Ok(100.0 * used.as_secs_f64() / self.seconds()?)
     }
 }
 

@@ -7,6 +7,7 @@ mod consume;
 mod consumers;
 pub mod curve;
 mod everyday;
+pub mod groups;
 mod hosts;
 mod light_queues;
 mod pop_and_transactions;
@@ -39,6 +40,7 @@ pub const PARTS: &[Part] = &[
     Part { name: "send", run: send::run, title: "Sending 1 KiB messages", charted: send::CHARTED },
     Part { name: "consume", run: consume::run, title: "Draining a backlog", charted: consume::CHARTED },
     without_chart("everyday", everyday::run),
+    without_chart(groups::NAME, groups::run),
     without_chart(regression::NAME, regression::run),
     without_chart("archive", archive::run),
     without_chart("access", access::run),

@@ -57,7 +57,7 @@
     <profile>
       <id>kafka</id>
       <properties>
-        <bench.driver>KafkaDriver.java</bench.driver>
+        <bench.driver>Kafka*.java</bench.driver>
       </properties>
       <dependencies>
         <dependency>

@@ -4,6 +4,7 @@ package main
 import (
 	"context"
 	"crypto/rand"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"log"
@@ -28,7 +29,12 @@ const (
 var (
 	ctx     = context.Background()
 	body    = make([]byte, 1024)
+	servers = os.Args[2:]
+	// Client i sends to stream i modulo the number of streams.
 	clients []jetstream.JetStream
+	streams = []string{streamName}
+	// Each message of a synchronous send begins with its due time, counted from this moment.
+	epoch = time.Now()
 )
 
 type result struct {
@@ -43,10 +49,14 @@ func must[T any](value T, err error) T {
 	return value
 }
 
+func connect(address string) jetstream.JetStream {
+	return must(jetstream.New(must(nats.Connect(address))))
+}
+
 func main() {
 	must(rand.Read(body))
 	for range connections {
-		clients = append(clients, must(jetstream.New(must(nats.Connect(os.Args[2])))))
+		clients = append(clients, connect(servers[0]))
 	}
 	suite := must(net.Dial("tcp", "127.0.0.1:"+os.Args[1]))
 	for {
@@ -63,9 +73,21 @@ func main() {
 		case "synchronous":
 			r.sendSynchronously(start, end, amount)
 		case "saturated":
-			r.saturate(end, amount)
+			r.saturate(end, amount, inFlight/connections)
 		case "drain":
 			r.drain()
+		case "create-groups":
+			createGroups(int(amount))
+		case "await-groups":
+			awaitGroups()
+		case "pipelined":
+			r.saturate(end, 0, int(amount))
+		case "subscribe":
+			subscribe()
+		case "consumed":
+			r.sendAndConsume(start, end, amount)
+		case "unsubscribe":
+			unsubscribe()
 		default:
 			log.Fatalf("unknown load %s", load)
 		}
@@ -100,15 +122,18 @@ func reset() {
 
 // sendSynchronously sends on all connections, at a total of rate messages per second, or without pauses if that is 0.
 func (r *result) sendSynchronously(start, end time.Time, rate int64) {
-	var sends atomic.Int64
+	// Each stream has its own share of the schedule, so that a slow one does not get fewer messages.
+	sends := make([]atomic.Int64, len(streams))
 	var workers sync.WaitGroup
-	latencies := make([][]time.Duration, connections)
+	latencies := make([][]time.Duration, len(clients))
 	for index, client := range clients {
 		workers.Go(func() {
+			stream, body := index%len(streams), slices.Clone(body)
 			for {
 				due := time.Now()
 				if rate > 0 {
-					due = start.Add(time.Duration(sends.Add(1)-1) * time.Second / time.Duration(rate))
+					number := int(sends[stream].Add(1)-1)*len(streams) + stream
+					due = start.Add(time.Duration(number) * time.Second / time.Duration(rate))
 				}
 				if due.After(end) {
 					return
@@ -118,7 +143,8 @@ func (r *result) sendSynchronously(start, end time.Time, rate int64) {
 					time.Sleep(wait)
 					due = time.Now()
 				}
-				_, err := client.Publish(ctx, streamName, body)
+				binary.BigEndian.PutUint64(body, uint64(due.Sub(epoch)))
+				_, err := client.Publish(ctx, streams[stream], body)
 				r.record(err)
 				latencies[index] = append(latencies[index], time.Since(due))
 			}
@@ -128,23 +154,24 @@ func (r *result) sendSynchronously(start, end time.Time, rate int64) {
 	r.latencies = slices.Concat(latencies...)
 }
 
-// saturate sends on all connections until end, or until it has sent limit messages unless that is 0.
-func (r *result) saturate(end time.Time, limit int64) {
+// saturate keeps window messages in flight on each connection until end, or until it has sent limit messages unless
+// that is 0.
+func (r *result) saturate(end time.Time, limit int64, window int) {
 	var sent atomic.Int64
 	hasMore := func() bool { return (limit == 0 || sent.Add(1) <= limit) && time.Now().Before(end) }
 	var workers sync.WaitGroup
-	for _, client := range clients {
-		workers.Go(func() { r.saturateConnection(client, hasMore) })
+	for index, client := range clients {
+		workers.Go(func() { r.saturateConnection(client, streams[index%len(streams)], window, hasMore) })
 	}
 	workers.Wait()
 }
 
-func (r *result) saturateConnection(client jetstream.JetStream, hasMore func() bool) {
+func (r *result) saturateConnection(client jetstream.JetStream, stream string, window int, hasMore func() bool) {
 	// Two further sends are in flight: the one that is being queued and the one that is being awaited.
-	pending := make(chan jetstream.PubAckFuture, inFlight/connections-2)
+	pending := make(chan jetstream.PubAckFuture, window-2)
 	go func() {
 		for hasMore() {
-			pending <- must(client.PublishAsync(streamName, body))
+			pending <- must(client.PublishAsync(stream, body))
 		}
 		close(pending)
 	}()

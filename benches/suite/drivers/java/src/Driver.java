@@ -17,6 +17,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.AtomicLongArray;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 
@@ -36,6 +37,11 @@ abstract class Driver {
     /** A blocking call of a client. It returns the number of messages, or -1 if the thread should stop. */
     interface Call {
         int run(int thread) throws Exception;
+    }
+
+    /** A blocking call whose latency counts from {@code start}. It returns whether the thread should go on. */
+    interface ScheduledCall {
+        boolean run(int thread, long start) throws Exception;
     }
 
     /** An asynchronous send of one message. It calls {@code done} with its error, or with null if it succeeds. */
@@ -106,12 +112,22 @@ abstract class Driver {
 
     /** Repeats a call in all threads, at a total of {@code rate} calls per second, or without pauses if that is 0. */
     final void repeat(double seconds, long rate, Call call) throws Exception {
+        schedule(THREADS, 1, seconds, rate, (thread, start) -> timeCall(call, thread, start));
+    }
+
+    /**
+     * Like {@link #repeat}, but records nothing. The threads are assigned to the groups in turn, and each group has its own
+     * share of the schedule, so that a slow one does not get fewer calls.
+     */
+    final void schedule(int threads, int groups, double seconds, long rate, ScheduledCall call) throws Exception {
         long start = System.nanoTime(), end = deadline(seconds);
-        AtomicLong calls = new AtomicLong();
-        inThreads(THREADS, thread -> {
+        AtomicLongArray calls = new AtomicLongArray(groups);
+        inThreads(threads, thread -> {
+            int group = thread % groups;
             while (true) {
-                long due = rate == 0 ? System.nanoTime() : start + calls.getAndIncrement() * 1_000_000_000 / rate;
-                if (due >= end || !timeCall(call, thread, due)) {
+                long number = calls.getAndIncrement(group) * groups + group;
+                long due = rate == 0 ? System.nanoTime() : start + number * 1_000_000_000 / rate;
+                if (due >= end || !call.run(thread, awaitDue(due))) {
                     return;
                 }
             }
@@ -123,8 +139,12 @@ abstract class Driver {
      * {@code seconds}, or after {@code limit} messages unless that is 0.
      */
     final void saturate(int producers, double seconds, long limit, AsyncSend send) throws Exception {
+        pipeline(producers, IN_FLIGHT / producers, seconds, limit, send);
+    }
+
+    /** Like {@link #saturate}, with {@code window} messages in flight from each producer. */
+    final void pipeline(int producers, int window, double seconds, long limit, AsyncSend send) throws Exception {
         long end = deadline(seconds);
-        int window = IN_FLIGHT / producers;
         AtomicLong sent = new AtomicLong();
         inThreads(producers, producer -> {
             Semaphore permits = new Semaphore(window);
@@ -185,8 +205,7 @@ abstract class Driver {
         }
     }
 
-    private boolean timeCall(Call call, int thread, long due) {
-        long start = awaitDue(due);
+    private boolean timeCall(Call call, int thread, long start) {
         try {
             int count = call.run(thread);
             if (count < 0) {
