@@ -30,7 +30,7 @@ use std::time::Instant;
 
 use harness::machine;
 use options::Options;
-use parts::{PARTS, Part, regression};
+use parts::{PARTS, Part, regression, sustained};
 use results::{Results, Row, Run};
 use steal::{ATTEMPTS_MAX, Decision, STEAL_PERCENT_MAX};
 use suite::{Recorded, Suite};
@@ -133,10 +133,10 @@ fn run_part(suite: &Suite, part: &Part, revision: &str) -> Result<(Run, Vec<Row>
     let (started_at, ticks) = (Instant::now(), machine::CpuTicks::now()?);
     suite.ok_or_report(part.name, (part.run)(suite));
     let Recorded { rows, failures, notes } = suite.finish_part(part.name);
-    let (rounds, round_seconds) = if part.name == regression::NAME {
-        (regression::PAIRS_PER_BLOCK, regression::ROUND_SECONDS)
-    } else {
-        (suite.options.rounds, suite.options.seconds)
+    let (rounds, round_seconds) = match part.name {
+        regression::NAME => (regression::PAIRS_PER_BLOCK, regression::ROUND_SECONDS),
+        sustained::NAME if !suite.options.smoke => (sustained::ROUNDS, sustained::ROUND_SECONDS),
+        _ => (suite.options.rounds, suite.options.seconds),
     };
     let run = Run {
         revision: revision.to_owned(),

@@ -14,7 +14,7 @@ pub struct Options {
     /// Measurements of each server
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     pub rounds: u32,
-    /// Length of each measurement
+    /// Length of each measurement. The part sustained always has five rounds of a minute
     #[arg(long, default_value_t = 4.0, value_parser = parse_seconds)]
     pub seconds: f64,
     /// The mqcontainer binary to measure

@@ -273,7 +273,7 @@ impl Cluster {
         let measured = producer.measure(&self.brokers, "batching-producer", seconds, 0)?;
         producer.process.suspend();
         self.java_producer.replace(Some(producer));
-        self.discard_messages().map(|()| measured)
+        Ok(measured)
     }
 
     fn drain_with(&self, options: &str) -> Result<Measurement> {
@@ -488,10 +488,10 @@ impl Server for Cluster {
         self.plan.has_java_client || !matches!(load, Load::BatchingProducer)
     }
 
-    fn send(&self, load: Load, seconds: f64) -> Result<Measurement> {
+    fn send_and_keep(&self, load: Load, seconds: f64) -> Result<Measurement> {
         match load {
             Load::BatchingProducer => self.send_with_auto_batch(seconds),
-            _ => self.send_with(load, seconds, ""),
+            _ => self.run_generator(&generator::send_arguments(load, seconds)),
         }
     }
 

@@ -99,8 +99,14 @@ pub trait Server: Contender {
     /// Returns whether the server and its client can apply this load.
     fn supports(&self, load: Load) -> bool;
 
+    /// Measures a load, and leaves its messages in the store.
+    fn send_and_keep(&self, load: Load, seconds: f64) -> Result<Measurement>;
+
     /// Measures a load, and then discards the messages.
-    fn send(&self, load: Load, seconds: f64) -> Result<Measurement>;
+    fn send(&self, load: Load, seconds: f64) -> Result<Measurement> {
+        let measured = self.send_and_keep(load, seconds)?;
+        self.discard_messages().map(|()| measured)
+    }
 
     /// Stores a backlog as fast as the client can.
     fn fill(&self, messages: u32) -> Result;

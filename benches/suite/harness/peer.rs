@@ -66,7 +66,7 @@ impl Server for Peer {
         }
     }
 
-    fn send(&self, load: Load, seconds: f64) -> Result<Measurement> {
+    fn send_and_keep(&self, load: Load, seconds: f64) -> Result<Measurement> {
         let (load, rate) = match load {
             Load::Synchronous => ("synchronous", 0),
             Load::Saturated => ("saturated", 0),
@@ -74,8 +74,7 @@ impl Server for Peer {
             Load::BatchingProducer => ("batching-producer", 0),
             Load::FixedRate(rate) => ("synchronous", rate),
         };
-        let measured = self.driver.measure(&self.server, load, seconds, rate)?;
-        self.discard_messages().map(|()| measured)
+        self.driver.measure(&self.server, load, seconds, rate)
     }
 
     fn fill(&self, messages: u32) -> Result {

@@ -15,6 +15,7 @@ mod proxy;
 pub mod regression;
 mod replication;
 mod send;
+pub mod sustained;
 mod timers;
 mod topics;
 
@@ -38,6 +39,7 @@ const fn without_chart(name: &'static str, run: fn(&Suite) -> Result) -> Part {
 
 pub const PARTS: &[Part] = &[
     Part { name: "send", run: send::run, title: "Sending 1 KiB messages", charted: send::CHARTED },
+    without_chart(sustained::NAME, sustained::run),
     Part { name: "consume", run: consume::run, title: "Draining a backlog", charted: consume::CHARTED },
     without_chart("everyday", everyday::run),
     without_chart(groups::NAME, groups::run),
