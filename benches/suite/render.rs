@@ -8,9 +8,10 @@ use mqcontainer::bench::chart::{self, BarPanel, Chart, LegendEntry};
 use mqcontainer::bench::stats::{Spread, median};
 
 use crate::Result;
-use crate::parts::{self, HEADLINE, PARTS, Part, regression};
+use crate::parts::{self, HEADLINE, PARTS, Part, groups, regression};
 use crate::render_curve;
 use crate::results::{CPU, FAILED, Results, Row, Run, THROUGHPUT, format_number};
+use crate::suite::MQCONTAINER;
 use crate::verdicts::Verdicts;
 
 /// Returns a server's colour. The light blue of the second column is for another arrangement of mqcontainer.
@@ -93,15 +94,29 @@ fn table_header(servers: &[&str]) -> String {
 }
 
 /// Returns the README's table. It has only medians, with two significant digits, because rounds often differ by a third.
+/// Lines without results are left out, and the revisions of the others are named below it.
 fn headline(results: &Results) -> String {
     let servers = Grid::new(results, "send").servers;
+    let replicated: Vec<&str> =
+        servers.iter().map(|&name| if name == MQCONTAINER { groups::DLEDGER } else { name }).collect();
     let mut text = table_header(&servers);
-    for (label, question, line) in HEADLINE {
-        let grid = Grid { servers: servers.clone(), ..Grid::new(results, question) };
-        let medians = grid.cells(*line).map(|samples| median(samples.to_vec()).map_or("-".to_owned(), two_digits));
+    let mut revisions = Vec::new();
+    let mut note = "";
+    for &(label, question, line) in HEADLINE {
+        let mut grid = Grid { servers: servers.clone(), ..Grid::new(results, question) };
+        if !grid.lines.contains(&line) {
+            continue;
+        }
+        if question == groups::NAME {
+            grid.servers.clone_from(&replicated);
+            note =
+                " A replicated group has three replicas, whose CPU all counts. mqcontainer and Java use DLedger mode.";
+        }
+        let medians = grid.cells(line).map(|samples| median(samples.to_vec()).map_or("-".to_owned(), two_digits));
         text += &format!("| {label} | {} |\n", medians.collect::<Vec<_>>().join(" | "));
+        revisions.extend(results.runs.get(question).map(|run| run.revision.as_str()));
     }
-    text
+    format!("{text}\n<sub>Measured at {}.{note}</sub>\n", distinct(revisions.into_iter()).join(" and "))
 }
 
 /// Formats a number with two significant digits.
