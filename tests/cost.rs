@@ -1,9 +1,9 @@
 //! Cost budgets per message, in units that do not depend on the machine's speed: allocations, allocated bytes, and
 //! socket reads and writes. A change that makes a path more expensive fails this test, which reports by how much.
 //!
-//! A container runs in this process. The client is a plain socket with prebuilt frames, so it allocates nothing during
-//! a measurement. Background work (maintenance, timers) is counted too, and more so on a slow machine. The cost of a
-//! message is therefore the lowest of several measurements, and each budget is about 10% above that cost.
+//! Containers run in simulated time (`cost/simulation.rs`). The client is a plain socket with prebuilt frames, so it
+//! allocates nothing during a measurement. Tables and buffers grow in steps, so the cost of a message is the lowest of
+//! several measurements. Each budget is about 10% above that cost.
 
 #![allow(clippy::disallowed_methods, reason = "tests use real files, sockets and clocks")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic fails the test, in shared code too")]
@@ -13,16 +13,16 @@ mod support;
 mod cost {
     pub mod grpc;
     pub mod many_clients;
+    pub mod simulation;
     pub mod stages;
     pub mod tables;
     pub mod turn;
 }
 
 use std::alloc::System;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 
 use bytes::BytesMut;
+use cost::simulation::Simulation;
 use cost::stages;
 use mqcontainer::protocol::batch::{self, BatchMessage};
 use mqcontainer::protocol::codes::request;
@@ -31,6 +31,8 @@ use mqcontainer::protocol::frame;
 use mqcontainer::protocol::ids::QueueOffset;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use support::{TestClient, TestContainer, TestResult, broker_table, free_port};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
@@ -59,6 +61,8 @@ const PROPERTIES: &str =
 /// Rounds that run before measuring, so that the topic exists and tables have reached their final size.
 const WARM_UP_ROUNDS: usize = 50;
 const ROUNDS: usize = 400;
+/// Rounds in each measurement of a path through a container.
+const PATH_ROUNDS: usize = 100;
 /// Number of times that each path is measured.
 const MEASUREMENTS: usize = 3;
 
@@ -178,20 +182,23 @@ struct RawClient {
 }
 
 impl RawClient {
-    fn connect(port: u16) -> RawClient {
-        let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    async fn connect(port: u16) -> RawClient {
+        let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
         stream.set_nodelay(true).unwrap();
-        stream.set_read_timeout(Some(support::DEADLINE)).unwrap();
         RawClient { stream, buffer: vec![0; 1 << 20] }
     }
 
-    fn round_trip(&mut self, path: &RequestPath) {
-        self.stream.write_all(&path.request).unwrap();
-        for _ in 0..path.responses {
-            let mut length = [0; 4];
-            self.stream.read_exact(&mut length).unwrap();
-            let length = u32::from_be_bytes(length) as usize;
-            self.stream.read_exact(&mut self.buffer[..length]).unwrap();
+    async fn round_trip(&mut self, request: &[u8], responses: usize) {
+        self.stream.write_all(request).await.unwrap();
+        for _ in 0..responses {
+            let length = self.stream.read_u32().await.unwrap() as usize;
+            self.stream.read_exact(&mut self.buffer[..length]).await.unwrap();
+        }
+    }
+
+    async fn repeat(&mut self, path: &RequestPath, rounds: usize) {
+        for _ in 0..rounds {
+            self.round_trip(&path.request, path.responses).await;
         }
     }
 
@@ -216,8 +223,8 @@ async fn socket_calls(running: &TestContainer) -> TestResult<(f64, f64)> {
 }
 
 async fn measure(path: &RequestPath, running: &TestContainer, port: u16) -> TestResult<Cost> {
-    let mut client = RawClient::connect(port);
-    (0..WARM_UP_ROUNDS).for_each(|_| client.round_trip(path));
+    let mut client = RawClient::connect(port).await;
+    client.repeat(path, WARM_UP_ROUNDS).await;
     let mut cheapest = measure_once(path, running, &mut client).await?;
     for _ in 1..MEASUREMENTS {
         let cost = measure_once(path, running, &mut client).await?;
@@ -234,11 +241,11 @@ async fn measure(path: &RequestPath, running: &TestContainer, port: u16) -> Test
 async fn measure_once(path: &RequestPath, running: &TestContainer, client: &mut RawClient) -> TestResult<Cost> {
     let (reads, writes) = socket_calls(running).await?;
     let before = HeapStats::get();
-    (0..ROUNDS).for_each(|_| client.round_trip(path));
+    client.repeat(path, PATH_ROUNDS).await;
     let after = HeapStats::get();
     let (reads_after, writes_after) = socket_calls(running).await?;
     assert_eq!(client.last_code(), 0, "{}", path.name);
-    let messages = (ROUNDS * path.messages) as f64;
+    let messages = (PATH_ROUNDS * path.messages) as f64;
     Ok(Cost {
         allocations: (after.total_blocks - before.total_blocks) as f64 / messages,
         allocated_bytes: (after.total_bytes - before.total_bytes) as f64 / messages,
@@ -264,35 +271,24 @@ fn no_path_exceeds_its_budget() -> TestResult<()> {
     }
     over_budget.extend(cost::many_clients::costs_that_grow_too_fast());
     over_budget.extend(cost::tables::growing_costs());
-    // The stages above (`cost/stages.rs`) measure single steps, such as decoding or appending, on this thread. The
-    // runtime starts only after them, because its threads allocate as they start and the stages would count that.
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(3).enable_all().build()?;
-    over_budget.extend(runtime.block_on(paths_over_budget())?);
-    over_budget.extend(runtime.block_on(cost::grpc::costs_over_budget())?);
+    let simulation = Simulation::new()?;
+    over_budget.extend(simulation.run(paths_over_budget(&simulation))?);
+    over_budget.extend(simulation.run(cost::grpc::costs_over_budget(&simulation))?);
     assert!(over_budget.is_empty(), "{}", over_budget.join("\n"));
     Ok(())
 }
 
 /// Measures each kind of request and describes every cost that exceeds its budget.
-async fn paths_over_budget() -> TestResult<Vec<String>> {
+async fn paths_over_budget(simulation: &Simulation) -> TestResult<Vec<String>> {
     let mut over_budget = Vec::new();
     let port = free_port();
-    // Periodic work would add more to each message the slower the machine is.
-    let intervals =
-        "flushIntervalCommitLog = 60000\nflushCommitLogThoroughInterval = 60000\ncleanResourceInterval = 600000\n";
-    let running = TestContainer::start(&(broker_table("a", port) + intervals)).await?;
-    // Start the spare runtime worker thread, as the mqcontainer binary does.
-    running.env.tasks.start_spare_worker();
+    let running = simulation.start_container(&broker_table("a", port)).await?;
     TestClient::new().send(&format!("127.0.0.1:{port}"), TOPIC, "creates the topic").await?;
     TestClient::new().send(&format!("127.0.0.1:{port}"), MIXED_TOPIC, "creates the topic").await?;
-    tokio::task::block_in_place(|| {
-        let (mut client, interleaved_sends) = (RawClient::connect(port), interleaved_sends());
-        (0..WARM_UP_ROUNDS).for_each(|_| client.round_trip(&interleaved_sends));
-    });
+    RawClient::connect(port).await.repeat(&interleaved_sends(), WARM_UP_ROUNDS).await;
     for path in paths() {
-        let cost =
-            tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(measure(&path, &running, port)))?;
-        println!("{:<36} {cost:.2?}", path.name);
+        let cost = measure(&path, &running, port).await?;
+        println!("{:<36} {cost:.3?}", path.name);
         let pairs = [
             ("allocations", cost.allocations, path.budget.allocations),
             ("allocated bytes", cost.allocated_bytes, path.budget.allocated_bytes),

@@ -1,8 +1,10 @@
 //! The cost of one message at a low rate through the Proxy: a push consumer's long poll waits, a producer sends, and the
 //! consumer acknowledges. No two messages share any work. The allocations include those of the client.
 
+use mqcontainer::env::let_others_run;
 use mqcontainer::proxy::api::{Code, Message};
 
+use super::simulation::Simulation;
 use crate::HeapStats;
 use crate::support::grpc::{Client, TOPIC, message, push_poll};
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, until};
@@ -23,13 +25,13 @@ struct Site {
 }
 
 impl Site {
-    async fn start() -> TestResult<Site> {
+    async fn start(simulation: &Simulation) -> TestResult<Site> {
         let port = free_port();
         let proxy = format!(
             "[proxy]\ngrpcServerPort = {}\nremotingListenPort = 0\ngrpcClientConsumerMinLongPollingTimeoutMillis = 0\n",
             free_port()
         );
-        let running = TestContainer::start(&(broker_table("a", port) + &proxy)).await?;
+        let running = simulation.start_container(&(broker_table("a", port) + &proxy)).await?;
         let admin = TestClient::new();
         admin.call(&format!("127.0.0.1:{port}"), create_topic_command(TOPIC, "NORMAL", QUEUES)).await?;
         until("the topic has a route", || async { admin.route(&running.namesrv, TOPIC).await.is_ok() }).await;
@@ -44,6 +46,8 @@ impl Site {
     async fn deliver(&self, messages: usize) {
         for _ in 0..messages {
             let mut poll = self.consumer.start("ReceiveMessage", &push_poll()).await;
+            // This lets the poll reach the broker before the message does.
+            let_others_run().await;
             self.producer.send(self.message.clone()).await;
             let (_, received) = poll.read_messages().await;
             assert_eq!(self.consumer.ack(&received[0]).await, Code::Ok);
@@ -78,8 +82,8 @@ impl Site {
 }
 
 /// Describes every cost that exceeds its budget.
-pub async fn costs_over_budget() -> TestResult<Vec<String>> {
-    let site = Site::start().await?;
+pub async fn costs_over_budget(simulation: &Simulation) -> TestResult<Vec<String>> {
+    let site = Site::start(simulation).await?;
     site.deliver(WARM_UP_ROUNDS).await;
     let mut cheapest = [f64::INFINITY; 4];
     for _ in 0..MEASUREMENTS {

@@ -14,6 +14,7 @@
 //! several brokers are combined (`device.rs`).
 
 mod device;
+mod manual;
 mod scheduler;
 
 use std::io;
@@ -59,6 +60,11 @@ struct Queue {
 }
 
 impl Queue {
+    fn new(threads: usize, limit: usize, wake: Sender<()>) -> Queue {
+        let scheduler = Mutex::new(FairScheduler::new(threads));
+        Queue { scheduler, limit, wake, running_count: AtomicUsize::new(0), completed_count: AtomicU64::new(0) }
+    }
+
     /// Runs a job on the calling thread and charges its share for the time.
     fn run(&self, (share, length, work): (ShareId, JobLength, QueuedJob)) {
         let started_at = now();
@@ -148,9 +154,7 @@ impl IoPool {
     pub fn start(threads: usize, queue_limit: usize) -> io::Result<IoPool> {
         let (threads, limit) = (threads.max(1), queue_limit.max(1));
         let (wake, wakeups) = bounded::<()>(limit);
-        let (scheduler, running) = (Mutex::new(FairScheduler::new(threads)), AtomicUsize::new(0));
-        let queue =
-            Arc::new(Queue { scheduler, limit, wake, running_count: running, completed_count: AtomicU64::new(0) });
+        let queue = Arc::new(Queue::new(threads, limit, wake));
         for number in 0..threads {
             let (queue, wakeups) = (Arc::downgrade(&queue), wakeups.clone());
             thread::Builder::new().name(format!("io-{number}")).spawn(move || run_worker(&queue, &wakeups))?;

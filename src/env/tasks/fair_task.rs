@@ -214,11 +214,13 @@ impl<F: Future + Unpin> Future for FairTask<F> {
     }
 }
 
-/// Returns the nanoseconds since the first call.
-#[expect(clippy::disallowed_methods, reason = "measures task run time, which the simulator does not use")]
+/// Returns the nanoseconds since the first call. A simulation pauses tokio's clock, so that its polls take no time and
+/// their order does not depend on the machine.
+#[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
 pub(super) fn monotonic_nanos() -> u64 {
     static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    u64::try_from(ORIGIN.elapsed().as_nanos()).unwrap_or(u64::MAX)
+    let elapsed = tokio::time::Instant::now().into_std().saturating_duration_since(*ORIGIN);
+    u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

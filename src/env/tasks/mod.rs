@@ -24,6 +24,7 @@ mod cpu_usage;
 mod fair_task;
 mod hung_disk;
 mod idle_priority;
+mod poll_count;
 mod saturated_runtime;
 mod saturation;
 mod spare_worker;
@@ -304,6 +305,7 @@ impl<T> Future for CatchPanic<T> {
     type Output = Result<T, String>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        poll_count::record_poll();
         let polled = std::panic::catch_unwind(AssertUnwindSafe(|| self.0.as_mut().poll(context)));
         match polled {
             Ok(poll) => poll.map(Ok),
