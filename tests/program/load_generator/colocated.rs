@@ -82,6 +82,39 @@ fn starts_its_own_brokers_and_writes_a_report() -> TestResult<()> {
     Ok(())
 }
 
+fn check_replicated_run(mode: &str) -> TestResult<()> {
+    let dir = tempfile::tempdir()?;
+    let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
+    command
+        .args(["bench", "colocated", "--quick", "--brokers", "2", "--replication", mode, "--output"])
+        .arg(dir.path());
+    let process = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let pid = process.id();
+    let finished = process.wait_with_output()?;
+    let report = String::from_utf8(finished.stdout)?;
+    let stderr = String::from_utf8(finished.stderr)?;
+    assert!(finished.status.success() && !report.contains("What went wrong"), "{report}{stderr}");
+    assert!(report.contains("| 3 brokers: brokers that a crash stops | 3.00 | 1.00 |"), "{report}");
+    let json: Value = serde_json::from_slice(&std::fs::read(dir.path().join("colocated.json"))?)?;
+    assert_eq!(json["replication"], mode);
+    let idle = &json["curve"][4];
+    assert_eq!(idle["question"], "idle_cpu");
+    assert!(idle["one_process"]["median"].is_f64() && idle["process_each"]["median"].is_f64(), "{idle}");
+    assert_eq!(servers(pid), [""; 0]);
+    assert_eq!(temporary_directories(pid)?, [""; 0]);
+    Ok(())
+}
+
+#[test]
+fn compares_replicated_groups_in_dledger_mode() -> TestResult<()> {
+    check_replicated_run("dledger")
+}
+
+#[test]
+fn compares_replicated_groups_in_controller_mode() -> TestResult<()> {
+    check_replicated_run("controller")
+}
+
 /// Starts a run that would take hours, and ends it with `signal` once its brokers have started. Asserts that it leaves
 /// nothing behind, and returns its standard error.
 async fn interrupt_long_run(signal: Signal, options: &[&str]) -> TestResult<String> {

@@ -21,11 +21,15 @@ pub(super) fn svg(report: &Report) -> String {
             lines: kinds.iter().copied().map(line).collect(),
         }
     };
+    let cpu_usage = match report.replication {
+        Some(_) => panel(&counts, BenchMetric::IdleCorePercent, "idle CPU by number of brokers", "% of a core"),
+        None => panel(&counts, BenchMetric::Cores, "CPU by number of brokers", "cores"),
+    };
     let panels = vec![
         panel(&counts, BenchMetric::CpuUsPerMessage, "CPU per message by number of brokers", "us"),
         panel(&counts, BenchMetric::P99Ms, "p99 by number of brokers", "ms"),
         panel(&counts, BenchMetric::MemoryMib, "memory by number of brokers", "MiB (PSS)"),
-        panel(&counts, BenchMetric::Cores, "CPU by number of brokers", "cores"),
+        cpu_usage,
         panel(&counts, BenchMetric::BrokersDown, "a crash by number of brokers", "brokers that stop"),
         panel(&counts, BenchMetric::DowntimeSeconds, "downtime by number of brokers", "s after a crash"),
         panel(&loads, BenchMetric::CpuUsPerMessage, "CPU per message by messages/s", "us"),
@@ -42,9 +46,11 @@ pub(super) fn svg(report: &Report) -> String {
     };
     let machine = &report.machine;
     let debug = if report.is_debug_build { "debug build, " } else { "" };
+    let subject = if report.replication.is_some() { "A host's replicas" } else { "Brokers" };
     let chart = Chart {
-        title: "Brokers in one process and in a process each; less is better, bars show the range over all rounds"
-            .into(),
+        title: format!(
+            "{subject} in one process and in a process each; less is better, bars show the range over all rounds"
+        ),
         legend: kinds.iter().map(legend_entry).collect(),
         panels,
         source: format!(

@@ -8,8 +8,9 @@
 use std::fmt::Write as _;
 
 use super::brokers::DeploymentKind;
+use super::replication::Replication;
 use super::results::{BenchMetric, CAPACITY_P99_MS_MAX, CAPACITY_RATE, Comparison, ROUNDS_MIN, Report, Scenario};
-use super::verdict::{Answer, CURVE_QUESTIONS, Question, Winner, curve, verdict};
+use super::verdict::{Answer, Question, Winner, curve, curve_questions, verdict};
 use crate::tools::bench::stats::{Spread, format_number};
 
 /// Ends the report's file, beside which the chart and the samples are saved.
@@ -27,6 +28,7 @@ pub(super) fn render(report: &Report) -> String {
          revision {revision}, {date}.\n\n",
         machine.cpu, machine.cores, machine.kernel
     );
+    text.extend(report.replication.map(describe_replication));
     if report.is_debug_build {
         text += "**Measured with a debug build, so the results say nothing about performance.**\n\n";
     }
@@ -81,6 +83,20 @@ pub(super) fn render(report: &Report) -> String {
     text
 }
 
+fn describe_replication(replication: Replication) -> String {
+    let mode = match replication {
+        Replication::Dledger => "DLedger mode, and a send waits for two of them",
+        Replication::Controller => {
+            "Controller mode, and a send waits for all that are in sync. The Controller's CPU and memory are not counted"
+        }
+    };
+    format!(
+        "Each broker is a group of three replicas in {mode}. This machine stands in for three hosts. **One process** \
+         means one for each host, and **a process each** means one for each replica. A crash hits a process with a \
+         master, and ends when all groups of that process accept messages again.\n\n"
+    )
+}
+
 /// Says from which broker count on one process is better, and shows by how much.
 fn curve_summary(report: &Report) -> String {
     let counts: Vec<String> = report.broker_counts().into_iter().map(scenario_label).collect();
@@ -93,7 +109,7 @@ fn curve_summary(report: &Report) -> String {
         counts.join(" | "),
         "---|".repeat(counts.len())
     );
-    for question in CURVE_QUESTIONS {
+    for question in curve_questions(report) {
         let answers = curve(report, question);
         let _ = writeln!(sentences, "- **{}: {}.**", question.subject(), describe_curve(&answers));
         let ratios = answers.iter().map(|answer| match answer.one_process.zip(answer.process_each) {
@@ -133,6 +149,7 @@ fn verdict_line(answer: &Answer) -> String {
     let measure = match answer.question {
         Question::Memory => format!("MiB at {load}"),
         Question::Cpu => format!("Microseconds per message at {load}"),
+        Question::IdleCpu => "Percent of a core".to_owned(),
         Question::NeighbourP50 | Question::NeighbourP99 => "Milliseconds beside a saturated broker".to_owned(),
         Question::P99 => format!("Milliseconds at {load}"),
         Question::Downtime => "Seconds".to_owned(),
@@ -276,6 +293,9 @@ fn append_table(text: &mut String, report: &Report) {
     let _ = writeln!(text, "|{}", "---|".repeat(kinds.len() + 2));
     for scenario in report.scenarios(|_| true) {
         for (metric, name, unit) in metrics_for_scenario(scenario) {
+            if *metric == BenchMetric::IdleCorePercent && report.replication.is_none() {
+                continue;
+            }
             let cells: Vec<String> = kinds
                 .iter()
                 .map(|kind| report.spread(*kind, scenario, *metric).map_or("-".into(), format_cell))
@@ -318,6 +338,7 @@ fn metrics_for_scenario(scenario: Scenario) -> &'static [(BenchMetric, &'static 
         Scenario::BrokerCount(_) => &[
             CPU,
             (BenchMetric::Cores, "CPU", ", cores"),
+            (BenchMetric::IdleCorePercent, "idle CPU", ", % of a core"),
             P99,
             MEMORY,
             (BenchMetric::StartupSeconds, "ready", ", s"),
@@ -357,6 +378,21 @@ mod tests {
             "| CPU | 0.95× (level) | 0.70× | 0.50× |\n",
             "3 rounds with 2 brokers; a process each is better with 8 to 32 brokers.**\n",
             "| Downtime after a crash | - | 2.5× | 12× |\n",
+        ] {
+            assert!(text.contains(expected), "{expected}\n{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_report_on_replicated_groups_compares_idle_cpu() {
+        let mut report = report(both(Scenario::BrokerCount(8), BenchMetric::IdleCorePercent, &[2.0; 3], &[8.0; 3]));
+        assert!(!render(&report).to_lowercase().contains("idle cpu"));
+        report.replication = Some(Replication::Dledger);
+        let text = render(&report);
+        for expected in [
+            "three replicas in DLedger mode",
+            "- **Idle CPU: one process is better with 8 brokers.**\n",
+            "| 8 brokers: idle CPU, % of a core | 2.00 (2.00 to 2.00) | 8.00 (8.00 to 8.00) | less |\n",
         ] {
             assert!(text.contains(expected), "{expected}\n{text}");
         }

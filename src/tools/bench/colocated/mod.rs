@@ -4,6 +4,7 @@
 //!
 //! 1. Each round runs both mqcontainer deployments, in alternating order. The Java rounds follow at the end.
 //! 2. `brokers.rs` starts a deployment and its NameServer on free ports, with their data in a temporary directory.
+//!    With `--replication`, each broker is a group of three replicas (`replication.rs`).
 //! 3. `trial.rs` measures increasing loads, a light load alone, full load, the light load beside a saturated broker,
 //!    and a process crash. It then tries increasing broker counts for as long as they meet the rate and latency limits,
 //!    with a crash at each count. `light_load.rs` runs the light load in a process of its own.
@@ -23,6 +24,7 @@ mod chart;
 mod light_load;
 mod markdown;
 mod other_programs;
+mod replication;
 mod results;
 mod trial;
 mod verdict;
@@ -43,9 +45,10 @@ use crate::tools::durations::parse_duration_or_seconds;
 use crate::tools::progress::Progress;
 use brokers::{DeploymentKind, Ports, java_class_path};
 use other_programs::{CpuTicks, disturbance};
+use replication::{Replication, replica_count};
 use results::{Report, Sample};
 use trial::TrialRunner;
-use verdict::{Answer, CURVE_QUESTIONS, curve, verdict};
+use verdict::{Answer, curve, curve_questions, verdict};
 
 /// Required free disk space, because a run that fills the disk gives no useful result. Saturated brokers write most of
 /// the data.
@@ -53,6 +56,8 @@ const DISK_FREE_BYTES_MIN: u64 = 4 << 30;
 /// The open files that a broker needs in a shared process, for its ports, its store and its connections. This process
 /// needs fewer for each broker.
 const OPEN_FILES_PER_BROKER: u64 = 16;
+/// A replica also has connections from the rest of its group, and connections get only a quarter of a low limit.
+const OPEN_FILES_PER_REPLICA: u64 = 64;
 /// The open files that a process needs apart from those of its brokers.
 const OPEN_FILES_PER_PROCESS: u64 = 128;
 /// The kernel counts CPU time in steps of 10 ms, so a shorter load would measure nothing.
@@ -94,6 +99,10 @@ pub struct Arguments {
     #[arg(id = "hosts", long = "hosts", value_name = "BROKERS,...", value_delimiter = ',', default_value = "2,8,32",
           value_parser = clap::value_parser!(u32).range(1..=1000))]
     broker_counts: Vec<u32>,
+    /// Make each broker a group of three replicas, and compare three processes with a process per replica; this also
+    /// measures idle CPU, and takes several times as long
+    #[arg(long, value_enum, value_name = "MODE", conflicts_with = "java")]
+    replication: Option<Replication>,
     /// Also measure the Java container of the RocketMQ 5 installation in this directory; its JIT warm-up adds some
     /// minutes
     #[arg(long, value_name = "DIR")]
@@ -128,7 +137,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     let program = std::env::current_exe().map_err(Error::Start)?;
     raise_file_limit();
     let file_limit = ProcessInfo::of_this_process().ok().and_then(|process| process.open_files_max);
-    let mut failures = skip_counts_above_file_limit(&mut arguments.broker_counts, file_limit);
+    let mut failures = skip_counts_above_file_limit(&mut arguments, file_limit);
     failures.iter().for_each(|failure| eprintln!("{failure}"));
     let interruption = catch_interruption().map_err(Error::Start)?;
     let class_path = class_path.as_deref();
@@ -163,6 +172,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
         is_debug_build: cfg!(debug_assertions),
         command: sanitized_command(std::env::args()),
         brokers: arguments.brokers,
+        replication: arguments.replication,
         rounds: arguments.rounds,
         duration_s: arguments.duration.as_secs_f64(),
         message_bytes: arguments.size,
@@ -199,16 +209,17 @@ fn catch_interruption() -> std::io::Result<impl Future<Output = &'static str>> {
 
 /// Removes the broker counts for which a process may not open enough files, and returns an explanation for each. Their
 /// failure would say nothing about the deployments.
-fn skip_counts_above_file_limit(broker_counts: &mut Vec<u32>, file_limit: Option<u64>) -> Vec<String> {
+fn skip_counts_above_file_limit(arguments: &mut Arguments, file_limit: Option<u64>) -> Vec<String> {
     let Some(limit) = file_limit else { return Vec::new() };
-    let needed = |count: u32| OPEN_FILES_PER_PROCESS + OPEN_FILES_PER_BROKER * u64::from(count);
+    let per_broker = if arguments.replication.is_some() { OPEN_FILES_PER_REPLICA } else { OPEN_FILES_PER_BROKER };
+    let needed = |count: u32| OPEN_FILES_PER_PROCESS + per_broker * u64::from(count);
     let explain = |count| {
         format!(
             "skipped {count} brokers: they need {} open files, but the limit is {limit}; raise it (ulimit -Hn)",
             needed(count)
         )
     };
-    broker_counts.extract_if(.., |count| needed(*count) > limit).map(explain).collect()
+    arguments.broker_counts.extract_if(.., |count| needed(*count) > limit).map(explain).collect()
 }
 
 /// Runs all rounds. The two mqcontainer deployments alternate, so that background activity on the machine affects both.
@@ -266,7 +277,7 @@ fn check_disk_space(env: &Env, arguments: &Arguments) -> Result<(), Error> {
         |error| Error::Arguments(format!("cannot use {}: {error}; set TMPDIR to another directory", dir.display()));
     let free = env.disk.space(&dir).map_err(unusable)?.available;
     // Saturated brokers write more with larger messages, until the disk limits them.
-    let size_factor = (arguments.size as u64 / 1024).clamp(1, 4);
+    let size_factor = (arguments.size as u64 / 1024).clamp(1, 4) * u64::from(replica_count(arguments.replication));
     let required = size_factor * if arguments.quick { DISK_FREE_BYTES_MIN / 8 } else { DISK_FREE_BYTES_MIN };
     if free < required {
         let (dir, mib) = (dir.display(), required >> 20);
@@ -285,7 +296,7 @@ struct JsonOutput<'a> {
 }
 
 fn write_output_files(env: &Env, dir: &Path, report: &Report, markdown: &str) -> Result<(), Error> {
-    let curve = CURVE_QUESTIONS.map(|question| curve(report, question)).concat();
+    let curve: Vec<Answer> = curve_questions(report).flat_map(|question| curve(report, question)).collect();
     let output = JsonOutput { verdict: &verdict(report), curve: &curve, report };
     let json = serde_json::to_string_pretty(&output).unwrap_or_default() + "\n";
     for (name, content) in OUTPUT_FILES.iter().zip([markdown, &json, &chart::svg(report)]) {

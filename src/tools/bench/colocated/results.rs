@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::brokers::DeploymentKind;
+use super::replication::Replication;
 use crate::tools::bench::machine::Machine;
 use crate::tools::bench::stats::Spread;
 
@@ -48,7 +49,7 @@ pub(super) enum Scenario {
 /// A measured quantity. The serialized names appear in the JSON output, and end in the unit where there is one.
 ///
 /// - `Cores`: the servers' CPU time divided by the elapsed time.
-/// - `StartupSeconds`: seconds from the start until all brokers have registered.
+/// - `StartupSeconds`: seconds from the start until all brokers have registered, and their groups are ready.
 /// - `DowntimeSeconds`: seconds for which brokers were unavailable after a process was killed.
 /// - `BrokersDown`: the number of brokers that were unavailable after a process was killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -57,6 +58,8 @@ pub(super) enum BenchMetric {
     /// User and system time of the servers.
     CpuUsPerMessage,
     Cores,
+    /// The CPU usage of replicated brokers without any load.
+    IdleCorePercent,
     P50Ms,
     P99Ms,
     MessagesPerS,
@@ -92,6 +95,7 @@ pub(super) struct Report {
     pub(super) is_debug_build: bool,
     pub(super) command: String,
     pub(super) brokers: u32,
+    pub(super) replication: Option<Replication>,
     pub(super) rounds: u32,
     pub(super) duration_s: f64,
     pub(super) message_bytes: usize,
@@ -239,6 +243,7 @@ pub(super) mod tests {
             is_debug_build: false,
             command: "mqcontainer bench colocated".into(),
             brokers: 4,
+            replication: None,
             rounds: 3,
             duration_s: 1.5,
             message_bytes: 1024,

@@ -8,20 +8,21 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::future::select_all;
 use indicatif::HumanDuration;
 
 use super::Arguments;
-use super::brokers::{Brokers, DeploymentKind, DeploymentPlan, Ports, call_once};
+use super::brokers::{Brokers, DeploymentKind, DeploymentPlan, Ports, call_once, start_error};
 use super::light_load::{LightLoad, LoadResult};
 use super::results::{BenchMetric, CAPACITY_RATE, Sample, Scenario};
 use crate::env::{ChildPriority, Env};
-use crate::protocol::codes::response;
 use crate::protocol::ids::{Millis, QueueId};
 use crate::tools::bench::Error;
 use crate::tools::bench::arguments::{CommonArguments, Mode, Pids, SendArguments, SizeRange, Warmup, Workload};
 use crate::tools::bench::cluster::TargetQueue;
 use crate::tools::bench::message::{RequestBuilder, RequestShape, SendTimes};
 use crate::tools::bench::run::measure;
+use crate::tools::bench::servers::Servers;
 use crate::tools::progress::Progress;
 
 const TOPIC: &str = "colocated";
@@ -32,6 +33,10 @@ const WARMUP: (Duration, Duration) = (Duration::from_millis(500), Duration::from
 /// How much longer the saturating load runs than the light load. The light load may start later, and must still end
 /// first. The pair is (normal value, value with `--quick`).
 const NEIGHBOUR_OVERRUN: (Duration, Duration) = (Duration::from_secs(1), Duration::from_millis(300));
+/// The time for the work that follows a start, before idle brokers are measured, as (normal value, value with `--quick`).
+const IDLE_SETTLE_TIME: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(50));
+/// How long idle brokers are measured, as (normal value, value with `--quick`). It covers several heartbeat intervals.
+const IDLE_TIME: (Duration, Duration) = (Duration::from_secs(5), Duration::from_millis(300));
 /// Delay between attempts to send to a broker whose process was killed.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(240);
@@ -134,11 +139,26 @@ impl TrialRunner<'_> {
     async fn measure_broker_count(&self, kind: DeploymentKind, broker_count: u32) -> Result<MetricValues, Error> {
         let load = Load { rate: Some(broker_count * CAPACITY_RATE), connections: 1, ..self.full_load() };
         let mut brokers = self.start(kind, broker_count).await?;
-        let mut metrics = metrics_from_report(&self.run_send_load(&brokers, load).await?);
+        let mut metrics = MetricValues::new();
+        if self.arguments.replication.is_some() {
+            metrics.insert(BenchMetric::IdleCorePercent, self.measure_idle_cpu(&brokers).await?);
+        }
+        metrics.extend(metrics_from_report(&self.run_send_load(&brokers, load).await?));
         metrics.insert(BenchMetric::StartupSeconds, brokers.startup_time.as_secs_f64());
         metrics.extend(self.measure_crash_recovery(&mut brokers).await?);
         brokers.stop().await;
         Ok(metrics)
+    }
+
+    /// Returns the CPU usage of the servers without any load, in percent of a core.
+    async fn measure_idle_cpu(&self, brokers: &Brokers) -> Result<f64, Error> {
+        tokio::time::sleep(self.normal_or_quick(IDLE_SETTLE_TIME)).await;
+        let mut servers = Servers::find(&brokers.pids())?;
+        let started_at = self.env.clock.monotonic();
+        let cpu_before = servers.sample_precisely().cpu;
+        tokio::time::sleep(self.normal_or_quick(IDLE_TIME)).await;
+        let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
+        Ok(100.0 * servers.sample_precisely().cpu.saturating_sub(cpu_before).div_duration_f64(elapsed))
     }
 
     /// Runs all rounds with the Java container, which is started and warmed up once. Crashes come last, because a
@@ -165,8 +185,9 @@ impl TrialRunner<'_> {
 
     async fn start(&self, kind: DeploymentKind, broker_count: u32) -> Result<Brokers, Error> {
         let TrialRunner { program, class_path, ref ports, .. } = *self;
-        Brokers::start(self.env, &DeploymentPlan { kind, brokers: broker_count as usize, program, class_path, ports })
-            .await
+        let replication = self.arguments.replication;
+        let plan = DeploymentPlan { kind, brokers: broker_count as usize, replication, program, class_path, ports };
+        Brokers::start(self.env, &plan).await
     }
 
     /// Measures, in this order: increasing loads on all brokers, a light load on the first broker alone, full load, and
@@ -254,33 +275,33 @@ impl TrialRunner<'_> {
         Ok(LoadResult { result: report.result, server: report.server })
     }
 
-    /// Kills the first process and restarts it, as a supervisor would. Measures the time until all its brokers accept
-    /// messages again.
+    /// Kills the process with the first broker's master and restarts it, as a supervisor would. Measures the time until
+    /// all brokers of that process accept messages again, at any of their replicas.
     async fn measure_crash_recovery(&self, brokers: &mut Brokers) -> Result<MetricValues, Error> {
+        let host = brokers.host_of_first_master().await?;
         let started_at = self.env.clock.monotonic();
-        let crashed_count = brokers.kill_and_restart_first()?;
-        for (number, address) in brokers.addresses.iter().enumerate().take(crashed_count) {
-            let target = TargetQueue {
-                topic: TOPIC.into(),
-                broker: format!("broker-{number}").into(),
-                address: address.as_str().into(),
-                queue: QueueId(0),
-            };
-            while !self.accepts_sends(&target).await {
-                if self.env.clock.monotonic().saturating_sub(started_at) > RECOVERY_TIMEOUT {
-                    let text = format!(
-                        "{} still accepts no messages {RECOVERY_TIMEOUT:?} after its process was killed",
-                        target.broker
-                    );
-                    return Err(Error::Start(std::io::Error::other(text)));
-                }
-                tokio::time::sleep(RETRY_DELAY).await;
+        let crashed = brokers.kill_and_restart_first(host)?;
+        let crashed_count = crashed.len();
+        for number in crashed {
+            let replicas = brokers.addresses(number).map(|address| Box::pin(self.wait_until_writable(number, address)));
+            if tokio::time::timeout(RECOVERY_TIMEOUT, select_all(replicas)).await.is_err() {
+                return Err(start_error(format!(
+                    "broker-{number} still accepts no messages {RECOVERY_TIMEOUT:?} after its process was killed"
+                )));
             }
         }
         let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
         #[expect(clippy::cast_precision_loss, reason = "the broker count is small")]
         let crashed_count = crashed_count as f64;
         Ok([(BenchMetric::DowntimeSeconds, elapsed.as_secs_f64()), (BenchMetric::BrokersDown, crashed_count)].into())
+    }
+
+    async fn wait_until_writable(&self, broker: usize, address: String) {
+        let broker = format!("broker-{broker}").into();
+        let target = TargetQueue { topic: TOPIC.into(), broker, address: address.into(), queue: QueueId(0) };
+        while !self.accepts_sends(&target).await {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
     }
 
     /// Sends one message to `target`, and returns whether the broker accepted it.
@@ -295,7 +316,7 @@ impl TrialRunner<'_> {
         let now = SendTimes { born: Millis(self.env.clock.now_millis()), latency_start_us: 0 };
         let (command, _body_bytes) = builder.request(0, target, now);
         let command = command.clone();
-        call_once(self.env, &target.address, command).await.is_some_and(|response| response.code == response::SUCCESS)
+        call_once(&target.address, command).await.is_some()
     }
 }
 
@@ -345,6 +366,7 @@ mod tests {
             brokers: 2,
             rates: Vec::new(),
             broker_counts: vec![1, 2],
+            replication: None,
             java: None,
             quick: true,
         };

@@ -13,6 +13,7 @@ use crate::tools::bench::stats::Spread;
 pub(super) enum Question {
     Memory,
     Cpu,
+    IdleCpu,
     NeighbourP50,
     NeighbourP99,
     P99,
@@ -25,6 +26,7 @@ impl Question {
         match self {
             Question::Memory => BenchMetric::MemoryMib,
             Question::Cpu => BenchMetric::CpuUsPerMessage,
+            Question::IdleCpu => BenchMetric::IdleCorePercent,
             Question::NeighbourP50 => BenchMetric::P50Ms,
             Question::NeighbourP99 | Question::P99 => BenchMetric::P99Ms,
             Question::Downtime => BenchMetric::DowntimeSeconds,
@@ -35,6 +37,7 @@ impl Question {
         match self {
             Question::Memory => "Memory",
             Question::Cpu => "CPU",
+            Question::IdleCpu => "Idle CPU",
             Question::NeighbourP50 => "A neighbor's median latency",
             Question::NeighbourP99 => "A neighbor's p99 latency",
             Question::P99 => "The p99 latency",
@@ -43,8 +46,11 @@ impl Question {
     }
 }
 
-/// What the curve compares at each broker count.
-pub(super) const CURVE_QUESTIONS: [Question; 4] = [Question::Cpu, Question::P99, Question::Memory, Question::Downtime];
+/// Returns what the curve compares at each broker count.
+pub(super) fn curve_questions(report: &Report) -> impl Iterator<Item = Question> {
+    let idle = report.replication.map(|_| Question::IdleCpu);
+    [Question::Cpu, Question::P99, Question::Memory, Question::Downtime].into_iter().chain(idle)
+}
 
 /// The better deployment. The serialized names appear in the JSON output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
