@@ -23,6 +23,8 @@ use crate::store::error::Error;
 const PAGE_SLOTS: u32 = 1 << 10;
 /// Slots per 64 KiB, the block size for a batch so large that nearly every page gets a key.
 const LARGE_BLOCK_SLOTS: u32 = 1 << 14;
+/// With fewer keys per page of slots than this, most keys of a batch need reads and a write of their own.
+const FULL_BATCH_KEYS_PER_PAGE: usize = 2;
 /// Number of keys copied, and of items written, at a time.
 const KEYS_PER_CHUNK: usize = 4096;
 
@@ -62,6 +64,11 @@ struct Batch<'f> {
 }
 
 impl Index {
+    /// Returns whether enough keys are pending to share the pages that a write touches.
+    pub(in crate::store) fn has_full_batch(&self) -> bool {
+        self.pending_count() > FULL_BATCH_KEYS_PER_PAGE * (self.slot_count() / PAGE_SLOTS) as usize
+    }
+
     /// Writes the pending keys. If a new file is needed, it is named after `new_file_timestamp` (`yyyyMMddHHmmssSSS`),
     /// increased if necessary to keep the names in order.
     pub(in crate::store) fn write(&self, disk: &dyn Disk, new_file_timestamp: u64) -> Result<IndexWriteResult, Error> {

@@ -4,7 +4,8 @@
 //! With the default settings:
 //!
 //! - Every second, the queues with many buffered entries are written to their files.
-//! - Every 5 s, or once there are 256 Ki of them, the buffered index keys are written.
+//! - Every 5 s, or once there are 256 Ki of them, the buffered index keys are written. Fewer than about 10,000 wait for
+//!   the checkpoint: queries find them in memory, and recovery discards the keys after the checkpoint anyway.
 //! - Every 60 s, or after 1 GiB of log, everything buffered is written and fsynced, and a checkpoint is saved.
 //!
 //! Each store shortens the intervals of 5 s and 60 s by up to a quarter ([`crate::store::Options::jitter`]).
@@ -222,9 +223,8 @@ impl Store {
     }
 
     fn is_index_write_due(&self, now: Moment) -> bool {
-        let key_count = self.shared.index.pending_count();
-        let is_half_full = key_count >= index::PENDING_KEYS_MAX / 2;
-        key_count > 0 && (is_half_full || now >= self.index_write_deadline())
+        let is_half_full = self.shared.index.pending_count() >= index::PENDING_KEYS_MAX / 2;
+        is_half_full || now >= self.index_write_deadline() && self.shared.index.has_full_batch()
     }
 
     fn index_write_deadline(&self) -> Moment {
@@ -254,7 +254,7 @@ impl Store {
     /// Restarts the intervals of work that has nothing to do. After a pause, the first message would otherwise start that
     /// work at once, and a producer that sends to all brokers would start it in all of them together.
     pub(super) fn restart_idle_intervals(&mut self, now: Moment) {
-        if self.shared.index.pending_count() == 0 {
+        if !self.shared.index.has_full_batch() {
             self.maintenance.last_index_write = now;
         }
         if self.written() <= self.maintenance.checkpoint.queues_flushed_up_to {
@@ -280,8 +280,7 @@ impl Store {
         }
         let tails =
             self.shared.queues.has_long_tails().then(|| self.maintenance.last_tail_write.plus(TAIL_INTERVAL_MILLIS));
-        let has_pending_keys = self.shared.index.pending_count() > 0;
-        let index = has_pending_keys.then(|| self.index_write_deadline());
+        let index = self.shared.index.has_full_batch().then(|| self.index_write_deadline());
         let has_uncheckpointed_data = self.reput.dispatched() > self.maintenance.checkpoint.queues_flushed_up_to;
         let checkpoint = has_uncheckpointed_data.then(|| self.checkpoint_deadline());
         [tails, index, checkpoint].into_iter().flatten().min()

@@ -1,4 +1,4 @@
-//! Tests of which records a store knows to have a checksum. Dropping a store is a crash.
+//! Tests of which records a store knows to have a checksum, and of the I/O that it avoids. Dropping a store is a crash.
 //!
 //! Recovery learns of intact checksums by itself, so the tests damage a record to see what the store has remembered.
 
@@ -68,9 +68,13 @@ fn append(store: &mut Store, time: i64) -> Appended {
 }
 
 fn run_jobs(store: &mut Store) {
+    run_jobs_at(store, 0);
+}
+
+fn run_jobs_at(store: &mut Store, millis: i64) {
     loop {
         store.reput(&mut Vec::new());
-        let jobs = store.take_due_jobs(Now::default());
+        let jobs = store.take_due_jobs(Now::default().plus(millis));
         if jobs.is_empty() {
             return;
         }
@@ -254,4 +258,22 @@ fn a_record_without_room_for_a_checksum_is_stored_without_one() {
     assert_eq!(covered(&store, records.each_ref()), [true, false, true, false]);
     drop(store);
     assert_eq!(covered(&open(dir.path(), ON), [&records[1], &records[2], &records[3]]), [false, true, false]);
+}
+
+#[test]
+fn a_few_index_keys_wait_for_the_checkpoint_and_survive_a_crash() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = open(dir.path(), OFF);
+    store.append(&[message("KEYS\u{1}k\u{2}", 4)], Millis(1)).remove(0).unwrap();
+    run_jobs_at(&mut store, 30_000);
+    assert_eq!(store.shared.index.pending_count(), 1);
+    run_jobs_at(&mut store, 60_000);
+    assert_eq!(store.shared.index.pending_count(), 0);
+
+    store.append(&[message("KEYS\u{1}k\u{2}", 4)], Millis(2)).remove(0).unwrap();
+    run_jobs_at(&mut store, 90_000);
+    drop(store);
+    let mut store = open(dir.path(), OFF);
+    run_jobs(&mut store);
+    assert_eq!(store.shared.index.files()[0].header.next_item_number, 3);
 }
