@@ -59,7 +59,7 @@ struct Batch<'f> {
     /// Item number of the first key. The other keys get consecutive numbers.
     first_item: i32,
     keys_by_slot: Vec<SlottedKey>,
-    /// Number of slots read or written at a time.
+    /// The most slots that are read or written at a time.
     block_slots: u32,
 }
 
@@ -181,7 +181,7 @@ impl<'f> Batch<'f> {
         self.for_each_slot_block(write_back, |block_keys, slots| {
             for same_slot in block_keys.chunk_by(|a, b| a.slot == b.slot) {
                 let mut newest = self.newest_item_before_batch(i32::from_be_bytes(
-                    slots[(same_slot[0].slot % self.block_slots) as usize],
+                    slots[(same_slot[0].slot - block_keys[0].slot) as usize],
                 ))?;
                 for key in same_slot {
                     previous[key.key_index as usize] = newest;
@@ -209,14 +209,14 @@ impl<'f> Batch<'f> {
         let write_back = true;
         self.for_each_slot_block(write_back, |block_keys, slots| {
             for key in block_keys {
-                slots[(key.slot % self.block_slots) as usize] = self.item_number(key).to_be_bytes();
+                slots[(key.slot - block_keys[0].slot) as usize] = self.item_number(key).to_be_bytes();
             }
             Ok(())
         })
     }
 
-    /// Reads each block of slots that the batch touches and calls `visit` with its keys and slots. Writes the block
-    /// back if `write_back` is set.
+    /// For each block that the batch touches, calls `visit` with its keys and with the slots from that of the first key
+    /// to that of the last. Writes those slots back if `write_back` is set.
     fn for_each_slot_block(
         &self,
         write_back: bool,
@@ -224,9 +224,10 @@ impl<'f> Batch<'f> {
     ) -> io::Result<()> {
         let mut buffer = Vec::new();
         for block_keys in self.keys_by_slot.chunk_by(|a, b| a.slot / self.block_slots == b.slot / self.block_slots) {
-            let first_slot = block_keys[0].slot / self.block_slots * self.block_slots;
+            let first_slot = block_keys[0].slot;
+            let slot_count = block_keys[block_keys.len() - 1].slot - first_slot + 1;
             let file_offset = HEADER_BYTES + u64::from(first_slot) * SLOT_BYTES;
-            buffer.resize(self.block_slots.min(self.index.slot_count() - first_slot) as usize * SLOT_BYTES as usize, 0);
+            buffer.resize(slot_count as usize * SLOT_BYTES as usize, 0);
             self.file.read_exact_at(file_offset, &mut buffer)?;
             visit(block_keys, buffer.as_chunks_mut().0)?;
             if write_back {
