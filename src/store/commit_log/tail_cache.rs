@@ -1,5 +1,5 @@
-//! In-memory cache of the latest commit log write. It serves waiting consumers, which read a message as soon as it is
-//! written.
+//! In-memory cache of the latest commit log write. It serves followers and waiting consumers, which read a message as
+//! soon as it is written.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 

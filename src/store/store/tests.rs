@@ -277,3 +277,16 @@ fn a_few_index_keys_wait_for_the_checkpoint_and_survive_a_crash() {
     run_jobs(&mut store);
     assert_eq!(store.shared.index.files()[0].header.next_item_number, 3);
 }
+
+#[test]
+fn the_latest_write_is_replicated_from_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = open(dir.path(), OFF);
+    let record = append(&mut store, 1);
+    let written = bytes_of(&store, &record);
+    damage(dir.path(), &record);
+    let read = |max, mode| store.view().read_log_bytes(record.physical_offsets[0], max, mode).unwrap().unwrap();
+    assert_eq!(read(FILE_BYTES, ReadMode::CacheOnly), written);
+    assert_eq!(read(20, ReadMode::CacheOnly), written.slice(..20));
+    assert_ne!(read(FILE_BYTES, ReadMode::Blocking), written);
+}

@@ -128,6 +128,14 @@ impl View {
         if max_bytes == 0 || from < log_start || from >= written {
             return Ok(None);
         }
+        // A follower that keeps up asks for the latest write. Blocking reads use the file, because a repair checks it.
+        if read_mode == ReadMode::CacheOnly {
+            let len = usize::try_from(written - from).unwrap_or(usize::MAX).min(max_bytes);
+            let mut bytes = Vec::new();
+            if log.tail_cache.copy_to(from, len, &mut bytes) {
+                return Ok(Some(bytes.into()));
+            }
+        }
         log.read_up_to(from, written, max_bytes, read_mode)
     }
 
