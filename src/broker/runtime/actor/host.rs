@@ -19,21 +19,15 @@ use crate::remoting::{ConnectionId, LazyResponse, ReplySlot};
 
 impl Host for ActorHost {
     fn run_log_write<T>(&mut self, log_write: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
-        // Only writes of this broker's own messages are timed. A write of replicated data reports a duration of zero.
-        let LogWrite::Messages { appends, reject_sends_after, max_send_wait } = log_write else {
-            return (self.resources.env.tasks.run_disk_io(work), Duration::ZERO);
-        };
         let started_at = self.resources.env.clock.monotonic();
-        self.resources.stage_metrics.on_write_started(started_at + reject_sends_after);
-        let tasks = &self.resources.env.tasks;
-        let result = match self.low_load.may_block_without_handoff(started_at) {
-            true => tasks.run_disk_io_at_low_load(work),
-            false => tasks.run_disk_io(work),
+        // The metrics and the rejection of sends concern only this broker's own messages.
+        let LogWrite::Messages { appends, reject_sends_after, max_send_wait } = log_write else {
+            return self.write_log(started_at, work);
         };
+        self.resources.stage_metrics.on_write_started(started_at + reject_sends_after);
+        let (result, elapsed) = self.write_log(started_at, work);
         self.resources.stage_metrics.on_write_finished();
-        let elapsed = self.resources.env.clock.monotonic().saturating_sub(started_at);
         self.write_stalls.record_write(started_at, elapsed, max_send_wait);
-        self.low_load.record_write(started_at, elapsed);
         self.resources.stage_metrics.append.record_duration(elapsed);
         self.resources.stage_metrics.appends_per_write.record_size(appends);
         (result, elapsed)

@@ -30,6 +30,8 @@ const MANY_CONNECTIONS_REQUESTS_MAX: usize = 2;
 /// The maximum number of requests in a low-load turn when few connections are active. This limit is higher because the
 /// responses to one connection share a socket write, so the actor makes only a few writes.
 const FEW_CONNECTIONS_REQUESTS_MAX: usize = 32;
+/// The most replicated data that a follower writes in a low-load turn.
+const REPLICATED_BYTES_MAX: usize = 64 << 10;
 /// A turn leaves the low-load path when its responses outnumber its requests by more than this.
 const EXTRA_RESPONSES_MAX: usize = 3;
 
@@ -52,6 +54,7 @@ pub(super) struct TurnLoad {
     pub(super) requests: usize,
     pub(super) has_sends: bool,
     pub(super) has_many_connections: bool,
+    pub(super) replicated_bytes: usize,
 }
 
 /// The state of the low-load path, with the responses and events buffered in the current turn.
@@ -73,11 +76,13 @@ pub(super) struct LowLoadPath {
 
 impl LowLoadPath {
     /// Decides whether the new turn uses the low-load path.
-    pub(super) fn begin_turn(&mut self, TurnLoad { requests, has_sends, has_many_connections }: TurnLoad) {
+    pub(super) fn begin_turn(&mut self, load: TurnLoad) {
+        let TurnLoad { requests, has_sends, has_many_connections, replicated_bytes } = load;
         self.full_pull_bytes_left = if has_sends { 0 } else { FULL_PULL_BYTES_PER_TURN };
         self.scans_left = SCANS_PER_TURN_MAX;
-        self.is_active =
-            requests <= if has_many_connections { MANY_CONNECTIONS_REQUESTS_MAX } else { FEW_CONNECTIONS_REQUESTS_MAX };
+        let requests_max =
+            if has_many_connections { MANY_CONNECTIONS_REQUESTS_MAX } else { FEW_CONNECTIONS_REQUESTS_MAX };
+        self.is_active = requests <= requests_max && replicated_bytes <= REPLICATED_BYTES_MAX;
         self.responses_max = requests.max(1) + EXTRA_RESPONSES_MAX;
     }
 
@@ -87,12 +92,12 @@ impl LowLoadPath {
 
     /// Returns whether the actor may block its thread for a commit log write without first letting another thread serve
     /// the sockets.
-    pub(super) fn may_block_without_handoff(&self, now: Duration) -> bool {
+    fn may_block_without_handoff(&self, now: Duration) -> bool {
         self.is_active && now >= self.cooldown_until
     }
 
     /// Starts the cooldown if a commit log write was slow.
-    pub(super) fn record_write(&mut self, started_at: Duration, elapsed: Duration) {
+    fn record_write(&mut self, started_at: Duration, elapsed: Duration) {
         if elapsed >= SLOW_WRITE {
             self.cooldown_until = started_at + elapsed + SLOW_WRITE_COOLDOWN;
         }
@@ -146,6 +151,18 @@ impl LowLoadPath {
 }
 
 impl ActorHost {
+    /// Runs a commit log write on this thread, and returns its result and duration.
+    pub(super) fn write_log<T>(&mut self, started_at: Duration, write: impl FnOnce() -> T) -> (T, Duration) {
+        let env = &self.resources.env;
+        let result = match self.low_load.may_block_without_handoff(started_at) {
+            true => env.tasks.run_disk_io_at_low_load(write),
+            false => env.tasks.run_disk_io(write),
+        };
+        let elapsed = env.clock.monotonic().saturating_sub(started_at);
+        self.low_load.record_write(started_at, elapsed);
+        (result, elapsed)
+    }
+
     /// Sends a response. On the low-load path, the socket write is deferred to the end of the turn.
     pub(super) fn respond(&mut self, slot: ReplySlot, response: Command) {
         if !self.low_load.is_active {
@@ -200,7 +217,7 @@ mod tests {
     #[test]
     fn full_pulls_are_read_only_without_sends_and_within_the_budget() {
         let mut low_load = LowLoadPath::default();
-        let turn = |has_sends| TurnLoad { requests: 8, has_sends, has_many_connections: false };
+        let turn = |has_sends| TurnLoad { requests: 8, has_sends, has_many_connections: false, replicated_bytes: 0 };
         low_load.begin_turn(turn(true));
         assert_eq!(low_load.pull_messages_max(), SMALL_PULL_MESSAGES_MAX);
 
@@ -221,12 +238,26 @@ mod tests {
     #[test]
     fn only_a_few_short_scans_run_in_a_turn() {
         let mut low_load = LowLoadPath::default();
-        let turn = |requests| TurnLoad { requests, has_sends: true, has_many_connections: true };
+        let turn = |requests| TurnLoad { requests, has_sends: true, has_many_connections: true, replicated_bytes: 0 };
         low_load.begin_turn(turn(1));
         let messages = [SMALL_PULL_MESSAGES_MAX + 1, SMALL_PULL_MESSAGES_MAX, 1, 1];
         assert_eq!(messages.map(|messages| low_load.admit_scan(messages)), [false, true, true, false]);
         low_load.begin_turn(turn(MANY_CONNECTIONS_REQUESTS_MAX + 1));
         assert!(!low_load.admit_scan(1));
+    }
+
+    #[test]
+    fn a_follower_hands_off_before_it_writes_a_backlog() {
+        let mut low_load = LowLoadPath::default();
+        for (replicated_bytes, may_block) in [(REPLICATED_BYTES_MAX, true), (REPLICATED_BYTES_MAX + 1, false)] {
+            low_load.begin_turn(TurnLoad {
+                requests: 0,
+                has_sends: false,
+                has_many_connections: false,
+                replicated_bytes,
+            });
+            assert_eq!(low_load.may_block_without_handoff(Duration::ZERO), may_block);
+        }
     }
 
     #[test]
@@ -236,7 +267,7 @@ mod tests {
         // the actor may block without handing the sockets to another thread, at 11 s and at 12 s.
         let mut check = |requests: usize, write: (u64, u64), expected: [bool; 2]| {
             let has_many_connections = true;
-            low_load.begin_turn(TurnLoad { requests, has_sends: true, has_many_connections });
+            low_load.begin_turn(TurnLoad { requests, has_sends: true, has_many_connections, replicated_bytes: 0 });
             low_load.record_write(millis(write.0), millis(write.1));
             assert_eq!(
                 [11_000, 12_000].map(|now| low_load.may_block_without_handoff(millis(now))),

@@ -37,7 +37,7 @@ use hashbrown::HashMap;
 use tokio::sync::watch;
 
 use self::backpressure::Backpressure;
-use self::replication::LINK_EVENTS_MAX;
+use self::replication::{LINK_EVENTS_MAX, received_bytes};
 use super::handle::{Control, Exit, MailboxRequest};
 use crate::broker::basics::request::{RequestId, ok};
 use crate::broker::engine::core;
@@ -296,6 +296,7 @@ impl Actor {
             .drain(..)
             .filter_map(|result| self.host.translate_task_result(result))
             .for_each(|input| self.inputs.push(input));
+        let replicated_bytes = link_events.iter().map(received_bytes).sum();
         link_events.drain(..).for_each(|message| self.inputs.push(Input::Replication(message)));
         let request_count = requests.len();
         self.host.time_slice.record_requests(request_count);
@@ -303,6 +304,7 @@ impl Actor {
             requests: request_count,
             has_sends: requests.iter().any(|waiting| is_send(waiting.request.command.code)),
             has_many_connections: self.host.recent_connections.has_many(),
+            replicated_bytes,
         });
         let max_send_wait = self.machine.core.context.config.requests.send_wait;
         let mut turn_bytes = 0;

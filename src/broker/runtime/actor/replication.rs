@@ -7,9 +7,15 @@ use super::ActorHost;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::machine::Machine;
 use crate::broker::features::ha::upstream::MasterAddresses;
+use crate::replication::LinkEvent;
 
 /// The maximum number of replication link events that the actor handles in one batch.
 pub(super) const LINK_EVENTS_MAX: usize = 64;
+
+/// Returns how much log data an event carries.
+pub(super) fn received_bytes(event: &LinkEvent) -> usize {
+    if let LinkEvent::Received { bytes, .. } = event { bytes.len() } else { 0 }
+}
 
 impl ActorHost {
     /// Tells the slave's replication tasks the addresses of the upstream (the broker from which they replicate). The
