@@ -10,6 +10,7 @@
 //! The core decides what a request means, the store decides what happens on disk, and the machine decides the order of
 //! the steps. The actor decides none of these.
 
+mod alarm;
 mod assignment;
 mod backpressure;
 mod batching;
@@ -36,6 +37,7 @@ use std::time::Duration;
 use hashbrown::HashMap;
 use tokio::sync::watch;
 
+use self::alarm::Alarm;
 use self::backpressure::Backpressure;
 use self::replication::{LINK_EVENTS_MAX, received_bytes};
 use super::handle::{Control, Exit, MailboxRequest};
@@ -74,8 +76,6 @@ pub(super) use fast_failure::is_send;
 /// The maximum number of results received for one turn.
 const RESULTS_MAX: usize = 512;
 
-/// The longest that the actor sleeps, so that it notices jumps of the wall clock.
-const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// The interval at which `cached_local_day` is recomputed.
 const DAY_REFRESH_MILLIS: i64 = 1_000;
 
@@ -203,19 +203,16 @@ impl Actor {
         let mut buffers = InputBuffers::default();
         self.on_members_updated();
         self.run_turn();
-        // The actor keeps this timer across turns and resets it only after it has fired or when the deadline moves
-        // earlier. If the deadline moves later, the timer fires too early, but that spurious wake-up costs less than a
-        // reset.
+        let mut alarm = Alarm::default();
         let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
-        // These futures are reused too, to avoid registering with the watch channels in every turn.
+        // These futures are reused, to avoid registering with the watch channels in every turn.
         let mut members_changed = std::pin::pin!(wait_for_change(self.host.resources.peers.members.clone()));
         let mut local_links_changed = std::pin::pin!(wait_for_change(self.host.resources.raft.local_links.clone()));
-        let (mut timer_deadline, mut stop_waiter) = (None, None);
+        let mut stop_waiter = None;
         loop {
             let deadline = self.machine.next_deadline().min(self.host.relay.next_deadline());
-            if timer_deadline.is_none_or(|at| at > deadline) {
-                timer_deadline = Some(deadline);
-                timer.set(tokio::time::sleep(self.host.time_until(deadline)));
+            if let Some(due) = alarm.update(self.machine.core.context.time.steady, deadline) {
+                timer.set(tokio::time::sleep(self.host.time_until(due)));
             }
             let deferred = self.host.deferred_inputs(&self.machine.core);
             let InputBuffers { requests, results, link_events, raft_events } = &mut buffers;
@@ -249,7 +246,7 @@ impl Actor {
                     local_links_changed.set(wait_for_change(receiver));
                     self.host.refresh_upstream(&self.machine.core);
                 }
-                () = &mut timer => timer_deadline = None,
+                () = &mut timer => alarm.on_fired(),
             }
             if !buffers.requests.is_empty()
                 && (self.host.should_yield_to_batch() || self.host.time_slice.is_exhausted())
@@ -425,7 +422,7 @@ impl ActorHost {
 
     fn time_until(&self, deadline: Moment) -> Duration {
         let millis = u64::try_from(deadline.since(self.now().steady)).unwrap_or(0);
-        Duration::from_millis(millis).min(SLEEP_MAX)
+        Duration::from_millis(millis)
     }
 
     /// Adds a request to the next turn's inputs. A send is rejected instead if stalled commit log writes have delayed
