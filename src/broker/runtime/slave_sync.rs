@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::broker::MasterAddresses;
 use crate::broker::features::ha::slave_sync::plan::{FetchedTable, Outcome, SyncPlan};
-use crate::broker::features::ha::slave_sync::watch::{LONG_POLL_TIMEOUT, SLAVE_READS_FIELD};
+use crate::broker::features::ha::slave_sync::watch::{LONG_POLL_TIMEOUT, SLAVE_READS_FIELD, sends_modes_with_groups};
 use crate::broker::messages::event::Event;
 use crate::broker::runtime::actor::{ActorResources, TaskResult};
 use crate::broker::tables::metadata::request_modes::RequestModes;
@@ -54,6 +54,8 @@ pub(crate) struct SlaveSyncTask {
     /// The address of the master whose ACL users and policies this slave has replicated. The field is `None` if the
     /// slave need not wait for them before it sends a watch.
     users_synced_with: Option<watch::Receiver<Option<String>>>,
+    /// Whether the request modes must be polled, because the last watch has not shown that they come with the groups.
+    polls_request_modes: watch::Sender<bool>,
     actor_mailbox: Sender<TaskResult>,
     clock: Arc<dyn Clock>,
     /// Parses large tables and compares them with the local ones.
@@ -80,6 +82,7 @@ impl SlaveSyncTask {
             log: resources.replication.log_state.subscribe(),
             is_acting_master: resources.status.is_acting_master.subscribe(),
             users_synced_with,
+            polls_request_modes: watch::Sender::new(true),
             actor_mailbox: resources.task_result_sender.clone(),
             clock: Arc::clone(&resources.env.clock),
             compute_pool: resources.env.tasks.compute_pool().clone(),
@@ -98,6 +101,7 @@ impl SlaveSyncTask {
             if let Some(address) = address {
                 tracing::info!(broker = %self.broker_label, master = address, "syncing metadata from the master");
             }
+            self.polls_request_modes.send_replace(true);
             tokio::select! {
                 () = mailbox.closed() => return,
                 () = self.sync_tables(address) => return,
@@ -113,6 +117,8 @@ impl SlaveSyncTask {
         let Some(master) = master else { return std::future::pending().await };
         loop {
             tokio::time::sleep(REQUEST_MODES_PERIOD).await;
+            // This task owns the sender, so the wait cannot fail.
+            drop(self.polls_request_modes.subscribe().wait_for(|polls| *polls).await);
             let mut request = Command { code: request::GET_ALL_MESSAGE_REQUEST_MODE, ..Command::default() };
             request.ext.set_text(WITH_RECORDS_FIELD, "true");
             // This poll does not track failed requests, so any contact with the master is enough.
@@ -224,6 +230,7 @@ impl SlaveSyncTask {
                     response = await_response(&mut watch) => {
                         watch = None;
                         has_awaited_users &= response.is_ok();
+                        self.polls_request_modes.send_replace(!response.as_ref().is_ok_and(sends_modes_with_groups));
                         contacts_at_failure = updated_contacts_at_failure(&response, &log, contacts_at_failure);
                         plan.on_watch_response(self.clock.monotonic(), response.ok());
                     }

@@ -22,6 +22,12 @@ const UNSUPPORTED_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The delay after a failed watch request.
 const FAILURE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// Returns whether the master that sent this response to a watch includes the message request modes in its groups. The
+/// same release began to report offset resets.
+pub(crate) fn sends_modes_with_groups(response: &Command) -> bool {
+    response.ext.get(OFFSET_RESETS_FIELD).is_some()
+}
+
 /// The revision of each table. Revisions are comparable only within one incarnation of the master.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct TableRevisions {
