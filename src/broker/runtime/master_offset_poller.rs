@@ -18,10 +18,13 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::json;
 use crate::remoting::Client;
-use crate::store::View;
+use crate::replication::sender::LogState;
 
 /// The pause between two queries.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The longest additional pause while the slave has the whole log, its link is open and no data arrives.
+const IDLE_PAUSE_MAX: Duration = Duration::from_secs(4);
 
 /// A master that takes longer than this to respond counts as unreachable.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -36,8 +39,8 @@ pub(crate) struct MasterOffsetPoller {
     /// The slave's own address, which is never polled. Just after a master has become a slave, a NameServer may still
     /// report its address as the master's.
     own_address: String,
-    /// The slave's store.
-    view: View,
+    /// The state of the slave's commit log.
+    log: watch::Receiver<LogState>,
 }
 
 impl MasterOffsetPoller {
@@ -45,10 +48,10 @@ impl MasterOffsetPoller {
         config: &Broker,
         (client, upstream): (Client, watch::Receiver<MasterAddresses>),
         actor_mailbox: Sender<TaskResult>,
-        view: View,
+        log: watch::Receiver<LogState>,
     ) -> MasterOffsetPoller {
         let own_address = config.client_endpoint();
-        MasterOffsetPoller { client, upstream, actor_mailbox, own_address, view }
+        MasterOffsetPoller { client, upstream, actor_mailbox, own_address, log }
     }
 
     pub(in crate::broker) async fn run(mut self) {
@@ -70,26 +73,37 @@ impl MasterOffsetPoller {
         loop {
             let master =
                 self.upstream.borrow_and_update().address.clone().filter(|address| *address != self.own_address);
-            let pause = if let Some(master) = master {
-                let status = query_master(&self.client, &master).await;
-                self.report(Event::MasterStatus(status)).await;
-                let end = self.view.log_range().1;
-                if previous_end.replace(end) == Some(end)
-                    && matches!(status, UpstreamStatus::EndsAt(master_end) if master_end > end)
-                    && let Some(start) = query_runtime_offset(&self.client, &master, "commitLogMinOffset").await
-                {
-                    self.report(Event::MasterLogStart(start)).await;
+            let Some(master) = master else {
+                if self.upstream.changed().await.is_err() {
+                    return;
                 }
-                POLL_INTERVAL
-            } else {
-                Duration::MAX
+                continue;
             };
+            let status = query_master(&self.client, &master).await;
+            self.report(Event::MasterStatus(status)).await;
+            let end = self.log.borrow().end;
+            if previous_end.replace(end) == Some(end)
+                && matches!(status, UpstreamStatus::EndsAt(master_end) if master_end > end)
+                && let Some(start) = query_runtime_offset(&self.client, &master, "commitLogMinOffset").await
+            {
+                self.report(Event::MasterLogStart(start)).await;
+            }
+            let is_idle =
+                |log: &LogState| status == UpstreamStatus::EndsAt(log.end) && log.leader_contact_count.is_some();
             tokio::select! {
                 changed = self.upstream.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(pause) => {}
+                () = pause(&mut self.log, is_idle) => {}
             }
         }
     }
+}
+
+/// Waits until the next query is due.
+async fn pause<T>(state: &mut watch::Receiver<T>, is_idle: impl Fn(&T) -> bool) {
+    drop(tokio::time::timeout(IDLE_PAUSE_MAX, state.wait_for(|state| !is_idle(state))).await);
+    // This comes last, because a stopping master may still respond just after it has closed the link. The slave would
+    // then no longer count as caught up.
+    tokio::time::sleep(POLL_INTERVAL).await;
 }
 
 /// Queries the max offset of the master's commit log. The result is `Unreachable` if the request fails, but also if the
@@ -117,4 +131,30 @@ async fn query_runtime_offset(client: &Client, master: &str, key: &str) -> Optio
     let response = client.call(master, query, RESPONSE_TIMEOUT).await.ok()?;
     let table = json::from_java::<KvTable>(&response.body.to_bytes()).ok()?.table;
     table.get(key)?.parse().ok().map(PhysicalOffset)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+
+    const MARGIN: Duration = Duration::from_millis(10);
+
+    #[tokio::test(start_paused = true)]
+    async fn the_next_query_follows_a_second_after_a_change_and_within_five_seconds() {
+        for (changes_after, due_after) in [(0, 1), (2, 3), (60, 5)] {
+            let (sender, mut is_idle) = watch::channel(true);
+            let change = async {
+                sleep(Duration::from_secs(changes_after)).await;
+                sender.send_replace(false);
+            };
+            let check = async {
+                let mut paused = std::pin::pin!(pause(&mut is_idle, |is_idle| *is_idle));
+                assert!(timeout(Duration::from_secs(due_after).saturating_sub(MARGIN), &mut paused).await.is_err());
+                assert!(timeout(2 * MARGIN, paused).await.is_ok());
+            };
+            tokio::join!(change, check);
+        }
+    }
 }

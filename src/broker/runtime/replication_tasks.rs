@@ -79,7 +79,7 @@ impl ReplicationTaskSpawner<'_> {
                 self.config,
                 master,
                 resources.task_result_sender.clone(),
-                resources.readers.view().clone(),
+                resources.replication.log_state.subscribe(),
             );
             self.spawn(TaskKind::SlaveMetadataSync, poller.run());
         }

@@ -2,7 +2,7 @@
 //! has caught up.
 //!
 //! The upstream broker is the master or DLedger leader that the replica replicates from. A slave polls its master's max
-//! offset every second (`runtime/master_offset_poller.rs`), and a DLedger follower receives the commit offset from its
+//! offset regularly (`runtime/master_offset_poller.rs`), and a DLedger follower receives the commit offset from its
 //! leader. `CatchUp` compares that offset with the local log, and `/readyz` and `/brokers` show the resulting
 //! `CatchUpStatus`.
 //!
