@@ -340,15 +340,17 @@ impl RegistrarActor {
     async fn run(mut self) {
         let closed = Arc::clone(&self.closed);
         let tasks = self.tasks.clone();
+        let mut events = Vec::new();
         loop {
             let until_next_call = self.plan.next_due().map(|due| due.saturating_sub(self.clock.monotonic()));
             tokio::select! {
                 biased;
                 () = tasks.cancelled() => return,
                 () = closed.added.notified() => self.handle_closed_connections(),
-                event = self.event_receiver.recv() => match event {
-                    Some(event) => self.handle(event),
-                    None => return,
+                // The rest of the loop visits all brokers, so it runs once for all waiting events.
+                count = self.event_receiver.recv_many(&mut events, QUEUED_EVENTS_MAX) => match count {
+                    0 => return,
+                    _ => events.drain(..).for_each(|event| self.handle(event)),
                 },
                 () = sleep_or_pending(until_next_call) => {}
             }
@@ -402,7 +404,7 @@ impl RegistrarActor {
 
     fn complete_call(&mut self, call: &Call, result: CallResult, now: Timestamps) {
         // A NameServer that was removed during the call must not get entries again.
-        if self.plan.status().iter().all(|server| server.address != call.server) {
+        if !self.plan.has_server(&call.server) {
             return;
         }
         let CallResult { outcome, connection, undefined_networks, size_limit_error, is_drained } = result;
@@ -411,7 +413,7 @@ impl RegistrarActor {
         if let Some(is_drained) = is_drained {
             let key = (identity.clone(), call.server.clone());
             // The broker may have been removed during the call.
-            let is_drained = is_drained && self.plan.brokers().contains(identity);
+            let is_drained = is_drained && self.plan.has_broker(identity);
             self.drains_sender
                 .send_if_modified(|drains| if is_drained { drains.insert(key) } else { drains.remove(&key) });
         }
@@ -452,7 +454,7 @@ impl RegistrarActor {
             return;
         };
         // The broker may have been removed during the call.
-        if !self.plan.brokers().contains(&key.0) {
+        if !self.plan.has_broker(&key.0) {
             return;
         }
         if !self.size_limit_errors_sender.borrow().contains_key(&key) {

@@ -440,6 +440,14 @@ impl RegistrationPlan {
         &self.members
     }
 
+    pub fn has_server(&self, address: &str) -> bool {
+        self.servers.contains_key(address)
+    }
+
+    pub fn has_broker(&self, identity: &BrokerIdentity) -> bool {
+        self.brokers.contains_key(identity)
+    }
+
     pub fn brokers(&self) -> Vec<BrokerIdentity> {
         self.brokers.keys().cloned().collect()
     }
