@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::plan::{Call, CallKind, Outcome, RegistrationPlan, Timestamps};
+use super::plan::{Call, CallKind, Outcome, RegistrationPlan, Timestamps, next_round};
 use super::{ActingMasterOptions, NameServerStatus, Registration};
 use crate::broker::{MasterAddresses, Members};
 use crate::protocol::body::register::RegisterBrokerBody;
@@ -625,4 +625,11 @@ fn a_former_master_lets_its_successor_register_first() {
         assert_eq!(scenario.apply(next), ["Register a at n"]);
         scenario.apply(succeeded("n", "a"));
     }
+}
+
+#[test]
+fn periodic_requests_share_a_tick_and_are_never_late() {
+    let due = |now, period| next_round(Duration::from_millis(now), Duration::from_millis(period)).as_millis();
+    assert_eq!([2_000, 2_001, 2_999].map(|now| due(now, 30_000)), [32_000; 3]);
+    assert_eq!([2_000, 2_001, 2_199].map(|now| due(now, 200)), [2_200; 3]);
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::next_round;
 use crate::broker::Members;
 
 /// State of the periodic member query for one group on one NameServer (Java: `syncBrokerMemberGroup`).
@@ -35,7 +36,7 @@ impl MemberPoll {
         let is_due = !self.in_flight && self.due_at <= now;
         if is_due {
             self.in_flight = true;
-            self.due_at = now + period;
+            self.due_at = next_round(now, period);
         }
         is_due
     }

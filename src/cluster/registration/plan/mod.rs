@@ -31,11 +31,21 @@ use super::calls::EncodedBody;
 use super::{ActingMasterOptions, DuplicateMaster, NameServerStatus, Registration, RegistrationUpdate};
 use crate::broker::tables::metadata::snapshot::RegisteredTopics;
 use crate::broker::{MasterAddresses, Members};
-use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis};
+use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis, Moment, millis};
 
 /// How long a former master waits before it registers as a slave. Its successor registers meanwhile, so that no client
 /// fetches a route without a master and keeps it for 30 s.
 const DEMOTION_DELAY: Duration = Duration::from_secs(2);
+
+/// Periodic requests are sent on a tick of at most this period.
+const TICK: Duration = Duration::from_secs(1);
+
+/// Returns the last tick within `period` after `now`. The requests of many brokers then share a wake-up and a write.
+pub(super) fn next_round(now: Duration, period: Duration) -> Duration {
+    let tick = period.min(TICK);
+    let due = Moment::from(now + period.saturating_sub(tick)).next_tick(millis(tick));
+    Duration::from_millis(due.0.unsigned_abs())
+}
 
 /// The current time on the monotonic clock and on the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::members::MemberPoll;
-use super::{BrokerEntry, CallKind, Outcome, RegistrationPayload};
+use super::{BrokerEntry, CallKind, Outcome, RegistrationPayload, next_round};
 use crate::cluster::registration::ActingMasterOptions;
 use crate::protocol::ids::BrokerId;
 
@@ -99,7 +99,7 @@ impl RegistrationState {
         let heartbeat =
             options.filter(|options| self.next_heartbeat(options).is_some_and(|due| due <= now)).map(|options| {
                 self.heartbeat_in_flight = true;
-                self.heartbeat_due = now + options.heartbeat_interval;
+                self.heartbeat_due = next_round(now, options.heartbeat_interval);
                 CallKind::Heartbeat
             });
         let polls_members = broker
@@ -166,13 +166,13 @@ impl RegistrationState {
             false => broker.payload.registration.period.clamp(PERIOD_MIN, PERIOD_MAX),
         };
         // If the broker was updated while the request was in flight, the next request is due at once.
-        let next_due = if revision == broker.revision { now + period } else { now };
+        let next_due = if revision == broker.revision { next_round(now, period) } else { now };
         match (kind, outcome) {
             (CallKind::Heartbeat, Outcome::Done) => {}
             (_, Outcome::Done | Outcome::SlaveRegistered(_) | Outcome::Members(_)) => {
                 // Heartbeats start one interval after the broker has become registered.
                 if let Some(options) = broker.acting_master_options().filter(|_| !self.maybe_registered) {
-                    self.heartbeat_due = now + options.heartbeat_interval;
+                    self.heartbeat_due = next_round(now, options.heartbeat_interval);
                 }
                 self.registered_revision = Some(revision);
                 self.maybe_registered = true;
