@@ -43,7 +43,7 @@ impl Footprint {
 #[derive(Clone, Default)]
 struct Entry {
     /// `None` until the store's first disk usage check.
-    footprint: Option<Footprint>,
+    footprint: Option<Arc<Footprint>>,
     is_closed: bool,
 }
 
@@ -86,12 +86,12 @@ impl DiskShares {
 }
 
 /// The other stores of the container at one moment.
-pub(crate) struct Neighbors(Vec<Option<Footprint>>);
+pub(crate) struct Neighbors(Vec<Option<Arc<Footprint>>>);
 
 impl Neighbors {
     /// Returns what the other stores have in one `pool` of the store `own`.
     pub(crate) fn on(&self, own: &Footprint, pool: PoolId) -> Vec<Occupant> {
-        let occupant = |other: &Footprint| {
+        let occupant = |other: &Arc<Footprint>| {
             other.by_pool.iter().find_map(|(id, occupant)| own.is_same_pool(pool, other, *id).then_some(*occupant))
         };
         self.0.iter().flatten().filter_map(occupant).collect()
@@ -115,7 +115,10 @@ impl Membership {
     }
 
     pub(crate) fn publish(&self, footprint: Footprint) {
-        self.table.0.lock().insert(self.log_dir.clone(), Entry { footprint: Some(footprint), is_closed: false });
+        self.table
+            .0
+            .lock()
+            .insert(self.log_dir.clone(), Entry { footprint: Some(Arc::new(footprint)), is_closed: false });
     }
 }
 
@@ -126,7 +129,9 @@ impl Drop for Membership {
             entries.remove(&self.log_dir);
         } else if let Some(entry) = entries.get_mut(&self.log_dir) {
             entry.is_closed = true;
-            for occupant in entry.footprint.iter_mut().flat_map(|footprint| footprint.by_pool.values_mut()) {
+            for occupant in
+                entry.footprint.iter_mut().flat_map(|footprint| Arc::make_mut(footprint).by_pool.values_mut())
+            {
                 occupant.reclaimable = 0;
                 // No further check would end the wait for this space.
                 occupant.used += std::mem::take(&mut occupant.being_freed);
