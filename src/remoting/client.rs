@@ -180,6 +180,19 @@ impl Client {
         self.call(address, command, timeout).await
     }
 
+    /// Like [`Client::call`], for requests that many tasks send at the same moment and that should share a write.
+    pub(crate) async fn call_batched(
+        &self,
+        address: &str,
+        command: Command,
+        timeout: Duration,
+    ) -> Result<Command, CallError> {
+        match self.existing_connection(address) {
+            Some(connection) => connection.call_batched(self.sign(command), timeout).await,
+            None => self.call(address, command, timeout).await,
+        }
+    }
+
     /// Sends a oneway request, connecting first if necessary.
     ///
     /// # Errors

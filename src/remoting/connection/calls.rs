@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Connection, Outbox, wake_to_write};
+use crate::env::let_others_run;
 use crate::env::mailbox::oneshot;
 use crate::protocol::codes::{language, version};
 use crate::protocol::command::{Command, FLAG_ONEWAY};
@@ -20,6 +21,14 @@ use crate::remoting::{CallError, CloseReason, PushError};
 pub(crate) trait PushFilter: Send + Sync {
     /// Returns whether `command` may be sent. It is called on the sender's task and must not block.
     fn allows(&self, connection: &Connection, command: &Command) -> bool;
+}
+
+/// When the connection's task is woken to write a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wake {
+    Now,
+    /// The caller wakes it.
+    Later,
 }
 
 impl Connection {
@@ -71,7 +80,26 @@ impl Connection {
         command: Command,
         timeout: Duration,
     ) -> Result<impl Future<Output = Result<Command, CallError>>, CallError> {
-        begin_call_on(self, command, timeout)
+        begin_call_on(self, command, timeout, Wake::Now)
+    }
+
+    /// Like `call`, but first lets the runtime's other ready tasks queue their requests, so that one write carries all.
+    pub(in crate::remoting) async fn call_batched(
+        &self,
+        command: Command,
+        timeout: Duration,
+    ) -> Result<Command, CallError> {
+        let response = begin_call_on(self, command, timeout, Wake::Later)?;
+        let_others_run().await;
+        self.wake_if_commands_wait();
+        response.await
+    }
+
+    fn wake_if_commands_wait(&self) {
+        let outbox = self.shared.outbox.lock();
+        if !outbox.commands.is_empty() {
+            wake_to_write(outbox);
+        }
     }
 
     /// Like `begin_call`, but the future owns the handle, so that it can move to another task.
@@ -80,7 +108,7 @@ impl Connection {
         command: Command,
         timeout: Duration,
     ) -> Result<impl Future<Output = Result<Command, CallError>>, CallError> {
-        begin_call_on(self, command, timeout)
+        begin_call_on(self, command, timeout, Wake::Now)
     }
 
     /// Notes that a response is due. An outgoing connection is closed if its server then stays silent.
@@ -113,6 +141,7 @@ impl Connection {
         &self,
         mut command: Command,
         sender: oneshot::Sender<Result<Command, CallError>>,
+        wake: Wake,
     ) -> Result<i32, CallError> {
         let mut outbox = self.shared.outbox.lock();
         self.check_can_enqueue(&outbox, &command)?;
@@ -128,7 +157,9 @@ impl Connection {
         outbox.calls.insert(opaque, sender);
         let is_throttled = false;
         self.enqueue(&mut outbox, Outgoing::Built(command), is_throttled);
-        wake_to_write(outbox);
+        if wake == Wake::Now {
+            wake_to_write(outbox);
+        }
         Ok(opaque)
     }
 
@@ -159,6 +190,7 @@ fn begin_call_on<C: Borrow<Connection>>(
     handle: C,
     mut command: Command,
     timeout: Duration,
+    wake: Wake,
 ) -> Result<impl Future<Output = Result<Command, CallError>>, CallError> {
     let connection: &Connection = handle.borrow();
     if !connection.peer_may_receive(&command) {
@@ -168,7 +200,7 @@ fn begin_call_on<C: Borrow<Connection>>(
     command.flag = connection.call_flag();
     connection.set_version_and_language(&mut command);
     let (sender, receiver) = oneshot::channel();
-    let opaque = connection.enqueue_call(command, sender)?;
+    let opaque = connection.enqueue_call(command, sender, wake)?;
     let guard = CallGuard { handle, opaque };
     Ok(async move {
         match tokio::time::timeout(timeout, receiver).await {

@@ -30,22 +30,26 @@ impl ActorHost {
         timeout_millis: u64,
         then: AfterCall,
     ) {
-        let client = match &then {
-            AfterCall::ControllerMode(call) if call.is_to_controller() => {
-                &self.resources.peers.namesrv_and_controller_client
-            }
-            _ => &self.resources.peers.client,
-        };
+        let is_to_controller = matches!(&then, AfterCall::ControllerMode(call) if call.is_to_controller());
+        let peers = &self.resources.peers;
+        let client = if is_to_controller { &peers.namesrv_and_controller_client } else { &peers.client };
         let (client, task_result_sender) = (client.clone(), self.resources.task_result_sender.clone());
         let task = async move {
             let timeout = Duration::from_millis(timeout_millis);
             let response = match &address {
-                Some(address) => client.call(address, command, timeout).await.map_err(|error| {
-                    if should_reset_connection(&then, &error) {
-                        client.forget(address, "no response");
-                    }
-                    error.to_string()
-                }),
+                Some(address) => {
+                    // The brokers of a container share their connection to a Controller, and the tick for heartbeats.
+                    let result = match is_to_controller {
+                        true => client.call_batched(address, command, timeout).await,
+                        false => client.call(address, command, timeout).await,
+                    };
+                    result.map_err(|error| {
+                        if should_reset_connection(&then, &error) {
+                            client.forget(address, "no response");
+                        }
+                        error.to_string()
+                    })
+                }
                 None => Err("the broker's request address is not known yet".to_owned()),
             };
             // The send fails only if the actor has ended and no longer needs the result.

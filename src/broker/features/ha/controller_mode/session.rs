@@ -323,11 +323,11 @@ impl ControllerSession {
             _ => None,
         };
         let is_urgent = forces_expiry || self.is_java_controller && lacks_master;
-        self.next_heartbeat_at = now.plus(if is_urgent {
-            self.heartbeat_interval_millis.min(2 * RETRY_MILLIS)
+        self.next_heartbeat_at = if is_urgent {
+            now.plus(self.heartbeat_interval_millis.min(2 * RETRY_MILLIS))
         } else {
-            self.heartbeat_interval_millis
-        });
+            now.next_tick(self.heartbeat_interval_millis)
+        };
         (self.last_report, self.last_incarnation_report) = (report, incarnation_report);
     }
 
