@@ -24,6 +24,7 @@ use super::master_counts::MasterCounts;
 use crate::protocol::command::Command;
 use crate::protocol::headers::incarnation::IncarnationResponse;
 use crate::protocol::headers::lease::LeaseResponse;
+use crate::protocol::headers::placement::SteadyFlag;
 use crate::protocol::ids::{BrokerId, Moment};
 
 /// How long a group's first election is delayed, so that the replica with the longest log has time to report. The delay
@@ -311,7 +312,17 @@ impl Election<'_> {
             replica_count: self.group.replicas.len().try_into().ok(),
         }
         .encode(&mut response.ext);
+        SteadyFlag { is_steady: self.is_steady() }.encode(&mut response.ext);
         response
+    }
+
+    /// Returns whether the master is expected to stay, and no replica that still counts as alive seems to be failing.
+    fn is_steady(&self) -> bool {
+        let state = &self.liveness.master_state;
+        self.group.master.is_some()
+            && !state.is_handing_over
+            && state.preferred_replica.is_none()
+            && self.live_replicas().all(|(_, heartbeat)| heartbeat.is_recent(self.context.now))
     }
 
     /// Returns whether the incarnation that was elected has given up its epoch, which it does at the end of a handover.

@@ -24,6 +24,9 @@ const BROKER_NAMES_MAX: usize = 16_384;
 /// Maximum heartbeat timeout that a replica may request.
 const TIMEOUT_MILLIS_MAX: i64 = 86_400_000;
 
+/// The age at which a heartbeat's successor is overdue. Replicas send one per second by default.
+const OVERDUE_MILLIS: i64 = 1_250;
+
 /// State of the connection that a replica or another Controller used most recently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConnectionState {
@@ -82,6 +85,11 @@ impl Heartbeat {
     /// Returns whether the sender is alive and its connection is open.
     pub(super) fn is_connected(&self, now: Moment) -> bool {
         self.is_live(now) && matches!(self.connection_state, ConnectionState::Open(_))
+    }
+
+    /// Returns whether the sender is connected and its next heartbeat is not overdue.
+    pub(super) fn is_recent(&self, now: Moment) -> bool {
+        self.is_connected(now) && now.since(self.received_at) < OVERDUE_MILLIS.min(self.timeout_millis / 2)
     }
 
     /// Returns whether the sender has reported its shutdown, or its process has certainly ended.

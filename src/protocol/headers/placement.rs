@@ -22,6 +22,14 @@ header! {
 }
 
 header! {
+    /// Added to the Controller leader's response to a heartbeat, since 0.1.3.
+    SteadyFlag = "SteadyFlag" {
+        /// Whether nothing suggests that the group's master is about to move, so that its replicas may send less.
+        is_steady: bool => "steady" or false,
+    }
+}
+
+header! {
     /// Spread the masters evenly (990469 REBALANCE_MASTERS).
     RebalanceRequest = "RebalanceRequest" {
         /// Whether to return only the moves that would follow the end of this container's maintenance.

@@ -28,7 +28,7 @@ use crate::protocol::headers::incarnation::{
 };
 use crate::protocol::headers::lease::{FencingFlag, LeaseResponse, ReplicaReport};
 use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
-use crate::protocol::headers::placement::MaintenanceFields;
+use crate::protocol::headers::placement::{MaintenanceFields, SteadyFlag};
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Moment, Now, PhysicalOffset, millis};
 use crate::protocol::raft::{LogEnd, Term};
 use crate::protocol::{json, properties_text};
@@ -70,6 +70,8 @@ pub(super) struct Assignment {
     pub peers: String,
     /// The number of replicas in the group, including dead ones.
     pub replica_count: Option<usize>,
+    /// Whether the Controller expects the master to stay, and receives all live replicas' heartbeats on time.
+    pub is_steady: bool,
 }
 
 /// The consequence of a Controller's response for the replica's role.
@@ -425,6 +427,7 @@ impl ControllerSession {
         self.needs_master_query |= self.is_java_controller && self.leader == Some(controller_index);
         let header = header?;
         let incarnation = IncarnationResponse::decode(&response.ext).unwrap_or_default();
+        let is_steady = SteadyFlag::decode(&response.ext).is_ok_and(|flag| flag.is_steady);
         (self.leader, self.last_error) = (Some(controller_index), None);
         self.last_judged_heartbeat_at = self.last_judged_heartbeat_at.max(sent_at);
         Some(SessionUpdate::Assigned(Box::new(Assignment {
@@ -444,6 +447,7 @@ impl ControllerSession {
             rival: incarnation.rival,
             peers: incarnation.peers.unwrap_or_default().to_owned(),
             replica_count: incarnation.replica_count.and_then(|count| count.try_into().ok()),
+            is_steady,
         })))
     }
 

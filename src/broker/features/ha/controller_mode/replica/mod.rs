@@ -138,7 +138,7 @@ impl Replica {
             history,
             synced_epoch: Term(0),
             confirmed_end: None,
-            reachability: Reachability::default(),
+            reachability: Reachability::new(millis(mode.heartbeat_timeout)),
             now,
             // The previous incarnation may have given a promise just before it ended.
             may_not_lead_until: now.plus(if identity.is_some() { PROMISE_MILLIS } else { 0 }),
@@ -401,7 +401,7 @@ impl Replica {
             self.history.admitted = Some(self.incarnation);
             effects.push(Effect::Save(ReplicaFile::History, Some(self.history.to_file_content())));
         }
-        self.reachability.ping(self.now, &assignment.peers, effects);
+        self.reachability.ping(self.now, &assignment.peers, assignment.is_steady, effects);
         if self.assignment.is_none() || assignment.epoch > self.term() {
             let (epoch, master) = (assignment.epoch, &assignment.master);
             tracing::info!(
