@@ -11,7 +11,7 @@ use super::liveness::Heartbeat;
 use crate::protocol::ids::Moment;
 
 /// How long an election waits for replicas that may know more than its candidate: after the start of the Controller,
-/// and after the start of the candidate. Running replicas send a heartbeat at least once a second by default.
+/// and after the start of the candidate. Running replicas send the leader a heartbeat every second by default.
 const WITNESS_WAIT_MILLIS: i64 = 3_000;
 
 impl Election<'_> {

@@ -34,6 +34,7 @@ pub(crate) mod identity_files;
 mod lease;
 mod master;
 mod reachability;
+mod recipients;
 pub(crate) mod replica;
 mod session;
 pub(crate) mod status;

@@ -2,7 +2,7 @@
 //!
 //! To register, a replica finds the Controller leader (request code 1005), fetches the next free broker id (1012) and
 //! saves it in a temporary file. It then asks the Controller to grant that id (1013), saves the id permanently, and
-//! registers (1003). From then on it sends heartbeats to all Controllers (904).
+//! registers (1003). From then on it sends heartbeats (904) to the Controllers that `recipients.rs` chooses.
 //!
 //! - An mqcontainer Controller starts elections itself. Its leader responds to a heartbeat with the master, the
 //!   SyncStateSet and a lease: a period in which it will elect no other master.
@@ -14,6 +14,7 @@
 use std::sync::Arc;
 
 use super::identity_files::{Identity, ReplicaFile};
+use super::recipients::HeartbeatRecipients;
 use super::{Effect, ReplicaCall, ReplicaIds, SentRequest, request};
 use crate::config::{Broker, ControllerMode};
 use crate::protocol::body::controller::SyncStateSet;
@@ -129,6 +130,7 @@ pub(super) struct ControllerSession {
     /// master gets no lease and cannot write. Without the skipping, its steady stream of heartbeats would make the
     /// Controller consider it alive and never elect another master.
     heartbeat_pending: Vec<bool>,
+    recipients: HeartbeatRecipients,
     /// The index of the Controller leader in `controllers`, if it is known.
     leader: Option<usize>,
     /// The index of the Controller that was queried last. The search for the leader continues after it.
@@ -174,19 +176,21 @@ impl ControllerSession {
             Some(temp_identity) => (None, RegistrationStep::ApplyForId(temp_identity)),
         };
         let timeout = millis(mode.heartbeat_timeout);
-        let interval = millis(config.registration.heartbeat_interval.min(mode.metadata_period));
+        let interval = millis(config.registration.heartbeat_interval.min(mode.metadata_period))
+            .min(timeout / HEARTBEATS_PER_TIMEOUT);
         ControllerSession {
             broker_identity: config.identity.clone(),
             own_address: config.client_endpoint(),
             election_priority: mode.election_priority,
             is_in_maintenance: false,
             heartbeat_timeout_millis: timeout,
-            heartbeat_interval_millis: interval.min(timeout / HEARTBEATS_PER_TIMEOUT),
+            heartbeat_interval_millis: interval,
             controllers: mode.controllers.iter().map(|address| address.as_str().into()).collect(),
             configured_controller_count: mode.controllers.len(),
             // The extra element of these two lists is for a leader that is not in `controllerAddr`.
             last_response_at: vec![now; mode.controllers.len() + 1],
             heartbeat_pending: vec![false; mode.controllers.len() + 1],
+            recipients: HeartbeatRecipients::new(interval, timeout),
             leader: None,
             last_queried: 0,
             is_java_controller: false,
@@ -237,6 +241,7 @@ impl ControllerSession {
         for (index, address) in addresses.iter().enumerate().take(self.configured_controller_count) {
             if &*self.controllers[index] != address.as_str() {
                 self.controllers[index] = address.as_str().into();
+                self.recipients.broadcast_next();
                 self.leader.take_if(|leader| *leader == index);
             }
         }
@@ -251,6 +256,7 @@ impl ControllerSession {
     pub fn heartbeat_now(&mut self, now: Moment) {
         self.next_heartbeat_at = now;
         self.heartbeat_pending.fill(false);
+        self.recipients.broadcast_next();
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {
@@ -302,8 +308,13 @@ impl ControllerSession {
         }
         heartbeat.known_assignment.inspect(|known| known.encode(&mut command.ext));
         heartbeat.confirmed_end.inspect(|confirmed| confirmed.encode(&mut command.ext));
+        let only_recipient = self.recipients.choose(now, &command.ext);
         for (index, address) in self.controllers.iter().enumerate() {
+            if only_recipient.is_some_and(|recipient| recipient != index) {
+                continue;
+            }
             if std::mem::take(&mut self.heartbeat_pending[index]) && !has_changed {
+                self.recipients.broadcast_next();
                 continue;
             }
             self.heartbeat_pending[index] = true;
@@ -410,6 +421,8 @@ impl ControllerSession {
     ) -> Option<SessionUpdate> {
         if response.is_some() {
             self.last_response_at[controller_index] = now.steady;
+        } else {
+            self.recipients.broadcast_next();
         }
         self.heartbeat_pending[controller_index] = false;
         if response.as_ref().is_some_and(is_unknown_replica) && self.registration == RegistrationStep::Done {
@@ -428,6 +441,7 @@ impl ControllerSession {
         let header = header?;
         let incarnation = IncarnationResponse::decode(&response.ext).unwrap_or_default();
         let is_steady = SteadyFlag::decode(&response.ext).is_ok_and(|flag| flag.is_steady);
+        self.recipients.on_leader_response(controller_index, is_steady);
         (self.leader, self.last_error) = (Some(controller_index), None);
         self.last_judged_heartbeat_at = self.last_judged_heartbeat_at.max(sent_at);
         Some(SessionUpdate::Assigned(Box::new(Assignment {
