@@ -491,15 +491,17 @@ impl ActiveSession<'_> {
         loop {
             let now = self.leader.now();
             let state = log.borrow_and_update().clone();
-            if frames.is_idle()
-                && let Some(header) = self.sender.take_confirm_offset_update(now, &state)
-            {
-                frames.put(Frame { header, body: Bytes::new() });
-            }
             let until = match self.sender.step(now, &state)? {
-                Step::Wait { until } => until,
+                Step::Wait { until } => {
+                    if frames.is_idle()
+                        && let Some(header) = self.sender.take_confirm_offset_update(&state)
+                    {
+                        frames.put(Frame { header, body: Bytes::new() }, None);
+                    }
+                    until
+                }
                 step if frames.is_idle() => {
-                    self.queue_frame(now, step, frames).await?;
+                    self.queue_frame(now, step, &state, frames).await?;
                     now
                 }
                 // The previous frame is still being sent. If it never completes, the idle timeout closes the link.
@@ -517,7 +519,13 @@ impl ActiveSession<'_> {
     }
 
     /// Reads the next frame from the log and queues it for sending.
-    async fn queue_frame(&mut self, now: Moment, step: Step, frames: &mut FrameSink) -> Result<(), DisconnectReason> {
+    async fn queue_frame(
+        &mut self,
+        now: Moment,
+        step: Step,
+        log: &LogState,
+        frames: &mut FrameSink,
+    ) -> Result<(), DisconnectReason> {
         let (epoch, at, body) = match step {
             Step::Send { epoch, at, max } => match self.leader.read_log(at, max).await? {
                 Some(body) => (epoch, at, body),
@@ -530,7 +538,8 @@ impl ActiveSession<'_> {
         self.sender.on_sent(now, body.len());
         self.traffic.record(now, body.len());
         self.publish_next_offset();
-        frames.put(Frame { header: TransferHeader { epoch, at, length: body.len() }, body });
+        let frame = Frame { header: TransferHeader { epoch, at, length: body.len() }, body };
+        frames.put(frame, self.sender.take_confirm_offset_update(log));
         Ok(())
     }
 

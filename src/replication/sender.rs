@@ -77,7 +77,7 @@ pub struct LogState {
 pub struct ControllerModeState {
     /// The broker id assigned by the Controller.
     pub id: BrokerId,
-    /// The confirm offset, up to which consumers may see the log.
+    /// The confirm offset that a master announces to its slaves, up to which their consumers may see the log.
     pub confirmed: PhysicalOffset,
     /// `asyncLearner`: the broker only replicates, and is never elected.
     pub is_learner: bool,
@@ -86,10 +86,6 @@ pub struct ControllerModeState {
     /// Whether the master is a Java broker.
     pub master_is_java: bool,
 }
-
-/// Minimum interval between updates of the confirm offset to a slave. One update per message would double the slave's
-/// work.
-const CONFIRM_INTERVAL_MILLIS: i64 = 10;
 
 /// Why a link is closed. Both ends of a link use this type, so "this log" is the log of the broker closing it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -235,8 +231,8 @@ pub struct Sender {
     last_received: Moment,
     /// Counts the bytes sent in the current second, for `bytes_per_second_max`.
     rate: Rate,
-    /// The confirm offset that was last sent to the follower, and the time of sending.
-    last_confirm_update: (PhysicalOffset, Moment),
+    /// The confirm offset that was last sent to the follower.
+    sent_confirm_offset: PhysicalOffset,
 }
 
 impl Sender {
@@ -252,7 +248,7 @@ impl Sender {
             last_sent: now,
             last_received: now,
             rate: Rate::default(),
-            last_confirm_update: (PhysicalOffset(0), now),
+            sent_confirm_offset: PhysicalOffset(0),
         }
     }
 
@@ -365,28 +361,20 @@ impl Sender {
             return Ok(Step::Heartbeat { epoch, at: next });
         }
         let mut until = heartbeat_at.min(deadline);
-        if self.pending_confirm_offset(log).is_some() {
-            until = until.min(self.last_confirm_update.1.plus(CONFIRM_INTERVAL_MILLIS));
-        }
         if next < log.end {
             until = until.min(self.rate.window_end());
         }
         Ok(Step::Wait { until })
     }
 
-    /// Returns the confirm offset, limited to the bytes sent, if it has advanced since the last update to the follower.
-    fn pending_confirm_offset(&self, log: &LogState) -> Option<PhysicalOffset> {
+    /// Returns the header of a frame with the confirm offset, limited to the bytes sent, if that has advanced. Records
+    /// the frame as sent.
+    pub fn take_confirm_offset_update(&mut self, log: &LogState) -> Option<TransferHeader> {
         let end = log.controller_mode?.confirmed.min(self.next_frame_offset?);
-        (log.term == self.term && end > self.last_confirm_update.0).then_some(end)
-    }
-
-    /// Returns the header of a frame that updates the follower's confirm offset, if one is due now, and records the
-    /// update as sent.
-    pub fn take_confirm_offset_update(&mut self, now: Moment, log: &LogState) -> Option<TransferHeader> {
-        let end = self
-            .pending_confirm_offset(log)
-            .filter(|_| now.since(self.last_confirm_update.1) >= CONFIRM_INTERVAL_MILLIS)?;
-        self.last_confirm_update = (end, now);
+        if log.term != self.term || end <= self.sent_confirm_offset {
+            return None;
+        }
+        self.sent_confirm_offset = end;
         Some(TransferHeader::for_confirm_offset(end))
     }
 

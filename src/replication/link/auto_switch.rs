@@ -139,10 +139,11 @@ impl FrameSink {
 
     /// Translates a native frame and queues it. A frame that only updates the confirm offset becomes a heartbeat: a
     /// frame without data, at the offset where the last frame ended.
-    pub(super) fn put(&mut self, Frame { header, body }: Frame) {
-        let confirm_update = header.confirm_offset();
-        self.confirm_offset = self.confirm_offset.max(confirm_update.unwrap_or_default());
-        let Some(at) = (if confirm_update.is_some() { self.next_frame_offset } else { Some(header.at) }) else {
+    pub(super) fn put(&mut self, Frame { header, body }: Frame, confirm_update: Option<TransferHeader>) {
+        let confirm_offset = confirm_update.unwrap_or(header).confirm_offset();
+        self.confirm_offset = self.confirm_offset.max(confirm_offset.unwrap_or_default());
+        let Some(at) = (if header.confirm_offset().is_some() { self.next_frame_offset } else { Some(header.at) })
+        else {
             return;
         };
         let end = end_offset(at, &body);

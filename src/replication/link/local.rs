@@ -2,13 +2,15 @@
 //! is the follower's handshake, and the welcome is the leader's response. A frame is a chunk of the leader's commit
 //! log.
 
+use std::collections::VecDeque;
 use std::fmt;
 
+use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::{Frame, LinkError};
 use crate::env::mailbox::{self, Receiver, Sender, oneshot};
-use crate::protocol::ha::{Hello, Report, Welcome};
+use crate::protocol::ha::{Hello, Report, TransferHeader, Welcome};
 
 /// Maximum number of frames in flight. At the default `haTransferBatchSize` of 32 KiB, that is half a megabyte.
 const FRAMES_MAX: usize = 16;
@@ -76,7 +78,7 @@ pub struct AcceptedLink {
 pub fn link() -> ((FrameSink, ReportSource), (FrameSource, ReportSink)) {
     let (frames, frame_receiver) = mailbox::bounded(FRAMES_MAX);
     let (reports, report_receiver) = watch::channel(None);
-    let leader = (FrameSink { frames, pending: None }, ReportSource { reports: report_receiver });
+    let leader = (FrameSink { frames, pending: VecDeque::new() }, ReportSource { reports: report_receiver });
     (leader, (FrameSource { frames: frame_receiver }, ReportSink { reports }))
 }
 
@@ -99,27 +101,28 @@ impl ReportSource {
 /// Sends frames to the follower.
 pub struct FrameSink {
     frames: Sender<Frame>,
-    pending: Option<Frame>,
+    /// At most one frame and the update of the confirm offset that follows it.
+    pending: VecDeque<Frame>,
 }
 
 impl FrameSink {
     pub(super) fn is_idle(&self) -> bool {
-        self.pending.is_none()
+        self.pending.is_empty()
     }
 
     /// Stores the frame that the next `flush` sends.
-    pub(super) fn put(&mut self, frame: Frame) {
-        assert!(self.pending.is_none(), "one frame at a time");
-        self.pending = Some(frame);
+    pub(super) fn put(&mut self, frame: Frame, confirm_update: Option<TransferHeader>) {
+        assert!(self.is_idle(), "one frame at a time");
+        self.pending.push_back(frame);
+        self.pending.extend(confirm_update.map(|header| Frame { header, body: Bytes::new() }));
     }
 
     pub(super) async fn flush(&mut self) -> Result<(), LinkError> {
-        if self.pending.is_none() {
-            return Ok(());
-        }
-        let permit = self.frames.reserve().await.map_err(|_| LinkError::PeerClosed)?;
-        if let Some(frame) = self.pending.take() {
-            permit.send(frame);
+        while !self.is_idle() {
+            let permit = self.frames.reserve().await.map_err(|_| LinkError::PeerClosed)?;
+            if let Some(frame) = self.pending.pop_front() {
+                permit.send(frame);
+            }
         }
         Ok(())
     }

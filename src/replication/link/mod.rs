@@ -93,12 +93,12 @@ impl FrameSink {
         }
     }
 
-    /// Queues a frame, which [`FrameSink::flush`] then sends.
-    pub(crate) fn put(&mut self, frame: Frame) {
+    /// Queues a frame, which [`FrameSink::flush`] then sends. `confirm_update` follows it in the same write.
+    pub(crate) fn put(&mut self, frame: Frame, confirm_update: Option<TransferHeader>) {
         match self {
-            FrameSink::Tcp(sink) => sink.put(frame),
-            FrameSink::AutoSwitch(sink) => sink.put(frame),
-            FrameSink::Local(sink) => sink.put(frame),
+            FrameSink::Tcp(sink) => sink.put(frame, confirm_update),
+            FrameSink::AutoSwitch(sink) => sink.put(frame, confirm_update),
+            FrameSink::Local(sink) => sink.put(frame, confirm_update),
         }
     }
 

@@ -139,9 +139,11 @@ impl ReportSource {
 pub(crate) struct FrameSink {
     writer: WriteHalf,
     dialect: Dialect,
+    /// Like `body` and `trailer`, this holds only the bytes that have yet to be written.
     header: Vec<u8>,
-    header_bytes_sent: usize,
     body: Bytes,
+    /// The encoded update of the confirm offset that follows the frame, if any.
+    trailer: Vec<u8>,
     /// Whether a queued frame has not been flushed yet. It stays set after the last byte is written, because TLS may
     /// still buffer the end of the frame.
     needs_flush: bool,
@@ -151,7 +153,7 @@ impl FrameSink {
     /// Creates the sink for a connection whose handshake is complete.
     #[must_use]
     pub(crate) fn new(writer: WriteHalf, dialect: Dialect) -> FrameSink {
-        FrameSink { writer, dialect, header: Vec::new(), header_bytes_sent: 0, body: Bytes::new(), needs_flush: false }
+        FrameSink { writer, dialect, header: Vec::new(), body: Bytes::new(), trailer: Vec::new(), needs_flush: false }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -159,33 +161,36 @@ impl FrameSink {
     }
 
     /// Queues a frame for the next `flush`. The sink must be idle.
-    pub(super) fn put(&mut self, frame: Frame) {
+    pub(super) fn put(&mut self, frame: Frame, confirm_update: Option<TransferHeader>) {
         let dialect = self.dialect;
         self.put_with(|header| {
             frame.header.encode(dialect, header);
             frame.body
         });
+        if let Some(header) = confirm_update {
+            header.encode(dialect, &mut self.trailer);
+        }
     }
 
     /// Queues a frame. `encode` writes the header and returns the body.
     pub(super) fn put_with(&mut self, encode: impl FnOnce(&mut Vec<u8>) -> Bytes) {
         assert!(self.is_idle(), "one frame at a time");
-        self.header.clear();
-        self.header_bytes_sent = 0;
         self.body = encode(&mut self.header);
         self.needs_flush = true;
     }
 
     pub(super) async fn flush(&mut self) -> Result<(), LinkError> {
-        while self.header_bytes_sent < self.header.len() || !self.body.is_empty() {
-            let parts = [IoSlice::new(&self.header[self.header_bytes_sent..]), IoSlice::new(&self.body)];
+        while !self.header.is_empty() || !self.body.is_empty() || !self.trailer.is_empty() {
+            let parts = [IoSlice::new(&self.header), IoSlice::new(&self.body), IoSlice::new(&self.trailer)];
             let written = self.writer.write_vectored(&parts).await?;
             if written == 0 {
                 return Err(LinkError::PeerClosed);
             }
-            let header_written = written.min(self.header.len() - self.header_bytes_sent);
-            self.header_bytes_sent += header_written;
-            self.body.advance(written - header_written);
+            let header_written = written.min(self.header.len());
+            let body_written = (written - header_written).min(self.body.len());
+            self.header.drain(..header_written);
+            self.body.advance(body_written);
+            self.trailer.drain(..written - header_written - body_written);
         }
         self.writer.flush().await?;
         self.needs_flush = false;

@@ -100,7 +100,7 @@ impl Core {
             replica.set_controllers(&mode.controllers);
         }
         let Some(replica) = self.ha.controller_replica() else { return };
-        let (term, previously_confirmed) = (replica.term(), replica.replication_state().confirmed);
+        let (term, previously_confirmed) = (replica.term(), replica.confirm_offset());
 
         let (now, revisions, links) = (self.context.time.steady, self.revisions(), self.slave_links(term));
         let metadata_replicated =
@@ -116,6 +116,7 @@ impl Core {
             has_disk_space: view.has_disk_space(),
             is_linked_to_master: self.ha.is_following(),
             slave_links: &links,
+            slaves_serve_reads: self.context.config.requests.slave_read,
             has_waiting_producers: !self.responses.waiters.is_empty(),
             metadata_replicated,
             is_term_state_written: self.ha.term_state.is_passed_on(),
@@ -123,7 +124,7 @@ impl Core {
         self.with_replica(actions, |replica, effects| replica.tick(&broker_state, effects));
 
         if let Some(replica) = self.ha.controller_replica.as_ref().filter(|replica| replica.is_leading()) {
-            let confirm_offset = replica.replication_state().confirmed;
+            let confirm_offset = replica.confirm_offset();
             self.responses.slave_sync.set_eligible_slaves(
                 replica.as_master().into_iter().flat_map(|master| master.sync_state.electable_slaves()),
             );

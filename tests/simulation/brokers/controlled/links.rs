@@ -221,7 +221,7 @@ impl World {
             let (now, running) = (self.clock(broker).steady, self.running_broker(broker));
             let Downlink { to, sender, .. } = running.links.downlinks.get_mut(&id)?;
             let link = (*to, id);
-            if let Some(header) = sender.take_confirm_offset_update(now, &running.links.log) {
+            if let Some(header) = sender.take_confirm_offset_update(&running.links.log) {
                 self.send_link_message(broker, link, LinkMessage::Frame(header, Bytes::new()));
                 continue;
             }

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use super::confirm_announcer::ConfirmAnnouncer;
 use super::lease::MasterLease;
 use super::replica::BrokerState;
 use super::session::{Assignment, ControllerSession};
@@ -52,6 +53,7 @@ pub(crate) struct Master {
     /// The end of the log when this replica was promoted.
     pub epoch_start: PhysicalOffset,
     pub sync_state: SyncStateTracker,
+    pub(super) confirm_announcer: ConfirmAnnouncer,
     lease: MasterLease,
     /// The remoting addresses of mqcontainer slaves, to which the master sends its requests for promises.
     slave_addresses: BTreeMap<BrokerId, String>,
@@ -70,6 +72,7 @@ impl Master {
             phase: Phase::Promoting,
             epoch_start,
             sync_state,
+            confirm_announcer: ConfirmAnnouncer::default(),
             lease,
             slave_addresses,
             resigns_at: None,
@@ -175,6 +178,19 @@ impl Master {
         }
     }
 
+    /// Passes the confirm offset on to the slaves if that is due.
+    pub(super) fn announce_confirm_offset(
+        &mut self,
+        now: Moment,
+        confirmed: PhysicalOffset,
+        broker_state: &BrokerState<'_>,
+    ) {
+        let has_java_slave =
+            broker_state.slave_links.iter().any(|link| !self.slave_addresses.contains_key(&link.slave));
+        let is_urgent = broker_state.slaves_serve_reads || has_java_slave || self.is_handing_over();
+        self.confirm_announcer.update(now, confirmed, broker_state.log_ends.written, is_urgent);
+    }
+
     /// Returns the end of the data that this master and all slaves in the SyncStateSet have, if there is any.
     pub fn confirmed_end(&self, broker_state: &BrokerState<'_>) -> Option<ConfirmedEnd> {
         let offset = self.sync_state.confirm_offset().min(broker_state.durable_offset);
@@ -236,7 +252,12 @@ impl Master {
 
     /// Returns when `tick` is next due. `written` is the end of this master's commit log.
     pub fn next_deadline(&self, written: PhysicalOffset) -> Option<Moment> {
-        let deadlines = [Some(self.lease.next_request_at()), self.sync_state.next_deadline(written), self.resigns_at];
+        let deadlines = [
+            Some(self.lease.next_request_at()),
+            self.sync_state.next_deadline(written),
+            self.confirm_announcer.next_deadline(),
+            self.resigns_at,
+        ];
         deadlines.into_iter().flatten().min().filter(|_| self.phase == Phase::Leading)
     }
 }

@@ -7,7 +7,7 @@
 //! - `reachability.rs` pings the other replicas, so that the Controller knows which of them could take over.
 //! - `engine/ha/controller_mode.rs` applies the effects to the broker's role, log and pending responses.
 //! - On a master, `lease.rs` decides whether it may write. `sync_state_set.rs` decides which replicas must have a
-//!   message before it is confirmed, that is, visible to consumers.
+//!   message before it is confirmed, that is, visible to consumers. `confirm_announcer.rs` tells the slaves.
 //!
 //! An elected replica waits until its store knows the next offset of every queue and its log is flushed. It then saves
 //! the new epoch, appends the epoch's first record (the marker), and serves as master. If another replica is elected,
@@ -30,6 +30,7 @@
 //!
 //! This module knows nothing about sockets or how the Controllers reach consensus.
 
+mod confirm_announcer;
 pub(crate) mod identity_files;
 mod lease;
 mod master;

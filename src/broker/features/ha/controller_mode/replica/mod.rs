@@ -50,6 +50,8 @@ pub(crate) struct BrokerState<'a> {
     pub has_disk_space: bool,
     pub is_linked_to_master: bool,
     pub slave_links: &'a [SlaveLink],
+    /// `slaveReadEnable`, without which a master sends no consumer to a slave.
+    pub slaves_serve_reads: bool,
     /// Whether any send is waiting for its message to be flushed or replicated.
     pub has_waiting_producers: bool,
     /// Whether the slaves have fetched the final metadata of this master during a handover.
@@ -191,6 +193,7 @@ impl Replica {
                 // `all_ack` is `allAckInSyncStateSet`.
                 self.confirm_offset = if self.mode.all_ack { replicated_to_all } else { broker_state.log_ends.written };
                 self.confirmed_end = master.confirmed_end(broker_state);
+                master.announce_confirm_offset(now, self.confirm_offset, broker_state);
             }
             if master.is_ready_to_resign(now, broker_state) {
                 self.enter_role(RoleState::Waiting, effects);

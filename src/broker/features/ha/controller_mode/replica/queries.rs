@@ -128,11 +128,16 @@ impl Replica {
         MasterAddresses { address, ha_address: Some(ha_address.clone()), local_link: None }
     }
 
+    /// Returns the offset up to which consumers may read this replica's log.
+    pub(in crate::broker) fn confirm_offset(&self) -> PhysicalOffset {
+        self.confirm_offset
+    }
+
     /// Returns the state that the replication links need.
     pub(in crate::broker) fn replication_state(&self) -> ControllerModeState {
         ControllerModeState {
             id: self.id().unwrap_or_default(),
-            confirmed: self.confirm_offset,
+            confirmed: self.as_master().map(|master| master.confirm_announcer.announced()).unwrap_or_default(),
             is_learner: self.mode.is_learner,
             knows_master: matches!(self.role_state, RoleState::Slave(Slave { master_ha_endpoint: Some(_), .. })),
             // The second element of `master_ha_endpoint` says whether the master is a Java broker.
