@@ -30,7 +30,7 @@ const FIRST_LINK_MILLIS_MAX: i64 = 3_000;
 /// The largest lag with which a slave may join the set. Producers wait for the slave from then on.
 const JOIN_LAG_MILLIS_MAX: i64 = 500;
 
-/// How often the set is re-evaluated while a change is pending or a member is behind.
+/// How often the set is re-evaluated while a change is pending or a member has no link.
 const CHECK_INTERVAL_MILLIS: i64 = 50;
 
 /// How long no slave is added after the Controller has rejected a proposal.
@@ -211,9 +211,19 @@ impl SyncStateTracker {
             awaited.map(|id| self.acked_offset(id)).fold(confirm_limit, PhysicalOffset::min).max(self.confirm_offset);
     }
 
+    fn is_alive(&self, id: BrokerId) -> bool {
+        self.alive_replicas.as_ref().is_none_or(|alive| alive.contains(&id))
+    }
+
+    /// Returns the first moment at which a member has lagged for too long, unless it makes progress.
+    fn lag_deadline(&self, id: BrokerId, progress: &SlaveProgress) -> Moment {
+        let lag_millis_max = if self.is_alive(id) { self.max_lag_millis } else { GRACE_MILLIS };
+        progress.caught_up_at.unwrap_or(progress.catch_up_target.1).plus(lag_millis_max).plus(1)
+    }
+
     fn should_be_member(&self, now: Moment, id: BrokerId) -> bool {
-        let is_alive = self.alive_replicas.as_ref().is_none_or(|alive| alive.contains(&id));
-        let Some(SlaveProgress { link: Some(link), caught_up_at, catch_up_target }) = self.slaves.get(&id) else {
+        let is_alive = self.is_alive(id);
+        let Some(progress @ SlaveProgress { link: Some(link), .. }) = self.slaves.get(&id) else {
             let is_awaited = self.alive_replicas.is_some() && !self.not_awaited.contains(&id);
             let grace_millis = if is_awaited { FIRST_LINK_MILLIS_MAX } else { GRACE_MILLIS };
             return is_alive && now.since(self.master_epoch_start.1) < grace_millis;
@@ -223,8 +233,7 @@ impl SyncStateTracker {
             return false;
         }
         if self.agreed.contains(&id) {
-            return now.since(caught_up_at.unwrap_or(catch_up_target.1))
-                <= if is_alive { self.max_lag_millis } else { GRACE_MILLIS };
+            return now < self.lag_deadline(id, progress);
         }
         is_alive && self.is_keeping_up(now, id) && link.has_metadata && now >= self.next_expansion_at
     }
@@ -269,13 +278,16 @@ impl SyncStateTracker {
     /// Returns when `update` must next be called, given that the log now ends at `written`.
     pub fn next_deadline(&self, written: PhysicalOffset) -> Option<Moment> {
         let (written_at_last_update, last_update_at) = self.last_update;
-        let needs_check =
-            !self.is_settled() || self.agreed.iter().any(|id| self.acked_offset(*id) < written_at_last_update);
         if written > written_at_last_update {
-            Some(last_update_at)
-        } else {
-            needs_check.then(|| last_update_at.plus(CHECK_INTERVAL_MILLIS))
+            return Some(last_update_at);
         }
+        let next_check = last_update_at.plus(CHECK_INTERVAL_MILLIS);
+        if !self.is_settled() {
+            return Some(next_check);
+        }
+        // Members are behind after every write, so an early check would cost most sends an extra turn.
+        let behind = self.agreed.iter().filter(|id| self.acked_offset(**id) < written_at_last_update);
+        behind.map(|id| self.slaves.get(id).map_or(next_check, |progress| self.lag_deadline(*id, progress))).min()
     }
 }
 
@@ -385,5 +397,16 @@ mod tests {
     #[test]
     fn a_set_below_its_minimum_confirms_nothing_new() {
         assert_eq!(update(&mut tracker_with(&[1], 2), 1_000, (100, 100), &[]), (0, vec![]));
+    }
+
+    #[test]
+    fn a_member_that_is_behind_is_checked_only_when_its_time_is_up() {
+        let mut tracker = tracker_with(&[1, 2], 1);
+        update(&mut tracker, 1_000, (100, 100), &[(2, 0)]);
+        assert_eq!(tracker.next_deadline(PhysicalOffset(100)), Some(Moment(16_001)));
+        tracker.set_alive_replicas(Some([BrokerId(1)].into_iter().collect()));
+        assert_eq!(update(&mut tracker, 1_300, (100, 100), &[(2, 0)]), (0, vec![]));
+        assert_eq!(tracker.next_deadline(PhysicalOffset(100)), Some(Moment(1_301)));
+        assert_eq!(update(&mut tracker, 1_301, (100, 100), &[(2, 0)]), (0, vec![1]));
     }
 }
