@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::LinkEvent;
+use super::alarm::Alarm;
 use super::epochs::Epochs;
 use super::follower::{Follower, Step};
 use super::link::fallback::FallbackQuery;
@@ -329,9 +330,11 @@ impl<T> FollowerTask<T> {
         leader: &LeaderEndpoint,
         mut link: Link,
     ) -> Result<std::convert::Infallible, DisconnectReason> {
+        let mut alarm = Alarm::new();
         loop {
+            let now = self.now();
             let state = self.log_state.borrow_and_update().clone();
-            let until = match follower.step(self.now(), &state)? {
+            let until = match follower.step(now, &state)? {
                 Step::Report(report) => {
                     link.reports.send(report).await?;
                     continue;
@@ -339,7 +342,6 @@ impl<T> FollowerTask<T> {
                 Step::Wait { until } => until,
                 Step::Connect => unreachable!("the link is already connected"),
             };
-            let delay = self.time_until(until);
             tokio::select! {
                 biased;
                 changed = self.log_state.changed() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
@@ -361,7 +363,7 @@ impl<T> FollowerTask<T> {
                         return Err(DisconnectReason::LeaderChanged);
                     }
                 }
-                () = tokio::time::sleep(delay) => {}
+                () = alarm.wait(now, until) => {}
             }
         }
     }

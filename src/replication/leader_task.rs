@@ -16,6 +16,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 
 use super::LinkEvent;
+use super::alarm::Alarm;
 use super::failing_followers::FailingFollowers;
 use super::link::fallback::Fallback;
 use super::link::security::{LinkKind, LinkSecurity};
@@ -488,6 +489,7 @@ impl ActiveSession<'_> {
             let state = log.borrow().clone();
             self.on_report(report, &state).await?;
         }
+        let mut alarm = Alarm::new();
         loop {
             let now = self.leader.now();
             let state = log.borrow_and_update().clone();
@@ -507,13 +509,12 @@ impl ActiveSession<'_> {
                 // The previous frame is still being sent. If it never completes, the idle timeout closes the link.
                 _ => self.sender.idle_deadline(),
             };
-            let delay = Duration::from_millis(until.since(now).max(1).unsigned_abs());
             tokio::select! {
                 biased;
                 report = reports.next() => self.on_report(report?, &state).await?,
                 sent = frames.flush(), if !frames.is_idle() => sent?,
                 changed = log.changed(), if frames.is_idle() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
-                () = tokio::time::sleep(delay) => {}
+                () = alarm.wait(now, until) => {}
             }
         }
     }

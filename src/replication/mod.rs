@@ -28,6 +28,7 @@
 //! This module must not depend on brokers, requests or topics.
 
 pub mod ack;
+mod alarm;
 pub mod epochs;
 mod failing_followers;
 pub mod follower;
