@@ -297,7 +297,7 @@ impl Follower {
         if dialect.is_none() {
             return Ok(Step::Wait { until: idle_deadline });
         }
-        let heartbeat_at = self.last_sent.plus(self.options.heartbeat_millis);
+        let heartbeat_at = self.options.heartbeat_after(self.last_sent);
         // Report only bytes that are durable and known to match the leader's log. The log may still include bytes
         // that the handshake has decided to truncate, and `next_frame_offset` includes bytes that are not appended yet.
         let end = self.next_frame_offset.map_or(log.acknowledgeable_end, |next| log.acknowledgeable_end.min(next));
@@ -459,8 +459,8 @@ mod tests {
         follower.on_welcome(Moment(1), &welcome, &initial_log).unwrap();
         assert_eq!(follower.step(Moment(1), &initial_log), Ok(report(1, 100)));
         follower.on_frame(Moment(2), &header(1, 100, 50)).unwrap();
-        assert_eq!(follower.step(Moment(2), &initial_log), Ok(Step::Wait { until: Moment(5_001) }));
-        assert_eq!(follower.step(Moment(2), &log(150, 100, &[(1, 0)])), Ok(Step::Wait { until: Moment(5_001) }));
+        assert_eq!(follower.step(Moment(2), &initial_log), Ok(Step::Wait { until: Moment(5_000) }));
+        assert_eq!(follower.step(Moment(2), &log(150, 100, &[(1, 0)])), Ok(Step::Wait { until: Moment(5_000) }));
         assert_eq!(follower.step(Moment(3), &log(150, 150, &[(1, 0)])), Ok(report(1, 150)));
         assert_eq!(follower.step(Moment(5_003), &log(150, 150, &[(1, 0)])), Ok(report(1, 150)));
         let expected = LinkCloseReason::UnexpectedOffset { at: PhysicalOffset(200), expected: PhysicalOffset(150) };

@@ -40,6 +40,17 @@ pub struct LinkOptions {
     pub request_port: u16,
 }
 
+/// A heartbeat goes out on the last of these ticks within its interval, so that many links share a wake-up.
+const TICKS_PER_HEARTBEAT: i64 = 5;
+
+impl LinkOptions {
+    /// Returns when a link that sends nothing after `last_sent` must send a heartbeat.
+    pub(super) fn heartbeat_after(&self, last_sent: Moment) -> Moment {
+        let tick_millis = (self.heartbeat_millis / TICKS_PER_HEARTBEAT).max(1);
+        last_sent.plus(self.heartbeat_millis - tick_millis).next_tick(tick_millis)
+    }
+}
+
 /// The state of a log that the broker publishes to its links.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogState {
@@ -356,7 +367,7 @@ impl Sender {
                 max: available_bytes.min(allowed_bytes).min(self.options.batch_bytes),
             });
         }
-        let heartbeat_at = self.last_sent.plus(self.options.heartbeat_millis);
+        let heartbeat_at = self.options.heartbeat_after(self.last_sent);
         if now >= heartbeat_at || now < self.last_sent {
             return Ok(Step::Heartbeat { epoch, at: next });
         }
@@ -481,10 +492,10 @@ mod tests {
             assert_eq!(sender.step(Moment(1), &log), Ok(step));
             sender.on_sent(Moment(1), bytes);
         }
-        assert_eq!(sender.step(Moment(1), &log), Ok(Step::Wait { until: Moment(5_001) }));
+        assert_eq!(sender.step(Moment(1), &log), Ok(Step::Wait { until: Moment(5_000) }));
         assert_eq!(sender.step(Moment(5_001), &log), Ok(Step::Heartbeat { epoch: 3, at: PhysicalOffset(2_300) }));
         sender.on_sent(Moment(5_001), 0);
-        assert_eq!(sender.step(Moment(5_001), &log), Ok(Step::Wait { until: Moment(10_001) }));
+        assert_eq!(sender.step(Moment(5_001), &log), Ok(Step::Wait { until: Moment(10_000) }));
         assert_eq!(sender.step(Moment(20_000), &log), Err(LinkCloseReason::IdleTimeout { millis: 20_000 }));
     }
 
