@@ -20,8 +20,12 @@ use crate::protocol::ha::{
 /// Buffer space for offset reports, so that a leader can read many at once.
 const REPORT_BUFFER_BYTES: usize = 1_024;
 
-/// Minimum free space in a follower's buffer for each read.
+/// The least by which a follower's buffer grows.
 const FRAME_BUFFER_BYTES: usize = 64 * 1024;
+
+/// Minimum free space in a follower's buffer for each read. Growing allocates while the broker holds the previous
+/// frame, so this leaves room for many small frames in one allocation.
+const FRAME_READ_BYTES_MIN: usize = 40 * 1024;
 
 /// Length of a Java slave's first report. This many bytes are also enough to recognize the native hello.
 const FIRST_READ_BYTES: usize = 8;
@@ -227,7 +231,9 @@ impl FrameSource {
             };
             // The peer could announce a huge frame and never send it, so do not allocate its whole length at once. Grow
             // the buffer by at most its current size, or by `FRAME_BUFFER_BYTES` if that is more.
-            self.buffer.reserve(missing.min(self.buffer.len()).max(FRAME_BUFFER_BYTES));
+            if self.buffer.capacity() - self.buffer.len() < FRAME_READ_BYTES_MIN {
+                self.buffer.reserve(missing.min(self.buffer.len()).max(FRAME_BUFFER_BYTES));
+            }
             if self.reader.read_buf(&mut self.buffer).await? == 0 {
                 return Err(LinkError::PeerClosed);
             }
