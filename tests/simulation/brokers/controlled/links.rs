@@ -217,11 +217,15 @@ impl World {
 
     /// Sends all frames that are due on the downlink `id`. Returns `None` if the link must be closed.
     fn send_log(&mut self, broker: usize, id: u64) -> Option<()> {
+        let mut has_sent_data = false;
         loop {
             let (now, running) = (self.clock(broker).steady, self.running_broker(broker));
             let Downlink { to, sender, .. } = running.links.downlinks.get_mut(&id)?;
             let link = (*to, id);
             if let Some(header) = sender.take_confirm_offset_update(&running.links.log) {
+                if !has_sent_data && !matches!(sender.step(now, &running.links.log), Ok(SenderStep::Send { .. })) {
+                    self.record_coverage(super::traffic::LONE_CONFIRM_OFFSETS);
+                }
                 self.send_link_message(broker, link, LinkMessage::Frame(header, Bytes::new()));
                 continue;
             }
@@ -243,6 +247,7 @@ impl World {
                 }
             };
             sender.on_sent(now, body.len());
+            has_sent_data |= !body.is_empty();
             self.send_link_message(
                 broker,
                 link,

@@ -31,6 +31,7 @@ mod pop_admin;
 mod pops;
 mod seeds;
 mod stories;
+mod traffic;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

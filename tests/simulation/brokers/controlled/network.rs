@@ -107,6 +107,7 @@ impl World {
         (address, command, timeout): (&str, Command, i64),
         then: impl FnOnce(&mut World, Option<Command>) + 'static,
     ) {
+        self.record_call(command.code);
         // The response and the timeout share `then`. Whichever comes first takes it and calls it.
         let (caller, then) = (self.process_ref(from), Rc::new(Cell::new(Some(then))));
         let finish = move |response: Option<Command>| -> Callback {

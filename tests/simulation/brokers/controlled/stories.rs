@@ -28,7 +28,7 @@ const SAVE_MILLIS: i64 = 2_000;
 
 impl World {
     /// Returns a world without faults in which one group is ready and has some messages.
-    fn calm(scenario: Scenario) -> World {
+    pub(super) fn calm(scenario: Scenario) -> World {
         let mut world = World::with_scenario(SeededRng::new(1), scenario, None, crate::runner::is_replay());
         world.may_crash_in_disk_jobs = false;
         world.settle();
@@ -36,11 +36,11 @@ impl World {
         world
     }
 
-    fn advance(&mut self, millis: i64) {
+    pub(super) fn advance(&mut self, millis: i64) {
         self.run_until(self.now + millis);
     }
 
-    fn wait_until(&mut self, description: &str, condition: impl Fn(&World) -> bool) {
+    pub(super) fn wait_until(&mut self, description: &str, condition: impl Fn(&World) -> bool) {
         let deadline = self.now + 4 * LONG_MILLIS;
         while !condition(self) {
             assert!(self.now < deadline, "timed out waiting until {description}: {:?}", self.unready_broker());
@@ -53,16 +53,16 @@ impl World {
         self.wait_until("the group is ready", |world| world.unready_broker().is_none());
     }
 
-    fn master(&self) -> usize {
+    pub(super) fn master(&self) -> usize {
         self.masters(0)[0]
     }
 
     /// Returns the master and the two slaves of a group of three.
-    fn roles(&self) -> [usize; 3] {
+    pub(super) fn roles(&self) -> [usize; 3] {
         [0, 1, 2].map(|distance| (self.master() + distance) % 3)
     }
 
-    fn epoch(&mut self) -> i32 {
+    pub(super) fn epoch(&mut self) -> i32 {
         self.running_broker(self.master()).replica().term().0
     }
 
@@ -71,7 +71,7 @@ impl World {
     }
 
     /// Sends messages until `count` more are acknowledged.
-    fn send(&mut self, count: u64) {
+    pub(super) fn send(&mut self, count: u64) {
         let acknowledged = |world: &World| world.coverage.get("messages acknowledged").copied().unwrap_or(0);
         let (expected, deadline) = (acknowledged(self) + count, self.now + LONG_MILLIS);
         while acknowledged(self) < expected {
@@ -82,7 +82,7 @@ impl World {
     }
 
     /// Kills processes, which stay down until they are released.
-    fn stop(&mut self, processes: impl IntoIterator<Item = usize>) {
+    pub(super) fn stop(&mut self, processes: impl IntoIterator<Item = usize>) {
         for process in processes {
             self.processes[process].is_held = true;
             self.crash_process(process, Crash::Process);
@@ -121,7 +121,7 @@ impl World {
     }
 
     /// Checks that the group accepts a message and that every running replica has all acknowledged ones.
-    fn assert_recovers(&mut self) {
+    pub(super) fn assert_recovers(&mut self) {
         self.settle();
         self.send(1);
         self.settle();
@@ -154,9 +154,14 @@ impl World {
 
     /// Runs `mqadmin electMaster` and returns the response code.
     fn elect(&mut self, broker: usize) -> i32 {
+        self.elect_from(broker, broker)
+    }
+
+    /// Like `elect`, but sends the request from the process `caller`.
+    pub(super) fn elect_from(&mut self, caller: usize, broker: usize) -> i32 {
         let code = std::rc::Rc::new(std::cell::Cell::new(None));
         let (id, result) = (self.running_broker(broker).replica().id().unwrap(), code.clone());
-        self.designate_master(broker, id, move |_, response| result.set(response.map(|response| response.code)));
+        self.designate_master(caller, id, move |_, response| result.set(response.map(|response| response.code)));
         self.wait_until("the Controller responds", |_| code.get().is_some());
         code.get().unwrap()
     }
