@@ -1,6 +1,7 @@
 //! A replica keeps a commit log file with pending work until its master has copied that work forward, even if the file
 //! expires earlier on the replica.
 
+use std::cell::Cell;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -39,6 +40,7 @@ pub struct Replica {
     pub id: i64,
     pub address: String,
     commit_log: PathBuf,
+    expired_file_count: Cell<u64>,
 }
 
 fn tables(mode: Mode, dir: &Path) -> String {
@@ -74,6 +76,7 @@ impl Group {
             id: broker.identity.id.0,
             address: broker.endpoint,
             commit_log: broker.store.join("commitlog"),
+            expired_file_count: Cell::new(0),
         }));
         let master = slaves.remove(find_master(&peer, &slaves).await);
         Ok(Group { running, peer, tables, master, slaves })
@@ -117,7 +120,7 @@ impl Group {
 
 /// Waits until one of the replicas accepts a message, and returns its index.
 async fn find_master(peer: &TestClient, replicas: &[Replica]) -> usize {
-    let master = std::cell::Cell::new(0);
+    let master = Cell::new(0);
     until("a replica accepts a message", || async {
         master.set((master.get() + 1) % replicas.len());
         peer.send(&replicas[master.get()].address, "filler", "first").await.is_ok()
@@ -137,8 +140,11 @@ impl Replica {
 
     /// Lets the files up to the one that starts at `last` expire. The oldest goes last, so that all expire at once.
     pub fn expire_files(&self, last: u64) -> TestResult<()> {
-        for start in self.files().into_iter().rev().filter(|start| *start <= last) {
-            let file = File::open(self.commit_log.join(format!("{start:020}")))?;
+        let count = last / FILE_BYTES + 1;
+        // Retention may delete the files of an earlier call at any time, but no others.
+        for number in (self.expired_file_count.replace(count)..count).rev() {
+            let path = self.commit_log.join(format!("{:020}", number * FILE_BYTES));
+            let file = File::open(&path).map_err(|error| format!("{} has not expired: {error}", path.display()))?;
             file.set_modified(SystemTime::now() - Duration::from_secs(3_700))?;
         }
         Ok(())
