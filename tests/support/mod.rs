@@ -491,6 +491,15 @@ pub async fn until<F: Future<Output = bool>>(what: &str, mut condition: impl FnM
     assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "timed out waiting until {what}");
 }
 
+/// Unwraps an operation on a listed file. Returns `None` if a running server has deleted or renamed that file since.
+#[track_caller]
+pub fn unless_deleted<T>(result: std::io::Result<T>) -> Option<T> {
+    match result {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
+        other => Some(other.unwrap()),
+    }
+}
+
 /// The container setting that keeps unused connections open, however long a test takes.
 pub const NO_IDLE_TIMEOUT: &str = "serverChannelMaxIdleTimeSeconds = 86400\n";
 

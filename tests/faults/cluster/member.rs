@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::support::TestResult;
 use crate::support::process::Process;
+use crate::support::{TestResult, unless_deleted};
 
 /// Disables forced cleanup. On a machine with a nearly full disk, it would delete the oldest messages, and a
 /// partitioned broker could not catch up.
@@ -106,7 +106,7 @@ impl Member {
         let entries = fs::read_dir(self.store_dir.join("commitlog"))?;
         let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<TestResult<Vec<PathBuf>>>()?;
         paths.sort();
-        paths.into_iter().map(|path| Ok(fs::read(path)?)).collect()
+        Ok(paths.into_iter().filter_map(|path| unless_deleted(fs::read(path))).collect())
     }
 
     /// Kills the process with SIGKILL.

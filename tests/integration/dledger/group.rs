@@ -27,7 +27,7 @@ use mqcontainer::replication::link::tcp::Listener;
 use mqcontainer::store::Progress;
 use tokio::sync::watch;
 
-use crate::support::{NO_FAST_FAILURE, TestResult, free_port, until};
+use crate::support::{NO_FAST_FAILURE, TestResult, free_port, unless_deleted, until};
 
 /// Handles of the running brokers, by member id.
 type Handles = Arc<Mutex<BTreeMap<MemberId, broker::Handle>>>;
@@ -255,7 +255,7 @@ pub fn commit_log_bytes(root: &Path) -> Vec<u8> {
     let mut files: Vec<PathBuf> =
         std::fs::read_dir(root.join("commitlog")).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
-    let mut bytes: Vec<u8> = files.iter().flat_map(|file| std::fs::read(file).unwrap()).collect();
+    let mut bytes: Vec<u8> = files.iter().filter_map(|file| unless_deleted(std::fs::read(file))).flatten().collect();
     let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     bytes.truncate(end);
     bytes

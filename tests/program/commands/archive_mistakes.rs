@@ -10,6 +10,7 @@ use super::archive::{BUCKET_DIR, Layout, Site, names};
 use super::{FAILED, INCOMPLETE, UNHEALTHY};
 use crate::support::archive::log_files;
 use crate::support::minio::Minio;
+use crate::support::store_fixtures::copy_dir;
 use crate::support::{DEADLINE, TestResult};
 
 const HISTORY: [&str; 3] = ["0:1", "1:2", "2:3"];
@@ -45,11 +46,13 @@ impl Site {
     fn recovery_site(&self, minio: Option<&Minio>) -> TestResult<Site> {
         let recovery = Site::new(Layout::Lone, minio)?;
         if minio.is_none() {
-            fs::create_dir_all(recovery.path("disk/a-0"))?;
-            let mut copy = std::process::Command::new("cp");
-            assert!(
-                copy.arg("-a").arg(self.path("disk/a-0/archive")).arg(recovery.path("disk/a-0")).status()?.success()
-            );
+            let [from, to] = [self, &recovery].map(|site| site.path("disk/a-0/archive"));
+            let started = Instant::now();
+            // The running broker may rename a file that the copy has just listed.
+            while let Err(error) = copy_dir(&from, &to) {
+                assert!(started.elapsed() < DEADLINE, "{error}");
+                fs::remove_dir_all(&to)?;
+            }
         }
         Ok(recovery)
     }
