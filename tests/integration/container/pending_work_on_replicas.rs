@@ -118,12 +118,14 @@ impl Group {
     }
 }
 
-/// Waits until one of the replicas accepts a message, and returns its index.
+/// Waits until one of the replicas is the master and accepts a message, and returns its index.
 async fn find_master(peer: &TestClient, replicas: &[Replica]) -> usize {
     let master = Cell::new(0);
     until("a replica accepts a message", || async {
         master.set((master.get() + 1) % replicas.len());
-        peer.send(&replicas[master.get()].address, "filler", "first").await.is_ok()
+        let address = &replicas[master.get()].address;
+        peer.ha_status(address).await.is_ok_and(|status| status.master)
+            && peer.send(address, "filler", "first").await.is_ok()
     })
     .await;
     master.get()

@@ -148,7 +148,9 @@ impl Group {
                 let _refused_until_in_sync =
                     client.call(&self.controller, command(request::CONTROLLER_ELECT_MASTER, &fields)).await;
             }
-            client.send(address, "probe", "probe").await.is_ok()
+            // A former master relays sends, so they do not show the role.
+            client.ha_status(address).await.is_ok_and(|status| status.master)
+                && client.send(address, "probe", "probe").await.is_ok()
         })
         .await;
         Ok(())
