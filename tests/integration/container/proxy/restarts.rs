@@ -109,11 +109,13 @@ async fn settings_wait_for_a_broker_that_starts_later() {
     let cluster = Cluster::start(0, "", "").await;
     let (client, conf) = (cluster.client("c").await, cluster.running.file("late.conf"));
     std::fs::write(&conf, crate::support::java_conf("late", free_port(), &cluster.running.file("late"))).unwrap();
-    let ((_, settings), _) = tokio::join!(client.open_telemetry(consumer_settings(ClientType::PushConsumer)), async {
-        cluster.until_metric("mqcontainer_proxy_sessions", 1.0).await;
-        cluster.admin.add_broker(&cluster.running.admin, &conf).await.unwrap()
-    });
-    assert!(settings.is_some());
+    let ((mut telemetry, settings), added) =
+        tokio::join!(client.open_telemetry(consumer_settings(ClientType::PushConsumer)), async {
+            cluster.until_metric("mqcontainer_proxy_sessions", 1.0).await;
+            cluster.admin.add_broker(&cluster.running.admin, &conf).await.unwrap()
+        });
+    assert_eq!(added.code, 0, "{added:?}");
+    assert!(settings.is_some(), "{}", telemetry.error_message().await);
 }
 
 #[tokio::test]
