@@ -118,6 +118,8 @@ async fn a_container_leads_nothing_from_maintenance_on_until_off() -> TestResult
 
     cluster.run(host, "maintenance on").ok();
     assert_eq!(cluster.masters()[host], 0);
+    // The command waits only until this container's Controller has stepped down.
+    until("a Controller leads", || async { cluster.controller_leader().await.is_ok() }).await;
     assert_ne!(cluster.controller_leader().await?, host);
     let second = cluster.run((host + 1) % 3, "maintenance on --yes");
     assert!(second.stderr.contains("the other Controllers would lack a majority"), "{second:?}");

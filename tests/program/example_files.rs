@@ -5,6 +5,10 @@ use crate::support::shell::Exited;
 
 fn start_and_use(example: &str, names: &[&str], replicas: usize) -> Hosts {
     let mut hosts = Hosts::from_example(example);
+    if example == "dledger" {
+        // A stall of the machine must not cause an election between two commands.
+        hosts.edit("defaults.raft.election_timeout_millis = '3000;4000'");
+    }
     hosts.start(names);
     hosts.await_health(replicas);
     hosts.run("topic create orders").ok();

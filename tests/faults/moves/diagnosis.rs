@@ -79,8 +79,8 @@ async fn a_master_forgets_a_slave_whose_container_was_stopped_instead_of_reloade
     Ok(())
 }
 
-#[test]
-fn status_and_doctor_show_containers_differing_settings_and_a_dead_host() -> TestResult<()> {
+#[tokio::test]
+async fn status_and_doctor_show_containers_differing_settings_and_a_dead_host() -> TestResult<()> {
     let store = tempfile::tempdir()?;
     let mut cluster = Cluster::new(&[LOOPBACK, "127.0.0.2"], BYTES_PER_SECOND)?;
     let neighbor = format!("{}storePathRootDir = {:?}\n", broker_table("b", free_port()), store.path());
@@ -101,6 +101,13 @@ fn status_and_doctor_show_containers_differing_settings_and_a_dead_host() -> Tes
     assert!(!cluster.shell.run(&format!("{DOCTOR},replicas")).stdout.contains("[replicas]"));
 
     cluster.kill(1)?;
+    let client = TestClient::new();
+    until("the master has lost its slave", || async {
+        client.ha_status(&cluster.nodes[0].broker).await.is_ok_and(|status| status.in_sync_slave_nums == 0)
+    })
+    .await;
+    until("the host is down", || async { cluster.shell.run("status").stdout.contains("host 127.0.0.2 are down") })
+        .await;
     let text = cluster.shell.run("status").expect(UNHEALTHY, "");
     let problems = Vec::from_iter(text.lines().filter(|line| line.starts_with("- ")));
     assert!(problems.len() == 1 && problems[0].contains("host 127.0.0.2 are down"), "{text}");

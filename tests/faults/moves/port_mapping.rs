@@ -86,10 +86,13 @@ async fn a_slave_sends_no_hello_to_another_server_at_the_local_address() -> Test
     tokio::spawn(forward_and_rewrite(outside, cluster.nodes[0].broker.clone(), local, other));
     cluster.nodes[1].write_replica(&slave(1))?;
     cluster.crash(1)?;
+    let deadline = tokio::time::Instant::now() + DEADLINE;
     // Attempts that the slave has made during its start may have timed out, but it would not repeat a successful one.
-    for _ in 0..4 {
-        let (mut link, _) = tokio::time::timeout(DEADLINE, other_server.accept()).await??;
-        let question = link.read_u8().await?;
+    let mut answered_count = 0;
+    while answered_count < 4 {
+        let (mut link, _) = tokio::time::timeout_at(deadline, other_server.accept()).await??;
+        let Ok(question) = link.read_u8().await else { continue };
+        answered_count += 1;
         link.write_all(&[question; 9]).await?;
         assert!(tokio::time::timeout(DEADLINE, link.read_u8()).await?.is_err(), "the slave must close the link");
     }

@@ -70,6 +70,9 @@ impl Group {
         let mut tables = member_tables("g", &ports, stores.path());
         if has_controller {
             tables = vec![replica(0) + &controller_table(stores.path(), controller), replica(1), replica(2)];
+        } else {
+            // A leader that steps down because the machine has stalled relays nothing.
+            tables.iter_mut().for_each(|table| table.push_str("raft.election_timeout_millis = [3000, 4000]\n"));
         }
         let common = format!(
             "{ACL_V2}{PROXY_USER}\nslaveTimeout = 20000\n\

@@ -193,9 +193,12 @@ async fn a_connection_to_a_server_that_responds_to_nothing_is_replaced() {
         while client.counters().closed(CloseReason::Asked) == 0 {
             client.call(&address, request(HOLD, 0, b""), Duration::from_millis(20)).await.unwrap_err();
         }
+        // On a stalled machine, the short timeout can close the next connection too.
+        while client.call(&address, request(ECHO, 0, b""), DEADLINE).await.is_err() {
+            tokio::task::yield_now().await;
+        }
     })
     .await;
-    client.call(&address, request(ECHO, 0, b""), DEADLINE).await.unwrap();
     assert!(server.count(|c| &c.accepted) > 1);
     tasks.cancel();
 }
