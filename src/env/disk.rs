@@ -188,6 +188,11 @@ pub trait Disk: Send + Sync {
     /// Returns whether the path exists.
     fn exists(&self, path: &Path) -> bool;
 
+    /// Like [`Disk::exists`], but fails if the path cannot be inspected.
+    fn try_exists(&self, path: &Path) -> io::Result<bool> {
+        Ok(self.exists(path))
+    }
+
     /// Fsyncs a directory, which makes the creation and removal of its entries durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 

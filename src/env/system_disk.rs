@@ -222,6 +222,13 @@ impl Disk for SystemDisk {
         path.exists()
     }
 
+    fn try_exists(&self, path: &Path) -> io::Result<bool> {
+        match path.try_exists() {
+            Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(false),
+            other => other,
+        }
+    }
+
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         // The parent of a bare file name is the empty path, which cannot be opened.

@@ -42,6 +42,7 @@ impl Disk for HostDisk {
         fn read_in_parallel(count: usize, read: &(dyn Fn(usize) + Sync));
         fn pause(duration: std::time::Duration);
         fn exists(path: &Path) -> bool;
+        fn try_exists(path: &Path) -> io::Result<bool>;
         fn sync_dir(path: &Path) -> io::Result<()>;
         fn volume(path: &Path) -> io::Result<Arc<dyn Volume>>;
         fn inodes(path: &Path) -> io::Result<Option<Inodes>>;

@@ -31,7 +31,7 @@ impl Markers {
     }
 
     pub(super) async fn exist(&self, dirs: Vec<PathBuf>) -> Result<bool, String> {
-        self.run(move |disk| Ok(dirs.iter().any(|dir| disk.exists(&dir.join(MAINTENANCE))))).await
+        self.run(move |disk| has_marker(disk, &dirs)).await
     }
 
     /// Succeeds if at least one file is written, because a failed disk is a common reason for a maintenance.
@@ -48,6 +48,7 @@ impl Markers {
         .await
     }
 
+    /// Skips the directories that cannot be inspected, so that a container with a failed disk can return to service.
     pub(super) async fn remove(&self, dirs: Vec<PathBuf>) -> Result<(), String> {
         self.run(move |disk| {
             for dir in dirs {
@@ -77,6 +78,19 @@ impl Markers {
     }
 }
 
+/// Fails if no marker is found, but a directory could not be inspected.
+fn has_marker(disk: &dyn Disk, dirs: &[PathBuf]) -> Result<bool, String> {
+    let mut result = Ok(false);
+    for path in dirs.iter().map(|dir| dir.join(MAINTENANCE)) {
+        match disk.try_exists(&path) {
+            Ok(true) => return Ok(true),
+            Ok(false) => {}
+            Err(error) => result = Err(format!("{}: {error}", path.display())),
+        }
+    }
+    result
+}
+
 /// Returns the maintenance in which a container starts, given the result of [`Markers::exist`]. In doubt, it stays out
 /// of service, because an operator may rely on being able to stop it.
 pub(super) fn maintenance_at_start(has_marker: Result<bool, String>) -> Option<MaintenanceFields> {
@@ -96,6 +110,19 @@ pub(super) fn maintenance_at_start(has_marker: Result<bool, String>) -> Option<M
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::env::SystemDisk;
+
+    #[test]
+    fn a_directory_that_cannot_be_inspected_may_have_a_marker() {
+        let dir = tempfile::tempdir().unwrap();
+        SystemDisk.replace(&dir.path().join(MAINTENANCE), CONTENT, None).unwrap();
+        // Unlike a missing permission, a link to itself stops root too.
+        std::os::unix::fs::symlink("loop", dir.path().join("loop")).unwrap();
+        let search = |names: [&str; 2]| has_marker(&SystemDisk, &names.map(|name| dir.path().join(name)));
+        assert_eq!(search(["absent", MAINTENANCE]), Ok(false));
+        assert!(search(["loop", "absent"]).is_err());
+        assert_eq!(search(["loop", "."]), Ok(true));
+    }
 
     #[test]
     fn a_container_starts_in_service_only_if_it_is_known_to_have_no_marker() {

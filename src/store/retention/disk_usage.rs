@@ -164,7 +164,7 @@ pub(crate) fn check_disk(
 fn check_marker(disk: &dyn Disk, marker: &Path, check: MarkerCheck) -> bool {
     match check {
         MarkerCheck::Skip => false,
-        MarkerCheck::Inspect => disk.exists(marker),
+        MarkerCheck::Inspect => disk.try_exists(marker).unwrap_or(true),
         MarkerCheck::Delete => disk.remove(marker).is_err() && disk.exists(marker),
     }
 }
