@@ -55,7 +55,9 @@ impl CopyProgress<'_> {
         if !endangers_messages || disk.total == 0 {
             return CopyLimit::Unlimited;
         }
-        let capacity = |disk: DiskSpace| level(disk.total, self.forced_percent.saturating_sub(MARGIN_PERCENT), 0);
+        let endangered = self.neighbors.iter().filter(|store| store.reclaimable > 0);
+        let forced_percent = endangered.map(|store| store.forced_percent).fold(self.forced_percent, u8::min);
+        let capacity = |disk: DiskSpace| level(disk.total, forced_percent.saturating_sub(MARGIN_PERCENT), 0);
         let used = |disk: DiskSpace| disk.total.saturating_sub(disk.available);
         // Stopping as soon as the rest is known not to fit leaves the free space to the neighbors.
         let log_shortfall = used(disk).saturating_add(self.remaining_bytes).saturating_sub(capacity(disk));
@@ -114,9 +116,19 @@ mod tests {
     fn a_copy_waits_only_if_a_store_could_lose_messages() {
         let harmless = CopyProgress { is_reclaimable: false, ..copy(86_000, 0) };
         assert_eq!(harmless.limit(), Unlimited);
-        let neighbors = [Occupant { reclaimable: 1, ..Occupant::default() }];
+        let neighbors = [Occupant { reclaimable: 1, forced_percent: 85, ..Occupant::default() }];
         assert_eq!(CopyProgress { neighbors: &neighbors, ..harmless }.limit(), Shortfall(3_000));
         assert_eq!(CopyProgress { unmeasured_count: 1, ..harmless }.limit(), Shortfall(3_000));
+    }
+
+    #[test]
+    fn the_lowest_threshold_of_a_store_that_could_lose_messages_applies() {
+        let neighbors = [(1, 90), (1, 70), (0, 30)].map(|(reclaimable, forced_percent)| Occupant {
+            reclaimable,
+            forced_percent,
+            ..Occupant::default()
+        });
+        assert_eq!(CopyProgress { neighbors: &neighbors, ..copy(55_000, 20_000) }.limit(), Shortfall(7_000));
     }
 
     #[test]

@@ -37,6 +37,8 @@ pub(crate) struct Occupant {
     /// What the store has deleted, but the file system still reports as used (`late_freeing.rs`).
     pub(crate) being_freed: u64,
     pub(crate) limits: SpaceLimits,
+    /// The store's `diskSpaceCleanForciblyRatio`.
+    pub(crate) forced_percent: u8,
     /// The store's `diskSpaceWarningLevelRatio`.
     pub(crate) warning_percent: u8,
 }
@@ -243,7 +245,7 @@ mod tests {
 
     /// A store that can delete all its files.
     fn store(used: u64) -> Occupant {
-        Occupant { used, reclaimable: used, being_freed: 0, limits: SpaceLimits::default(), warning_percent: 90 }
+        Occupant { used, reclaimable: used, forced_percent: 85, warning_percent: 90, ..Occupant::default() }
     }
 
     /// A store that is stopped, or has disabled forced cleaning.

@@ -245,6 +245,7 @@ impl Store {
                     max_bytes: self.shares.limits.max_bytes.filter(|_| is_log_disk),
                     ..self.shares.limits
                 },
+                forced_percent: retention.disk_clean_forcibly_percent,
                 warning_percent: retention.disk_warning_percent,
             }
         };
