@@ -294,8 +294,9 @@ async fn open_on_pool(
     let (now, seed) = (Now::new(env.clock.now_millis(), env.clock.monotonic()), env.entropy.next_u64());
     let opened = share.run_with_length(JobLength::Long, move || {
         let archive = archive.access_for(&config).map_err(StartError::Bucket)?;
+        let discards_log = config.dledger.is_some() && is_log_discard_pending(&*disk, &raft_state_file(&config));
         let (mut store, core) = open_with_archive(&config, &disk, now, seed, &progress, Some(archive))?;
-        store.load_first_copy(&*disk, core.context.is_slave())?;
+        store.load_first_copy(&*disk, core.context.is_slave(), discards_log)?;
         let path = &config.store.commit_log;
         let to_error = |source| store::Error::Io { action: "open", path: path.clone(), source };
         Ok::<_, StartError>((store, core, pool.device(&*disk, path).map_err(to_error)?))

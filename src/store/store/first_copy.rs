@@ -43,23 +43,32 @@ impl FirstCopy {
 }
 
 impl Store {
-    /// Begins a first copy if the store of a starting slave is empty, or resumes one. Blocks on disk I/O.
+    /// Begins a first copy if the store of a starting slave or resyncing master is empty, or resumes one. Blocks on disk
+    /// I/O.
+    ///
+    /// A DLedger member that `has_discarded_log` begins none. It has freed its old log, unlike a store that was
+    /// quarantined, and must rejoin its group without an operator.
     ///
     /// # Errors
     /// The marker cannot be written.
-    pub(crate) fn load_first_copy(&mut self, disk: &dyn Disk, is_slave: bool) -> Result<(), Error> {
+    pub(crate) fn load_first_copy(
+        &mut self,
+        disk: &dyn Disk,
+        is_slave: bool,
+        has_discarded_log: bool,
+    ) -> Result<(), Error> {
         let options = &self.shared.options;
         let marker = options.store.root.join(FIRST_COPY);
+        let replicates = is_slave || (options.is_resyncing && self.is_following());
         if !disk.exists(&marker) {
-            // A replica that resyncs is not new on this disk, and its group may be waiting for it.
-            if !is_slave || self.written().0 > 0 || options.is_resyncing {
+            if !replicates || self.written().0 > 0 || has_discarded_log {
                 return Ok(());
             }
             let create = || disk.replace(&marker, &[], None).map_err(Error::io("create", &marker));
             reserve::retry_with_reserve(disk, &options.store.reserve(), create)?;
         }
         let limit = CopyLimit::LogBytes(small_log_bytes(self.shared.disk_status.disks().log));
-        self.first_copy = if is_slave { FirstCopy::Running { limit, master_end: None } } else { FirstCopy::Ending };
+        self.first_copy = if replicates { FirstCopy::Running { limit, master_end: None } } else { FirstCopy::Ending };
         Ok(())
     }
 
@@ -104,7 +113,7 @@ impl Store {
         self.first_copy = FirstCopy::Running { limit, master_end };
         self.shared.disk_status.set_copy_obstacle(match limit {
             CopyLimit::Shortfall(bytes) => Some(format!(
-                "the master's commit log does not fit below diskSpaceCleanForciblyRatio; free at least {} MiB on this \
+                "the copied commit log does not fit below diskSpaceCleanForciblyRatio; free at least {} MiB on this \
                  replica's disk, or choose another. To copy anyway and let the brokers on that disk delete unconsumed \
                  messages, delete {}",
                 bytes.div_ceil(MIB),

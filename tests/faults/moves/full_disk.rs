@@ -1,6 +1,7 @@
 //! A move to a disk that has no room for the copy.
 
 use std::fs;
+use std::net::SocketAddr;
 
 use mqcontainer::protocol::codes::request;
 
@@ -8,7 +9,7 @@ use super::cluster::Cluster;
 use super::{LOOPBACK, slave};
 use crate::disk;
 use crate::support::namespaces::{run_isolated, run_script};
-use crate::support::{TestClient, TestResult, broker_table, free_port, until};
+use crate::support::{TestClient, TestResult, broker_table, free_port, get, until};
 
 /// The new container's disk has 16 MiB. Each broker name gets 55% of that.
 const MESSAGES: usize = 90;
@@ -27,13 +28,13 @@ enum Remedy {
 type Mode = fn(&Cluster, usize) -> String;
 
 fn check_isolated(mode: Mode, remedy: Remedy) -> TestResult<()> {
+    run_in_namespace(check(mode, remedy))
+}
+
+fn run_in_namespace(test: impl Future<Output = TestResult<()>>) -> TestResult<()> {
     run_isolated(std::thread::current().name().ok_or("the test has no name")?, || {
         run_script("ip link set lo up")?;
-        tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(2)
-            .enable_all()
-            .build()?
-            .block_on(check(mode, remedy))
+        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?.block_on(test)
     })
 }
 
@@ -60,9 +61,9 @@ async fn check(mode: Mode, remedy: Remedy) -> TestResult<()> {
 
     cluster.nodes[1].write_replica(&(mode(&cluster, 1) + &on_small_disk("a") + &resident_table))?;
     cluster.nodes[1].run("reload").ok();
-    until_copy_waits(&cluster).await;
+    until_copy_waits(&cluster, 3).await;
     cluster.crash(1)?;
-    until_copy_waits(&cluster).await;
+    until_copy_waits(&cluster, 3).await;
     assert_eq!(client.offset(&resident, request::GET_MIN_OFFSET, "t").await?.0, 0);
 
     let marker = dir.path().join("a/first-copy");
@@ -77,9 +78,9 @@ async fn check(mode: Mode, remedy: Remedy) -> TestResult<()> {
     Ok(())
 }
 
-async fn until_copy_waits(cluster: &Cluster) {
+async fn until_copy_waits(cluster: &Cluster, broker_count: usize) {
     until("status reports the missing space", || async {
-        let status = cluster.shell.run("status --brokers 3");
+        let status = cluster.shell.run(&format!("status --brokers {broker_count}"));
         status.code != 0
             && status.stdout.contains("commit log does not fit")
             && !status.stdout.contains("expected brokers")
@@ -109,6 +110,59 @@ fn a_dledger_member_waits_for_space() -> TestResult<()> {
         )
     };
     check_isolated(mode, Remedy::AddSpace)
+}
+
+/// The quarantined store stays on the disk, so a second copy does not fit.
+async fn check_resync(node: usize) -> TestResult<()> {
+    let dir = tempfile::tempdir()?;
+    disk::mount(dir.path(), "16m")?;
+    let store = dir.path().join("a");
+    let http = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let mut cluster = Cluster::new(&[LOOPBACK; 2], 1 << 30)?;
+    let roles = [String::new(), slave(1)];
+    cluster.nodes[1 - node].write_replica(&format!("{}{SMALL_FILES}", roles[1 - node]))?;
+    cluster.nodes[node].write_replica(&format!(
+        "{}{SMALL_FILES}{FORCED_CLEANING}storePathRootDir = {store:?}\n[http]\nlisten = '{http}'\n",
+        roles[node]
+    ))?;
+    cluster.start();
+    cluster.await_health(2);
+    let client = TestClient::new();
+    for _ in 0..MESSAGES {
+        client.send(&cluster.nodes[0].broker, "t", &"x".repeat(BODY_BYTES)).await?;
+    }
+    until("the slave has all messages", || async {
+        let end = client.offset(&cluster.nodes[1].broker, request::GET_MAX_OFFSET, "t").await;
+        end.is_ok_and(|end| usize::try_from(end.0) == Ok(MESSAGES))
+    })
+    .await;
+
+    fs::write(store.join("give-way"), "")?;
+    cluster.crash(node)?;
+    if node == 0 {
+        // A master is not registered before it has the log.
+        until("the master reports the missing space", || async {
+            get(http, "/readyz").await.is_ok_and(|(_, body)| body.contains("commit log does not fit"))
+        })
+        .await;
+    } else {
+        until_copy_waits(&cluster, 2).await;
+    }
+    fs::remove_dir_all(store.join("set-aside"))?;
+    until("the copy is complete", || async { !store.join("first-copy").exists() }).await;
+    cluster.await_health(2);
+    assert!(store.join("commitlog/00000000000000000000").exists());
+    Ok(())
+}
+
+#[test]
+fn a_master_that_resyncs_waits_for_space() -> TestResult<()> {
+    run_in_namespace(check_resync(0))
+}
+
+#[test]
+fn a_slave_that_resyncs_waits_for_space() -> TestResult<()> {
+    run_in_namespace(check_resync(1))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

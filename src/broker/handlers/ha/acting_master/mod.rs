@@ -378,6 +378,7 @@ pub(in crate::broker) fn advance_pre_online(
         }
         Step::Wait { until, waits_for } => {
             ha.group.next_step_at = until;
+            let waits_for = context.view.copy_obstacle().map_or(waits_for, |reason| format!("disk space: {reason}"));
             OnlineStatus::PreOnline { waits_for }
         }
         Step::Lead => {
