@@ -26,13 +26,14 @@
 //! - A master with a lease is replaced only when the lease has expired, the master has reported that it will never
 //!   write in its epoch again, or its process has certainly ended.
 //!
-//! All modules are pure except `service`, `outbound`, `storage` and `java_log`. The Controller must not depend on
-//! broker internals or stores.
+//! All modules are pure except `service`, `outbound`, `first_start`, `storage` and `java_log`. The Controller must not
+//! depend on broker internals or stores.
 
 mod admission;
 mod candidates;
 mod election;
 mod error;
+mod first_start;
 mod groups;
 mod java_log;
 mod liveness;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::error::{Error, OpenError};
+use super::first_start;
 use super::machine::{Input, Machine, Output};
 use super::outbound::{self, PeerLink, ReachableBrokers};
 use super::peer_access::PeerAccess;
@@ -56,7 +57,7 @@ pub struct Handle {
 /// Reads the Controller's state file and starts its task. The caller binds the port.
 ///
 /// # Errors
-/// Returns an [`OpenError`] if the stored state cannot be opened.
+/// Returns an [`OpenError`] if the stored state cannot be opened, or if the Controller would form a second group.
 pub async fn start(
     config: &config::Controller,
     security: &config::Security,
@@ -71,6 +72,12 @@ pub async fn start(
         |pool_full| OpenError::Directory { path: config.store.clone(), source: io::Error::other(pool_full) };
     let LockedDir { lock, state_file_content } =
         share.run(move || storage::open(&*disk, &config_copy)).await.map_err(pool_error)??;
+    let owner = "controller".into();
+    let client = Client::new(&owner, transport, Arc::clone(&env.clock), &env.tasks, None);
+    let peer_client = client.with_credentials(security.credentials.clone());
+    if state_file_content.is_none() {
+        first_start::check(config, &peer_client).await?;
+    }
     let machine = Machine::open(
         config.clone(),
         state_file_content.as_deref(),
@@ -78,8 +85,6 @@ pub async fn start(
         env.entropy.next_u64(),
     )?;
     let (mailbox, inputs) = mailbox::bounded(WAITING_INPUTS_MAX);
-    let owner = "controller".into();
-    let client = Client::new(&owner, transport, Arc::clone(&env.clock), &env.tasks, None);
     let peer_access = Arc::new(PeerAccess::new(security, &env.entropy));
     let handle =
         Handle { machine: Arc::new(Mutex::new(machine)), mailbox, has_failed: Arc::default(), peer_access, env };
@@ -88,7 +93,7 @@ pub async fn start(
         handle: handle.clone(),
         owner: Arc::clone(&owner),
         client: client.with_credentials(security.credentials_for_registered_brokers(&security.controller)),
-        peer_client: client.with_credentials(security.credentials.clone()),
+        peer_client,
         peers: BTreeMap::new(),
         reachable_brokers: ReachableBrokers::default(),
         pool_share: share,

@@ -32,6 +32,7 @@
 mod agreement;
 mod desired_membership;
 pub mod epoch_log;
+mod founding;
 pub mod log;
 pub mod member;
 mod preferences;
@@ -39,6 +40,7 @@ pub mod save_tracker;
 #[cfg(test)]
 pub(crate) mod testing;
 
+pub(crate) use founding::could_found_group;
 pub use log::{LogExtent, ReplicatedLog};
 pub(crate) use member::{ALL_VOTERS_REMEDY, DUPLICATE_REMEDY};
 pub use member::{Effect, Member, RaftStatus};

@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use crate::admin::AdminClient;
 use crate::config::{Broker, Peer};
 use crate::container::shared::Shared;
+use crate::quorum::could_found_group;
 use crate::store::file_names::RAFT_STATE;
 
 /// How long a NameServer or member may take to respond.
@@ -46,26 +47,4 @@ pub(crate) async fn check(shared: &Shared, broker: &Broker) -> Result<(), String
         }
     }
     Ok(())
-}
-
-/// `known` are the members that a running member lists.
-fn could_found_group(me: u32, voters: &[u32], known: &[u32]) -> bool {
-    let unknown = Vec::from_iter(voters.iter().copied().filter(|voter| !known.contains(voter)));
-    !known.is_empty() && unknown.contains(&me) && unknown.len() > voters.len() / 2
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_an_unknown_majority_can_found_a_group() {
-        assert!(could_found_group(1, &[0, 1, 2], &[0]));
-        assert!(could_found_group(3, &[0, 3, 4], &[0, 1, 2]));
-        assert!(!could_found_group(1, &[0, 1], &[0]));
-        assert!(!could_found_group(3, &[0, 1, 2, 3, 4, 5], &[0, 1, 2]));
-        assert!(!could_found_group(1, &[0, 1, 2], &[0, 1, 2]));
-        assert!(!could_found_group(3, &[0, 1, 2], &[0]), "a learner does not vote");
-        assert!(!could_found_group(1, &[0, 1, 2], &[]), "the other broker is not a DLedger member");
-    }
 }

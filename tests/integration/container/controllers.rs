@@ -302,3 +302,22 @@ async fn controllers_say_how_to_go_on_after_one_is_lost_and_another_is_moved() -
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_controllers_form_no_second_group_beside_a_running_one() -> TestResult<()> {
+    let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let old = start(TempDir::new()?, &addresses[..1], 0).await?;
+    // On a stalled machine, the query of the running Controller can time out.
+    until("a new Controller refuses to start", || async {
+        let new = match start(TempDir::new().unwrap(), &addresses, 1).await {
+            Ok(new) => new,
+            Err(error) => return error.to_string().contains("would form a second group"),
+        };
+        new.stop().await;
+        false
+    })
+    .await;
+    old.stop().await;
+    start(TempDir::new()?, &addresses, 1).await?.stop().await;
+    Ok(())
+}
