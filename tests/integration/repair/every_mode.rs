@@ -46,7 +46,8 @@ async fn check_damaged_headers_do_not_spread(group: &mut Group, mode: Mode) -> T
     group.until_replicated(0).await?;
     let master = if mode == Mode::MasterSlave { 0 } else { 2 };
     group.elect(master).await?;
-    for topic in ["raised", "lowered", "queues", "name0"] {
+    let topics = ["raised", "lowered", "queues", "name0"];
+    for topic in topics {
         let master = &group.replicas[master];
         assert_eq!(master.client.send(&master.address, topic, "010").await?.0, 10, "{topic}");
         for replica in &group.replicas {
@@ -54,6 +55,11 @@ async fn check_damaged_headers_do_not_spread(group: &mut Group, mode: Mode) -> T
         }
     }
     assert_eq!(group.replicas[2].consume("name1", 1).await, numbered(1));
+    // As a former master, replica 0 has relayed those pulls instead of reading its own log.
+    group.elect(0).await?;
+    for topic in topics {
+        assert_eq!(group.replicas[0].consume(topic, 11).await, numbered(11), "{topic}");
+    }
     Ok(())
 }
 
