@@ -256,8 +256,11 @@ async fn bench_follows_a_failover() -> TestResult<()> {
     let _bench = Background::start(&mut bench);
     let stored = |topic: &Value| topic["messages"].as_i64().unwrap();
     shell.json_when("topic show bench", |topic| stored(topic) > 0);
+    let former = cluster.brokers.container.brokers().into_iter().find(|broker| broker.role_now() == "master").unwrap();
     shell.ok(&format!("broker elect g --id {slave} --yes"));
     shell.ok("status --wait 60s --brokers 3");
+    // Otherwise the former master would relay the sends.
+    shell.ok(&format!("mqadmin removeBroker -c {} -b DefaultCluster:g:{}", cluster.brokers.admin, former.identity.id));
     let before = stored(&shell.json_when("topic show bench", |_| true));
     shell.json_when("topic show bench", |topic| stored(topic) > before + 20);
     Ok(())
