@@ -137,6 +137,11 @@ fn run(seed: u64, bug: Option<Bug>, is_tracing: bool) -> Coverage {
     }
     let mut world = World::with_scenario(rng, scenario, bug, is_tracing);
     world.uses_light_queues = bug.is_none() && crate::light_queues::are_used(seed);
+    run_with_faults(world)
+}
+
+/// Sends messages and injects faults, and then checks that all groups recover.
+fn run_with_faults(mut world: World) -> Coverage {
     world.schedule(FAULTS_FROM, World::inject_faults);
     world.schedule(FAULTS_FROM, World::produce);
     world.run_until(FAULTS_UNTIL);

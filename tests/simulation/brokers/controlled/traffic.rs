@@ -2,7 +2,9 @@
 
 use mqcontainer::protocol::codes::{request, response};
 
-use super::{Scenario, World};
+use super::{Scenario, World, run_with_faults};
+use crate::runner::{is_replay, run_panicking_seeds};
+use crate::support::rng::SeededRng;
 
 const HEARTBEATS: &str = "heartbeats to Controllers";
 const REPLICA_CALLS: &str = "pings and other exchanges between replicas";
@@ -100,4 +102,18 @@ fn an_idle_slave_that_hangs_is_soon_refused_as_a_successor() {
         world.advance(3_500);
         assert_eq!(world.elect_from(master, slave), response::CONTROLLER_ELECT_MASTER_FAILED);
     }
+}
+
+#[test]
+fn mostly_idle_groups_keep_their_guarantees_under_random_faults() {
+    run_panicking_seeds(10, |seed| {
+        let mut rng = SeededRng::new(seed);
+        let scenario = Scenario {
+            controllers: 3,
+            heartbeat_timeout: 10_000,
+            max_send_interval_millis: 8_000,
+            ..Scenario::new(&mut rng)
+        };
+        run_with_faults(World::with_scenario(rng, scenario, None, is_replay()));
+    });
 }
