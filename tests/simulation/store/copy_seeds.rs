@@ -49,8 +49,8 @@ fn simulate(seed: u64) {
     let deletes_topics = rng.percent(25);
     let follower_joins_late = rng.percent(25);
     let mut pair = Pair {
-        leader: World::new(seed, random_flush_type(&mut rng)),
-        follower: World::new(seed + 1_000_000, random_flush_type(&mut rng)),
+        leader: World::with_varied_index(seed, random_flush_type(&mut rng)),
+        follower: World::with_varied_index(seed + 1_000_000, random_flush_type(&mut rng)),
         history: Vec::new(),
         truncated: Vec::new(),
         stream_offset: None,

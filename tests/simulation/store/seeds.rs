@@ -23,7 +23,7 @@ fn seeds() {
 fn simulate(seed: u64) {
     let mut rng = SeededRng::new(seed);
     let flush = if rng.percent(50) { FlushDiskType::Sync } else { FlushDiskType::Async };
-    let mut world = World::new(seed, flush);
+    let mut world = World::with_varied_index(seed, flush);
     world.uses_light_queues = seed.is_multiple_of(3);
     let power_loss = rng.percent(70);
     for _ in 0..2 + rng.below(5) {

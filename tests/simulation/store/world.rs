@@ -134,6 +134,15 @@ impl World {
         World::with_options(seed, options(flush))
     }
 
+    /// Like `new`, but every fourth seed has so many hash slots that up to 32 index keys wait for the checkpoint.
+    pub fn with_varied_index(seed: u64, flush: FlushDiskType) -> World {
+        let mut options = options(flush);
+        if seed.is_multiple_of(4) {
+            options.store.index.hash_slots = 16 << 10;
+        }
+        World::with_options(seed, options)
+    }
+
     pub fn with_options(seed: u64, options: Options) -> World {
         let mut world = World {
             disk: SimDisk::new(seed),
