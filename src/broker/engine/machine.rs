@@ -562,6 +562,7 @@ impl Machine {
             Action::AdoptQueueEnds { ends } => self.store.set_reported_ends(&ends),
             Action::ClearQueueEnds => self.store.clear_reported_ends(),
             Action::Reconfigure { config } => {
+                self.core.update_controller_addresses();
                 self.store.reconfigure(&config.store);
                 self.store.set_space_limits(store::SpaceLimits::of(&config));
             }

@@ -92,13 +92,17 @@ impl Core {
         }
     }
 
-    /// Updates the replica with the current time, log offsets and replication links, and applies the result.
-    pub(in crate::broker) fn tick_controller_replica(&mut self, actions: &mut Vec<Action>) {
+    /// Passes a reloaded `controllerAddr` to the replica.
+    pub(in crate::broker) fn update_controller_addresses(&mut self) {
         if let Some(replica) = self.ha.controller_replica.as_mut()
             && let Some(mode) = &self.context.config.controller_mode
         {
             replica.set_controllers(&mode.controllers);
         }
+    }
+
+    /// Updates the replica with the current time, log offsets and replication links, and applies the result.
+    pub(in crate::broker) fn tick_controller_replica(&mut self, actions: &mut Vec<Action>) {
         let Some(replica) = self.ha.controller_replica() else { return };
         let (term, previously_confirmed) = (replica.term(), replica.confirm_offset());
 
