@@ -159,9 +159,17 @@ impl MetadataWrites {
     /// Marks a write of the file as started if one is needed and none is in progress, and returns whether it did.
     /// `dirty` says whether the file's content has changes that no write includes yet.
     pub(crate) fn try_start_write(&mut self, file: MetadataFile, dirty: bool) -> bool {
+        if !dirty && self.files.is_empty() {
+            return false;
+        }
         let state = self.files.entry(file).or_default();
         let is_needed = dirty || state.needs_retry || state.is_requested || !state.waiting_for_next_write.is_empty();
-        if state.in_progress || !is_needed {
+        if state.in_progress {
+            return false;
+        }
+        if !is_needed {
+            // Every turn asks about every file, which is cheapest while the map is empty.
+            self.files.remove(&file);
             return false;
         }
         state.in_progress = true;
