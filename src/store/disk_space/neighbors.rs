@@ -68,6 +68,10 @@ impl DiskShares {
     /// Returns all stores but the one in `own_log_dir`, after forgetting the closed ones whose commit log has been
     /// removed from `log_pool`. Blocks on disk I/O.
     pub(crate) fn neighbors(&self, disk: &dyn Disk, own_log_dir: &Path, log_pool: PoolId) -> Neighbors {
+        let has_closed_stores = self.0.lock().values().any(|entry| entry.is_closed);
+        if !has_closed_stores {
+            return self.listed_neighbors(own_log_dir);
+        }
         let mut entries = self.0.lock().clone();
         let own = entries.remove(own_log_dir).and_then(|entry| entry.footprint);
         entries.retain(|dir, entry| {
