@@ -120,12 +120,12 @@ fn build_unless_cached(
     }
     let build_dir =
         Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("interop-{source_dir_name}-{:08x}", hash.finalize()));
+    fs::create_dir_all(&build_dir).unwrap();
     // A second build would replace the files that another test is already using.
     let lock = fs::File::create(build_dir.with_added_extension("lock")).unwrap();
     lock.lock().unwrap();
     let done_marker = build_dir.join("done");
     if !done_marker.exists() {
-        fs::create_dir_all(&build_dir).unwrap();
         let output = command(&source, &build_dir).output().expect("start the build");
         assert!(
             output.status.success(),
