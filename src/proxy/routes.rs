@@ -170,7 +170,7 @@ impl Routes {
     }
 
     /// Signs a request, sends it to the NameServers in turn and returns the first response. A NameServer that does not
-    /// know the topic or key may have just started, so in that case the others are queried too.
+    /// know the topic or key, or any master, may have just started, so in that case the others are queried too.
     pub(super) async fn sign_and_send_to_any_namesrv(&self, command: Command) -> Result<Command, Error> {
         let response = self.forward_to_any_namesrv(self.client.sign(command)).await?;
         Ok(self.refusals.attribute("NameServer", response))
@@ -186,20 +186,24 @@ impl Routes {
             (index, client.query(&servers[index], command.clone(), RESPONSE_TIMEOUT).await)
         }));
         let mut max_wait = Duration::MAX;
+        let mut without_master = None;
         while let Ok(Some((index, result))) = tokio::time::timeout(max_wait, calls.next_result()).await {
             match result {
                 Ok(response) => {
                     self.preferred_server.store(index, Relaxed);
                     max_wait = SHORT_TIMEOUT;
-                    if !matches!(response.code, response::TOPIC_NOT_EXIST | response::QUERY_NOT_FOUND) {
+                    if matches!(response.code, response::TOPIC_NOT_EXIST | response::QUERY_NOT_FOUND) {
+                        not_found = Some(response);
+                    } else if lists_no_master(command, &response) {
+                        without_master = Some(response);
+                    } else {
                         return Ok(response);
                     }
-                    not_found = Some(response);
                 }
                 Err(error) => failure = error.to_string(),
             }
         }
-        not_found.ok_or_else(|| Error::Unreachable(format!("no NameServer responds: {failure}")))
+        without_master.or(not_found).ok_or_else(|| Error::Unreachable(format!("no NameServer responds: {failure}")))
     }
 
     /// Sends a request to every NameServer and waits for all of them. If any of them fails, returns the first error.
@@ -247,6 +251,18 @@ impl Routes {
         // Start the round robin at an arbitrary position. Each refresh of the route restarts it, so starting at 0 would
         // send all messages of a low-traffic topic to the first queue.
         Ok(Arc::new(Route::new(decode_body(response)?, self.clock.monotonic().subsec_micros() as usize)))
+    }
+}
+
+/// Returns whether `response` is a route or a list of brokers without any master. After a container's restart, its own
+/// slaves register with its NameServer before the masters on other hosts do.
+fn lists_no_master(query: &Command, response: &Command) -> bool {
+    match query.code {
+        request::GET_ROUTEINFO_BY_TOPIC => decode_body::<TopicRouteData>(response.clone())
+            .is_ok_and(|route| route.broker_datas.iter().find_map(Master::from_broker_data).is_none()),
+        request::GET_BROKER_CLUSTER_INFO => decode_body::<ClusterInfo>(response.clone())
+            .is_ok_and(|info| info.broker_addr_table.into_values().find_map(ListedMaster::new).is_none()),
+        _ => false,
     }
 }
 

@@ -144,3 +144,21 @@ async fn a_topic_is_found_although_other_name_servers_hang_or_have_just_started(
     let proxy = Container::launch(Configuration::from_text(&proxy_table(&namesrv_setting)).unwrap()).await.unwrap();
     assert_eq!(Client::connect(&proxy, "c").await.call_for_code("QueryRoute", &route_request(TOPIC)).await, Code::Ok);
 }
+
+#[tokio::test]
+async fn a_master_is_found_although_the_first_name_server_knows_only_its_slave() {
+    let complete = TestContainer::start(&broker_table("b0", free_port())).await.unwrap();
+    let slave = broker_table("b0", free_port()) + "brokerRole = \"SLAVE\"\nbrokerId = 1\n";
+    let restarted = TestContainer::start(&slave).await.unwrap();
+    let both = format!("{};{}", restarted.namesrv, complete.namesrv);
+    for (namesrvs, expected) in [(&restarted.namesrv, Code::Forbidden), (&both, Code::Ok)] {
+        let table = proxy_table(&format!("namesrvAddr = \"{namesrvs}\""));
+        let proxy = Container::launch(Configuration::from_text(&table).unwrap()).await.unwrap();
+        let client = Client::connect(&proxy, "c").await;
+        // Every replica has a topic with its broker's name.
+        until("the route has the expected status", || async {
+            client.call_for_code("QueryRoute", &route_request("b0")).await == expected
+        })
+        .await;
+    }
+}
