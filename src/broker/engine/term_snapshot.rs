@@ -72,7 +72,7 @@ impl Core {
 
     pub(super) fn restore_term_snapshot(&mut self, snapshot: TermSnapshot) {
         let TermSnapshot { origin, locks, resets, broadcast_resets, added_queues, delay_offsets, mut lite } = snapshot;
-        // The age of another broker's snapshot cannot be told from clock skew. It counts as new, so that no lock or
+        // Clocks may differ, so the age of another broker's snapshot is unknown. It counts as new, so that no lock or
         // lease ends early.
         let now = self.context.time;
         let other_origin = origin.filter(|origin| origin.broker != self.context.store_host());

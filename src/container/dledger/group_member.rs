@@ -108,7 +108,8 @@ impl DledgerMember {
     }
 }
 
-/// Leaves out the addresses of dropped peers. While they run they dial this member, and afterwards nobody should dial them.
+/// Returns the peers, with no address for those that were dropped. A dropped peer that still runs connects to this
+/// member itself, and one that has stopped must not be contacted.
 fn transport_peers(config: &config::Broker) -> Vec<Peer> {
     let dropped = config.peer_history.dropped.iter().map(|peer| Peer { member: peer.member, address: String::new() });
     config.dledger.iter().flat_map(|group| &group.peers).cloned().chain(dropped).collect()
