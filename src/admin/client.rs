@@ -269,10 +269,10 @@ impl AdminClient {
     }
 
     /// Sends a query to all NameServers and returns the most complete response: the one for which `size` is largest.
-    pub(super) async fn query_namesrvs<T: DeserializeOwned>(
+    pub(super) async fn query_namesrvs<T: DeserializeOwned, S: Ord>(
         &self,
         command: &Command,
-        size: fn(&T) -> usize,
+        size: fn(&T) -> S,
     ) -> Result<T, Error> {
         self.query_each_namesrv(command).await?.into_iter().max_by_key(size).ok_or_else(|| namesrv_error(Vec::new()))
     }
@@ -306,7 +306,12 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds.
     pub async fn route(&self, topic: &str) -> Result<Option<TopicRouteData>, Error> {
-        let route = self.query_namesrvs(&route_query(topic), |route: &TopicRouteData| route.queue_datas.len()).await;
+        // A NameServer that has just restarted can list every broker name, but only with its slaves.
+        let size = |route: &TopicRouteData| {
+            let replicas: usize = route.broker_datas.iter().map(|broker| broker.broker_addrs.len()).sum();
+            (route.queue_datas.len(), replicas)
+        };
+        let route = self.query_namesrvs(&route_query(topic), size).await;
         none_if_rejected_with(response::TOPIC_NOT_EXIST, route)
     }
 }

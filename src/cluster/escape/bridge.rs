@@ -33,6 +33,8 @@ const QUEUED_MAX: usize = 256;
 const IN_FLIGHT_MAX: usize = 16;
 /// Timeout of a request to a master (`EscapeBridge.SEND_TIMEOUT`) or a NameServer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// A NameServer that lists no master may have just restarted, so the others get this long to list one.
+const FURTHER_NAMESRV_TIMEOUT: Duration = Duration::from_millis(500);
 /// Lifetime of a cached route. Java caches for 30 s and keeps sending to a dead master (apache/rocketmq#7923).
 const ROUTE_AGE_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of cached routes; the cache is cleared when it is full.
@@ -317,7 +319,10 @@ impl Bridge {
             let result = self.context.namesrv_client.query(&server.address, route_query(topic), REQUEST_TIMEOUT).await;
             (server, result)
         }));
-        while let Some((server, result)) = calls.next_result().await {
+        let mut has_empty_route = false;
+        loop {
+            let max_wait = if has_empty_route { FURTHER_NAMESRV_TIMEOUT } else { Duration::MAX };
+            let Ok(Some((server, result))) = tokio::time::timeout(max_wait, calls.next_result()).await else { break };
             let response = match result {
                 Ok(response) => response,
                 Err(error) => {
@@ -326,9 +331,15 @@ impl Bridge {
                 }
             };
             match response.code {
-                response::TOPIC_NOT_EXIST => return Ok(Vec::new()),
+                response::TOPIC_NOT_EXIST => has_empty_route = true,
                 response::SUCCESS => match json::from_java::<TopicRouteData>(&response.body.to_bytes()) {
-                    Ok(route) => return Ok(candidates::from_route(route, &self.identity, is_message_topic)),
+                    Ok(route) => {
+                        let masters = candidates::from_route(route, &self.identity, is_message_topic);
+                        if !masters.is_empty() {
+                            return Ok(masters);
+                        }
+                        has_empty_route = true;
+                    }
                     Err(error) => {
                         last_error = format!("NameServer {}: its route cannot be read: {error}", server.address)
                     }
@@ -336,7 +347,7 @@ impl Bridge {
                 _ => last_error = format!("NameServer {}: {}", server.address, describe_response(&response)),
             }
         }
-        Err(last_error)
+        if has_empty_route { Ok(Vec::new()) } else { Err(last_error) }
     }
 
     fn no_master_error(&self, message: &EscapeMessage, attempts: &Attempts) -> String {

@@ -31,6 +31,7 @@ mod metadata_files;
 mod metrics;
 mod metrics_ports;
 mod operators;
+mod partial_routes;
 mod pending_work_on_replicas;
 mod pop;
 mod pre_online;

@@ -1,7 +1,8 @@
 //! Asks the other brokers of a topic which groups consume it (`broker/tables/offsets/added_queues.rs`). Java brokers
 //! answer the same requests.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,15 +62,20 @@ impl Search {
     async fn consumers_of(&mut self, topic: Arc<str>) -> ConsumersElsewhere {
         // A broker that returns between the two queries is then in the route.
         let lacks_broker = self.lacks_broker_of(&topic).await;
-        let route = self.route(&topic).await;
-        let mut is_complete = route.is_some() && !lacks_broker || self.name_servers.is_empty();
+        let routes: Vec<TopicRouteData> = self.ask_each_namesrv(&route_query(&topic)).await;
+        let mut is_complete = !routes.is_empty() && !lacks_broker || self.name_servers.is_empty();
+        let mut replicas_by_broker: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut brokers: Vec<BrokerData> = routes.into_iter().flat_map(|route| route.broker_datas).collect();
+        // A master is asked before its slaves, whose offsets can be older.
+        brokers.sort_by_key(|broker| broker.broker_addrs.keys().next().copied());
+        for broker in brokers.into_iter().filter(|broker| broker.broker_name != self.own_name) {
+            replicas_by_broker.entry(broker.broker_name).or_default().extend(broker.broker_addrs.into_values());
+        }
         let mut groups = BTreeSet::new();
-        for broker in route.unwrap_or_default().broker_datas {
-            if broker.broker_name != self.own_name {
-                let found = self.groups_with_offsets(&broker, &topic).await;
-                is_complete &= found.is_some();
-                groups.extend(found.unwrap_or_default());
-            }
+        for replicas in replicas_by_broker.values() {
+            let found = self.groups_with_offsets(replicas, &topic).await;
+            is_complete &= found.is_some();
+            groups.extend(found.unwrap_or_default());
         }
         ConsumersElsewhere { topic, groups, is_complete }
     }
@@ -78,28 +84,31 @@ impl Search {
     async fn lacks_broker_of(&mut self, topic: &str) -> bool {
         let mut query = Command { code: request::GET_BROKER_CLUSTER_INFO, ..Command::default() };
         MissingBrokersRequest { includes_missing: Some(true), topic: Some(topic) }.encode(&mut query.ext);
-        let info: Option<ExtendedClusterInfo> =
-            ask_any(&self.namesrv_client, &self.name_servers, &mut self.silent, &query).await;
-        info.is_none_or(|info| info.missing_brokers.iter().any(|broker| broker.broker_name != self.own_name))
+        let answers: Vec<ExtendedClusterInfo> = self.ask_each_namesrv(&query).await;
+        let mut missing = answers.iter().flat_map(|info| &info.missing_brokers);
+        answers.is_empty() || missing.any(|broker| broker.broker_name != self.own_name)
     }
 
-    /// Returns an empty route for an unknown topic, and `None` if no NameServer responds.
-    async fn route(&mut self, topic: &str) -> Option<TopicRouteData> {
-        ask_any(&self.namesrv_client, &self.name_servers, &mut self.silent, &route_query(topic)).await
+    /// Returns the answers of all NameServers that respond, because one that has restarted may not know every broker.
+    async fn ask_each_namesrv<T: DeserializeOwned + Default>(&mut self, query: &Command) -> Vec<T> {
+        let mut answers = Vec::new();
+        for server in &self.name_servers {
+            answers.extend(ask_any::<T>(&self.namesrv_client, slice::from_ref(server), &mut self.silent, query).await);
+        }
+        answers
     }
 
-    /// Returns `None` if no replica of the broker responds.
-    async fn groups_with_offsets(&mut self, broker: &BrokerData, topic: &str) -> Option<Vec<String>> {
-        let replicas: Vec<String> = broker.broker_addrs.values().cloned().collect();
+    /// Returns `None` if none of a broker's replicas responds.
+    async fn groups_with_offsets(&mut self, replicas: &[String], topic: &str) -> Option<Vec<String>> {
         let mut query = Command { code: request::QUERY_TOPIC_CONSUME_BY_WHO, ..Command::default() };
         TopicRequest { topic }.encode(&mut query.ext);
-        let candidates: GroupList = ask_any(&self.broker_client, &replicas, &mut self.silent, &query).await?;
+        let candidates: GroupList = ask_any(&self.broker_client, replicas, &mut self.silent, &query).await?;
         let mut groups = Vec::new();
         // The list includes broadcasting groups, which would never advance an offset.
         for group in candidates.group_list {
             let mut query = Command { code: request::QUERY_TOPICS_BY_CONSUMER, ..Command::default() };
             GroupRequest { group: &group }.encode(&mut query.ext);
-            let consumed: TopicList = ask_any(&self.broker_client, &replicas, &mut self.silent, &query).await?;
+            let consumed: TopicList = ask_any(&self.broker_client, replicas, &mut self.silent, &query).await?;
             groups.extend(consumed.topic_list.contains(topic).then_some(group));
         }
         Some(groups)

@@ -24,7 +24,7 @@ pub struct ConsumersElsewhere {
     pub topic: Arc<str>,
     /// The groups that have offsets in it.
     pub groups: BTreeSet<String>,
-    /// Whether the NameServer and every broker of the topic, even one that is missing now, have responded.
+    /// Whether a NameServer and every broker of the topic, even one that is missing now, have responded.
     pub is_complete: bool,
 }
 
