@@ -200,7 +200,11 @@ fn mode_over_budget(mode: Mode) -> TestResult<Vec<String>> {
     // A graceful stop would only spend time on handovers.
     simulation.run(async { drop(hosts) });
     // A send needs an exchange with the client and one with each of the other replicas.
-    assert!(send.messages >= 6.0, "{mode:?}: a replica is missing, or messages are not counted: {send:?}");
+    for work in [&send, &low_rate_send] {
+        assert!(work.messages >= 6.0, "{mode:?}: a replica is missing, or messages are not counted: {work:?}");
+        assert!(work.wake_ups > 0.0, "{mode:?}: wake-ups are not counted");
+    }
+    assert!(low_rate_send.io_jobs > 0.0, "{mode:?}: I/O jobs are not counted");
 
     let budgets = budgets(mode);
     let results = [
