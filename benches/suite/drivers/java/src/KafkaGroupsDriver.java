@@ -16,6 +16,7 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.ElectionType;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.RetriableException;
 import org.apache.kafka.common.errors.WakeupException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
@@ -98,11 +99,18 @@ public final class KafkaGroupsDriver extends Driver {
     /** Waits until every partition has its preferred leader and all its replicas are in sync. */
     private void awaitGroups() throws Exception {
         while (true) {
-            var states = admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic).partitions().stream();
-            if (states.allMatch(state -> state.isr().size() == nodes.size() && state.replicas().get(0).equals(state.leader()))) {
-                return;
+            try {
+                var states = admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic).partitions().stream();
+                if (states.allMatch(state -> state.isr().size() == nodes.size() && state.replicas().get(0).equals(state.leader()))) {
+                    return;
+                }
+                admin.electLeaders(ElectionType.PREFERRED, Set.copyOf(partitions)).partitions().get();
+            } catch (ExecutionException error) {
+                // A node may not know the new topic yet.
+                if (!(error.getCause() instanceof RetriableException)) {
+                    throw error;
+                }
             }
-            admin.electLeaders(ElectionType.PREFERRED, Set.copyOf(partitions)).partitions().get();
             Thread.sleep(POLL_MILLIS);
         }
     }
