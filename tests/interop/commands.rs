@@ -1,11 +1,14 @@
 //! Tests of mqcontainer's shell commands (such as `send`, `read` and `topic`) with the stock Java client, against Java
 //! brokers and against mqcontainer. `Shell` runs one command line, and `expect` checks its exit code and error text.
 
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::command::Command;
 use serde_json::{Value, json};
 
 use crate::access::users::ACCESS;
 use crate::run::ClientProgram;
 use crate::server::{self, Broker, Server};
+use crate::support::TestClient;
 use crate::support::consumer::Consumer;
 use crate::support::shell::Shell;
 use crate::toolchain::{self, Java};
@@ -32,6 +35,11 @@ fn the_commands_work_against_a_java_cluster() {
     let topic = &shell.json("topic show new")["brokers"][0];
     assert_eq!([&topic["read_queues"], &topic["attributes"]["message.type"]], [&json!(6), &json!("DELAY")]);
     shell.ok("topic delete new --yes");
+    // The list below shows that this query does not create the group.
+    shell.run("group show absent").expect(2, "group absent does not exist");
+    // A Java broker holds the stopped consumer's pulls for up to 20 s. It then processes them again, which would
+    // recreate the deleted group.
+    disable_automatic_group_creation(&server.brokers[0].address());
     shell.ok("group delete shell-group --yes");
     shell.run("group show shell-group").expect(2, "group shell-group does not exist");
     assert_eq!(names(&shell.json("topic list")), ["pop", "shell-in", "shell-out"]);
@@ -92,6 +100,14 @@ fn users_reach_a_java_slave_and_java_secrets_stay_out_of_a_bundle() {
 fn the_commands_and_the_java_client_exchange_messages() {
     let Some(java) = toolchain::java() else { return };
     exchange_messages(java, &server::shared(java), Lag::SubscribedTags);
+}
+
+fn disable_automatic_group_creation(broker: &str) {
+    let body = b"autoCreateSubscriptionGroup=false".to_vec().into();
+    let update = Command { code: request::UPDATE_BROKER_CONFIG, body, ..Command::default() };
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        TestClient::new().call(broker, update).await.unwrap();
+    });
 }
 
 fn names(list: &Value) -> Vec<&str> {
