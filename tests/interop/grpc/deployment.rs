@@ -90,6 +90,9 @@ impl Deployment {
                 let java = toolchain::java()?;
                 let mut cluster = Server::java_namesrv(java, &cluster_dir);
                 brokers.truncate(1);
+                // In event mode, Java 5.5.0 can leave a lite topic's last message undelivered. `ackLite` wakes a pop
+                // while it holds the queue's lock, and a pop that fails to get that lock discards the event.
+                brokers[0].extra_config.push_str("\nenableLiteEventMode=false");
                 cluster.add_java_brokers(java, brokers.clone());
                 cluster
             }
