@@ -14,11 +14,13 @@ const NOTHING_TO_MOVE: &str = "The masters are spread as evenly as the replicas 
 
 pub(super) async fn rebalance(is_dry_run: bool, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let groups = admin.survey(|_| true).await?;
-    for group in groups.iter().filter(|it| it.mode != Mode::Configured && !it.master().is_some_and(|it| it.is_in_sync))
-    {
-        out.warn_incomplete(format_args!("{} is left out, because it has no working master", group.name));
-    }
     let moves = spread::plan(&groups);
+    for group in groups.iter().filter(|group| group.mode != Mode::Configured) {
+        let has_working_master = group.master().is_some_and(|master| master.is_in_sync);
+        if !has_working_master && !moves.iter().any(|planned| planned.group.name == group.name) {
+            out.warn_incomplete(format_args!("{} is left out, because it has no working master", group.name));
+        }
+    }
     if is_dry_run {
         return report_plan(&Vec::from_iter(moves.iter().map(Move::describe)), out);
     }
