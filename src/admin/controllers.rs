@@ -109,7 +109,8 @@ impl AdminClient {
         }
         if views.iter().any(Result::is_ok) {
             return Err(Error::Unavailable(
-                "the Controllers have no leader; a majority of them must be running".to_owned(),
+                "the Controllers have no leader; a majority of them must run, reach each other and have spare CPU"
+                    .to_owned(),
             ));
         }
         // A refusal says more than a failed connection.
