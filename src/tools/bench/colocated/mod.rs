@@ -90,17 +90,17 @@ pub struct Arguments {
     /// Number of brokers for the increasing loads, which are spread evenly over them
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(2..=64))]
     brokers: u32,
-    /// Total messages per second for these brokers, from low to high; a run at maximum throughput follows
+    /// Total messages per second for these brokers, in any order; a run at maximum throughput follows
     #[arg(long, value_name = "MESSAGES,...", value_delimiter = ',', default_value = "500,2000,8000",
           value_parser = clap::value_parser!(u32).range(1..))]
     rates: Vec<u32>,
-    /// Broker counts to compare, from low to high, with 100 messages per second per broker; a deployment that cannot
+    /// Broker counts to compare, in any order, with 100 messages per second per broker; a deployment that cannot
     /// sustain a count skips the higher ones
     #[arg(id = "hosts", long = "hosts", value_name = "BROKERS,...", value_delimiter = ',', default_value = "2,8,32",
           value_parser = clap::value_parser!(u32).range(1..=1000))]
     broker_counts: Vec<u32>,
     /// Make each broker a group of three replicas, and compare three processes with a process per replica; this also
-    /// measures idle CPU, and takes several times as long
+    /// measures idle CPU, takes several times as long, and cannot be combined with --java
     #[arg(long, value_enum, value_name = "MODE", conflicts_with = "java")]
     replication: Option<Replication>,
     /// Also measure the Java container of the RocketMQ 5 installation in this directory; its JIT warm-up adds some

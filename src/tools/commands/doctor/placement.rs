@@ -17,7 +17,7 @@ pub(super) fn check(health: &Health, report: &mut Report) {
             health.missing_brokers.iter().any(|missing| missing.name == *name && missing.host() != broker.host());
         if let Some(place) = shared_place(replicas).filter(|_| !has_replica_elsewhere) {
             let warning = format!("all {} replicas of {name} run {place}, so they fail together", replicas.len());
-            let next_step = "Move a replica to a container on another host. If this is intended, skip this check.";
+            let next_step = "Move a replica to a container on another host. If this is intended, use --skip.";
             report.add(Check::Placement, Finding::warning(broker, warning), next_step);
         }
     }

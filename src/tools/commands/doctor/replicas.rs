@@ -90,7 +90,7 @@ pub(super) fn check(brokers: &[BrokerFacts], report: &mut Report) {
                 let Some(values) = describe_difference(replicas, key) else { continue };
                 let problem =
                     format!("the replicas of {} disagree on {key}, so {}: {values}", broker.name, rule.consequence);
-                let next_step = "Give all replicas the same value, and reload. If this is intended, skip this check.";
+                let next_step = "Give all replicas the same value, and reload. If this is intended, use --skip.";
                 report.add(Check::Replicas, Finding::problem(broker, problem), next_step);
             }
         }

@@ -32,7 +32,7 @@ pub(in crate::tools::commands) fn diagnose(facts: &Facts) -> Report {
             FindingKind::Problem => {
                 (Check::Health, "Read the log of that server. Start it if it is down, or give it space if it is full.")
             }
-            FindingKind::Warning => (Check::Warnings, "If this is intended, skip this check."),
+            FindingKind::Warning => (Check::Warnings, "If this is intended, use --skip."),
             FindingKind::NotChecked => {
                 (Check::Health, "Run doctor where the servers are reachable, as a user with Get on the cluster.")
             }
