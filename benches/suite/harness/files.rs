@@ -1,6 +1,7 @@
 //! The servers' files: their directories, disk space and presence in the page cache.
 
 use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -44,7 +45,11 @@ pub fn discard_full_files(commit_log: &Path) -> Result {
 /// Writes the files below `dir` to disk and removes them from the page cache, except for pages that are mapped.
 pub fn evict(dir: &Path) -> Result {
     for path in files_below(dir)? {
-        let file = File::open(path)?;
+        let file = match File::open(path) {
+            // A server that is being suspended still completes its current system call, which may be a rename.
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            opened => opened?,
+        };
         file.sync_all()?;
         rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?;
     }
