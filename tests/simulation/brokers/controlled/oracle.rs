@@ -5,7 +5,8 @@
 //! - With `allAckInSyncStateSet`, every master has each message that got SEND_OK, as long as one replica that
 //!   acknowledged the message still has it.
 //! - After a restore that the Controllers cannot recognize, a master may lack such a message. The message is then
-//!   *displaced*, and each replica that had it keeps it in its log or in quarantine.
+//!   *displaced*, and each replica that had it keeps it in its log or in quarantine. The same holds if a zeroed
+//!   block and a power failure truncate the log of the only replica that had it.
 //! - With SYNC_FLUSH in addition, no message that was visible to consumers disappears, unless stores are restored.
 //! - Two brokers never act under one id, except that a copy may take over the id while its original is down or cut off.
 //!   The data of the two then no longer counts, and one that is master without slaves may keep writing.
@@ -72,7 +73,7 @@ struct AcknowledgedMessage {
     body: Bytes,
     /// Brokers that acknowledged the message and have not lost it in a power failure.
     holders: Vec<usize>,
-    /// Whether a master was elected that lacks the message.
+    /// Whether a master may lack the message.
     is_displaced: bool,
 }
 
@@ -209,7 +210,7 @@ impl World {
         let may_have_lost = std::mem::take(&mut self.brokers[broker].may_have_lost_data);
         // Damage may cost the victim the end of its log. It stays a holder, so every master must have its messages.
         if self.reference.as_ref().is_some_and(|reference| reference.roles.victim == broker && reference.has_damage()) {
-            return;
+            return self.note_quarantined_sole_copies(broker);
         }
         let mut has_lost = false;
         for message in self.oracle.acknowledged.iter_mut().filter(|message| message.holders.contains(&broker)) {
@@ -225,6 +226,16 @@ impl World {
         }
         if has_lost {
             self.record_coverage("restarts with acknowledged data lost");
+        }
+    }
+
+    /// Marks the messages as displaced that only `victim` had, and that its recovery has quarantined. After a power
+    /// failure, a zeroed block cannot be told from a torn write, so the log ends there.
+    fn note_quarantined_sole_copies(&mut self, victim: usize) {
+        let broker = &self.brokers[victim];
+        for message in self.oracle.acknowledged.iter_mut().filter(|message| message.holders == [victim]) {
+            message.is_displaced |=
+                !message.is_kept_by(broker, self.reference.as_ref()) && message.quarantine_dir_on(broker).is_some();
         }
     }
 
