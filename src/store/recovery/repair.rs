@@ -28,7 +28,7 @@ use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::record::{BLANK_SIZE, BodyCrc, RECORD_SIZE_MIN, RecordHeader, RecordView};
 use crate::protocol::{sys_flag, topic_name};
 use crate::store::commit_log::damage::{Finding, FindingKind};
-use crate::store::commit_log::iter::walk;
+use crate::store::commit_log::iter::{Piece, walk, walk_pieces};
 use crate::store::commit_log::{durable_offset, scanner};
 use crate::store::consume_queue::queue::{GAP_UNITS_MAX, is_valid_offset};
 use crate::store::dispatch::dispatcher::{self, QueueGap};
@@ -203,18 +203,25 @@ impl Recovery<'_> {
     }
 
     /// Returns the queue offset of the next record of the same queue, if there is one within `LOOK_AHEAD_BYTES`.
+    ///
+    /// Torn or damaged bytes may have held records of this queue, so a record after them counts only if it confirms the
+    /// offset of `record`.
     fn offset_of_next_record_in_queue(&self, record: &RecordView<'_>) -> Result<Option<i64>, Error> {
         let from = record.physical_offset + i64::try_from(record.bytes.len()).unwrap_or(0);
         let to = PhysicalOffset(self.disk_state.files_end).min(from + LOOK_AHEAD_BYTES);
         let mut offset = None;
-        walk(self.log, from, to, |next| {
-            if next.queue_id != record.queue_id || next.topic != record.topic {
-                return ControlFlow::Continue(());
+        let mut has_passed_damage = false;
+        walk_pieces(self.log, from, to, |piece| match piece {
+            Piece::Record(next) if next.queue_id == record.queue_id && next.topic == record.topic => {
+                offset = Some(next.queue_offset.0);
+                Ok(ControlFlow::Break(()))
             }
-            offset = Some(next.queue_offset.0);
-            ControlFlow::Break(())
+            other => {
+                has_passed_damage |= !other.condition(self.log).is_readable();
+                Ok(ControlFlow::Continue(()))
+            }
         })?;
-        Ok(offset)
+        Ok(offset.filter(|next| !has_passed_damage || Some(*next) == record.queue_offset.0.checked_add(1)))
     }
 
     /// Handles invalid data at `position`. Repairs it and returns `true` if the log continues after it. Returns `false`

@@ -10,6 +10,7 @@ use mqcontainer::store::ReadMode;
 
 use crate::disk::Crash;
 use crate::store::corruption::{delete_all_derived_files, log_file, missing_messages};
+use crate::store::replication::catch_up;
 use crate::store::world::{LOG_FILE_BYTES, World, options, path};
 
 /// The offsets of a record's fields. All numbers are big-endian.
@@ -214,4 +215,25 @@ fn a_gap_after_a_java_checkpoint_rebuilds_the_queue_instead_of_skipping_its_mess
     world.check();
     world.check_keys();
     assert!(!world.store().has_lost_messages());
+}
+
+/// The first record after the damage has offset 2 or 3, as if it continued the deleted queue.
+#[test]
+fn damage_after_the_first_message_of_a_recreated_topic_does_not_make_it_suspect() {
+    for erased in [1..2, 1..3] {
+        let leader = &mut World::new(1, FlushDiskType::Sync);
+        (0..2).for_each(|_| drop(leader.append_one("t", 0, 200).unwrap()));
+        leader.store().delete_topic("t");
+        leader.model.clear();
+        (0..6).for_each(|_| drop(leader.append_one("t", 0, 200).unwrap()));
+        // Only the queue offsets tell a slave of this deletion.
+        let slave = &mut World::new(2, FlushDiskType::Sync);
+        slave.store().follow_master();
+        catch_up(leader, slave, 1_000);
+        slave.run_until_idle();
+        slave.model = leader.model.clone();
+        erase_messages(slave, erased.clone());
+        rebuild(slave);
+        assert_eq!(missing_messages(slave, false), Vec::from_iter(erased));
+    }
 }
