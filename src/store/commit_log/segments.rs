@@ -182,6 +182,14 @@ impl CommitLog {
         self.change_in_place(position, |file, offset| file.write_all_at(offset, bytes))
     }
 
+    /// Writes bytes that one file already has, so that the next fsync covers them. After a failed fsync, the kernel marks
+    /// pages as clean even though they never reached the disk, and a restarted broker still reads them from the cache.
+    pub(crate) fn write_again(&self, position: PhysicalOffset, bytes: &[u8]) -> Result<(), Error> {
+        let base = self.file_start(position);
+        let result = self.open_segment(base)?.write_all_at((position.0 - base).unsigned_abs(), bytes);
+        result.map_err(Error::io("write", &self.path_of(base)))
+    }
+
     /// Durably zeroes a range within one file.
     pub(crate) fn erase(&self, range: Range<PhysicalOffset>) -> Result<(), Error> {
         let len = (range.end - range.start).unsigned_abs();

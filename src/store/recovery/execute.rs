@@ -513,10 +513,8 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Rewrites a range of the log in place. After a failed fsync, the kernel marks pages as clean even though they
-    /// never reached the disk. If the broker then exits and restarts on the same machine, recovery reads those pages
-    /// from the page cache, but no fsync persists them unless they are written again. Holes are skipped, since filling
-    /// them would need free space.
+    /// Rewrites a range of the log in place (see [`CommitLog::write_again`]). Holes are skipped, since filling them would
+    /// need free space.
     fn rewrite_range(&self, start: PhysicalOffset, end: PhysicalOffset) -> Result<(), Error> {
         let log = self.log;
         let mut position = start;
@@ -532,10 +530,7 @@ impl Recovery<'_> {
                 Ok(_) | Err(ReadError::WouldBlock) => break,
                 Err(ReadError::Failed(error)) => return Err(error),
             };
-            let file_offset = (position.0 - base).unsigned_abs();
-            log.open_segment(base)?
-                .write_all_at(file_offset, &bytes)
-                .map_err(Error::io("write", &log.path_of(base)))?;
+            log.write_again(position, &bytes)?;
             position = position + i64::try_from(bytes.len()).unwrap_or(0);
         }
         Ok(())

@@ -136,6 +136,25 @@ impl RepairTarget<'_> {
         Ok(())
     }
 
+    /// Writes the entries that an intact record already has, so that the next checkpoint makes them durable.
+    pub(super) fn write_entries_again(
+        &self,
+        record: &RecordView<'_>,
+        disk: &dyn Disk,
+        effects: &mut RepairEffects,
+    ) -> Result<(), Error> {
+        let entry = dispatcher::entry_of(self.options, record);
+        for place in places_of(record) {
+            if let Some(queue) = self.queue_of(place)
+                && place.offset >= queue.range().min
+                && self.entry_at(place)? == Some(entry)
+            {
+                self.set_entry(&queue, place.offset, entry, disk, effects)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Removes the entries that a damaged record has in places where its intact copy does not belong.
     pub(super) fn remove_wrong_entries(
         &self,

@@ -13,6 +13,7 @@ use crate::store::commit_log::damage::{Finding, FindingKind};
 use crate::store::commit_log::iter::{Piece, walk_pieces};
 use crate::store::dispatch::dispatcher;
 use crate::store::error::Error;
+use crate::store::record::corruption::Replacement;
 
 impl RepairTarget<'_> {
     pub(in crate::store) fn recheck(&self, disk: &dyn Disk, effects: &mut RepairEffects) -> Result<(), Error> {
@@ -35,6 +36,9 @@ impl RepairTarget<'_> {
             let Range { start, end } = piece.range();
             let is_intact = self.recheck_piece(finding, &piece, disk, effects)?;
             first_fault = first_fault.or((!is_intact).then_some(start));
+            if first_fault.is_none() && finding.may_have_unsynced_repair() {
+                self.write_again(&piece, disk, effects)?;
+            }
             // Long damage is repaired from its start, and rechecked after each window.
             let is_done = end >= range.end || !is_intact && end - start > WINDOW_BYTES;
             Ok(if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
@@ -46,6 +50,22 @@ impl RepairTarget<'_> {
         }
         effects.has_resolved_findings |= log.damage.complete_check(finding, first_fault);
         Ok(())
+    }
+
+    /// Repeats the writes that have repaired an intact piece. If their fsync failed, they exist only in the page cache.
+    fn write_again(&self, piece: &Piece<'_>, disk: &dyn Disk, effects: &mut RepairEffects) -> Result<(), Error> {
+        let log = self.reader.log;
+        let start = piece.range().start;
+        match piece {
+            Piece::Record(record) => {
+                log.write_again(start, record.bytes)?;
+                self.write_entries_again(record, disk, effects)
+            }
+            Piece::Blank(_) => {
+                log.write_again(start, &Replacement::end_of_file_blank(start, log.file_end(start)).bytes)
+            }
+            Piece::Unframed(_) => Ok(()),
+        }
     }
 
     /// Returns whether nothing is wrong with a piece of a finding any more.

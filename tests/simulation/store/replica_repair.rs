@@ -1,6 +1,7 @@
 //! Tests of a store that repairs its log from another replica's. The tests play the broker, which carries the bytes.
 
 use mqcontainer::config::FlushDiskType;
+use mqcontainer::env::{Disk as _, OpenMode};
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer::store::{AppendError, DamageStatus, Event, ReadError, ReadMode, ReadRequest};
 
@@ -250,6 +251,59 @@ fn a_failed_fsync_of_the_log_during_a_repair_fails_the_store() {
     master.disk.fail_syncs(1);
     master.run_until_idle();
     assert!(master.events.iter().any(|event| matches!(event, Event::Failed(_))), "{:?}", master.events);
+}
+
+/// Restarts the process, which finds its last writes in the page cache, and later cuts the power.
+fn restart_and_lose_power(world: &mut World) {
+    world.crash(Crash::Process);
+    world.open();
+    world.run_until_idle();
+    assert_eq!(world.view().findings(), []);
+    world.stop();
+    world.crash(Crash::Power);
+    world.open();
+}
+
+#[test]
+fn a_repaired_record_whose_fsync_failed_is_written_again_after_a_restart() {
+    let master = &mut REPLICATED.master();
+    let healthy = &REPLICATED.slave_of(master);
+    master.stop();
+    master.open();
+    flip_bit(master, 4, BODY_AT, 0);
+    assert!(read(master, "t0", 4).unwrap_err().is_awaiting_repair());
+    master.run_until_idle();
+    // The test makes the repair's write itself, because a repair fsyncs other files first.
+    let file = master.disk.open(&log_file(0), OpenMode::Existing).unwrap();
+    file.write_all_at(0, &healthy.disk.content(&log_file(0)).unwrap()).unwrap();
+    master.disk.fail_syncs(1);
+    file.sync().unwrap_err();
+    restart_and_lose_power(master);
+    assert_whole(master, healthy);
+}
+
+#[test]
+fn a_repaired_queue_entry_whose_fsync_failed_is_written_again_after_a_restart() {
+    let master = &mut CHECKSUMMED.master();
+    let healthy = &CHECKSUMMED.slave_of(master);
+    master.stop();
+    overwrite(master, master.model[4].physical_offset, &[0; BODY_BYTES]);
+    rebuild(master);
+    master.stop();
+    master.open();
+    master.run_until_idle();
+    let copy = healthy.view().inspect_log(PhysicalOffset(0)..PhysicalOffset(i64::MAX)).unwrap().unwrap();
+    master.store().compare(copy, 0);
+    while !master.view().findings().is_empty() {
+        master.collect_jobs();
+        master.run_job(0);
+    }
+    let queue_file = path("consumequeue/t0/0/00000000000000000000");
+    master.disk.fail_syncs(1);
+    master.disk.open(&queue_file, OpenMode::Existing).unwrap().sync().unwrap_err();
+    assert!(master.disk.content(&queue_file) != master.disk.durable_content(&queue_file));
+    restart_and_lose_power(master);
+    assert_whole(master, healthy);
 }
 
 #[test]

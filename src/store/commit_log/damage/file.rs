@@ -24,6 +24,7 @@ impl DamageList {
         let content = if disk.exists(path) { disk.read(path).map_err(Error::io("read", path))? } else { Vec::new() };
         self.update(|state| {
             state.parse(&String::from_utf8_lossy(&content));
+            state.findings.iter_mut().for_each(|finding| finding.is_from_earlier_run = true);
             if !self.has_replicas.load(Ordering::Relaxed) {
                 state.findings.retain(|finding| finding.kind != FindingKind::Suspect);
                 state.findings.iter_mut().for_each(|finding| finding.is_skipped = true);

@@ -80,6 +80,9 @@ pub struct Finding {
     /// Whether bytes of the range were replaced, which shows that the finding was no false alarm.
     #[serde(skip)]
     is_rewritten: bool,
+    /// Whether an earlier run has saved the finding.
+    #[serde(skip)]
+    is_from_earlier_run: bool,
     /// Whether the range must be read again to see if the finding still holds.
     #[serde(skip)]
     needs_check: bool,
@@ -97,6 +100,7 @@ impl Finding {
             is_lost_in_recovery: false,
             is_confirmed: false,
             is_rewritten: false,
+            is_from_earlier_run: false,
             needs_check: false,
         }
     }
@@ -107,6 +111,11 @@ impl Finding {
 
     pub(crate) fn needs_check(&self) -> bool {
         self.needs_check
+    }
+
+    /// Returns whether an earlier run may have repaired these records without making that durable.
+    pub(crate) fn may_have_unsynced_repair(&self) -> bool {
+        self.is_from_earlier_run && self.kind.is_loss() && self.kind != FindingKind::Gap
     }
 
     pub(crate) fn acknowledged(self) -> Finding {
