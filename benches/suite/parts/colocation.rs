@@ -31,29 +31,36 @@ pub const CHARTED: &[(&str, &str)] = &[
 ];
 
 pub fn run(suite: &Suite) -> Result {
-    let shared = suite.plan("One process");
+    let mut shared = suite.plan("One process");
+    shared.brokers = BROKERS;
     let mut separate = suite.plan("A process each");
+    separate.brokers = BROKERS;
     separate.processes = BROKERS;
-    let java = suite.java_plan().map(|mut plan| {
-        plan.name = "Java's BrokerContainer".to_owned();
-        plan
-    });
-    let mut plans: Vec<Plan> = [shared, separate].into_iter().chain(java).collect();
-    plans.iter_mut().for_each(|plan| plan.brokers = BROKERS);
     let probe_priority = ChildPriority::highest_allowed();
     suite.note(match probe_priority {
         ChildPriority::RealTime => "The quiet broker's load generator had real-time priority.",
         ChildPriority::Inherited => "The quiet broker's load generator had no real-time priority.",
     });
-    suite.measure_in_rounds(&plans, |plan, column| {
-        let cluster = plan.start()?;
-        column.record(IDLE, START_TIME, cluster.start_seconds.get());
-        std::thread::sleep(Duration::from_secs(1));
-        column.record(IDLE, MEMORY, cluster.brokers.memory_mib()?);
-        // Java is measured only while idle, because each round has a new cluster that would need minutes to warm up.
-        if plan.is_java() { Ok(()) } else { apply_loads(&cluster, column, suite.options.seconds, probe_priority) }
+    suite.measure_in_rounds([&shared, &separate], |plan, column| {
+        let cluster = start_and_measure_idle(plan, column)?;
+        apply_loads(&cluster, column, suite.options.seconds, probe_priority)
     });
+    // Java is measured only while idle, because each round has a new cluster that would need minutes to warm up. Its
+    // rounds come last, because latencies are higher for some seconds after such a cluster has been removed.
+    if let Some(mut java) = suite.java_plan() {
+        "Java's BrokerContainer".clone_into(&mut java.name);
+        java.brokers = BROKERS;
+        suite.measure_in_rounds([&java], |plan, column| start_and_measure_idle(plan, column).map(drop));
+    }
     Ok(())
+}
+
+fn start_and_measure_idle(plan: &Plan, column: &Column) -> Result<Cluster> {
+    let cluster = plan.start()?;
+    column.record(IDLE, START_TIME, cluster.start_seconds.get());
+    std::thread::sleep(Duration::from_secs(1));
+    column.record(IDLE, MEMORY, cluster.brokers.memory_mib()?);
+    Ok(cluster)
 }
 
 fn apply_loads(cluster: &Cluster, column: &Column, seconds: f64, probe_priority: ChildPriority) -> Result {
