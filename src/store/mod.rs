@@ -122,7 +122,7 @@ pub use archive::{
 pub use archive_cache::ArchiveCache;
 pub(crate) use checkpoint::Checkpoint;
 pub(crate) use clock::{Clock, Cutoff, Expiring};
-pub use commit_log::damage::{DamageStatus, Finding, FindingKind};
+pub use commit_log::damage::{DamageKind, DamageStatus, DamagedRange};
 pub(crate) use commit_log::durable_offset;
 pub(crate) use consume_queue::end_offsets::encode_queue_ends;
 pub(crate) use consume_queue::expired_ends::complete_queue_ends;

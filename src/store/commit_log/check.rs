@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::damage::{Finding, FindingKind};
+use super::damage::{DamageKind, DamagedRange};
 use super::segments::CommitLog;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BodyCrc, RECORD_SIZE_MIN, RecordView, body_crc};
@@ -29,12 +29,12 @@ impl Condition {
     }
 
     /// Returns the finding to list for a record that is already dispatched.
-    pub(crate) fn finding(self, range: Range<PhysicalOffset>) -> Option<Finding> {
+    pub(crate) fn finding(self, range: Range<PhysicalOffset>) -> Option<DamagedRange> {
         match self {
             Condition::Intact => None,
-            Condition::LacksChecksum => Some(Finding::new(FindingKind::Suspect, range)),
-            Condition::Placeholder => Some(Finding::new(FindingKind::Corrupt, range).acknowledged()),
-            Condition::Damaged => Some(Finding::new(FindingKind::Corrupt, range)),
+            Condition::LacksChecksum => Some(DamagedRange::new(DamageKind::Suspect, range)),
+            Condition::Placeholder => Some(DamagedRange::new(DamageKind::Corrupt, range).acknowledged()),
+            Condition::Damaged => Some(DamagedRange::new(DamageKind::Corrupt, range)),
         }
     }
 }
@@ -110,7 +110,7 @@ impl CommitLog {
         let must_wait = match condition.finding(range) {
             // Retention may have deleted the range during the read.
             Some(finding) => self.contains(position, 1) && self.damage.add(finding),
-            None => self.damage.at(position).is_some_and(|it| it.kind == FindingKind::Suspect && !it.is_skipped),
+            None => self.damage.at(position).is_some_and(|it| it.kind == DamageKind::Suspect && !it.is_skipped),
         };
         if must_wait { Err(Error::AwaitingRepair { position }) } else { Ok(condition.is_readable()) }
     }
@@ -121,21 +121,23 @@ impl CommitLog {
         let range = range_of(record);
         let position = range.start;
         let finding = match checksum::verify(record.bytes) {
-            _ if replaces_messages(record) => Finding::new(FindingKind::Unidentified, range).acknowledged(),
+            _ if replaces_messages(record) => DamagedRange::new(DamageKind::Unidentified, range).acknowledged(),
             Checksum::Valid => return self.checksummed.add(range),
-            Checksum::Mismatch if self.checksummed.covers(position) => Finding::new(FindingKind::Unidentified, range),
+            Checksum::Mismatch if self.checksummed.covers(position) => {
+                DamagedRange::new(DamageKind::Unidentified, range)
+            }
             Checksum::Mismatch if position == self.start() || self.damage.at(position + -1).is_some() => {
-                Finding::new(FindingKind::Suspect, range)
+                DamagedRange::new(DamageKind::Suspect, range)
             }
             // Either the record is damaged, or its master was the first not to write checksums.
             found
                 if (found == Checksum::Mismatch || may_have_lost_checksum(record))
                     && self.checksummed.covers(position + -1) =>
             {
-                Finding::new(FindingKind::Suspect, range)
+                DamagedRange::new(DamageKind::Suspect, range)
             }
             _ if record.topic.is_empty() || layout::check_topic(record.topic).is_ok() => return,
-            _ => Finding::new(FindingKind::Unidentified, range).acknowledged(),
+            _ => DamagedRange::new(DamageKind::Unidentified, range).acknowledged(),
         };
         self.damage.add(finding);
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};
 use crate::protocol::record::RecordView;
 use crate::protocol::topic_name;
-use crate::store::commit_log::damage::{Finding, FindingKind};
+use crate::store::commit_log::damage::{DamageKind, DamagedRange};
 use crate::store::commit_log::segments::CommitLog;
 use crate::store::consume_queue::queue::{ConsumeQueueEntry, OffsetSource, PushOutcome, Queue, is_valid_offset};
 use crate::store::consume_queue::sequence::{Evidence, Jump, Sequence, Step};
@@ -40,7 +40,7 @@ pub(super) fn decide(log: &CommitLog, sequence: &Sequence, record: &RecordView<'
     let evidence = Evidence {
         is_trusted: found.0 == 0 && log.may_be_from_java(position) && !is_lost_message_placeholder(record)
             || checksum::verify(record.bytes) == Checksum::Valid,
-        awaits_repair: log.damage.at(position).is_some_and(|it| it.kind == FindingKind::Unidentified && !it.is_skipped),
+        awaits_repair: log.damage.at(position).is_some_and(|it| it.kind == DamageKind::Unidentified && !it.is_skipped),
         missing_entries_max: log.damage.missing_entries_max(&since_last_entry(log, sequence, position)),
     };
     let step = if is_valid_offset(found) { sequence.step(found.0, evidence) } else { Step::Hold };
@@ -49,11 +49,11 @@ pub(super) fn decide(log: &CommitLog, sequence: &Sequence, record: &RecordView<'
         Step::Undo(jump) => jump.position..jump.position + i64::from(jump.size),
         Step::Follow | Step::FollowForNow | Step::Confirm(_) => return step,
     };
-    log.damage.add(Finding::new(FindingKind::OutOfSequence, refused));
+    log.damage.add(DamagedRange::new(DamageKind::OutOfSequence, refused));
     // The previous record may be the damaged one, if it has the same offset or its own jump was never confirmed.
     let is_disputed = found.0 == sequence.expected - 1 || sequence.jump.is_some_and(|jump| jump.is_enqueued);
     if let Some(last) = sequence.last_position.filter(|_| is_disputed) {
-        log.damage.add(Finding::new(FindingKind::Suspect, last..last + 1));
+        log.damage.add(DamagedRange::new(DamageKind::Suspect, last..last + 1));
     }
     step
 }
@@ -123,12 +123,13 @@ fn list_gap(log: &CommitLog, queue: &Queue, record: Jump) -> i64 {
         if is_from_java || topic_name::is_lmq(&queue.topic) || sequence.expected == 0 && log.start().0 > 0 {
             return 0;
         }
-        log.damage.add(Finding::new(FindingKind::Suspect, record.position..record.position + i64::from(record.size)));
+        log.damage
+            .add(DamagedRange::new(DamageKind::Suspect, record.position..record.position + i64::from(record.size)));
         if skipped > 1 {
             return 0;
         }
     }
-    let gap = Finding::new(FindingKind::Gap, range);
+    let gap = DamagedRange::new(DamageKind::Gap, range);
     log.damage.add(if is_from_java { gap.acknowledged() } else { gap });
     skipped
 }

@@ -14,7 +14,7 @@ use crate::protocol::lite;
 use crate::protocol::record::RecordView;
 use crate::protocol::topic_name::TOPIC_TOMBSTONES;
 use crate::store::commit_log::check::Condition;
-use crate::store::commit_log::damage::{Finding, FindingKind};
+use crate::store::commit_log::damage::{DamageKind, DamagedRange};
 use crate::store::commit_log::iter::{Piece, walk_pieces};
 use crate::store::commit_log::segments::CommitLog;
 use crate::store::consume_queue::queue::Queue;
@@ -85,7 +85,7 @@ pub(in crate::store) fn scan_next_offsets(
     walk_pieces(log, from, to, |piece| {
         let is_damaged = piece.condition(log) == Condition::Damaged;
         if is_damaged {
-            log.damage.add(Finding::new(FindingKind::Unidentified, piece.range()));
+            log.damage.add(DamagedRange::new(DamageKind::Unidentified, piece.range()));
         }
         let Piece::Record(record) = &piece else { return Ok(ControlFlow::Continue(())) };
         log.examine_before_dispatch(record);

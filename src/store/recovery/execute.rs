@@ -17,7 +17,7 @@ use crate::env::Disk;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::{BLANK_SIZE, BodyCrc, RecordView};
 use crate::store::checkpoint::Checkpoint;
-use crate::store::commit_log::damage::{Finding, FindingKind};
+use crate::store::commit_log::damage::{DamageKind, DamagedRange};
 use crate::store::commit_log::durable_offset;
 use crate::store::commit_log::segments::CommitLog;
 use crate::store::consume_queue::deleted_topics::DeletedTopics;
@@ -167,7 +167,7 @@ pub(in crate::store) fn execute(
     let (end, newest_time) = if plan.is_log_empty { recovery.start_empty()? } else { recovery.run(plan)? };
     log.damage.remove_within(end..PhysicalOffset(i64::MAX));
     // Dispatch lists these gaps again, unless a repair has closed them by then.
-    let is_undispatched_gap = |it: &Finding| it.kind == FindingKind::Gap && it.range.end >= recovery.dispatched;
+    let is_undispatched_gap = |it: &DamagedRange| it.kind == DamageKind::Gap && it.range.end >= recovery.dispatched;
     log.damage.all().into_iter().filter(is_undispatched_gap).for_each(|gap| log.damage.dismiss(gap.id));
     Ok(RecoveredStore {
         end,

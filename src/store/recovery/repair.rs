@@ -27,7 +27,7 @@ use crate::config::FlushDiskType;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::record::{BLANK_SIZE, BodyCrc, RECORD_SIZE_MIN, RecordHeader, RecordView};
 use crate::protocol::{sys_flag, topic_name};
-use crate::store::commit_log::damage::{Finding, FindingKind};
+use crate::store::commit_log::damage::{DamageKind, DamagedRange};
 use crate::store::commit_log::iter::{Piece, walk, walk_pieces};
 use crate::store::commit_log::{durable_offset, scanner};
 use crate::store::consume_queue::queue::{GAP_UNITS_MAX, is_valid_offset};
@@ -170,9 +170,9 @@ impl Recovery<'_> {
         if next == Some(gap.expected) {
             // A record that is marked as a rolled-back transaction is added to no queue.
             corruption::mark_rolled_back(&mut bytes, record);
-            self.record_loss(FindingKind::Unidentified, range_of(record))?;
+            self.record_loss(DamageKind::Unidentified, range_of(record))?;
         } else {
-            self.log.damage.add(Finding::new(FindingKind::Suspect, range_of(record)));
+            self.log.damage.add(DamagedRange::new(DamageKind::Suspect, range_of(record)));
             self.log.damage.count_repaired(1);
             corruption::set_queue_offset(&mut bytes, gap.expected);
         }
@@ -195,7 +195,7 @@ impl Recovery<'_> {
         let position = record.physical_offset;
         let mut bytes = record.bytes.to_vec();
         corruption::mark_rolled_back(&mut bytes, record);
-        self.record_loss(FindingKind::Unidentified, range_of(record))?;
+        self.record_loss(DamageKind::Unidentified, range_of(record))?;
         self.log.overwrite(position, &bytes)?;
         let path = self.log.path_of(self.log.file_start(position));
         tracing::error!(path = %path.display(), %position, topic = ?record.topic, "commit log corruption: one message has an invalid topic and is lost");
@@ -380,8 +380,8 @@ impl Recovery<'_> {
         } else {
             let corrupt = scanner::read(log, position, file_end, repaired.bytes.len())?;
             let kind = match record::parse_at(&corrupt, position, BodyCrc::Trust) {
-                RecordParseResult::Record(record) if has_known_place(&record) => FindingKind::Corrupt,
-                _ => FindingKind::Unidentified,
+                RecordParseResult::Record(record) if has_known_place(&record) => DamageKind::Corrupt,
+                _ => DamageKind::Unidentified,
             };
             self.record_loss(kind, position..position + repaired.bytes.len() as i64)?;
         }
@@ -401,7 +401,7 @@ impl Recovery<'_> {
             return Ok(false);
         }
         let placeholder = Replacement::placeholder(record);
-        self.record_loss(FindingKind::Unidentified, range_of(record))?;
+        self.record_loss(DamageKind::Unidentified, range_of(record))?;
         self.log.overwrite(position, &placeholder.bytes)?;
         self.log_repair(position, range_of(record).end, &placeholder);
         Ok(true)
@@ -410,7 +410,7 @@ impl Recovery<'_> {
     /// Makes the queues hold back the same records before `replay_start` as in the previous run.
     pub(super) fn restore_held_records(&self, replay_start: PhysicalOffset) -> Result<(), Error> {
         let findings = self.log.damage.all().into_iter();
-        for held in findings.filter(|it| it.kind == FindingKind::OutOfSequence && it.range.end <= replay_start) {
+        for held in findings.filter(|it| it.kind == DamageKind::OutOfSequence && it.range.end <= replay_start) {
             walk(self.log, held.range.start, held.range.end, |record| {
                 if let Some(queue) = self.queues.get(record.topic, record.queue_id)
                     && queue.sequence().last_position < Some(record.physical_offset)
@@ -426,9 +426,9 @@ impl Recovery<'_> {
     }
 
     /// Durably lists lost messages. Call this before the repair, which removes the evidence of the loss.
-    fn record_loss(&mut self, kind: FindingKind, range: Range<PhysicalOffset>) -> Result<(), Error> {
+    fn record_loss(&mut self, kind: DamageKind, range: Range<PhysicalOffset>) -> Result<(), Error> {
         self.first_lost_position = self.first_lost_position.or(Some(range.start));
-        let mut finding = Finding::new(kind, range);
+        let mut finding = DamagedRange::new(kind, range);
         finding.is_lost_in_recovery = true;
         self.log.damage.replace(finding);
         self.log.damage.save(self.disk, &self.options.store.lost_messages())

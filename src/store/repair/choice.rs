@@ -6,7 +6,7 @@ use super::places::places_of;
 use crate::protocol::body::log_copy::{DoubtLevel, LogCopy};
 use crate::protocol::record::RecordView;
 use crate::store::commit_log::check::Condition;
-use crate::store::commit_log::damage::FindingKind;
+use crate::store::commit_log::damage::DamageKind;
 use crate::store::error::Error;
 use crate::store::record::checksum::{self, Checksum};
 use crate::store::record::{corruption, has_zero_sector, range_of};
@@ -41,7 +41,7 @@ impl RepairTarget<'_> {
         let Some(local) = local else { return Ok(Choice::Replace) };
         // A placeholder has a valid CRC over a damaged body, and further damage can remove its mark.
         let may_be_placeholder = log.damage.at(position).is_some_and(|finding| {
-            finding.range == range_of(local) && matches!(finding.kind, FindingKind::Corrupt | FindingKind::Unidentified)
+            finding.range == range_of(local) && matches!(finding.kind, DamageKind::Corrupt | DamageKind::Unidentified)
         });
         let has_other_body = local.body != other.body && !may_be_placeholder;
         Ok(match (checksum::verify(local.bytes) == Checksum::Valid, is_proven) {
@@ -74,7 +74,7 @@ impl RepairTarget<'_> {
         }
         if position >= log.dispatched() {
             let kind = log.damage.at(position).map(|finding| finding.kind);
-            let is_refuted = matches!(kind, Some(FindingKind::Unidentified | FindingKind::OutOfSequence));
+            let is_refuted = matches!(kind, Some(DamageKind::Unidentified | DamageKind::OutOfSequence));
             return Ok(if is_refuted { Choice::Replace } else { Choice::Keep });
         }
         let Some(&local_place) = local_places.first() else { return Ok(Choice::Replace) };
@@ -89,7 +89,7 @@ impl RepairTarget<'_> {
         let Some(&place) = other_places.iter().find(|place| !local_places.contains(place)) else {
             return Ok(Choice::Undecided);
         };
-        let is_disputed = log.damage.at(position).is_some_and(|finding| finding.kind == FindingKind::Suspect);
+        let is_disputed = log.damage.at(position).is_some_and(|finding| finding.kind == DamageKind::Suspect);
         let local_range = self.queue_of(local_place).map(|queue| queue.range()).unwrap_or_default();
         let is_alone = local_range.max - local_range.min == 1;
         let max = self.queue_of(place).map_or(0, |queue| queue.range().max.0);

@@ -9,7 +9,7 @@ use crate::env::Disk;
 use crate::protocol::body::log_copy::{DoubtLevel, LogCopy};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BLANK_SIZE, BodyCrc, RECORD_SIZE_MIN, RecordView};
-use crate::store::commit_log::damage::{Finding, FindingKind};
+use crate::store::commit_log::damage::{DamageKind, DamagedRange};
 use crate::store::commit_log::iter::{Piece, walk_pieces};
 use crate::store::commit_log::scanner;
 use crate::store::commit_log::segments::CommitLog;
@@ -89,10 +89,10 @@ impl<'a> Comparison<'a> {
         // A replica that knows the checksum to be a broker's has settled what this one could only suspect.
         if self.copy.doubt_at(position) == Some(DoubtLevel::Damaged)
             && checksum::verify(record.bytes) == Checksum::Mismatch
-            && log.damage.at(position).is_some_and(|finding| finding.kind == FindingKind::Suspect)
+            && log.damage.at(position).is_some_and(|finding| finding.kind == DamageKind::Suspect)
         {
             log.checksummed.add(range.clone());
-            log.damage.add(Finding::new(FindingKind::Unidentified, range.clone()));
+            log.damage.add(DamagedRange::new(DamageKind::Unidentified, range.clone()));
         }
         let Some(other) = self.other_at(position) else { return Ok(None) };
         if other.bytes == record.bytes {
@@ -108,10 +108,10 @@ impl<'a> Comparison<'a> {
                         "a record differs from another replica's copy, and nothing shows which is right; keeping both");
                 }
                 // Replace a `Suspect` finding with a `Conflict`, so that readers stop waiting for a repair.
-                if let Some(suspect) = log.damage.at(position).filter(|it| it.kind == FindingKind::Suspect) {
+                if let Some(suspect) = log.damage.at(position).filter(|it| it.kind == DamageKind::Suspect) {
                     log.damage.dismiss(suspect.id);
                 }
-                log.damage.add(Finding::new(FindingKind::Conflict, range));
+                log.damage.add(DamagedRange::new(DamageKind::Conflict, range));
                 conflicts.push(position);
                 set_aside::keep(self.disk, &self.target.options.store.root, position, "other-copy", other.bytes)?;
                 Ok(None)
@@ -123,7 +123,7 @@ impl<'a> Comparison<'a> {
     fn confirm(&mut self, record: &RecordView<'_>) {
         let log = self.log();
         let position = record.physical_offset;
-        let is_listed = log.damage.at(position).is_some_and(|finding| finding.kind != FindingKind::Conflict);
+        let is_listed = log.damage.at(position).is_some_and(|finding| finding.kind != DamageKind::Conflict);
         if !is_listed || !self.copy.vouches_for(position) || !dispatcher::has_queue_offset(record) {
             return;
         }
@@ -208,8 +208,8 @@ impl<'a> Comparison<'a> {
                 log.checksummed.add(range_of(record));
             }
         }
-        let kind = if has_entries { FindingKind::Corrupt } else { FindingKind::Unidentified };
-        log.damage.add(Finding::new(kind, range.clone()));
+        let kind = if has_entries { DamageKind::Corrupt } else { DamageKind::Unidentified };
+        log.damage.add(DamagedRange::new(kind, range.clone()));
         let padding = (rest.len() == BLANK_SIZE).then(|| start + bytes.len() as i64..log.file_end(start));
         let padding = padding.unwrap_or_default();
         log.damage.remove_within(padding.clone());

@@ -9,7 +9,7 @@ use crate::protocol::body::log_copy::{Doubt, DoubtLevel, LogCopy};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::BLANK_SIZE;
 use crate::store::commit_log::check::Condition;
-use crate::store::commit_log::damage::{Finding, FindingKind};
+use crate::store::commit_log::damage::{DamageKind, DamagedRange};
 use crate::store::commit_log::iter::{Piece, walk_pieces};
 use crate::store::commit_log::scanner;
 use crate::store::error::Error;
@@ -43,7 +43,7 @@ impl RepairTarget<'_> {
             let range = piece.range();
             let level = self.doubt_about(&piece, dispatched, &mut findings)?;
             if !starts_at_record && range.start == start && matches!(piece, Piece::Unframed(_)) {
-                findings = vec![Finding::new(FindingKind::Suspect, range.clone())];
+                findings = vec![DamagedRange::new(DamageKind::Suspect, range.clone())];
             }
             match piece {
                 Piece::Blank(_) => data_end = range.start + BLANK_SIZE as i64,
@@ -64,8 +64,8 @@ impl RepairTarget<'_> {
             return Ok(None);
         }
         for mut finding in findings {
-            if finding.kind == FindingKind::Corrupt && finding.range.end > dispatched {
-                finding.kind = FindingKind::Unidentified;
+            if finding.kind == DamageKind::Corrupt && finding.range.end > dispatched {
+                finding.kind = DamageKind::Unidentified;
             }
             log.damage.add(finding);
         }
@@ -76,7 +76,7 @@ impl RepairTarget<'_> {
         &self,
         piece: &Piece<'_>,
         dispatched: PhysicalOffset,
-        findings: &mut Vec<Finding>,
+        findings: &mut Vec<DamagedRange>,
     ) -> Result<Option<DoubtLevel>, Error> {
         let log = self.reader.log;
         let position = piece.range().start;
@@ -87,7 +87,7 @@ impl RepairTarget<'_> {
         }
         // The other records of a finding that spans several may be intact.
         let is_listed =
-            |it: Finding| it.range.start == position && it.kind != FindingKind::Conflict && !it.is_confirmed;
+            |it: DamagedRange| it.range.start == position && it.kind != DamageKind::Conflict && !it.is_confirmed;
         if condition != Condition::Intact || log.damage.at(position).is_some_and(is_listed) {
             return Ok(Some(DoubtLevel::Suspect));
         }
@@ -95,7 +95,7 @@ impl RepairTarget<'_> {
         let missing = if position < dispatched { self.missing_places(record)? } else { Vec::new() };
         // A missing entry alone proves nothing, because Java deletes a topic without a trace in the log.
         if missing.first().is_some_and(|place| place.topic == record.topic) && self.is_in_other_place(record)? {
-            findings.push(Finding::new(FindingKind::Corrupt, range_of(record)));
+            findings.push(DamagedRange::new(DamageKind::Corrupt, range_of(record)));
             return Ok(Some(DoubtLevel::Suspect));
         }
         Ok((!missing.is_empty()).then_some(DoubtLevel::NotInQueue))

@@ -9,7 +9,7 @@ use super::{RepairEffects, RepairTarget};
 use crate::env::Disk;
 use crate::protocol::record::RecordView;
 use crate::protocol::topic_name;
-use crate::store::commit_log::damage::{Finding, FindingKind};
+use crate::store::commit_log::damage::{DamageKind, DamagedRange};
 use crate::store::commit_log::iter::{Piece, walk_pieces};
 use crate::store::dispatch::dispatcher;
 use crate::store::error::Error;
@@ -25,10 +25,15 @@ impl RepairTarget<'_> {
         results.into_iter().collect()
     }
 
-    fn recheck_finding(&self, finding: &Finding, disk: &dyn Disk, effects: &mut RepairEffects) -> Result<(), Error> {
+    fn recheck_finding(
+        &self,
+        finding: &DamagedRange,
+        disk: &dyn Disk,
+        effects: &mut RepairEffects,
+    ) -> Result<(), Error> {
         let log = self.reader.log;
         let range = match finding.kind {
-            FindingKind::Gap => finding.range.end..finding.range.end + 1,
+            DamageKind::Gap => finding.range.end..finding.range.end + 1,
             _ => finding.range.clone(),
         };
         let mut first_fault = None;
@@ -71,7 +76,7 @@ impl RepairTarget<'_> {
     /// Returns whether nothing is wrong with a piece of a finding any more.
     fn recheck_piece(
         &self,
-        finding: &Finding,
+        finding: &DamagedRange,
         piece: &Piece<'_>,
         disk: &dyn Disk,
         effects: &mut RepairEffects,
@@ -82,7 +87,7 @@ impl RepairTarget<'_> {
         }
         let record = match piece {
             Piece::Record(record) if record.physical_offset < log.dispatched() => record,
-            _ => return Ok(finding.is_confirmed || finding.kind == FindingKind::Corrupt),
+            _ => return Ok(finding.is_confirmed || finding.kind == DamageKind::Corrupt),
         };
         if finding.is_confirmed {
             self.add_entries(record, disk, effects)?;
@@ -92,8 +97,8 @@ impl RepairTarget<'_> {
             }
         }
         match finding.kind {
-            FindingKind::Gap => self.follows_a_message(record),
-            FindingKind::Suspect | FindingKind::Conflict => Ok(finding.is_confirmed),
+            DamageKind::Gap => self.follows_a_message(record),
+            DamageKind::Suspect | DamageKind::Conflict => Ok(finding.is_confirmed),
             // Damage can make a message look like a rolled-back transaction, which has no queue entry.
             _ if !dispatcher::has_queue_offset(record) => Ok(finding.is_confirmed),
             _ => Ok(self.missing_places(record)?.is_empty()),

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::View;
 use crate::protocol::body::log_copy::LogCopy;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
-use crate::store::commit_log::damage::{DamageStatus, Finding};
+use crate::store::commit_log::damage::{DamageStatus, DamagedRange};
 use crate::store::error::Error;
 
 impl View {
@@ -22,7 +22,7 @@ impl View {
 
     /// Returns the damaged and doubtful ranges.
     #[must_use]
-    pub fn findings(&self) -> Vec<Finding> {
+    pub fn findings(&self) -> Vec<DamagedRange> {
         self.shared.log.damage.all()
     }
 

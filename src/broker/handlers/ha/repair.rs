@@ -21,7 +21,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{PhysicalOffset, millis};
 use crate::replication::epochs::Epochs;
-use crate::store::{Finding, FindingKind};
+use crate::store::{DamageKind, DamagedRange};
 
 const CALL_TIMEOUT_MILLIS: u64 = 3_000;
 
@@ -232,13 +232,13 @@ impl HaState {
         let (start, end) = context.view.log_range();
         let mut damage = context.view.damage_status();
         // The logs still differ after an operator has cleared a conflict.
-        damage.conflicts = context.view.findings().iter().filter(|it| it.kind == FindingKind::Conflict).count() as u64;
+        damage.conflicts = context.view.findings().iter().filter(|it| it.kind == DamageKind::Conflict).count() as u64;
         Ok(ok_json(&self.repair.schedule.verify(context.time.steady, request, start..end, &damage)))
     }
 }
 
-fn skip(context: &BrokerContext, finding: &Finding) {
-    if !matches!(finding.kind, FindingKind::Suspect | FindingKind::Conflict) {
+fn skip(context: &BrokerContext, finding: &DamagedRange) {
+    if !matches!(finding.kind, DamageKind::Suspect | DamageKind::Conflict) {
         tracing::error!(broker = %context.label, position = %finding.range.start, end = %finding.range.end,
             "commit log corruption: no reachable replica has a copy, so consumers skip the affected messages. Start \
              any replica that is down; the repair continues");

@@ -8,14 +8,14 @@ use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
 
-use super::{DamageList, FINDINGS_MAX, Finding, FindingKind, State};
+use super::{DamageKind, DamageList, DamagedRange, FINDINGS_MAX, State};
 use crate::env::Disk;
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::error::Error;
 
 #[derive(Default, Serialize, Deserialize)]
 struct Saved {
-    findings: Vec<Finding>,
+    findings: Vec<DamagedRange>,
     repaired: u64,
 }
 
@@ -26,7 +26,7 @@ impl DamageList {
             state.parse(&String::from_utf8_lossy(&content));
             state.findings.iter_mut().for_each(|finding| finding.is_from_earlier_run = true);
             if !self.has_replicas.load(Ordering::Relaxed) {
-                state.findings.retain(|finding| finding.kind != FindingKind::Suspect);
+                state.findings.retain(|finding| finding.kind != DamageKind::Suspect);
                 state.findings.iter_mut().for_each(|finding| finding.is_skipped = true);
             }
         });
@@ -54,8 +54,8 @@ impl State {
             if let Some(finding) = self.findings.iter_mut().find(|finding| finding.concerns(position)) {
                 finding.is_lost_in_recovery = true;
             } else if self.findings.len() < FINDINGS_MAX {
-                let old = Finding::new(FindingKind::Unidentified, position..position + 1).acknowledged();
-                self.push(Finding { is_lost_in_recovery: true, ..old });
+                let old = DamagedRange::new(DamageKind::Unidentified, position..position + 1).acknowledged();
+                self.push(DamagedRange { is_lost_in_recovery: true, ..old });
             }
         }
     }

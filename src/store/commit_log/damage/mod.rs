@@ -1,5 +1,5 @@
-//! The list of the commit log's damaged ranges. Recovery, dispatch, reads and verification add *findings* to it, and
-//! `store/repair` removes them.
+//! The list of the commit log's damaged ranges. Recovery, dispatch, reads and verification add what they find to it,
+//! each *finding* as a [`DamagedRange`], and `store/repair` removes them.
 //!
 //! ```text
 //! found --> awaiting repair --no replica has a copy--> skipped
@@ -33,7 +33,7 @@ const FALSE_ALARMS_MAX: u8 = 3;
 /// What is wrong with a range of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum FindingKind {
+pub enum DamageKind {
     /// The records are damaged, and it is unknown which queues they belong to.
     Unidentified,
     /// The records are damaged, but have their places in their queues.
@@ -48,24 +48,24 @@ pub enum FindingKind {
     Gap,
 }
 
-impl FindingKind {
+impl DamageKind {
     /// Returns whether consumers lack a message because of such a finding.
     fn is_loss(self) -> bool {
-        !matches!(self, FindingKind::Suspect | FindingKind::Conflict)
+        !matches!(self, DamageKind::Suspect | DamageKind::Conflict)
     }
 }
 
 /// A damaged or doubtful range of the log. It starts at a record boundary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Finding {
+pub struct DamagedRange {
     /// Identifies the finding while the store is open.
     #[serde(skip)]
     pub id: u64,
     /// The commit log offsets.
     pub range: Range<PhysicalOffset>,
     /// What is wrong.
-    pub kind: FindingKind,
+    pub kind: DamageKind,
     /// Whether readers have stopped waiting for a repair.
     pub is_skipped: bool,
     /// Whether the damage is not new: an operator has cleared it, or an earlier run or another replica has met it.
@@ -88,9 +88,9 @@ pub struct Finding {
     needs_check: bool,
 }
 
-impl Finding {
-    pub(crate) fn new(kind: FindingKind, range: Range<PhysicalOffset>) -> Finding {
-        Finding {
+impl DamagedRange {
+    pub(crate) fn new(kind: DamageKind, range: Range<PhysicalOffset>) -> DamagedRange {
+        DamagedRange {
             id: 0,
             range,
             kind,
@@ -106,7 +106,7 @@ impl Finding {
     }
 
     pub(crate) fn delays_readers(&self) -> bool {
-        !self.is_skipped && self.kind != FindingKind::Conflict
+        !self.is_skipped && self.kind != DamageKind::Conflict
     }
 
     pub(crate) fn needs_check(&self) -> bool {
@@ -115,24 +115,24 @@ impl Finding {
 
     /// Returns whether an earlier run may have repaired these records without making that durable.
     pub(crate) fn may_have_unsynced_repair(&self) -> bool {
-        self.is_from_earlier_run && self.kind.is_loss() && self.kind != FindingKind::Gap
+        self.is_from_earlier_run && self.kind.is_loss() && self.kind != DamageKind::Gap
     }
 
-    pub(crate) fn acknowledged(self) -> Finding {
-        Finding { is_acknowledged: true, ..self }
+    pub(crate) fn acknowledged(self) -> DamagedRange {
+        DamagedRange { is_acknowledged: true, ..self }
     }
 
     /// Returns whether the finding concerns the record at `position`. Nearly all records within a gap are intact.
     fn concerns(&self, position: PhysicalOffset) -> bool {
-        self.kind != FindingKind::Gap && self.range.contains(&position)
+        self.kind != DamageKind::Gap && self.range.contains(&position)
     }
 
     /// Returns the largest number of queue entries that can be missing because of this finding.
     fn missing_entries_max(&self) -> i64 {
         match self.kind {
-            FindingKind::Unidentified => ((self.range.end - self.range.start) / RECORD_SIZE_MIN as i64).max(1),
-            FindingKind::OutOfSequence => 1,
-            FindingKind::Corrupt | FindingKind::Suspect | FindingKind::Conflict | FindingKind::Gap => 0,
+            DamageKind::Unidentified => ((self.range.end - self.range.start) / RECORD_SIZE_MIN as i64).max(1),
+            DamageKind::OutOfSequence => 1,
+            DamageKind::Corrupt | DamageKind::Suspect | DamageKind::Conflict | DamageKind::Gap => 0,
         }
     }
 }
@@ -172,9 +172,9 @@ pub(crate) struct DamageList {
 struct State {
     /// The directory of the log, which identifies the broker in log lines.
     dir: PathBuf,
-    findings: Vec<Finding>,
+    findings: Vec<DamagedRange>,
     /// Resolved findings stay in the file until a checkpoint has made their queue entries durable.
-    resolved: Vec<Finding>,
+    resolved: Vec<DamagedRange>,
     false_alarms: BTreeMap<PhysicalOffset, FalseAlarms>,
     last_id: u64,
     resolved_total: u64,
@@ -211,21 +211,21 @@ impl DamageList {
     }
 
     /// Lists a finding unless it is listed already. Returns whether it awaits repair.
-    pub(crate) fn add(&self, finding: Finding) -> bool {
+    pub(crate) fn add(&self, finding: DamagedRange) -> bool {
         let is_skipped = !self.has_replicas.load(Ordering::Relaxed);
-        self.update(|state| state.add(Finding { is_skipped, ..finding }))
+        self.update(|state| state.add(DamagedRange { is_skipped, ..finding }))
     }
 
     /// Like `add`, but supersedes the findings that start within the range.
-    pub(crate) fn replace(&self, finding: Finding) {
+    pub(crate) fn replace(&self, finding: DamagedRange) {
         self.remove_within(finding.range.clone());
         self.add(finding);
     }
 
     /// Removes the findings that start within a range that is no longer part of the log.
     pub(crate) fn remove_within(&self, range: Range<PhysicalOffset>) {
-        let is_within = |finding: &Finding| match finding.kind {
-            FindingKind::Gap => range.contains(&finding.range.end),
+        let is_within = |finding: &DamagedRange| match finding.kind {
+            DamageKind::Gap => range.contains(&finding.range.end),
             _ => range.contains(&finding.range.start),
         };
         self.update(|state| {
@@ -237,12 +237,12 @@ impl DamageList {
         });
     }
 
-    pub(crate) fn all(&self) -> Vec<Finding> {
+    pub(crate) fn all(&self) -> Vec<DamagedRange> {
         self.query(|findings| findings.to_vec())
     }
 
     /// Returns the finding about the record at `position`.
-    pub(crate) fn at(&self, position: PhysicalOffset) -> Option<Finding> {
+    pub(crate) fn at(&self, position: PhysicalOffset) -> Option<DamagedRange> {
         self.query(|findings| findings.iter().find(|finding| finding.concerns(position)).cloned())
     }
 
@@ -250,7 +250,7 @@ impl DamageList {
     pub(crate) fn dispatch_limit(&self, from: PhysicalOffset) -> Option<PhysicalOffset> {
         self.query(|findings| {
             let blocking =
-                awaiting(findings).filter(|it| it.missing_entries_max() > 0 || it.kind == FindingKind::Suspect);
+                awaiting(findings).filter(|it| it.missing_entries_max() > 0 || it.kind == DamageKind::Suspect);
             blocking.filter(|it| it.range.end > from).map(|it| it.range.start.max(from)).min()
         })
     }
@@ -272,14 +272,14 @@ impl DamageList {
 
     /// Returns the position of damage that awaits a repair which may fill blank queue entries.
     pub(crate) fn awaited_by_blanks(&self) -> Option<PhysicalOffset> {
-        let may_fill = |finding: &&Finding| finding.missing_entries_max() > 0 || finding.kind == FindingKind::Gap;
+        let may_fill = |finding: &&DamagedRange| finding.missing_entries_max() > 0 || finding.kind == DamageKind::Gap;
         self.query(|findings| awaiting(findings).find(may_fill).map(|finding| finding.range.start))
     }
 
     /// Returns how many entries a queue can lack because of known damage within `range`.
     pub(crate) fn missing_entries_max(&self, range: &Range<PhysicalOffset>) -> i64 {
         self.query(|findings| {
-            findings.iter().filter(|it| overlaps(&it.range, range)).map(Finding::missing_entries_max).sum()
+            findings.iter().filter(|it| overlaps(&it.range, range)).map(DamagedRange::missing_entries_max).sum()
         })
     }
 
@@ -292,9 +292,9 @@ impl DamageList {
     pub(crate) fn confirm(&self, range: &Range<PhysicalOffset>) {
         self.update(|state| {
             for finding in &mut state.findings {
-                finding.is_confirmed |= finding.kind != FindingKind::Gap && range.contains(&finding.range.start);
+                finding.is_confirmed |= finding.kind != DamageKind::Gap && range.contains(&finding.range.start);
                 // A record that returns to its own queue can close a gap there, or free a place in another queue.
-                let depends_on_others = matches!(finding.kind, FindingKind::Gap | FindingKind::OutOfSequence);
+                let depends_on_others = matches!(finding.kind, DamageKind::Gap | DamageKind::OutOfSequence);
                 finding.needs_check |= depends_on_others || overlaps(&finding.range, range);
             }
         });
@@ -310,12 +310,12 @@ impl DamageList {
 
     /// Returns whether the list must be saved, or a finding must be checked.
     pub(crate) fn has_work(&self) -> bool {
-        self.query(|findings| findings.iter().any(Finding::needs_check))
+        self.query(|findings| findings.iter().any(DamagedRange::needs_check))
             || !self.is_idle() && self.state.lock().is_dirty
     }
 
     /// Returns the findings to check. Those that depend on others come last.
-    pub(crate) fn to_check(&self) -> Vec<Finding> {
+    pub(crate) fn to_check(&self) -> Vec<DamagedRange> {
         let mut findings: Vec<_> = self.all().into_iter().filter(|finding| finding.needs_check).collect();
         findings.sort_by_key(|finding| (finding.kind, finding.range.start));
         findings
@@ -323,7 +323,7 @@ impl DamageList {
 
     /// Records the result of checking a finding, and resolves the part before `first_fault`. Returns whether it has
     /// resolved anything.
-    pub(crate) fn complete_check(&self, checked: &Finding, first_fault: Option<PhysicalOffset>) -> bool {
+    pub(crate) fn complete_check(&self, checked: &DamagedRange, first_fault: Option<PhysicalOffset>) -> bool {
         self.update(|state| {
             // A finding that has changed meanwhile is checked again.
             let Some(index) = state.findings.iter().position(|finding| finding == checked) else { return false };
@@ -335,7 +335,7 @@ impl DamageList {
                 }
                 Some(fault) if checked.is_confirmed && fault > start => {
                     state.findings[index].range.start = fault;
-                    Finding { range: start..fault, ..checked.clone() }
+                    DamagedRange { range: start..fault, ..checked.clone() }
                 }
                 _ => return false,
             };
@@ -392,15 +392,16 @@ impl DamageList {
         let state = self.state.lock();
         let mut status =
             DamageStatus { repaired: state.repaired, repaired_total: state.repaired_total, ..DamageStatus::default() };
-        let is_reported = |it: &&Finding| it.kind.is_loss() || it.kind == FindingKind::Conflict && !it.is_acknowledged;
+        let is_reported =
+            |it: &&DamagedRange| it.kind.is_loss() || it.kind == DamageKind::Conflict && !it.is_acknowledged;
         let reported = || state.findings.iter().filter(is_reported);
         for finding in reported() {
             status.inherited += u64::from(finding.is_acknowledged && !finding.is_cleared);
             match finding {
-                Finding { kind: FindingKind::Conflict, .. } => status.conflicts += 1,
-                Finding { is_acknowledged: true, .. } => status.acknowledged += 1,
-                Finding { is_skipped: true, .. } => status.unrepaired += 1,
-                Finding { .. } => status.awaiting_repair += 1,
+                DamagedRange { kind: DamageKind::Conflict, .. } => status.conflicts += 1,
+                DamagedRange { is_acknowledged: true, .. } => status.acknowledged += 1,
+                DamagedRange { is_skipped: true, .. } => status.unrepaired += 1,
+                DamagedRange { .. } => status.awaiting_repair += 1,
             }
         }
         status.first_position =
@@ -408,7 +409,7 @@ impl DamageList {
         status
     }
 
-    fn query<T>(&self, query: impl FnOnce(&[Finding]) -> T) -> T {
+    fn query<T>(&self, query: impl FnOnce(&[DamagedRange]) -> T) -> T {
         if self.is_idle() { query(&[]) } else { query(&self.state.lock().findings) }
     }
 
@@ -423,18 +424,18 @@ impl DamageList {
 }
 
 impl State {
-    fn add(&mut self, new: Finding) -> bool {
+    fn add(&mut self, new: DamagedRange) -> bool {
         let start = new.range.start;
-        if new.kind == FindingKind::Suspect
+        if new.kind == DamageKind::Suspect
             && (new.is_skipped || self.false_alarms.get(&start).is_some_and(|alarms| alarms.includes_suspect))
         {
             return false;
         }
-        if new.kind.is_loss() && new.kind != FindingKind::Gap {
+        if new.kind.is_loss() && new.kind != DamageKind::Gap {
             self.findings.retain(|old| old.kind.is_loss() || !old.concerns(start));
         }
-        let is_same = |old: &&mut Finding| match new.kind {
-            FindingKind::Gap => old.kind == FindingKind::Gap && old.range.end == new.range.end,
+        let is_same = |old: &&mut DamagedRange| match new.kind {
+            DamageKind::Gap => old.kind == DamageKind::Gap && old.range.end == new.range.end,
             // The second filler for a long range does not start at a record boundary.
             _ => {
                 old.concerns(start)
@@ -449,7 +450,7 @@ impl State {
             return !old.is_skipped;
         }
         let is_full = self.findings.len() >= FINDINGS_MAX;
-        if is_full && (!new.kind.is_loss() || new.kind == FindingKind::Gap) {
+        if is_full && (!new.kind.is_loss() || new.kind == DamageKind::Gap) {
             return false;
         }
         if new.kind.is_loss() && !new.is_acknowledged && !is_full {
@@ -466,17 +467,17 @@ impl State {
         awaits_repair
     }
 
-    fn push(&mut self, finding: Finding) {
+    fn push(&mut self, finding: DamagedRange) {
         self.last_id += 1;
-        self.findings.push(Finding { id: self.last_id, needs_check: true, ..finding });
+        self.findings.push(DamagedRange { id: self.last_id, needs_check: true, ..finding });
     }
 
     /// Removes the finding that is nearest to `new`, and returns one that spans both.
-    fn merge_with_nearest(&mut self, new: Finding) -> Finding {
+    fn merge_with_nearest(&mut self, new: DamagedRange) -> DamagedRange {
         let distance = |index: &usize| (self.findings[*index].range.start - new.range.start).abs();
         let Some(index) = (0..self.findings.len()).min_by_key(distance) else { return new };
         let old = self.findings.remove(index);
-        Finding {
+        DamagedRange {
             range: old.range.start.min(new.range.start)..old.range.end.max(new.range.end),
             kind: old.kind.min(new.kind),
             is_acknowledged: old.is_acknowledged && new.is_acknowledged,
@@ -486,19 +487,19 @@ impl State {
     }
 
     /// Counts that a finding has ended without a repair, and returns how often that has happened there.
-    fn count_alarm(&mut self, finding: &Finding) -> u8 {
+    fn count_alarm(&mut self, finding: &DamagedRange) -> u8 {
         let position = finding.range.start;
         if self.false_alarms.len() >= FINDINGS_MAX && !self.false_alarms.contains_key(&position) {
             self.false_alarms.pop_first();
         }
         let alarms = self.false_alarms.entry(position).or_default();
-        alarms.includes_suspect |= finding.kind == FindingKind::Suspect;
+        alarms.includes_suspect |= finding.kind == DamageKind::Suspect;
         alarms.count = alarms.count.saturating_add(1);
         alarms.count
     }
 }
 
-fn awaiting(findings: &[Finding]) -> impl Iterator<Item = &Finding> {
+fn awaiting(findings: &[DamagedRange]) -> impl Iterator<Item = &DamagedRange> {
     findings.iter().filter(|finding| !finding.is_skipped)
 }
 

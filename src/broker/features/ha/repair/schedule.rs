@@ -8,7 +8,7 @@ use super::verification::{Verification, WindowComparison};
 use crate::protocol::body::log_copy::Digest;
 use crate::protocol::body::verify::{VerifyAction, VerifyProgress, VerifyRequest};
 use crate::protocol::ids::{Moment, PhysicalOffset};
-use crate::store::{Compared, DamageStatus, Finding, FindingKind};
+use crate::store::{Compared, DamageKind, DamageStatus, DamagedRange};
 
 /// The interval between lookups of the replicas, and between attempts to reach one, while readers wait.
 const RETRY_MILLIS: i64 = 500;
@@ -35,7 +35,7 @@ pub(crate) enum Step {
     /// Check the beginning of a range of the local log.
     Inspect(Range<PhysicalOffset>),
     /// Let readers pass a finding.
-    Skip(Finding),
+    Skip(DamagedRange),
     /// Remove a suspicion or a conflict that no replica confirms.
     Dismiss(u64),
 }
@@ -54,7 +54,7 @@ pub(crate) enum Fetched {
 /// The facts from which the schedule decides.
 pub(crate) struct Situation<'a> {
     pub(crate) now: Moment,
-    pub(crate) findings: &'a [Finding],
+    pub(crate) findings: &'a [DamagedRange],
     pub(crate) log_start: PhysicalOffset,
     /// The size of one commit log file.
     pub(crate) segment_bytes: i64,
@@ -102,10 +102,15 @@ impl Running {
 
 impl Search {
     /// Returns the part of a finding that is still to be compared with `replica`.
-    fn remaining(&self, finding: &Finding, replica: &str, log_start: PhysicalOffset) -> Option<Range<PhysicalOffset>> {
+    fn remaining(
+        &self,
+        finding: &DamagedRange,
+        replica: &str,
+        log_start: PhysicalOffset,
+    ) -> Option<Range<PhysicalOffset>> {
         let from = self.compared.get(replica).copied().unwrap_or_default().max(finding.range.start).max(log_start);
         // The record after a gap may be the damaged one.
-        let end = finding.range.end + i64::from(finding.kind == FindingKind::Gap);
+        let end = finding.range.end + i64::from(finding.kind == DamageKind::Gap);
         (from < end).then(|| from..end + if finding.is_skipped { 0 } else { READ_AHEAD_BYTES })
     }
 
@@ -178,7 +183,7 @@ impl Schedule {
             // Each of the others must have failed since the wait ended.
             let wait_end = search.started.plus(situation.wait_millis);
             let is_overdue = now >= wait_end && unasked.iter().all(|retry_at| *retry_at > wait_end);
-            if matches!(finding.kind, FindingKind::Suspect | FindingKind::Conflict)
+            if matches!(finding.kind, DamageKind::Suspect | DamageKind::Conflict)
                 && have_all_answered
                 && !search.has_conflict
             {
@@ -187,7 +192,7 @@ impl Schedule {
                 steps.push(Step::Skip(finding.clone()));
             }
             // A gap can span most of the log, so only a restart or a verification searches it again.
-            if finding.kind != FindingKind::Gap && unasked.iter().all(|retry_at| *retry_at > now) {
+            if finding.kind != DamageKind::Gap && unasked.iter().all(|retry_at| *retry_at > now) {
                 let pause = now.since(search.started).clamp(RETRY_MILLIS, ASK_AGAIN_MILLIS_MAX);
                 let is_waiting = !finding.is_skipped && now.plus(pause) >= wait_end;
                 if !is_waiting {
@@ -200,7 +205,7 @@ impl Schedule {
 
     /// Starts with the findings at which readers wait, and among those with the shortest.
     fn start_fetch(&mut self, situation: &Situation<'_>) -> Option<Step> {
-        let mut findings: Vec<&Finding> = situation.findings.iter().collect();
+        let mut findings: Vec<&DamagedRange> = situation.findings.iter().collect();
         findings.sort_by_key(|finding| (finding.is_skipped, finding.range.end - finding.range.start));
         // A replica that has failed comes last, so that its timeouts do not delay the others.
         let mut replicas: Vec<_> = self.replicas.iter().filter(|(_, retry_at)| **retry_at <= situation.now).collect();

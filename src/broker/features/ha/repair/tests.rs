@@ -3,11 +3,11 @@ use super::schedule::{Fetched, Schedule, Situation, Step};
 use crate::protocol::body::log_copy::Digest;
 use crate::protocol::body::verify::{VerifyAction, VerifyRequest, VerifyState};
 use crate::protocol::ids::{Moment, PhysicalOffset};
-use crate::store::{DamageStatus, Finding, FindingKind};
+use crate::store::{DamageKind, DamageStatus, DamagedRange};
 
 const WAIT_MILLIS: i64 = 30_000;
 
-fn situation(now: Moment, findings: &[Finding]) -> Situation<'_> {
+fn situation(now: Moment, findings: &[DamagedRange]) -> Situation<'_> {
     Situation {
         now,
         findings,
@@ -20,7 +20,7 @@ fn situation(now: Moment, findings: &[Finding]) -> Situation<'_> {
 
 /// Returns after how many seconds readers pass a damaged record. A replica's name says how it responds.
 fn seconds_until_skipped(replicas: &[&str]) -> i64 {
-    let findings = [Finding::new(FindingKind::Corrupt, PhysicalOffset(100)..PhysicalOffset(200))];
+    let findings = [DamagedRange::new(DamageKind::Corrupt, PhysicalOffset(100)..PhysicalOffset(200))];
     let mut schedule = Schedule::default();
     let mut now = Moment(0);
     while now.0 < 10 * WAIT_MILLIS {
