@@ -75,11 +75,11 @@ impl Report {
         let is_learner = match mode {
             Mode::Dledger if fields.replicas_needed.is_some() => fields.id.is_none(),
             Mode::Dledger => member.is_some_and(|member| self.members("raft.learners").contains(&member)),
-            Mode::Controller | Mode::Configured => self.setting("asyncLearner") == Some(true),
+            Mode::Controller | Mode::MasterSlave => self.setting("asyncLearner") == Some(true),
         };
         let priority = match mode {
             Mode::Dledger => (0..).zip(preferred).find(|(_, it)| Some(**it) == member).map(|(rank, _)| rank),
-            Mode::Controller | Mode::Configured => self.setting("brokerElectionPriority"),
+            Mode::Controller | Mode::MasterSlave => self.setting("brokerElectionPriority"),
         };
         Replica {
             broker: self.broker.clone(),
@@ -105,7 +105,7 @@ fn groups(reports: &[Report]) -> Vec<Group> {
         } else if is_enabled("enableControllerMode") {
             Mode::Controller
         } else {
-            Mode::Configured
+            Mode::MasterSlave
         };
         let lists = reports.iter().map(|report| report.members("preferredLeaderId"));
         let mut lists: BTreeSet<_> = lists.filter(|list| mode == Mode::Dledger && !list.is_empty()).collect();

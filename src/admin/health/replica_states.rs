@@ -39,7 +39,7 @@ impl AdminClient {
 
 fn replica_state(report: &Report, are_all_slaves_in_sync: bool) -> ReplicaState {
     let is_member = report.setting("enableDLegerCommitLog") == Some(true);
-    let replica = report.replica(if is_member { Mode::Dledger } else { Mode::Configured }, &[]);
+    let replica = report.replica(if is_member { Mode::Dledger } else { Mode::MasterSlave }, &[]);
     // A Java slave does not say whether it has caught up, and its master does not say which link is whose.
     let is_in_sync = |runtime: &RuntimeInfo| {
         replica.is_in_sync && (runtime.has_own_keys() || report.broker.is_master() || are_all_slaves_in_sync)

@@ -39,7 +39,7 @@ fn assess_group(group: &Group, container: i64, assessment: &mut Assessment) {
     let (here, others): (Vec<&Replica>, Vec<&Replica>) =
         group.replicas.iter().partition(|replica| replica.container == Some(container));
     let Some(master) = group.master() else {
-        if group.mode != Mode::Configured {
+        if group.mode != Mode::MasterSlave {
             assessment.obstacles.push(format!("{name} has no master"));
         }
         return;
@@ -48,8 +48,8 @@ fn assess_group(group: &Group, container: i64, assessment: &mut Assessment) {
     // A slave whose store is full or stalled stops confirming messages.
     let available = others.iter().filter(|it| it.can_lead() || it.broker.is_master() && it.is_available()).count();
     // A configured master needs no particular slave unless its sends wait for one.
-    let is_needed = available < *replicas_needed && (group.mode != Mode::Configured || *replicas_needed > 1);
-    let reason = if is_master_here && group.mode == Mode::Configured {
+    let is_needed = available < *replicas_needed && (group.mode != Mode::MasterSlave || *replicas_needed > 1);
+    let reason = if is_master_here && group.mode == Mode::MasterSlave {
         "it is in neither DLedger nor Controller mode"
     } else if here.len() >= group.size {
         "it has no replica in another container"

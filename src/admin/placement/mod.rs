@@ -18,7 +18,7 @@ use super::Broker;
 /// What chooses the master of a broker name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    Configured,
+    MasterSlave,
     Controller,
     Dledger,
 }

@@ -38,7 +38,7 @@ struct Choice<'a> {
 
 impl<'a> Choice<'a> {
     fn new(group: &'a Group) -> Option<Choice<'a>> {
-        let master = group.master().filter(|_| group.mode != Mode::Configured)?;
+        let master = group.master().filter(|_| group.mode != Mode::MasterSlave)?;
         let current = master.container?;
         let mut candidates = BTreeMap::new();
         if master.id.is_some() && !group.has_conflicting_preferences {

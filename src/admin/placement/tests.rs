@@ -69,7 +69,7 @@ fn only_fit_and_equally_preferred_replicas_share_the_masters() {
     assert_eq!(targets_after(|it| it.replicas[1].priority = 0), [1, 1, 1]);
     assert!(targets_after(|it| it.replicas[0].priority = 0).is_empty());
     assert!(targets_after(|it| it.has_conflicting_preferences = true).is_empty());
-    assert!(targets_after(|it| it.mode = Mode::Configured).is_empty());
+    assert!(targets_after(|it| it.mode = Mode::MasterSlave).is_empty());
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn a_container_is_spared_only_if_sends_do_not_need_it() {
     assert_eq!(outcome(changed(|it| it.replicas[2].is_in_sync = false), 2), [0, 0, 0]);
     let both_catch_up = changed(|it| it.replicas[1..].iter_mut().for_each(|replica| replica.is_in_sync = false));
     assert_eq!(outcome(both_catch_up, 2), [0, 0, 1]);
-    let pair = |replicas_needed| Group { mode: Mode::Configured, replicas_needed, ..group(&[0, 1]) };
+    let pair = |replicas_needed| Group { mode: Mode::MasterSlave, replicas_needed, ..group(&[0, 1]) };
     assert_eq!(outcome(pair(2), 0), [0, 1, 0]);
     assert_eq!(outcome(pair(2), 1), [0, 0, 1]);
     assert_eq!(outcome(pair(1), 1), [0, 0, 0]);

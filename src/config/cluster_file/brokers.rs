@@ -36,7 +36,7 @@ pub(super) struct Context<'a> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
-    FixedRoles,
+    MasterSlave,
     Controller,
     Dledger,
 }
@@ -84,7 +84,7 @@ impl Replica {
         } else if self.value("enableDLegerCommitLog", errors) == Some(Value::Bool(true)) {
             Mode::Dledger
         } else {
-            Mode::FixedRoles
+            Mode::MasterSlave
         }
     }
 
@@ -143,8 +143,8 @@ impl Group {
             connect_members(&mut replicas, errors);
         }
         let master = match (mode, master) {
-            (Mode::FixedRoles, Some(master)) => Some(assign_roles(&mut replicas, master, errors)?),
-            (Mode::FixedRoles, None) if count > 1 => {
+            (Mode::MasterSlave, Some(master)) => Some(assign_roles(&mut replicas, master, errors)?),
+            (Mode::MasterSlave, None) if count > 1 => {
                 let what =
                     "a broker on several hosts needs master = \"HOST\", enableControllerMode or enableDLegerCommitLog";
                 errors.report(&location, what.to_owned());
@@ -157,7 +157,7 @@ impl Group {
     }
 
     pub(super) fn is_elected(&self) -> bool {
-        self.mode != Mode::FixedRoles
+        self.mode != Mode::MasterSlave
     }
 }
 

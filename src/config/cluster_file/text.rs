@@ -44,7 +44,7 @@ impl ClusterFile {
 fn group_row(group: &Group) -> [String; 3] {
     let hosts = group.replicas.iter().map(|replica| replica.host.name.as_str()).collect::<Vec<_>>().join(", ");
     let master = match group.mode {
-        Mode::FixedRoles => group.master.clone().unwrap_or_else(|| "-".to_owned()),
+        Mode::MasterSlave => group.master.clone().unwrap_or_else(|| "-".to_owned()),
         Mode::Controller => "elected (Controller)".to_owned(),
         Mode::Dledger => "elected (DLedger)".to_owned(),
     };

@@ -15,7 +15,7 @@ const NOTHING_TO_MOVE: &str = "The masters are spread as evenly as the replicas 
 pub(super) async fn rebalance(is_dry_run: bool, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let groups = admin.survey(|_| true).await?;
     let moves = spread::plan(&groups);
-    for group in groups.iter().filter(|group| group.mode != Mode::Configured) {
+    for group in groups.iter().filter(|group| group.mode != Mode::MasterSlave) {
         let has_working_master = group.master().is_some_and(|master| master.is_in_sync);
         if !has_working_master && !moves.iter().any(|planned| planned.group.name == group.name) {
             out.warn_incomplete(format_args!("{} is left out, because it has no working master", group.name));
