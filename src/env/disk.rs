@@ -42,7 +42,6 @@ pub struct DiskSpace {
 impl DiskSpace {
     /// Returns the used fraction of the space, between 0 and 1.
     #[must_use]
-    #[expect(clippy::cast_precision_loss, reason = "a ratio for thresholds in percent")]
     pub fn used_ratio(&self) -> f64 {
         if self.total == 0 {
             return 0.0;

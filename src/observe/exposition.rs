@@ -263,7 +263,6 @@ impl Iterator for ScrapeResponse {
 
 /// Converts a count to a sample value. Like all Prometheus values, it is exact up to 2^53.
 #[must_use]
-#[expect(clippy::cast_precision_loss, reason = "samples are floating point")]
 pub(crate) fn to_sample(value: u64) -> f64 {
     value as f64
 }

@@ -677,7 +677,7 @@ impl Disk for SimDisk {
         Ok(Arc::new(SimVolume { state: Arc::clone(&self.state), incarnation: self.lock_state().incarnation }))
     }
 
-    #[expect(clippy::cast_precision_loss, clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a ratio")]
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a ratio")]
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         let state = self.lock_state();
         if let Some(size) = state.size_sectors {

@@ -379,7 +379,6 @@ fn bool_label(value: bool) -> &'static str {
     if value { "true" } else { "false" }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "samples are floating point")]
 fn signed_sample(value: i64) -> f64 {
     value as f64
 }

@@ -222,7 +222,6 @@ fn draw_text(out: &mut String, x: f64, y: f64, anchor: &str, size: f64, content:
         writeln!(out, "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\" font-size=\"{size}\">{content}</text>");
 }
 
-#[expect(clippy::cast_precision_loss, reason = "counts are small")]
 fn as_f64(count: usize) -> f64 {
     count as f64
 }

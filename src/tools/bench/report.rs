@@ -155,7 +155,6 @@ impl InFlightAtEnd {
 }
 
 impl ServerUsage {
-    #[expect(clippy::cast_precision_loss, reason = "exact up to 2^53 messages")]
     pub(super) fn new(before: &ProcessUsage, after: &ResourceUsage, messages: u64) -> ServerUsage {
         let cpu = after.usage.cpu.saturating_sub(before.cpu).as_secs_f64();
         ServerUsage {
@@ -189,7 +188,6 @@ impl IntervalSample {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "exact up to 2^53")]
 fn per_second(count: u64, elapsed: Duration) -> f64 {
     if elapsed.is_zero() { 0.0 } else { count as f64 / elapsed.as_secs_f64() }
 }
@@ -294,7 +292,6 @@ pub(super) fn error_summary(errors: &BTreeMap<String, u64>) -> String {
     reasons.join(", ")
 }
 
-#[expect(clippy::cast_precision_loss, reason = "shown with three digits")]
 fn format_micros(micros: u64) -> String {
     match micros {
         0..1_000 => format!("{micros} us"),
@@ -303,7 +300,6 @@ fn format_micros(micros: u64) -> String {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "shown with one decimal")]
 fn mebibytes(bytes: u64) -> f64 {
     bytes as f64 / (1024.0 * 1024.0)
 }

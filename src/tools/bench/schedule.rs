@@ -58,7 +58,6 @@ impl Schedule {
     pub(super) fn overdue(&self, now: Duration) -> Option<Overdue> {
         let first = self.request_number(self.next_per_broker_index.load(Ordering::Relaxed));
         let oldest_age = now.checked_sub(due_time(first, self.rate?)).filter(|age| !age.is_zero())?;
-        #[expect(clippy::cast_precision_loss, reason = "the broker count is small")]
         let broker_rate = self.rate? / self.broker_count as f64;
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a positive count")]
         let requests = (oldest_age.as_secs_f64() * broker_rate).ceil() as u64;
@@ -70,7 +69,6 @@ impl Schedule {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "exact up to 2^53 requests")]
 fn due_time(request_number: u64, rate: f64) -> Duration {
     Duration::from_secs_f64(request_number as f64 / rate)
 }

@@ -29,7 +29,6 @@ impl SteadyStateDetector {
         let cpu_per_message = |end: usize| {
             let ((start_count, start_cpu), (end_count, end_cpu)) =
                 (self.0.get(end.checked_sub(WINDOW_SECONDS)?)?, self.0.get(end)?);
-            #[expect(clippy::cast_precision_loss, reason = "the count covers only a few seconds of messages")]
             let messages = end_count.checked_sub(*start_count).filter(|messages| *messages > 0)? as f64;
             Some(end_cpu.saturating_sub(*start_cpu).as_secs_f64() / messages)
         };

@@ -34,7 +34,6 @@ pub(in crate::tools) fn duration(millis: i64) -> String {
 }
 
 /// Formats a size in binary units, rounded to one decimal place unless it is a whole number of them.
-#[expect(clippy::cast_precision_loss, reason = "the size is only displayed")]
 pub(super) fn size(bytes: i64) -> String {
     let units = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
     match units.into_iter().find(|(_, factor)| bytes >= *factor) {

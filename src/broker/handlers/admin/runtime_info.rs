@@ -189,7 +189,6 @@ fn format_double(value: f64) -> String {
     format!("{value:?}")
 }
 
-#[expect(clippy::cast_precision_loss, reason = "the average is only displayed")]
 fn average(sum: u64, count: u64) -> f64 {
     sum as f64 / count.max(1) as f64
 }
@@ -223,7 +222,6 @@ fn format_distribution(latency: &PutLatency) -> String {
 }
 
 /// Formats a size like Java's `MixAll.humanReadableByteCount`, in powers of 1024.
-#[expect(clippy::cast_precision_loss, reason = "the size is only displayed")]
 fn human_bytes(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     if bytes < 1024 {

@@ -291,7 +291,6 @@ impl TrialRunner<'_> {
             }
         }
         let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
-        #[expect(clippy::cast_precision_loss, reason = "the broker count is small")]
         let crashed_count = crashed_count as f64;
         Ok([(BenchMetric::DowntimeSeconds, elapsed.as_secs_f64()), (BenchMetric::BrokersDown, crashed_count)].into())
     }
@@ -323,7 +322,6 @@ impl TrialRunner<'_> {
 type MetricValues = BTreeMap<BenchMetric, f64>;
 
 /// Extracts the metrics to compare from the report of one load.
-#[expect(clippy::cast_precision_loss, reason = "shown with three digits")]
 fn metrics_from_report(report: &LoadResult) -> MetricValues {
     let result = &report.result;
     let failed = result.errors.values().sum::<u64>();

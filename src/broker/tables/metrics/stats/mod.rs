@@ -109,7 +109,6 @@ impl PutLatency {
     /// Returns an upper bound in milliseconds for the quantile `fraction` (0 to 1). If the quantile falls in the
     /// overflow bucket, the result is the latency of the slowest put.
     #[must_use]
-    #[expect(clippy::cast_precision_loss, reason = "the value is only displayed")]
     pub fn quantile(&self, fraction: f64) -> f64 {
         let target = self.count() as f64 * fraction;
         let mut cumulative = 0.0;
@@ -455,7 +454,6 @@ impl Stats {
     /// Returns a counter's rate per second over the last 10 s, 60 s and 600 s, or over the available samples if they
     /// cover less.
     #[must_use]
-    #[expect(clippy::cast_precision_loss, reason = "the rates are only displayed")]
     pub(crate) fn rates(&self, now: Moment, counter: impl Fn(&Totals) -> u64) -> [f64; 3] {
         let current = counter(&self.totals());
         RATE_WINDOWS_MILLIS.map(|window| {

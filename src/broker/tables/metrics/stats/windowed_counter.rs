@@ -39,7 +39,6 @@ impl Window {
         }
     }
 
-    #[expect(clippy::cast_precision_loss, reason = "the rates are only displayed")]
     fn read(&self) -> BrokerStatsItem {
         let (Some(first), Some(last)) = (self.samples.front(), self.samples.back()) else {
             return BrokerStatsItem::default();
@@ -133,7 +132,6 @@ impl WindowedCounter {
 }
 
 /// Returns the rate of `count` events in `millis` milliseconds.
-#[expect(clippy::cast_precision_loss, reason = "the rates are only displayed")]
 pub(super) fn per_second(count: u64, millis: i64) -> f64 {
     count as f64 * 1000.0 / millis.max(1) as f64
 }
