@@ -8,7 +8,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests use real files, sockets and clocks")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic fails the test, in shared code too")]
 
-mod support;
+use mqcontainer_test_support as support;
 
 mod cost {
     pub mod grpc;

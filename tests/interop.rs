@@ -24,7 +24,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests start processes and poll them")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed expectation is a failed test, in helpers too")]
 
-mod support;
+use mqcontainer_test_support as support;
 
 mod interop {
     pub mod access {

@@ -4,7 +4,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests use real files, sockets, clocks and processes")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic fails the test, in shared code too")]
 
-mod support;
+use mqcontainer_test_support as support;
 
 mod program {
     pub mod archive;

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic fails the test, also in shared helpers")]
 
-mod support;
+use mqcontainer_test_support as support;
 
 mod simulation {
     pub mod brokers;

@@ -7,7 +7,7 @@ use std::process::{Child as Process, ChildStdout, Command, ExitStatus, Stdio};
 use tempfile::TempDir;
 
 use super::watchdog::Watchdog;
-use super::{TestResult, broker_table, configuration, free_port};
+use super::{TestResult, broker_table, configuration, free_port, paths};
 
 pub struct Child {
     process: Process,
@@ -37,11 +37,8 @@ impl Child {
         let file = dir.path().join("container.toml");
         let text = configuration(dir.path(), free_port(), free_port(), tables);
         std::fs::write(&file, text.replace("[container]\n", &format!("[container]\n{container_keys}")))?;
-        let mut process = Command::new(env!("CARGO_BIN_EXE_mqcontainer"))
-            .args(["--log", "warn", "-c"])
-            .arg(&file)
-            .stdout(Stdio::piped())
-            .spawn()?;
+        let mut process =
+            Command::new(paths::program()).args(["--log", "warn", "-c"]).arg(&file).stdout(Stdio::piped()).spawn()?;
         let stdout = process.stdout.take().ok_or("no stdout")?;
         Ok(Child { process, stdout: BufReader::new(stdout), dir })
     }

@@ -10,7 +10,7 @@ use toml::{Table, Value};
 
 use super::process::{Process, isolated};
 use super::shell::Exited;
-use super::{DEADLINE, NO_FAST_FAILURE, free_port, host_disk};
+use super::{DEADLINE, NO_FAST_FAILURE, free_port, host_disk, paths};
 
 pub struct Hosts {
     /// The operator's copy of the file. A host gets it when it starts or reloads.
@@ -25,7 +25,7 @@ impl Hosts {
     /// Moves an example to loopback, free ports and small files. All hosts have the same ports.
     pub fn from_example(name: &str) -> Hosts {
         let dir = tempfile::tempdir().unwrap();
-        let text = fs::read_to_string(format!("{}/examples/{name}.toml", env!("CARGO_MANIFEST_DIR"))).unwrap();
+        let text = fs::read_to_string(paths::repository().join(format!("examples/{name}.toml"))).unwrap();
         let text = text.replace("10.0.0.", "127.0.0.").replace("/var/lib/mqcontainer", dir.path().to_str().unwrap());
         let namesrv_port = free_port();
         let mut hosts = Hosts { file: text.parse().unwrap(), namesrv_port, processes: BTreeMap::new(), dir };
@@ -98,7 +98,7 @@ impl Hosts {
     pub fn command(&self, machine: &str) -> Command {
         let file = self.dir().join(format!("{machine}.toml"));
         fs::write(&file, self.file.to_string()).unwrap();
-        let mut command = isolated(env!("CARGO_BIN_EXE_mqcontainer"));
+        let mut command = isolated(paths::program());
         command.arg("-c").arg(file).env("HOSTNAME", "operator").current_dir(self.dir());
         command
     }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
+use super::paths;
 use super::shell::Exited;
 
 pub const REVISION: &str = "a0e417b3";
@@ -20,14 +21,11 @@ pub fn program() -> &'static Path {
 }
 
 fn build() -> PathBuf {
-    let source = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("release-{REVISION}"));
+    let source = paths::target_tmp_dir().join(format!("release-{REVISION}"));
     fs::create_dir_all(&source).unwrap();
     let archive = tempfile::NamedTempFile::new().unwrap();
     let run = |command: &mut Command| drop(Exited::run(command, b"").ok());
-    run(Command::new("git")
-        .args(["archive", REVISION, "-o"])
-        .arg(archive.path())
-        .current_dir(env!("CARGO_MANIFEST_DIR")));
+    run(Command::new("git").args(["archive", REVISION, "-o"]).arg(archive.path()).current_dir(paths::repository()));
     // The files get the date of the commit, so Cargo finds an earlier build up to date.
     run(Command::new("tar").arg("-xf").arg(archive.path()).current_dir(&source));
     run(Command::new("cargo").args(["build", "--locked", "--target-dir", "target"]).current_dir(&source));

@@ -1,5 +1,4 @@
 //! Runs the admin subcommands of the `mqcontainer` binary, such as `topic show`, as a user would.
-#![allow(clippy::expect_used, reason = "a panic fails the test")]
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -9,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::DEADLINE;
 use super::process::isolated;
 use super::watchdog::Watchdog;
+use super::{DEADLINE, paths};
 
 /// Runs commands against one cluster, whose NameServer address it passes in `NAMESRV_ADDR`. Command lines are split at
 /// spaces.
@@ -59,7 +58,7 @@ impl Exited {
 
 /// Runs a command that works on the stores of a configuration file, such as `backup`, in the directory of that file.
 pub fn run_with_config(config: &Path, line: &str) -> Exited {
-    let mut command = isolated(env!("CARGO_BIN_EXE_mqcontainer"));
+    let mut command = isolated(paths::program());
     command.args(line.split(' ')).arg("-c").arg(config).current_dir(config.parent().unwrap());
     Exited::run(&mut command, b"")
 }
@@ -70,7 +69,7 @@ impl Shell {
     }
 
     pub fn command(&self, line: &str) -> Command {
-        let mut command = isolated(env!("CARGO_BIN_EXE_mqcontainer"));
+        let mut command = isolated(paths::program());
         command.args(line.split(' ')).env("NAMESRV_ADDR", &self.namesrv);
         // The default timeout is too short for a machine that runs many tests at once.
         if !line.contains("--timeout") {

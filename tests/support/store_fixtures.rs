@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use mqcontainer::store::file_names::ENTRIES;
 
-use super::TestResult;
+use super::{TestResult, paths};
 
 /// Returns the fixture directories of format version `first` and later.
 pub fn versions(first: u32) -> Vec<PathBuf> {
-    let fixtures_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/stores");
+    let fixtures_dir = paths::repository().join("tests/fixtures/stores");
     let versions = (first..).map(|version| fixtures_dir.join(version.to_string()));
     let versions: Vec<PathBuf> = versions.take_while(|path| path.is_dir()).collect();
     assert!(!versions.is_empty(), "there are no stores of format version {first}");
@@ -18,7 +18,7 @@ pub fn versions(first: u32) -> Vec<PathBuf> {
 
 /// Returns the binary that the environment variable `WRITER` names, or else this build.
 pub fn writer_program() -> String {
-    std::env::var("WRITER").unwrap_or_else(|_| env!("CARGO_BIN_EXE_mqcontainer").to_owned())
+    std::env::var("WRITER").unwrap_or_else(|_| paths::program().to_owned())
 }
 
 pub fn copy_dir(from: &Path, to: &Path) -> TestResult<()> {

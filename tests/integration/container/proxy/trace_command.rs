@@ -7,19 +7,17 @@ use super::client::*;
 use super::*;
 use crate::support::shell::Shell;
 
-impl Cluster {
-    fn trace(&self, id: &str) -> Value {
-        Shell::new(&self.running.namesrv).json(&format!("trace {TOPIC} --id {id}"))
-    }
+fn trace_of(cluster: &Cluster, id: &str) -> Value {
+    Shell::new(&cluster.running.namesrv).json(&format!("trace {TOPIC} --id {id}"))
+}
 
-    #[track_caller]
-    pub(super) fn trace_when(&self, id: &str, is_ready: impl Fn(&Value) -> bool) -> Value {
-        Shell::new(&self.running.namesrv).json_when(&format!("trace {TOPIC} --id {id}"), is_ready)
-    }
+#[track_caller]
+pub(super) fn trace_when(cluster: &Cluster, id: &str, is_ready: impl Fn(&Value) -> bool) -> Value {
+    Shell::new(&cluster.running.namesrv).json_when(&format!("trace {TOPIC} --id {id}"), is_ready)
+}
 
-    fn group_state(&self, id: &str) -> Value {
-        self.trace(id)["groups"][GROUP]["state"].clone()
-    }
+fn group_state(cluster: &Cluster, id: &str) -> Value {
+    trace_of(cluster, id)["groups"][GROUP]["state"].clone()
 }
 
 pub(super) fn half_message(id: &str) -> Message {
@@ -40,19 +38,19 @@ async fn popped_messages_are_in_flight_acknowledged_retried_or_dead_letters() {
         client.send(message("bad")).await;
         client.send(message("good")).await;
         let bad = client.next_message(&simple_poll(HOUR)).await;
-        assert_eq!(["bad", "good"].map(|id| cluster.group_state(id)), ["in_flight", "waiting"]);
+        assert_eq!(["bad", "good"].map(|id| group_state(&cluster, id)), ["in_flight", "waiting"]);
         client.ack(&client.next_message(&simple_poll(HOUR)).await).await;
-        assert_eq!(["bad", "good"].map(|id| cluster.group_state(id)), ["in_flight", "passed"]);
+        assert_eq!(["bad", "good"].map(|id| group_state(&cluster, id)), ["in_flight", "passed"]);
 
         let nack = change_invisible_request(system_properties(&bad).receipt_handle(), 0);
         assert_eq!(client.call_for_code("ChangeInvisibleDuration", &nack).await, Code::Ok);
-        let trace = cluster.trace_when("bad", |trace| trace["groups"][GROUP]["state"] != "in_flight");
+        let trace = trace_when(&cluster, "bad", |trace| trace["groups"][GROUP]["state"] != "in_flight");
         assert_eq!(trace["groups"][GROUP]["state"], "retrying");
         let retry = client.next_message(&simple_poll(HOUR)).await;
-        assert_eq!(cluster.trace("bad")["groups"][GROUP]["detail"], "retry 1 is popped and not acknowledged");
+        assert_eq!(trace_of(&cluster, "bad")["groups"][GROUP]["detail"], "retry 1 is popped and not acknowledged");
         let give_up = dead_letter_request(system_properties(&retry).receipt_handle());
         assert_eq!(client.call_for_code("ForwardMessageToDeadLetterQueue", &give_up).await, Code::Ok);
-        assert_eq!(cluster.group_state("bad"), "dead_letter");
+        assert_eq!(group_state(&cluster, "bad"), "dead_letter");
     }
 }
 
@@ -63,8 +61,8 @@ async fn the_filter_of_a_grpc_consumer_is_applied() {
     client.send(message("untagged")).await;
     client.send(message_with("tagged", |system| system.tag = Some("paid".into()))).await;
     client.next_message(&filtered_poll(FilterType::Tag, "paid")).await;
-    cluster.trace_when("untagged", |trace| trace["groups"][GROUP]["state"] == "filtered_out");
-    assert_eq!(cluster.group_state("tagged"), "in_flight");
+    trace_when(&cluster, "untagged", |trace| trace["groups"][GROUP]["state"] == "filtered_out");
+    assert_eq!(group_state(&cluster, "tagged"), "in_flight");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -74,7 +72,7 @@ async fn a_lite_group_is_traced_in_the_queue_of_its_lite_topic() {
     for (name, id) in [("other", "elsewhere"), ("chat", "first"), ("chat", "second")] {
         client.send(lite::lite_message(name, id)).await;
     }
-    let states = || ["elsewhere", "first", "second"].map(|id| cluster.group_state(id));
+    let states = || ["elsewhere", "first", "second"].map(|id| group_state(&cluster, id));
     assert_eq!(states(), ["waiting"; 3]);
     assert_eq!(client.call_for_code("SyncLiteSubscription", &lite::subscription(&["chat"])).await, Code::Ok);
     let first = client.next_message(&simple_poll(HOUR)).await;
@@ -82,7 +80,7 @@ async fn a_lite_group_is_traced_in_the_queue_of_its_lite_topic() {
     client.ack(&first).await;
     assert_eq!(states(), ["waiting", "passed", "waiting"]);
     client.next_message(&simple_poll(100)).await;
-    let trace = cluster.trace_when("second", |trace| trace["groups"][GROUP]["state"] == "retrying");
+    let trace = trace_when(&cluster, "second", |trace| trace["groups"][GROUP]["state"] == "retrying");
     assert_eq!(trace["lite_topic"], "chat");
 }
 
@@ -93,11 +91,11 @@ async fn a_timer_is_scheduled_until_it_is_recalled() {
     let client = cluster.client("c").await;
     let due = now().plus(HOUR);
     let sent = client.send(message_with("m", |system| system.delivery_timestamp = Some(due.into()))).await;
-    let trace = cluster.trace("m");
+    let trace = trace_of(&cluster, "m");
     assert_eq!([&trace["state"], &trace["until"]], [&json!("scheduled"), &json!(due.0)]);
     let recall = RecallMessageRequest { topic: Some(TOPIC.into()), recall_handle: sent.recall_handle };
     assert_eq!(client.call_for_code("RecallMessage", &recall).await, Code::Ok);
-    assert_eq!(cluster.trace("m")["state"], "recalled");
+    assert_eq!(trace_of(&cluster, "m")["state"], "recalled");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,12 +109,12 @@ async fn open_and_abandoned_transactions_are_committed_or_rolled_back() {
             [("committed", TransactionResolution::Commit), ("rolled_back", TransactionResolution::Rollback)]
         {
             let sent = client.send(half_message(outcome)).await;
-            cluster.trace_when(outcome, |trace| {
+            trace_when(&cluster, outcome, |trace| {
                 assert_ne!(trace["state"], "rolled_back");
                 trace["state"] == undecided
             });
             end(&client, &sent, resolution).await;
-            assert_eq!(cluster.trace(outcome)["state"], outcome);
+            assert_eq!(trace_of(&cluster, outcome)["state"], outcome);
         }
     }
 }

@@ -4,7 +4,7 @@ use mqcontainer::protocol::topic_name::TRACE;
 use mqcontainer::proxy::api::*;
 
 use super::client::*;
-use super::trace_command::{end, half_message};
+use super::trace_command::{end, half_message, trace_when};
 use super::*;
 
 async fn start(proxy_settings: &str) -> Cluster {
@@ -19,7 +19,7 @@ async fn start(proxy_settings: &str) -> Cluster {
 #[track_caller]
 fn await_records(cluster: &Cluster, id: &str, types: &[&str]) -> Value {
     let has_types = |trace: &Value| trace["records"].as_array().unwrap().iter().map(|it| &it["type"]).eq(types);
-    cluster.trace_when(id, has_types)["records"].clone()
+    trace_when(cluster, id, has_types)["records"].clone()
 }
 
 #[tokio::test(flavor = "multi_thread")]

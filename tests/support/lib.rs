@@ -1,7 +1,8 @@
 //! Code that several test targets share: a container on free ports in a temporary directory, a small client built on
 //! mqcontainer's own remoting layer, and child processes. The examples have a smaller counterpart in
 //! `examples/support`, so that they can be copied out of this repository.
-#![allow(dead_code, reason = "no target needs all of it")]
+#![allow(missing_docs, reason = "only the tests of this repository use the crate")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic fails the test")]
 #![allow(clippy::disallowed_methods, reason = "tests use real files, sockets, clocks and processes")]
 
 pub mod archive;
@@ -17,6 +18,7 @@ pub mod light_queues;
 pub mod load;
 pub mod minio;
 pub mod namespaces;
+pub mod paths;
 pub mod pending_work;
 pub mod ports;
 pub mod process;
@@ -260,6 +262,12 @@ pub struct TestClient {
 pub struct Refused {
     pub code: i32,
     pub remark: String,
+}
+
+impl Default for TestClient {
+    fn default() -> TestClient {
+        TestClient::new()
+    }
 }
 
 impl TestClient {
@@ -508,7 +516,10 @@ pub const NO_FAST_FAILURE: &str = "waitTimeMillsInSendQueue = \"1h\"\nosPageCach
 
 /// Reports that the calling test, or a part of it, cannot run on this machine. With `CI=true` the test fails instead.
 pub fn skip(reason: &str) {
-    assert_ne!(env!("CARGO_CRATE_NAME"), "integration", "move this test to a target that may skip: {reason}");
+    // Cargo names a test binary TARGET-HASH.
+    let binary = std::env::current_exe().unwrap();
+    let may_skip = !binary.file_name().unwrap().to_string_lossy().starts_with("integration-");
+    assert!(may_skip, "move this test to a target that may skip: {reason}");
     assert!(std::env::var("CI").as_deref() != Ok("true"), "no test may be skipped with CI=true: {reason}");
     // The harness names a test's thread after the test.
     let thread = std::thread::current();
