@@ -61,5 +61,4 @@ pub use runtime::handle::{Exit, Handle, StartedBroker};
 pub(crate) use runtime::live_settings::{Duty, LiveState};
 pub use runtime::replication_tasks::link_options;
 pub use runtime::startup::{NameServers, PeerChannels, StartError, open, open_with_archive, start};
-pub(crate) use runtime::startup::{needs_resync, store_owner};
 pub use tables::metrics::snapshot::Snapshot;

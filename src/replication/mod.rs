@@ -37,8 +37,10 @@ pub mod leader_task;
 pub mod link;
 pub mod progress;
 pub mod rate;
+pub(crate) mod resync;
 pub mod sender;
 mod slave_ids;
+pub mod slaves_file;
 
 use std::sync::Arc;
 

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::Broker;
+
 /// The permanent identity of the broker that opens a store. Role and broker id are left out because they can change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreOwner {
@@ -14,6 +16,15 @@ pub struct StoreOwner {
     pub broker: String,
     /// The member number in its DLedger group, or `None` for any other broker.
     pub member: Option<u32>,
+}
+
+impl StoreOwner {
+    /// Returns the identity that a broker records in its store, so that no other broker opens that store by mistake.
+    #[must_use]
+    pub(crate) fn of(config: &Broker) -> StoreOwner {
+        let (cluster, broker) = (config.identity.cluster.clone(), config.identity.name.clone());
+        StoreOwner { cluster, broker, member: config.dledger.as_ref().map(|dledger| dledger.me) }
+    }
 }
 
 /// The content of a directory's ownership marker.

@@ -16,7 +16,6 @@ use crate::broker::basics::request::{RequestId, ok};
 use crate::broker::engine::ha::acting_master::on_live_members_reported;
 use crate::broker::features::ha::HaState;
 use crate::broker::features::ha::acting_master::GroupState;
-use crate::broker::features::ha::acting_master::known_slaves::SlavesFile;
 use crate::broker::features::ha::dledger::deferred_queries::DeferredQueries;
 use crate::broker::features::ha::repair::Repair;
 use crate::broker::features::ha::replication::catch_up::CatchUp;
@@ -79,6 +78,7 @@ use crate::quorum::epoch_log::EpochLog;
 use crate::raft;
 use crate::remoting::ConnectionId;
 use crate::replication::epochs::Epochs;
+use crate::replication::slaves_file::SlavesFile;
 use crate::store::{AppendError, Arrival, View};
 
 pub use crate::broker::basics::request::Client;

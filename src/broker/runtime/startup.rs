@@ -28,10 +28,9 @@ use crate::broker::engine::requests::unsupported::unsupported_data_warnings;
 use crate::broker::features::access::{AccessContext, LoadError};
 use crate::broker::features::ha::acting_master::always_starts_pre_online;
 use crate::broker::features::ha::acting_master::escape::EscapeRequest;
-use crate::broker::features::ha::acting_master::known_slaves::{Restore, SlavesFile};
 use crate::broker::features::ha::controller_mode::{self, Replica};
 use crate::broker::features::ha::dledger::{
-    BootMarker, Member, discard_log_if_pending, is_log_discard_pending, open_raft_state, suspect_loss_if_copied,
+    BootMarker, Member, discard_log_if_pending, open_raft_state, suspect_loss_if_copied,
 };
 use crate::broker::features::ha::member_group::Members;
 use crate::broker::features::ha::state_error::StateFileError;
@@ -54,6 +53,8 @@ use crate::remoting::Client;
 use crate::replication::epochs::{EpochSeed, Epochs};
 use crate::replication::link::security::LinkSecurity;
 use crate::replication::link::tcp::Listener;
+use crate::replication::resync::{is_log_discard_pending, needs_resync, raft_state_file};
+use crate::replication::slaves_file::{Restore, SlavesFile};
 use crate::store::owner::StoreOwner;
 use crate::store::{self, ArchiveAccess, CommitOffsetSource, DiskShares, Progress, SpaceLimits, Store};
 
@@ -304,11 +305,6 @@ async fn open_on_pool(
     opened.await?
 }
 
-/// Returns the path of a DLedger member's Raft hard state.
-fn raft_state_file(config: &Broker) -> PathBuf {
-    config.store.root.join(store::file_names::RAFT_STATE)
-}
-
 /// Opens a broker's store and metadata. This blocks, so call it on the I/O pool. `seed` makes the broker's unique ids
 /// and election timeouts differ from those of its last run.
 ///
@@ -338,7 +334,7 @@ pub fn open_with_archive(
 ) -> Result<(Store, Core), StartError> {
     let is_slave = initial_role(config).0 == Role::Slave;
     let commit_offset_source = commit_offset_source(config, &**disk);
-    let store_owner = store_owner(config);
+    let store_owner = StoreOwner::of(config);
     // Check ownership before modifying anything. The store checks again once it holds the lock.
     store::owner::check(&**disk, &config.store, &store_owner)?;
     // The boot marker shows whether the host has rebooted since the last start and may have lost unflushed data.
@@ -499,23 +495,6 @@ fn clamp_and_save_offsets(core: &mut Core, disk: &dyn Disk, dir: &Path) {
     {
         tracing::warn!(path = %path.display(), %error, "consumer offsets beyond the end of the commit log were lowered, but could not be saved yet");
     }
-}
-
-/// Returns the identity that a broker records in its store, so that another broker cannot open that store by mistake.
-#[must_use]
-pub(crate) fn store_owner(config: &Broker) -> StoreOwner {
-    let (cluster, broker) = (config.identity.cluster.clone(), config.identity.name.clone());
-    StoreOwner { cluster, broker, member: config.dledger.as_ref().map(|dledger| dledger.me) }
-}
-
-/// Returns whether the broker must discard its log and replicate from scratch, either on request or because its group
-/// has deleted the data that it needs next.
-#[must_use]
-pub(crate) fn needs_resync(disk: &dyn Disk, config: &Broker) -> bool {
-    let store = &config.store;
-    let slaves_content = disk.read(&store.slaves_file()).unwrap_or_default();
-    let resync_requested = disk.exists(&store.resync_marker()) || SlavesFile::from_file(&slaves_content).needs_resync;
-    resync_requested || config.dledger.is_some() && is_log_discard_pending(disk, &raft_state_file(config))
 }
 
 fn new_dledger_member(

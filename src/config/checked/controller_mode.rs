@@ -33,6 +33,13 @@ pub struct ControllerMode {
 }
 
 impl ControllerMode {
+    /// Returns the file that holds a replica's id until the Controller has confirmed it.
+    pub(crate) fn temp_identity_file(&self) -> PathBuf {
+        let mut path = self.identity_file.clone();
+        path.as_mut_os_string().push("-temp");
+        path
+    }
+
     /// Returns `None` unless `enableControllerMode` is set.
     pub(super) fn from_values(values: &Values) -> Option<ControllerMode> {
         values.bool("enableControllerMode").then(|| ControllerMode {

@@ -7,12 +7,13 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::broker;
 use crate::config::{self, Config, Role};
 use crate::env::Disk;
 use crate::protocol::topic_name;
+use crate::replication::resync::needs_resync;
 use crate::store::check_log_not_missing;
 use crate::store::file_names::{COMMIT_LOG, CONSUME_QUEUES, LOCK};
+use crate::store::owner::StoreOwner;
 use crate::store::owner::{self, may_open, read_marker};
 
 use crate::container::error::StoreDirError;
@@ -30,10 +31,10 @@ pub fn check_store_dirs(config: &Config, disk: &dyn Disk) -> Vec<StoreDirError> 
         let other_roots: Vec<PathBuf> =
             store_roots(config.brokers.iter().filter(|other| other.identity != broker.identity));
         // The store's `owner` marker must not name another broker.
-        problems.extend(owner::check(disk, store, &broker::store_owner(broker)).err().map(StoreDirError::Foreign));
+        problems.extend(owner::check(disk, store, &StoreOwner::of(broker)).err().map(StoreDirError::Foreign));
         // The commit log must exist if other files refer to it, unless the broker is about to replicate it from
         // scratch.
-        if !broker::needs_resync(disk, broker) {
+        if !needs_resync(disk, broker) {
             problems.extend(check_log_not_missing(disk, store).err().map(StoreDirError::Log));
         }
         problems.extend(check_for_overlooked_store(disk, broker, &other_roots).err());
@@ -128,7 +129,7 @@ fn holds_messages(disk: &dyn Disk, log: &Path, queues: &Path) -> bool {
 /// Returns whether the store in `dir` belongs to a broker with this name. It checks the store's `owner` marker or,
 /// without one, the system topics that every broker creates for itself.
 fn belongs_to(disk: &dyn Disk, dir: &Path, broker: &config::Broker) -> bool {
-    let identity = broker::store_owner(broker);
+    let identity = StoreOwner::of(broker);
     if let Some(marker) = read_marker(disk, dir) {
         return may_open(Some(&marker), &identity);
     }

@@ -10,12 +10,12 @@ use super::arguments::RestoreOptions;
 use super::list::TopicRow;
 use super::location;
 use super::plan::{Plan, saved_config};
-use crate::broker::store_owner;
 use crate::config::{Broker, StoreOptions};
 use crate::env::{Disk, ObjectDirectory, ObjectStore, OpenMode};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::json::to_java;
 use crate::protocol::record::RECORD_SIZE_MIN;
+use crate::store::owner::StoreOwner;
 use crate::store::stored_archive::FileKind;
 use crate::store::{ARCHIVE_DIR, ArchiveId, durable_offset, encode_queue_ends, filler_record, layout, owner};
 use crate::tools::backup::{
@@ -113,7 +113,7 @@ fn make_plans<'a>(
 fn check_empty(target: &Target<'_>, context: &Context<'_>) -> Result<(), Error> {
     let store = &target.broker.store;
     let refuse = |problem: &str| Err(Error::Refused(format!("{} {problem}", store.root.display())));
-    owner::check_owner(context.disk.as_ref(), store, &store_owner(target.broker))?;
+    owner::check_owner(context.disk.as_ref(), store, &StoreOwner::of(target.broker))?;
     if target.has_partial_restore()? {
         return refuse("holds a part of a backup; run mqcontainer restore again, or empty the directory");
     }

@@ -17,12 +17,13 @@ use super::manifest::{Manifest, SavedStore, StoreSummary};
 use super::placement::{check_outside, check_space};
 use super::state_files::StorePaths;
 use crate::admin::{self, AdminClient, Scope};
-use crate::broker::{needs_resync, store_owner};
 use crate::config::Broker;
 use crate::env::{Clock, Disk, LockGuard, SystemClock, create_private_dir};
 use crate::observe::build_info;
 use crate::protocol::codes::response;
 use crate::protocol::ids::PhysicalOffset;
+use crate::replication::resync::needs_resync;
+use crate::store::owner::StoreOwner;
 use crate::store::{check_log_not_missing, owner};
 use crate::tools::commands::{self, Outcome, Output, format};
 use crate::tools::progress::Progress;
@@ -101,7 +102,7 @@ fn find_sources<'a>(arguments: &BackupArguments, context: &Context<'a>) -> Resul
             Error::Refused(format!("cannot back up {}, because {} {problem}", label(broker), store.root.display()))
         };
         check_outside(&arguments.dir, store)?;
-        owner::check(disk, store, &store_owner(broker))?;
+        owner::check(disk, store, &StoreOwner::of(broker))?;
         if arguments.store.is_none() && needs_resync(disk, broker) {
             return Err(refuse("is about to get its log from another replica; wait, or select others with --broker"));
         }

@@ -5,9 +5,9 @@
 
 use super::manifest::SavedStore;
 use super::state_files::StateFiles;
-use crate::broker::features::ha::acting_master::known_slaves::SlavesFile;
 use crate::config::Broker;
 use crate::protocol::ids::BrokerId;
+use crate::replication::slaves_file::SlavesFile;
 use crate::store::file_names::{RAFT_PEERS, RAFT_STATE, REPLICA_HISTORY, REPLICA_ID, SLAVES};
 
 /// The files that tie a replica to its DLedger group or its Controllers, and that `--new-group` drops.

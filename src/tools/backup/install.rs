@@ -13,12 +13,12 @@ use super::log_copy::list_log;
 use super::manifest::SavedStore;
 use super::marker::Marker;
 use super::state_files::{StateFiles, StorePaths};
-use crate::broker::store_owner;
 use crate::config::Broker;
 use crate::env::{Disk, LockGuard, OpenMode};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::BLANK_SIZE;
 use crate::store::file_names::{self, COMMIT_LOG, EPOCHS, REPLICA_ID, Restore, SLAVES};
+use crate::store::owner::StoreOwner;
 use crate::store::{self, ARCHIVE_DIR, CommitOffsetSource, Options, durable_offset, layout, owner};
 use crate::tools::progress::Progress;
 use crate::tools::rebuild::build_queues_and_index;
@@ -272,7 +272,7 @@ impl<'a> Target<'a> {
     /// Gives the store to its broker as a copy, and lets that broker open it.
     pub(in crate::tools) fn complete(&self) -> Result<(), Error> {
         let store = &self.broker.store;
-        owner::mark_as_copy(self.disk.as_ref(), store, &store_owner(self.broker))?;
+        owner::mark_as_copy(self.disk.as_ref(), store, &StoreOwner::of(self.broker))?;
         let marker = owner::restore_marker(store);
         self.disk.remove(&marker).and_then(|()| self.disk.sync_dir(&store.root)).map_err(Error::io("delete", &marker))
     }

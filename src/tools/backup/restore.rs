@@ -13,7 +13,6 @@ use super::identity::MEMBERSHIP_FILES;
 use super::install::Target;
 use super::manifest::{Manifest, SavedStore, StoreSummary};
 use super::placement::{check_outside, check_space, pool};
-use crate::broker::store_owner;
 use crate::config::Broker;
 use crate::env::{Disk, other_owner_if_root, raise_file_limit};
 use crate::protocol::ids::Millis;
@@ -208,7 +207,7 @@ fn find_source<'a>(
         )));
     }
     check_outside(backup, &broker.store)?;
-    owner::check_owner(disk, &broker.store, &store_owner(broker))?;
+    owner::check_owner(disk, &broker.store, &StoreOwner::of(broker))?;
     Ok(saved)
 }
 
@@ -303,7 +302,7 @@ fn check_in_place(disk: &dyn Disk, target: &Target<'_>, arguments: &RestoreArgum
         return Err(Error::Refused(format!("{} holds no store of {name}", store.root.display())));
     }
     // The copy may come from any member of the group.
-    let any_member = StoreOwner { member: None, ..store_owner(target.broker) };
+    let any_member = StoreOwner { member: None, ..StoreOwner::of(target.broker) };
     let former_owner = match owner::check_owner(disk, store, &any_member) {
         Ok(()) => None,
         Err(crate::store::Error::ForeignStore(foreign)) if arguments.rename => Some(foreign.marker),

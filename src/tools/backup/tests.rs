@@ -14,7 +14,6 @@ use super::identity::{OwnIdentity, adapt};
 use super::install::Target;
 use super::manifest::SavedStore;
 use super::state_files::{StateFiles, StorePaths};
-use crate::broker::features::ha::controller_mode::ReplicaFile;
 use crate::config::{Broker, Config, HostEnv};
 use crate::env::{Disk, SystemDisk};
 use crate::protocol::dledger_entry::testing::{Message, record};
@@ -368,8 +367,8 @@ fn the_configured_paths_have_the_names_of_the_file_table() {
         (store.abort(), file_names::ABORT),
         (store.lock(), file_names::LOCK),
         (broker.epoch_file(), file_names::EPOCHS),
-        (ReplicaFile::Identity.path(&store.root, mode), file_names::REPLICA_ID),
-        (ReplicaFile::TempIdentity.path(&store.root, mode), file_names::PENDING_REPLICA_ID),
+        (mode.identity_file.clone(), file_names::REPLICA_ID),
+        (mode.temp_identity_file(), file_names::PENDING_REPLICA_ID),
     ] {
         assert_eq!(path, store.root.join(name));
     }

@@ -30,7 +30,8 @@ mod tests;
 
 use super::member_group::{Members, OnlineStatus};
 use crate::protocol::ids::{BrokerId, Moment};
-use known_slaves::{KnownSlaves, SlavesFile};
+use crate::replication::slaves_file::SlavesFile;
+use known_slaves::KnownSlaves;
 use pre_online::{AwaitedSlaves, PreOnline};
 
 /// Returns whether the configuration makes the broker go through the pre-online phase at every start (Java:

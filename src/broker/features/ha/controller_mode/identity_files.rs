@@ -35,14 +35,12 @@ impl ReplicaFile {
     /// Returns the path of the file.
     #[must_use]
     pub fn path(self, root: &Path, mode: &ControllerMode) -> PathBuf {
-        let mut identity = mode.identity_file.clone();
         match self {
-            ReplicaFile::Identity => {}
-            ReplicaFile::TempIdentity => identity.as_mut_os_string().push("-temp"),
-            ReplicaFile::LogLossMarker => return root.join(file_names::LOG_LOSS_MARKER),
-            ReplicaFile::History => return root.join(file_names::REPLICA_HISTORY),
+            ReplicaFile::Identity => mode.identity_file.clone(),
+            ReplicaFile::TempIdentity => mode.temp_identity_file(),
+            ReplicaFile::LogLossMarker => root.join(file_names::LOG_LOSS_MARKER),
+            ReplicaFile::History => root.join(file_names::REPLICA_HISTORY),
         }
-        identity
     }
 }
 

@@ -43,9 +43,7 @@ use crate::protocol::raft::MemberId;
 use crate::protocol::topic_name;
 
 pub use crate::quorum::{Member, RaftStatus};
-pub use state_file::{
-    BootMarker, discard_log_if_pending, is_log_discard_pending, open_raft_state, suspect_loss_if_copied,
-};
+pub use state_file::{BootMarker, discard_log_if_pending, open_raft_state, suspect_loss_if_copied};
 
 /// The topic of epoch markers. A marker is the first record of each epoch, so that no epoch is empty. The topic is not
 /// in the topic table, and its records do not keep a Java broker from opening the store.

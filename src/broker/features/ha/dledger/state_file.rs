@@ -11,6 +11,7 @@ use crate::env::Disk;
 use crate::protocol::raft::{MemberId, Membership, Term};
 use crate::raft::{HardState, SuspectedLogLoss};
 use crate::replication::epochs::Epochs;
+use crate::replication::resync::{is_log_discard_pending, read_raft_state};
 use crate::store::{file_names, owner};
 
 /// How far the first Raft term lies above the newest epoch when a store is converted from master-slave mode. A master
@@ -76,25 +77,13 @@ impl BootMarker {
     }
 }
 
-/// Returns whether the Raft state in `path` records that the log must be discarded.
-#[must_use]
-pub fn is_log_discard_pending(disk: &dyn Disk, path: &Path) -> bool {
-    read_if_valid(disk, path)
-        .is_some_and(|hard_state| hard_state.suspected_log_loss == Some(SuspectedLogLoss::DiscardPending))
-}
-
-/// Reads the Raft state. An error is left for `open_raft_state` to report.
-fn read_if_valid(disk: &dyn Disk, path: &Path) -> Option<HardState> {
-    HardState::from_file(&String::from_utf8_lossy(&disk.read(path).ok()?)).ok()
-}
-
 /// Records suspected log loss in the Raft state in `path` if the store is a copy, whose age is unknown. Must be called
 /// before the store is opened, which removes the evidence.
 ///
 /// # Errors
 /// Returns [`StateFileError::Io`] if the file cannot be written.
 pub fn suspect_loss_if_copied(disk: &dyn Disk, path: &Path, config: &Broker) -> Result<(), StateFileError> {
-    let Some(mut hard_state) = read_if_valid(disk, path).filter(|_| owner::is_copy(disk, &config.store)) else {
+    let Some(mut hard_state) = read_raft_state(disk, path).filter(|_| owner::is_copy(disk, &config.store)) else {
         return Ok(());
     };
     tracing::warn!(path = %config.store.root.display(), "this store was copied or restored, and may lack acknowledged messages; until the member has caught up, its vote \

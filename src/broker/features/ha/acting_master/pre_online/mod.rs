@@ -28,9 +28,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::known_slaves::SlavesFile;
 use crate::broker::features::ha::member_group::Members;
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
+use crate::replication::slaves_file::SlavesFile;
 
 /// The delay before a failed attempt is retried.
 const RETRY_MILLIS: i64 = 1_000;
