@@ -5,7 +5,7 @@ use std::process::Command;
 
 use mqcontainer::env::ObjectStore;
 
-use crate::site::{BROKER_NAMES, Load, Site};
+use crate::site::{BROKER_NAMES, Site};
 use crate::support::archive::{
     EXPIRING_LOG, expire_replicated_log, fill_file, log_files, newest_log_file, until_log_starts_at,
 };
@@ -34,7 +34,7 @@ async fn history_survives_the_loss_of_every_disk(archive: &str) -> TestResult<()
     site.change("topic create filler --queues 1");
     let mut acknowledged = BTreeSet::new();
     for (node, phase) in [(2, "first"), (1, "second"), (0, "third")] {
-        let load = Load::start(&site, 0, phase);
+        let load = site.start_load(0, phase);
         load.advance().await;
         acknowledged.extend(load.stop().await);
         expire_logs(&site).await;

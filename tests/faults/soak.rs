@@ -18,7 +18,7 @@ use mqcontainer::protocol::record::{BodyCrc, records};
 use serde_json::json;
 
 use crate::archive::expire_logs;
-use crate::site::{BROKER_NAMES, Load, Site, writable_master};
+use crate::site::{BROKER_NAMES, Site, writable_master};
 use crate::support::archive::EXPIRING_LOG;
 use crate::support::{TestClient, TestResult, pull_command, send_command, until};
 
@@ -174,7 +174,7 @@ async fn run_round(site: &mut Site, round: usize, restarted_node: Option<usize>)
     site.change(&format!("topic create {visitor} --queues 1 --retention 30d"));
     site.change(&format!("group create {visitor}"));
     site.change(&format!("user create {visitor}"));
-    let load = Load::start(site, 0, format!("round {round}").leak());
+    let load = site.start_load(0, format!("round {round}").leak());
     load.advance().await;
     if let Some(node) = restarted_node {
         site.restart(node)?;

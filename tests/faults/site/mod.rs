@@ -272,12 +272,10 @@ impl Site {
             assert!(started.elapsed() < DEADLINE, "acknowledged messages are missing: {missing:?} {}", read.stderr);
         }
     }
-}
 
-impl Load {
     /// Sends to the topic `t`, with the routes of the NameServer of `node`. `phase` makes the bodies differ from those
     /// of an earlier load.
-    pub fn start(site: &Site, node: usize, phase: &'static str) -> Load {
-        Load::start_with(&site.namesrvs[node], phase, &BROKER_NAMES, || site.client())
+    pub fn start_load(&self, node: usize, phase: &'static str) -> Load {
+        Load::start_with(&self.namesrvs[node], phase, &BROKER_NAMES, || self.client())
     }
 }

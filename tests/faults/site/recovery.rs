@@ -1,6 +1,6 @@
 //! The procedures of `docs/operations/backup.md` on three secured nodes under load.
 
-use super::{Load, Site};
+use super::Site;
 use crate::support::TestResult;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -9,7 +9,7 @@ async fn the_whole_site_is_restored_from_the_backup_of_one_node() -> TestResult<
     site.start();
     site.change("topic create t --queues 1");
     site.shell("user create shipping").ok();
-    let load = Load::start(&site, 0, "before");
+    let load = site.start_load(0, "before");
     let mut acknowledged = load.advance().await;
     // This node has the slave, and may have followers of the other groups.
     site.back_up(1);
@@ -21,7 +21,7 @@ async fn the_whole_site_is_restored_from_the_backup_of_one_node() -> TestResult<
     site.start();
     site.assert_readable(&acknowledged);
     site.shell("user show shipping").ok();
-    let load = Load::start(&site, 0, "after");
+    let load = site.start_load(0, "after");
     load.advance().await;
     acknowledged.extend(load.stop().await);
     site.assert_readable(&acknowledged);
@@ -33,7 +33,7 @@ async fn a_lost_disk_is_replaced_without_losing_a_message() -> TestResult<()> {
     let mut site = Site::new()?;
     site.start();
     site.change("topic create t --queues 1");
-    let load = Load::start(&site, 1, "load");
+    let load = site.start_load(1, "load");
     load.advance().await;
     site.back_up(0);
     load.advance().await;

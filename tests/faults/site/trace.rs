@@ -7,7 +7,7 @@ use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::message_id;
 use serde_json::Value;
 
-use super::{BROKER_NAMES, Load, Site};
+use super::{BROKER_NAMES, Site};
 use crate::support::{TestResult, pull_command, send_command};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -16,7 +16,7 @@ async fn a_dead_letter_is_found_in_every_ha_mode() -> TestResult<()> {
     site.start();
     site.change("topic create t --queues 1");
     site.change("group create billing");
-    let load = Load::start(&site, 0, "load");
+    let load = site.start_load(0, "load");
     load.advance().await;
     let client = site.client();
     let masters = client.route(&site.namesrvs[0], "t").await?;
