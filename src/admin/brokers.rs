@@ -20,6 +20,7 @@ use crate::protocol::headers::client::ConsumerGroupRequest;
 use crate::protocol::headers::container::{CLUSTER_FILE_FIELD, CLUSTER_HOST_FIELD, PENDING_CHANGES_FIELD};
 use crate::protocol::headers::operations::{ContainerFields, ProcessStatus, UsageFields, runtime_key};
 use crate::protocol::headers::placement::MaintenanceFields;
+use crate::protocol::host_port::HostPort;
 use crate::protocol::ids::BrokerId;
 use crate::protocol::properties_text;
 
@@ -56,9 +57,9 @@ impl Broker {
     }
 }
 
-/// Returns the host of a `host:port`.
+/// Returns the host of a `host:port`. It keeps its brackets, so that a port can be appended.
 pub(super) fn host_of(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(host, _)| host)
+    HostPort::split(address).host_text
 }
 
 impl fmt::Display for Broker {

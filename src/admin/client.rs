@@ -17,6 +17,7 @@ use crate::protocol::body::route::TopicRouteData;
 use crate::protocol::codes::{own, request, response};
 use crate::protocol::command::{Command, ExtFields};
 use crate::protocol::headers::namesrv::route_query;
+use crate::protocol::host_port::HostPort;
 use crate::protocol::ids::Millis;
 use crate::protocol::json;
 use crate::remoting::{CallError, Client, Limits, PushError, Transport};
@@ -322,7 +323,7 @@ pub(crate) fn parse_namesrv_addresses(list: &str) -> Vec<String> {
 
 /// Splits a list of addresses that are separated by `;` or `,`, and adds `default_port` to those without a port.
 pub(super) fn parse_addresses(list: &str, default_port: u16) -> Vec<String> {
-    let with_port = |address: &str| match address.contains(':') && !address.ends_with(']') {
+    let with_port = |address: &str| match HostPort::split(address).port_text.is_some() {
         true => address.to_owned(),
         false => format!("{address}:{default_port}"),
     };

@@ -7,6 +7,7 @@ use super::error::Error;
 use super::host_env::HostEnv;
 use super::resolve::Diagnostics;
 use super::values::{Value, Values};
+use crate::protocol::host_port::HostPort;
 
 /// The switch, in `[container]` and in a broker's file.
 const SWITCH: &str = "fetchNamesrvAddrByAddressServer";
@@ -57,7 +58,7 @@ fn default_subgroup(host_env: &HostEnv) -> String {
 
 /// Java: `MixAll.getWSAddr`.
 fn url(domain: &str, subgroup: &str) -> String {
-    let has_port = domain.contains(':') && !domain.ends_with(']');
+    let has_port = HostPort::split(domain).port_text.is_some();
     if has_port {
         format!("http://{domain}/rocketmq/{subgroup}")
     } else {

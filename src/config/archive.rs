@@ -1,7 +1,6 @@
 //! Construction of the [`ArchiveOptions`] from `[archive]`, or from the keys that begin with `archive.` in a Java
 //! properties or JSON file. No error quotes a URL, because an operator may have put a password into it.
 
-use std::net::IpAddr;
 use std::path::Path;
 
 use http::Uri;
@@ -17,6 +16,7 @@ use super::raw::{RawEntry, RawTable, RawValue};
 use super::resolve::{Diagnostics, resolve};
 use super::values::Values;
 use crate::env::{AccessKey, BucketCredentials, BucketOptions, InstanceCredentials};
+use crate::protocol::host_port::HostPort;
 
 /// The prefix of the keys of `[archive]` in a file that has no tables.
 pub(super) const PREFIX: &str = "archive.";
@@ -194,7 +194,7 @@ fn parse_endpoint(values: &Values) -> Result<Option<Endpoint>, Error> {
     if !matches!(scheme, "http" | "https") || authority != host_and_port {
         return Err(malformed());
     }
-    let has_ip_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+    let has_ip_address = HostPort::without_port(host).ip().is_some();
     Ok(Some(Endpoint { url, has_ip_address }))
 }
 

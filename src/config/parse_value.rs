@@ -10,6 +10,7 @@ use super::raw::RawValue;
 use super::units::{TimeUnit, parse_bytes, parse_delay, parse_time};
 use super::values::Value;
 use crate::auth::{AddressList, Secret};
+use crate::protocol::host_port::HostPort;
 use std::time::Duration;
 
 /// Maximum length of a cluster or broker name. It is Java's limit for topic names, because a broker creates system
@@ -142,10 +143,7 @@ fn parse_time_range(min: i64, max: i64, raw: &RawValue) -> Option<Value> {
 }
 
 fn is_host_and_port(text: &str) -> bool {
-    text.rsplit_once(':').is_some_and(|(host, port)| {
-        let is_valid_host = !host.is_empty() && !host.contains(char::is_whitespace);
-        is_valid_host && port.parse::<u16>().is_ok_and(|port| port > 0)
-    })
+    HostPort::split(text).is_complete()
 }
 
 fn parse_host(text: &str) -> Option<Value> {

@@ -25,6 +25,7 @@ pub(crate) mod forwarded;
 pub mod frame;
 pub mod ha;
 pub mod headers;
+pub(crate) mod host_port;
 pub mod ids;
 pub mod java_hash;
 pub mod json;

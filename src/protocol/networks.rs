@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
+
+use super::host_port::HostPort;
 
 /// Maximum number of networks for which one broker advertises an address.
 pub const NETWORKS_MAX: usize = 16;
@@ -102,17 +104,14 @@ fn is_word_character(c: char) -> bool {
 
 /// Returns `text` as `host:port`, with an IPv6 address in brackets.
 fn parse_address(text: &str, default_port: Option<u16>) -> Option<String> {
-    let parse_ip = |host: &str| {
-        let unbracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-        unbracketed.unwrap_or(host).parse::<IpAddr>().ok()
-    };
-    let (host, port) = match text.rsplit_once(':') {
-        Some((host, port)) if parse_ip(text).is_none() => (host, port.parse().ok()?),
-        _ => (text, default_port?),
-    };
+    // The port is optional here, so the last group of an IPv6 address must not be taken for it.
+    let whole = HostPort::without_port(text);
+    let address = if whole.ip().is_some() { whole } else { HostPort::split(text) };
+    let port = if address.port_text.is_some() { address.port()? } else { default_port? };
+    let host = address.host_text;
     let is_host_name =
         (1..=HOST_BYTES_MAX).contains(&host.len()) && host.chars().all(|c| is_word_character(c) || c == '.');
-    match parse_ip(host) {
+    match address.ip() {
         _ if port == 0 => None,
         Some(ip) => (!ip.is_unspecified()).then(|| SocketAddr::new(ip, port).to_string()),
         // Reject a host name that is just a number: it is most likely a port whose host was left out.

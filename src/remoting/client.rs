@@ -21,6 +21,7 @@ use super::{CallError, Connection, Counters};
 use crate::auth::Credentials;
 use crate::env::{Clock, Permit, Stream, TaskKind, Tasks};
 use crate::protocol::command::Command;
+use crate::protocol::host_port::HostPort;
 
 /// The timeout of one connection attempt (Java: `connectTimeoutMillis`).
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -322,7 +323,7 @@ impl Client {
                 return connected;
             }
             let connected = match (Stream::connect(resolved).await, &self.shared.transport.security.client) {
-                (Ok(stream), Some(tls)) => tls.connect(address, stream).await,
+                (Ok(stream), Some(tls)) => tls.connect(HostPort::split(address).host(), stream).await,
                 (connected, _) => connected,
             };
             match connected {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::config::values::Values;
+use crate::protocol::host_port::HostPort;
 
 /// Options of a DLedger group member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,16 +41,14 @@ impl Peer {
     #[must_use]
     pub fn parse(text: &str) -> Option<Peer> {
         let (id, address) = text.split_once('-')?;
-        let (host, port) = address.rsplit_once(':')?;
-        let is_address =
-            !host.is_empty() && !host.contains(char::is_whitespace) && port.parse::<u16>().is_ok_and(|port| port > 0);
-        is_address.then_some(Peer { member: parse_member_number(id)?, address: address.to_owned() })
+        let member = parse_member_number(id)?;
+        HostPort::split(address).is_complete().then(|| Peer { member, address: address.to_owned() })
     }
 
     /// Returns the port of the member's address.
     #[must_use]
     pub fn port(&self) -> u16 {
-        self.address.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or_default()
+        HostPort::split(&self.address).port().unwrap_or_default()
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::config::{Dledger, Peer};
+use crate::protocol::host_port::HostPort;
 use crate::protocol::raft::MemberId;
 
 pub(super) struct Group {
@@ -20,7 +21,7 @@ struct Place<'a> {
 }
 
 fn host(peer: &Peer) -> &str {
-    peer.address.rsplit_once(':').map_or("", |(host, _)| host)
+    HostPort::split(&peer.address).host()
 }
 
 impl Group {

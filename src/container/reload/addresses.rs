@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 
 use crate::config::{Broker, KeyChange, Peer};
 use crate::env::Stream;
+use crate::protocol::host_port::HostPort;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -27,9 +28,9 @@ fn replacements(change: &KeyChange, running: Option<&Broker>) -> Vec<Replacement
     let key = change.key;
     let single = |old: String, new: String| Replacement { key, old: vec![old], new: vec![new] };
     let own = |old: String, host: &str| {
-        let port = old.rsplit(':').next().unwrap_or_default();
-        let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
-        let new = if is_bare_ipv6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        let port = HostPort::split(&old).port_text.unwrap_or_default();
+        let host = HostPort::without_port(host).host();
+        let new = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         single(old, new)
     };
     match (key, running) {
@@ -42,7 +43,7 @@ fn replacements(change: &KeyChange, running: Option<&Broker>) -> Vec<Replacement
             let me = running.and_then(|broker| broker.dledger.as_ref()).map(|group| group.me);
             let moved = |new: Peer| {
                 let old = change.from.split(';').filter_map(Peer::parse).find(|old| old.member == new.member)?;
-                let (host, _port) = new.address.rsplit_once(':')?;
+                let host = HostPort::split(&new.address).host_text;
                 Some(if Some(new.member) == me {
                     own(old.address, host)
                 } else {

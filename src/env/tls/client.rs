@@ -51,9 +51,8 @@ impl TlsClient {
         &self.files
     }
 
-    /// Performs the handshake on a `stream` that was connected to `address` (`host:port`). Has no timeout.
-    pub(crate) async fn connect(&self, address: &str, stream: Stream) -> io::Result<Stream> {
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    /// Performs the handshake on a `stream` to `host`, a name or an IP address without brackets. Has no timeout.
+    pub(crate) async fn connect(&self, host: &str, stream: Stream) -> io::Result<Stream> {
         let name = ServerName::try_from(host.to_owned()).unwrap_or_else(|_| stream.remote().ip().into());
         let config = self.config.lock().clone().ok_or_else(|| io::Error::other("TLS is not configured"))?;
         match Box::pin(TlsConnector::from(config).connect(name, stream)).await {

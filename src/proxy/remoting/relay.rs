@@ -24,6 +24,7 @@ use crate::protocol::body::route::TopicRouteData;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::client::HeartbeatResponse;
+use crate::protocol::host_port::HostPort;
 use crate::protocol::{json, topic_name};
 use crate::proxy::access::Requester;
 use crate::proxy::{Error, Shared};
@@ -444,7 +445,7 @@ fn advertised_address(configured: &str, local: SocketAddr) -> String {
     match configured.parse() {
         Ok(ip) => SocketAddr::new(ip, local.port()).to_string(),
         Err(_) if configured.is_empty() => SocketAddr::new(local.ip().to_canonical(), local.port()).to_string(),
-        Err(_) if configured.contains(':') => configured.to_owned(),
+        Err(_) if HostPort::split(configured).port_text.is_some() => configured.to_owned(),
         Err(_) => format!("{configured}:{}", local.port()),
     }
 }

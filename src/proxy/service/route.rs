@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::{NAME_BYTES_MAX, no_queue_error, required_group, required_topic};
+use crate::protocol::host_port::HostPort;
 use crate::proxy::api::{
     self, Address, AddressScheme, Assignment, Broker, Endpoints, MessageQueue, Permission, Resource,
 };
@@ -128,15 +129,14 @@ fn endpoints(caller: &Caller, client_endpoints: Option<&Endpoints>) -> Result<En
 }
 
 fn parse_endpoints(address: &str) -> Option<Endpoints> {
-    let (host, port) = address.rsplit_once(':')?;
-    let host = host.trim_matches(['[', ']']);
-    let scheme = match host.parse() {
-        Ok(IpAddr::V4(_)) => AddressScheme::IPv4,
-        Ok(IpAddr::V6(_)) => AddressScheme::IPv6,
-        Err(_) => AddressScheme::DomainName,
+    let address = HostPort::split(address);
+    let scheme = match address.ip() {
+        Some(IpAddr::V4(_)) => AddressScheme::IPv4,
+        Some(IpAddr::V6(_)) => AddressScheme::IPv6,
+        None => AddressScheme::DomainName,
     };
     Some(Endpoints {
         scheme: scheme.into(),
-        addresses: vec![Address { host: host.to_owned(), port: port.parse().ok()? }],
+        addresses: vec![Address { host: address.host().to_owned(), port: address.port()?.into() }],
     })
 }

@@ -23,6 +23,7 @@ use crate::config::{PortAccess, Security};
 use crate::env::{
     Acceptor, ConnectionLimit, Env, HandshakeLimiter, ListeningSocket, Stream, TlsClient, TlsMode, TlsServer, WhenFull,
 };
+use crate::protocol::host_port::HostPort;
 
 /// Maximum number of connections per port that have not completed their handshakes. At the limit, a new connection
 /// evicts an older one.
@@ -169,7 +170,7 @@ impl LinkSecurity {
     /// The TLS handshake or the challenge fails, or the connection ends.
     pub async fn secure_outgoing(&self, kind: LinkKind, address: &str, mut stream: Stream) -> io::Result<Stream> {
         if let Some(tls) = &self.0.tls_client {
-            stream = tls.connect(address, stream).await?;
+            stream = tls.connect(HostPort::split(address).host(), stream).await?;
         }
         // Remove the address from `protected_peers` now and add it again only after a successful challenge, because the
         // server there may have been replaced by one that does not support the challenge.

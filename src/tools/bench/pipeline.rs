@@ -25,6 +25,7 @@ use crate::env::{Clock, Stream, Tasks, TlsClient};
 use crate::protocol::codes::{language, response, version};
 use crate::protocol::command::{Command, FLAG_ONEWAY, FLAG_RESPONSE};
 use crate::protocol::frame;
+use crate::protocol::host_port::HostPort;
 use crate::remoting::{CallError, CloseReason};
 
 /// The timeout of a connection attempt (Java: `connectTimeoutMillis`).
@@ -226,7 +227,7 @@ impl<T> Pipeline<T> {
         let open = async {
             let stream = Stream::connect(&**address).await?;
             match tls {
-                Some(tls) => tls.connect(address, stream).await,
+                Some(tls) => tls.connect(HostPort::split(address).host(), stream).await,
                 None => Ok(stream),
             }
         };

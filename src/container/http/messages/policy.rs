@@ -8,6 +8,7 @@ use crate::auth::{Credentials, parse_basic_header};
 use crate::config::Config;
 use crate::env::ClientAuth;
 use crate::observe::http::HttpRequest;
+use crate::protocol::host_port::HostPort;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
@@ -67,7 +68,7 @@ pub(super) fn has_port_password(config: &Config, request: &HttpRequest<'_>) -> b
 fn is_own_host(header: &str, host_names: &[String]) -> bool {
     let Ok(authority) = header.parse::<Authority>() else { return false };
     let host = authority.host();
-    host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+    HostPort::without_port(host).ip().is_some()
         || host.eq_ignore_ascii_case("localhost")
         || host_names.iter().any(|name| name.eq_ignore_ascii_case(host))
 }

@@ -7,6 +7,7 @@ use super::Confirmation;
 use crate::admin::{self, AdminClient, Broker, Controller, ReplicaGroup};
 use crate::protocol::body::controller::ReplicaIdentity;
 use crate::protocol::codes::response;
+use crate::protocol::host_port::HostPort;
 use crate::tools::commands::{Error, Output, format};
 
 #[derive(Args)]
@@ -62,9 +63,7 @@ async fn find(group: &ReplicaGroup, host: &str, admin: &AdminClient) -> Result<L
     let controller = admin.controller_of(group).await?;
     let master = group.master()?.clone();
     let known = controller.replicas(&[&master.name]).await?.remove(&master.name);
-    let is_lost = |replica: &ReplicaIdentity| {
-        !replica.alive && Broker::from_address(&replica.broker_address).host().trim_matches(['[', ']']) == host
-    };
+    let is_lost = |replica: &ReplicaIdentity| !replica.alive && HostPort::split(&replica.broker_address).host() == host;
     if known.iter().flat_map(|it| &it.in_sync_replicas).any(is_lost) {
         let reason = "its replica is still in the SyncStateSet; try again when the replacement has caught up";
         return Err(admin::Error::Unavailable(reason.to_owned()));

@@ -1,7 +1,7 @@
 //! Collects what `doctor` and `support-bundle` need to know about a cluster.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
 
 use futures_util::stream::{self, StreamExt};
@@ -11,6 +11,7 @@ use crate::admin::{self, AdminClient, Broker, BrokerHealth, Group, Health, MESSA
 use crate::env::{Disk, FdUsage, Inodes, SystemDisk};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
+use crate::protocol::host_port::HostPort;
 use crate::protocol::retention::{RESERVE_TIME, RETENTION_MILLIS};
 use crate::protocol::{properties_text, topic_name};
 use crate::tools::commands::{Error, Output};
@@ -155,11 +156,7 @@ fn binds_to_loopback(config: &Command) -> bool {
 
 /// Returns whether the host of `address` is an address of this machine, which is the case if a socket can bind to it.
 fn is_on_this_machine(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    match host.trim_matches(['[', ']']).parse::<IpAddr>() {
-        Ok(ip) => UdpSocket::bind(SocketAddr::new(ip, 0)).is_ok(),
-        Err(_) => UdpSocket::bind((host, 0)).is_ok(),
-    }
+    UdpSocket::bind((HostPort::split(address).host(), 0)).is_ok()
 }
 
 /// Fetches the subscriptions from each consumer of the group (through a broker), because a broker keeps only the

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use super::facts::{BrokerFacts, Facts, Subscriptions};
 use super::{Check, Report, placement, replicas};
 use crate::admin::{Error, Finding, FindingKind, Group, Subject};
+use crate::protocol::host_port::HostPort;
 use crate::protocol::retention::RESERVE_TIME;
 use crate::tools::commands::format;
 use crate::tools::commands::retention::USE_RESERVE_TIME_KEY;
@@ -83,7 +84,7 @@ pub(in crate::tools::commands) fn diagnose(facts: &Facts) -> Report {
 
 /// Returns whether `address` is a loopback or wildcard address, which other machines cannot use to reach the server.
 pub(super) fn is_local_only(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    let host = HostPort::split(address).host();
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback() || ip.is_unspecified())
 }
 

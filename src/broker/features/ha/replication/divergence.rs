@@ -14,6 +14,7 @@
 use std::collections::BTreeMap;
 
 use crate::broker::features::ha::member_group::Members;
+use crate::protocol::host_port::HostPort;
 use crate::protocol::ids::{BrokerId, PhysicalOffset};
 use crate::replication::progress::{FollowerIdentity, Progress};
 
@@ -46,9 +47,7 @@ struct Handshakes {
 pub(crate) fn replica_matches_member(replica: FollowerIdentity, member: BrokerId, address: &str) -> bool {
     match replica {
         FollowerIdentity::Broker(id) | FollowerIdentity::Learner(id) => id == member,
-        FollowerIdentity::Host(host) => {
-            address.rsplit_once(':').is_some_and(|(member_host, _)| member_host == host.to_string())
-        }
+        FollowerIdentity::Host(host) => HostPort::split(address).ip() == Some(host),
     }
 }
 
@@ -137,5 +136,19 @@ impl DivergenceDetector {
         let others = members.iter().filter(|(id, address)| **id != own_id && !has_connected(**id, address));
         let awaited_members: BTreeMap<_, _> = others.map(|(id, address)| (*id, address.clone())).collect();
         self.awaited_members = Some(awaited_members).filter(|awaited_members| !awaited_members.is_empty());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_java_slave_is_matched_in_every_ipv6_notation() {
+        let slave = FollowerIdentity::Host("fd00::1".parse().unwrap());
+        for address in ["fd00::1:10911", "[fd00::1]:10911", "fd00:0:0:0:0:0:0:1:10911"] {
+            assert!(replica_matches_member(slave, BrokerId(1), address), "{address}");
+        }
+        assert!(!replica_matches_member(slave, BrokerId(1), "[fd00::2]:10911"));
     }
 }

@@ -7,10 +7,11 @@ use crate::admin::ClientConnection;
 use crate::broker::runtime::inventory::ClientRole;
 use crate::container::http::api::clients::{Client, ClientRow};
 use crate::container::http::api::{ApiError, encode, truncate_name};
+use crate::protocol::host_port::HostPort;
 
 pub(super) fn identify(connection: &ClientConnection) -> Client {
     let ClientConnection { client_id, address, language, version, .. } = connection;
-    let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _port)| host);
+    let host = HostPort::split(address).host_text;
     Client { id: truncate_name(client_id), host: truncate_name(host), language, version: version.clone() }
 }
 
