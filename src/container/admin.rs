@@ -41,7 +41,7 @@ use crate::remoting::{Connection, ReplySlot, Request, Service};
 use super::controller::Controller;
 use super::error::Error;
 use super::masters::Masters;
-use super::reload::{Caller, Components, Refusal, Reloader};
+use super::reload::{Caller, Components, Refusal, Reloader, RouteVerdict};
 use super::shared::Shared;
 use super::supervisor::Supervisor;
 use super::supervisor::display_name;
@@ -221,7 +221,11 @@ impl AdminState {
         let (broker, Warnings(found)) = self.read_broker_config(PathBuf::from(path)).await?;
         *warnings = found;
         let (name, store_root) = (display_name::display_name(&broker), broker.store.root.clone());
-        let risk = self.reloader.check_addition(&broker).await.map_err(Error::other)?;
+        let risk = match self.reloader.check_addition(&broker).await {
+            RouteVerdict::Safe => None,
+            RouteVerdict::Risky(risk) => Some(risk),
+            RouteVerdict::Refused(reason) => return Err(Error::other(reason)),
+        };
         if let Some(risk) = risk.as_ref().filter(|_| command.ext.get(REFUSE_RISKS_FIELD).is_some()) {
             return Err(Error::other(format!("{name} was not added: {risk}; add --yes to confirm")));
         }

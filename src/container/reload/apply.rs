@@ -42,6 +42,13 @@ const READY_TIMEOUT: Duration = Duration::from_secs(300);
 /// broker may be waiting for others, which may need their restart first.
 const UNREADY_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How a successful step has ended.
+enum StepOutcome {
+    Complete,
+    /// The step has left something to the operator, which the text describes.
+    NeedsFollowUp(String),
+}
+
 /// A running reload, which is the last one in the history. Dropping it finishes the reload, even after a panic.
 pub(super) struct Run {
     reloader: Arc<Reloader>,
@@ -79,7 +86,11 @@ impl Run {
             let resources = [format!("Step:{}", shown.title())].into_iter().chain(keys).collect();
             self.audit(resources, if result.is_ok() { response::SUCCESS } else { response::SYSTEM_ERROR });
             match result {
-                Ok(note) => {
+                Ok(outcome) => {
+                    let note = match outcome {
+                        StepOutcome::Complete => None,
+                        StepOutcome::NeedsFollowUp(note) => Some(note),
+                    };
                     tracing::info!(step = shown.to_string(), note, "reload step done");
                     self.record(wire::State::Done, note);
                 }
@@ -93,8 +104,8 @@ impl Run {
         self.reloader.shared.process_status.set_file(&file);
     }
 
-    /// Returns what the step has left to the operator, or the reason why it has failed. `remaining` begins with `step`.
-    async fn run_step(&mut self, step: &Step, remaining: &[Step], file: &Config) -> Result<Option<String>, String> {
+    /// Returns the outcome of the step, or the reason why it has failed. `remaining` begins with `step`.
+    async fn run_step(&mut self, step: &Step, remaining: &[Step], file: &Config) -> Result<StepOutcome, String> {
         let supervisor = &self.reloader.supervisor;
         self.check_may_continue()?;
         if let Some(new) = step.work.new_settings().filter(|_| step.requires_replicas) {
@@ -110,7 +121,7 @@ impl Run {
             Work::Restart(new) => self.restart(new, step, remaining).await?,
             Work::Remove(old) => return self.remove(old, step, remaining, file).await,
         }
-        Ok(None)
+        Ok(StepOutcome::Complete)
     }
 
     async fn update_process(&self, section: Section, file: &Config) {
@@ -163,7 +174,7 @@ impl Run {
         step: &Step,
         remaining: &[Step],
         file: &Config,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<StepOutcome, String> {
         let mut voter_note = None;
         if self.has_remaining_replicas(old, step, file).await {
             if old.uses_elections() {
@@ -184,7 +195,8 @@ impl Run {
         supervisor.remove(&old.identity).await.map_err(|error| error.to_string())?;
         self.reloader.history.lock().unproven.remove(&old.identity);
         let replica_id = status.controller_mode_status().and_then(|replica| replica.id);
-        Ok(departure::announce(shared, old, replica_id).await.err().or(voter_note))
+        let note = departure::announce(shared, old, replica_id).await.err().or(voter_note);
+        Ok(note.map_or(StepOutcome::Complete, StepOutcome::NeedsFollowUp))
     }
 
     async fn has_remaining_replicas(&self, old: &Broker, step: &Step, file: &Config) -> bool {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::plan::{self, Plan, RunningBroker, Step, Work, are_replicas};
-use super::{Reloader, addresses, routes};
+use super::{Reloader, RouteVerdict, addresses, routes};
 use crate::admin::ReplicaState;
 use crate::config::{Broker, Config};
 use crate::container::BrokerStatus;
@@ -59,18 +59,18 @@ impl Reloader {
                 step.risks.extend(self.risk_to_oldest_messages(old, &file.brokers, others).await);
             }
             if let Some(new) = step.work.new_settings().filter(|_| step.changes_routes()) {
-                let risk = routes::check(new, elsewhere.get(&new.identity.name).and_then(Option::as_deref))?;
-                step.risks.extend(risk);
+                match routes::check(new, elsewhere.get(&new.identity.name).and_then(Option::as_deref)) {
+                    RouteVerdict::Safe => {}
+                    RouteVerdict::Risky(risk) => step.risks.push(risk),
+                    RouteVerdict::Refused(reason) => return Err(reason),
+                }
             }
         }
         Ok(plan)
     }
 
-    /// Returns the risk of adding a broker, if there is one.
-    ///
-    /// # Errors
-    /// The reason why it must not be added.
-    pub(in crate::container) async fn check_addition(&self, new: &Broker) -> Result<Option<String>, String> {
+    /// Decides whether a broker may be added.
+    pub(in crate::container) async fn check_addition(&self, new: &Broker) -> RouteVerdict {
         routes::check(new, self.replicas_elsewhere(new).await.as_deref())
     }
 

@@ -53,6 +53,7 @@ use crate::protocol::body::reload::{self as wire, Reload};
 use crate::protocol::headers::container::StartReloadRequest;
 use crate::protocol::ids::BrokerIdentity;
 use plan::{Condition, Plan, RunningBroker, Work};
+pub(super) use routes::RouteVerdict;
 
 /// Number of reloads whose result can still be queried.
 const RELOADS_KEPT_MAX: usize = 16;

@@ -6,20 +6,28 @@ use crate::config::Broker;
 const NOT_CHECKED: &str =
     "no NameServer responds, so it may displace another replica in the routes and hide that one's messages";
 
-/// Returns the risk of registering `new`, if there is one. `elsewhere` is `None` if the replicas are unknown.
-///
-/// # Errors
-/// The reason why the broker must not register. A second master, for example, would take the routes from the first,
-/// whose latest messages it lacks.
-pub(super) fn check(new: &Broker, elsewhere: Option<&[ReplicaState]>) -> Result<Option<String>, String> {
-    let Some(others) = elsewhere else { return Ok(Some(NOT_CHECKED.to_owned())) };
+/// What registering a broker would mean for the routes.
+#[derive(Debug, PartialEq, Eq)]
+#[must_use]
+pub(in crate::container) enum RouteVerdict {
+    Safe,
+    /// The broker may register if the operator accepts this risk.
+    Risky(String),
+    /// The broker must not register, for this reason. A second master, for example, would take the routes from the
+    /// first, whose latest messages it lacks.
+    Refused(String),
+}
+
+/// Decides whether `new` may register. `elsewhere` is `None` if the replicas are unknown.
+pub(super) fn check(new: &Broker, elsewhere: Option<&[ReplicaState]>) -> RouteVerdict {
+    let Some(others) = elsewhere else { return RouteVerdict::Risky(NOT_CHECKED.to_owned()) };
     let label = new.log_label();
     let mut risk = None;
     for ReplicaState { broker: other, is_running, .. } in others {
         let address = &other.address;
         if other.cluster != new.identity.cluster {
             let cluster = &other.cluster;
-            return Err(format!(
+            return RouteVerdict::Refused(format!(
                 "{label} has a replica at {address} in the cluster {cluster}; correct brokerClusterName"
             ));
         }
@@ -33,12 +41,12 @@ pub(super) fn check(new: &Broker, elsewhere: Option<&[ReplicaState]>) -> Result<
             continue;
         };
         if *is_running {
-            return Err(conflict);
+            return RouteVerdict::Refused(conflict);
         }
         risk =
             Some(format!("it displaces the replica at {address}, which does not respond and may have other messages"));
     }
-    Ok(risk.or_else(|| second_group(new, others)))
+    risk.or_else(|| second_group(new, others)).map_or(RouteVerdict::Safe, RouteVerdict::Risky)
 }
 
 /// New DLedger members that are a majority of their list could elect a leader among themselves.

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use super::RouteVerdict::{Refused, Risky, Safe};
 use super::plan::{Condition, RunningBroker, plan};
 use crate::admin::{self, ReplicaState};
 use crate::broker::Duty;
@@ -188,17 +189,19 @@ fn a_new_broker_must_not_displace_a_registered_one() {
     let check = |table: &str, other: ReplicaState| super::routes::check(&load(table).brokers[0], Some(&[other]));
     let beside_master = |lines: &str| check(&broker("a", 7000, lines), remote(0));
     let slave = "brokerId = 1\nbrokerRole = 'SLAVE'";
-    assert!(beside_master("").unwrap_err().contains("already registered at 10.0.0.1:7000"));
-    assert_eq!(beside_master(slave), Ok(None));
-    assert_eq!(beside_master("enableControllerMode = true\ncontrollerAddr = 'h:2'"), Ok(None));
+    assert!(matches!(beside_master(""), Refused(reason) if reason.contains("already registered at 10.0.0.1:7000")));
+    assert_eq!(beside_master(slave), Safe);
+    assert_eq!(beside_master("enableControllerMode = true\ncontrollerAddr = 'h:2'"), Safe);
     for (key, value) in [("brokerClusterName", "Other"), ("brokerIP1", "10.0.0.1")] {
-        assert!(beside_master(&format!("{slave}\n{key} = '{value}'")).unwrap_err().contains(key));
+        assert!(
+            matches!(beside_master(&format!("{slave}\n{key} = '{value}'")), Refused(reason) if reason.contains(key))
+        );
     }
     let silent = ReplicaState { is_running: false, ..remote(0) };
-    assert!(check(&broker("a", 7000, ""), silent).unwrap().unwrap().contains("does not respond"));
+    assert!(matches!(check(&broker("a", 7000, ""), silent), Risky(risk) if risk.contains("does not respond")));
     let leader = |peers| ReplicaState { peers, ..remote(0) };
-    assert!(check(&members(1, 3), leader(vec![2])).unwrap().unwrap().contains("a second group"));
-    assert_eq!(check(&members(1, 3), leader(vec![1, 2])), Ok(None));
+    assert!(matches!(check(&members(1, 3), leader(vec![2])), Risky(risk) if risk.contains("a second group")));
+    assert_eq!(check(&members(1, 3), leader(vec![1, 2])), Safe);
 }
 
 #[test]
