@@ -137,6 +137,32 @@ impl Serving {
     }
 }
 
+/// Text that supplements the name of a state.
+enum Detail {
+    /// Says more about the state, as in "starting: opening ports".
+    Explanation(String),
+    /// Qualifies the state, as in "serving, but lacks 10 bytes". The text is what follows "but".
+    Caveat(String),
+}
+
+impl Detail {
+    fn after_state(&self, state: &str) -> String {
+        match self {
+            Detail::Explanation(_) => format!("{state}: {self}"),
+            Detail::Caveat(_) => format!("{state}, {self}"),
+        }
+    }
+}
+
+impl fmt::Display for Detail {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Detail::Explanation(text) => f.write_str(text),
+            Detail::Caveat(text) => write!(f, "but {text}"),
+        }
+    }
+}
+
 impl BrokerStatus {
     /// Returns the name shown to operators: the identity, plus the member name in a DLedger group.
     #[must_use]
@@ -169,21 +195,24 @@ impl BrokerStatus {
     /// Returns details that supplement the state's name, or an empty string if there are none.
     #[must_use]
     pub fn detail(&self, now: Duration) -> String {
-        match self.state.detail(now) {
-            detail if detail.is_empty() => {
-                let replication = self
-                    .replication_progress()
-                    .map(|progress| self.replication_detail(&progress))
-                    .filter(|replication| !replication.is_empty());
-                self.controller_mode_status()
-                    .map(|replica| replica.to_string())
-                    .into_iter()
-                    .chain(replication)
-                    .collect::<Vec<_>>()
-                    .join("; ")
+        self.find_detail(now).map(|detail| detail.to_string()).unwrap_or_default()
+    }
+
+    /// Returns the state's name together with its details.
+    pub(crate) fn describe_state(&self, now: Duration) -> String {
+        let state = self.state.name();
+        self.find_detail(now).map_or_else(|| state.to_owned(), |detail| detail.after_state(state))
+    }
+
+    fn find_detail(&self, now: Duration) -> Option<Detail> {
+        self.state.find_detail(now).or_else(|| {
+            let replication = self.replication_progress().and_then(|progress| self.replication_detail(&progress));
+            match (self.controller_mode_status(), replication) {
+                (Some(replica), Some(replication)) => Some(Detail::Explanation(format!("{replica}; {replication}"))),
+                (Some(replica), None) => Some(Detail::Explanation(replica.to_string())),
+                (None, replication) => replication,
             }
-            detail => detail,
-        }
+        })
     }
 
     /// Returns whether the broker is ready. In a rolling restart, this means that the next broker may now be stopped or
@@ -240,21 +269,24 @@ impl BrokerStatus {
     }
 
     /// Describes a replica's replication problem: its master or leader is unknown or unreachable, or the replica has
-    /// not caught up. Returns an empty string if there is none. The text is displayed after the state's name, as in
-    /// "serving: but lacks ...".
-    fn replication_detail(&self, progress: &CatchUpStatus) -> String {
+    /// not caught up.
+    fn replication_detail(&self, progress: &CatchUpStatus) -> Option<Detail> {
         let source_role = if self.group.is_some() { "leader" } else { "master" };
-        let Some(source) = self.replication_source() else { return format!("no {source_role} is known") };
-        match (progress.upstream, progress.lag_bytes()) {
-            (UpstreamStatus::Unreachable, _) => format!("its {source_role} {source} is unreachable"),
-            _ if progress.has_caught_up => String::new(),
-            _ if progress.awaits_archive => "but lacks its archive; mqcontainer status says why".to_owned(),
-            (_, Some(lag_bytes)) if progress.is_linked => {
-                format!("but lacks {lag_bytes} bytes of what its {source_role} {source} has")
+        let Some(source) = self.replication_source() else {
+            return Some(Detail::Explanation(format!("no {source_role} is known")));
+        };
+        Some(match (progress.upstream, progress.lag_bytes()) {
+            (UpstreamStatus::Unreachable, _) => {
+                Detail::Explanation(format!("its {source_role} {source} is unreachable"))
             }
-            (_, Some(_)) => format!("but does not follow its {source_role} {source}, the log says why"),
-            (_, None) => format!("but does not know yet what its {source_role} {source} has"),
-        }
+            _ if progress.has_caught_up => return None,
+            _ if progress.awaits_archive => Detail::Caveat("lacks its archive; mqcontainer status says why".to_owned()),
+            (_, Some(lag_bytes)) if progress.is_linked => {
+                Detail::Caveat(format!("lacks {lag_bytes} bytes of what its {source_role} {source} has"))
+            }
+            (_, Some(_)) => Detail::Caveat(format!("does not follow its {source_role} {source}, the log says why")),
+            (_, None) => Detail::Caveat(format!("does not know yet what its {source_role} {source} has")),
+        })
     }
 
     /// Returns the current role for display: the elected role in DLedger or Controller mode, otherwise the configured
@@ -327,21 +359,26 @@ impl State {
     /// Returns details that supplement the state's name, or an empty string if there are none.
     #[must_use]
     pub fn detail(&self, now: Duration) -> String {
-        match self {
-            State::Starting { progress } => describe_recovery(progress),
+        self.find_detail(now).map(|detail| detail.to_string()).unwrap_or_default()
+    }
+
+    fn find_detail(&self, now: Duration) -> Option<Detail> {
+        Some(match self {
+            State::Starting { progress } => Detail::Explanation(describe_recovery(progress)),
             State::Failed { reason, restart_at: Some(restart_at) } => {
-                format!("{reason}; next start in {} s", restart_at.saturating_sub(now).as_secs_f32().ceil())
+                let seconds = restart_at.saturating_sub(now).as_secs_f32().ceil();
+                Detail::Explanation(format!("{reason}; next start in {seconds} s"))
             }
-            State::Failed { reason, restart_at: None } => reason.to_string(),
-            State::Serving(Serving { joining: Some(waits_for), .. }) => waits_for.to_string(),
-            State::Serving(serving) => serving.stall_duration(now).map_or_else(
-                || serving.apart.as_deref().unwrap_or_default().to_owned(),
-                |stall_duration| {
-                    format!("but has not responded for {} s, its disk is probably hung", stall_duration.as_secs())
-                },
-            ),
-            State::Stopping | State::Stopped => String::new(),
-        }
+            State::Failed { reason, restart_at: None } => Detail::Explanation(reason.to_string()),
+            State::Serving(Serving { joining: Some(waits_for), .. }) => Detail::Explanation(waits_for.to_string()),
+            State::Serving(serving) => match serving.stall_duration(now) {
+                Some(stall) => {
+                    Detail::Caveat(format!("has not responded for {} s, its disk is probably hung", stall.as_secs()))
+                }
+                None => Detail::Explanation(serving.divergence()?.to_owned()),
+            },
+            State::Stopping | State::Stopped => return None,
+        })
     }
 
     /// Returns whether the broker's commit log has, or may have, diverged from that of its master or a slave.
@@ -370,5 +407,18 @@ pub(crate) fn describe_recovery(progress: &Progress) -> String {
         }
         Phase::Finishing => "writing queues".to_owned(),
         Phase::Done => "opening ports".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_kind_of_a_detail_decides_the_punctuation() {
+        assert_eq!(Detail::Caveat("lacks 10 bytes".to_owned()).after_state("serving"), "serving, but lacks 10 bytes");
+        let failed = State::Failed { reason: "but is not a directory".into(), restart_at: None };
+        let detail = failed.find_detail(Duration::ZERO).unwrap();
+        assert_eq!(detail.after_state(failed.name()), "failed: but is not a directory");
     }
 }

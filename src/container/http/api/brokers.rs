@@ -191,14 +191,7 @@ fn state_problem(broker: &BrokerStatus, now: Duration) -> Option<(FindingKind, S
         _ if is_master_unreachable || !broker.is_ready(now) => FindingKind::Warning,
         _ => return None,
     };
-    let (state, detail) = (broker.state.name(), broker.detail(now));
-    let description = match detail {
-        detail if detail.is_empty() => state.to_owned(),
-        // Such a detail continues the state's name, as in "serving, but lacks 10 bytes".
-        detail if detail.starts_with("but ") => format!("{state}, {detail}"),
-        detail => format!("{state}: {detail}"),
-    };
-    Some((kind, description))
+    Some((kind, broker.describe_state(now)))
 }
 
 /// Returns the most severe problem that a broker's metrics show. `Snapshot::fulfills_role` means that a master accepts
