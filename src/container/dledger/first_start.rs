@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use crate::admin::AdminClient;
 use crate::config::{Broker, Peer};
 use crate::container::shared::Shared;
+use crate::container::supervisor::display_name::display_name;
 use crate::quorum::could_found_group;
 use crate::store::file_names::RAFT_STATE;
 
@@ -28,7 +29,18 @@ pub(crate) async fn check(shared: &Shared, broker: &Broker) -> Result<(), String
     if shared.env.pool.create_share(1, 1).run(move || disk.read(&state).is_ok()).await.unwrap_or(false) {
         return Ok(());
     }
-    let groups = shared.admin_client(broker).with_timeout(QUERY_TIMEOUT).replica_groups().await.unwrap_or_default();
+    let groups = match shared.admin_client(broker).with_timeout(QUERY_TIMEOUT).replica_groups().await {
+        Ok(groups) => groups,
+        Err(error) => {
+            tracing::warn!(
+                broker = display_name(broker),
+                %error,
+                "the NameServers could not be queried, so this new member starts without checking for a running \
+                 group; unless the group is new, make sure that its members have the same dLegerPeers"
+            );
+            return Ok(());
+        }
+    };
     let Some(group) = groups.iter().find(|group| group.primary.name == broker.identity.name) else { return Ok(()) };
     let admin = AdminClient::over(shared.broker_client(broker), Vec::new(), Arc::clone(&shared.env.clock))
         .with_timeout(QUERY_TIMEOUT);
@@ -36,6 +48,14 @@ pub(crate) async fn check(shared: &Shared, broker: &Broker) -> Result<(), String
     let configs = join_all(queries).await;
     let voters = Vec::from_iter(dledger.voters());
     for (member, config) in group.members().zip(configs) {
+        let config = config.inspect_err(|error| {
+            tracing::warn!(
+                broker = display_name(broker),
+                %error,
+                "a registered member could not be queried, so this new member skips the comparison with it; make \
+                 sure that both have the same dLegerPeers"
+            );
+        });
         let peers = config.ok().and_then(|mut config| config.remove("dLegerPeers")).unwrap_or_default();
         let known = Vec::from_iter(peers.split(';').filter_map(Peer::parse).map(|peer| peer.member));
         if could_found_group(dledger.me, &voters, &known) {
