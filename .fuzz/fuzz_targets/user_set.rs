@@ -4,7 +4,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use mqcontainer::auth::AccessTable;
-use mqcontainer::broker::merge_user_sets;
+use mqcontainer::auth::user_set::merge_user_sets;
 
 fuzz_target!(|json: &[u8]| {
     if let Some(table) = merge_user_sets(&[json, json]) {

@@ -33,7 +33,11 @@ mod shared;
 mod signature;
 mod table;
 #[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
 mod tests;
+pub mod user_set;
+pub(crate) mod users_file;
 mod waiting_read;
 pub(crate) mod yaml;
 

@@ -45,8 +45,7 @@ mod testing;
 
 pub use basics::context::follower_id;
 pub use deprecated::*;
-pub(crate) use features::access::encode_users_file;
-pub use features::access::{AccessContext, merge_user_sets};
+pub use features::access::AccessContext;
 pub use features::ha::acting_master::escape::EscapeRequest;
 pub use features::ha::controller_mode::{ReplicaRole, ReplicaStatus};
 pub use features::ha::dledger::RaftStatus;

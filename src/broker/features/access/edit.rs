@@ -10,7 +10,7 @@
 use serde::de::DeserializeOwned;
 
 use super::caller::Caller;
-use super::user_set::{ExplicitValues, UserSet};
+use crate::auth::user_set::{ExplicitValues, UserSet};
 use crate::auth::{AccessTable, Credentials, EditError, NAME_BYTES_MAX};
 use crate::broker::basics::error::Error;
 use crate::protocol::body::access::{AclInfo, ExtendedUserInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
@@ -141,8 +141,8 @@ fn has_same_user(table: &AccessTable, info: &UserInfo) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{describe_users, user};
     use super::*;
+    use crate::auth::testing::{describe_users, user};
 
     #[test]
     fn deleting_policies_that_a_replica_has_not_seen_takes_effect_after_a_merge() {

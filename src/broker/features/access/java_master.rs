@@ -7,54 +7,54 @@
 //! the differences between two consecutive listings. It keeps a local user that the master has never listed, and keeps
 //! a local change to a user as long as the master's entry for that user stays the same.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use serde::{Deserialize, Serialize};
 use sha1::{Digest, Sha1};
 
-use super::user_set::{UserSet, to_json};
 use crate::auth::AccessTable;
+use crate::auth::user_set::{UserSet, to_json};
+use crate::auth::users_file::JavaUserDigests;
 use crate::protocol::body::access::{AclInfo, UserInfo};
 use crate::protocol::ids::Millis;
 
-/// The digest of each user and its policies, as a Java master last listed them.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct JavaUserDigests(BTreeMap<String, String>);
-
-impl JavaUserDigests {
-    /// Applies the differences between the last listing and this one to the user set.
-    pub(crate) fn adopt(&mut self, user_set: &mut UserSet, now: Millis, users: &[UserInfo], acls: &[AclInfo]) {
-        let stamp = user_set.next_stamp(now);
-        let acls: HashMap<_, _> = acls.iter().map(|acl| (acl.subject.as_str(), acl.policies.as_slice())).collect();
-        let mut previous_digests = std::mem::take(&mut self.0);
-        for info in users {
-            let name = &info.username;
-            let policies = acls.get(format!("User:{name}").as_str()).copied().unwrap_or_default();
-            let user_digest = BASE64_STANDARD.encode(Sha1::digest(to_json(&(info, policies))));
-            if previous_digests.remove(name).as_ref() != Some(&user_digest) {
-                let mut table = AccessTable::default();
-                match table.import(info, policies) {
-                    Ok(()) => table.users().for_each(|user| user_set.put(stamp, user)),
-                    Err(error) => {
-                        tracing::warn!(user = ?name, %error, "a user of the Java master is invalid and has no access to this broker");
-                        user_set.delete(stamp, name);
-                    }
+/// Applies the differences between the last listing, of which `digests` remains, and this one to the user set.
+pub(crate) fn adopt(
+    digests: &mut JavaUserDigests,
+    user_set: &mut UserSet,
+    now: Millis,
+    users: &[UserInfo],
+    acls: &[AclInfo],
+) {
+    let stamp = user_set.next_stamp(now);
+    let acls: HashMap<_, _> = acls.iter().map(|acl| (acl.subject.as_str(), acl.policies.as_slice())).collect();
+    let mut previous_digests = std::mem::take(digests);
+    for info in users {
+        let name = &info.username;
+        let policies = acls.get(format!("User:{name}").as_str()).copied().unwrap_or_default();
+        let user_digest = BASE64_STANDARD.encode(Sha1::digest(to_json(&(info, policies))));
+        if previous_digests.remove(name).as_ref() != Some(&user_digest) {
+            let mut table = AccessTable::default();
+            match table.import(info, policies) {
+                Ok(()) => table.users().for_each(|user| user_set.put(stamp, user)),
+                Err(error) => {
+                    tracing::warn!(user = ?name, %error, "a user of the Java master is invalid and has no access to this broker");
+                    user_set.delete(stamp, name);
                 }
             }
-            self.0.insert(name.clone(), user_digest);
         }
-        // The users that remain were in the previous listing but not in this one, so the master has deleted them.
-        previous_digests.keys().for_each(|name| user_set.delete(stamp, name));
+        digests.insert(name.clone(), user_digest);
     }
+    // The users that remain were in the previous listing but not in this one, so the master has deleted them.
+    previous_digests.keys().for_each(|name| user_set.delete(stamp, name));
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{describe_users, user};
     use super::*;
     use crate::auth::User;
+    use crate::auth::testing::{describe_users, user};
 
     #[test]
     fn only_changes_on_the_java_master_are_adopted() {
@@ -62,7 +62,8 @@ mod tests {
         let mut poll = |user_set: &mut UserSet, users: &[User]| {
             let with_password = true;
             let infos: Vec<_> = users.iter().map(|user| user.to_info(with_password)).collect();
-            java_users.adopt(
+            adopt(
+                &mut java_users,
                 user_set,
                 Millis(1),
                 &infos,
@@ -86,10 +87,10 @@ mod tests {
         let with_password = true;
         let infos: Vec<_> = listed.iter().map(|user| user.to_info(with_password)).collect();
         let mut acls: Vec<_> = listed.iter().filter_map(User::to_acl_info).collect();
-        java_users.adopt(&mut user_set, Millis(1), &infos, &acls);
+        adopt(&mut java_users, &mut user_set, Millis(1), &infos, &acls);
         assert_eq!(describe_users(&user_set), ["a:p Topic:t", "b:p Topic:t"]);
         acls[0].policies[0].entries[0].source_ips = vec!["not an address".to_owned()];
-        java_users.adopt(&mut user_set, Millis(2), &infos, &acls);
+        adopt(&mut java_users, &mut user_set, Millis(2), &infos, &acls);
         assert_eq!(describe_users(&user_set), ["b:p Topic:t"]);
     }
 }

@@ -12,7 +12,7 @@
 //! passes requests about users and policies to separate tasks (`runtime/access/`, which has `slave.rs` and
 //! `master.rs`).
 //!
-//! The user set (`user_set.rs`) holds the users and policies. It stamps every field and policy entry
+//! The user set (`auth::user_set`) holds the users and policies. It stamps every field and policy entry
 //! with the time of its last change, and remembers deletions. Two user sets can therefore be merged in any order, and
 //! the newer value always wins. A slave and its master exchange user sets in both directions, so it does not matter
 //! which of them was down or lost its disk. A slave forwards admin changes to its master. A new master holds client
@@ -27,18 +27,13 @@
 pub(crate) mod caller;
 pub(crate) mod edit;
 pub(crate) mod file;
-mod java_master;
+pub(crate) mod java_master;
 pub(crate) mod replicas;
 mod seeds;
 pub(crate) mod storage;
-#[cfg(test)]
-mod testing;
-mod user_set;
 
 pub use file::LoadError;
-pub(crate) use file::encode_users_file;
 pub(crate) use replicas::ReplicaGroupView;
-pub use user_set::merge_user_sets;
 
 use crate::auth::{Credentials, SharedAccessTable};
 

@@ -9,7 +9,7 @@
 //! the higher stamp (version) wins. A seed's stamp is lower than that of any change made by an admin request.
 
 use super::file::LoadError;
-use super::user_set::{Stamp, UserSet};
+use crate::auth::user_set::{Stamp, UserSet};
 use crate::auth::{AccessTable, PlainAcl};
 use crate::config::Broker;
 use crate::env::Disk;

@@ -10,9 +10,10 @@ use bytes::Bytes;
 use sha1::{Digest, Sha1};
 use tokio::sync::{Mutex, watch};
 
-use super::file::{self, Content, LoadError};
+use super::file::{self, LoadError};
 use super::seeds::add_configured_users;
-use super::user_set::UserSet;
+use crate::auth::user_set::UserSet;
+use crate::auth::users_file::Content;
 use crate::auth::{AccessTable, SharedAccessTable};
 use crate::broker::basics::error::Error;
 use crate::config::Broker;

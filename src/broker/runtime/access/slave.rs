@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use super::{LONG_POLL_TIMEOUT, SUPPORTS_SYNC_FIELD, UserService, response_credentials};
 use crate::auth::{Credentials, Signature};
 use crate::broker::basics::error::Error;
+use crate::broker::features::access::java_master;
 use crate::broker::features::access::storage::Snapshot;
 use crate::protocol::body::access::{AclInfo, UserInfo};
 use crate::protocol::codes::{own, request, response};
@@ -230,7 +231,8 @@ impl UserService {
         let adopted = self.storage.update(move |content, _| {
             let (users, acls) = (decode_list::<UserInfo>(&users)?, decode_list::<AclInfo>(&acls)?);
             let has_passwords = users.iter().all(|user| user.password.is_some());
-            has_passwords.then(|| content.java_master_users.adopt(&mut content.user_set, now, &users, &acls))
+            has_passwords
+                .then(|| java_master::adopt(&mut content.java_master_users, &mut content.user_set, now, &users, &acls))
         });
         match adopted.await {
             Ok((Some(()), _)) => Ok(true),

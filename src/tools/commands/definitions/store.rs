@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::admin::definitions::StoreTables;
 use crate::admin::{AdminClient, ReplicaGroup, Scope};
-use crate::broker::encode_users_file;
+use crate::auth::users_file::encode_users_file;
 use crate::env::{Disk, SystemDisk, create_private_dir, create_private_file};
 use crate::protocol::json;
 use crate::store::encode_queue_ends;

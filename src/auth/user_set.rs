@@ -38,11 +38,11 @@ const TOMBSTONE_OVERHEAD_BYTES: usize = 48;
 
 /// A logical timestamp that orders the changes of one value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Stamp(i64);
+pub(crate) struct Stamp(i64);
 
 impl Stamp {
     /// Returns the stamp of a user that is created from the configuration at `now`.
-    pub(super) fn seed(now: Millis) -> Stamp {
+    pub(crate) fn seed(now: Millis) -> Stamp {
         Stamp(-now.0.max(1))
     }
 }
@@ -140,7 +140,7 @@ impl UserFields {
 }
 
 /// The values of a user that a request sets or deletes explicitly.
-pub(super) enum ExplicitValues {
+pub(crate) enum ExplicitValues {
     /// The fields that are not blank in this `UserInfo`.
     Fields(UserInfo),
     /// The policy entries that the request names. The `User` is just a container for these entries, of which only the
@@ -260,18 +260,18 @@ pub(crate) struct UserSet(BTreeMap<Arc<str>, Arc<EncodedRecord>>);
 
 impl UserSet {
     /// Returns a stamp that is higher than every stamp in the user set.
-    pub(super) fn next_stamp(&self, now: Millis) -> Stamp {
+    pub(crate) fn next_stamp(&self, now: Millis) -> Stamp {
         let newest = self.0.values().map(|record| record.newest_stamp).fold(Stamp(0), Stamp::max);
         Stamp(now.0.max(newest.0.saturating_add(1)))
     }
 
     /// Returns whether the user set has anything other than users from the configuration.
-    pub(super) fn has_admin_changes(&self) -> bool {
+    pub(crate) fn has_admin_changes(&self) -> bool {
         self.0.values().any(|record| record.newest_stamp > Stamp(0))
     }
 
     /// Returns whether the user exists or is remembered as deleted.
-    pub(super) fn has_user_or_deletion(&self, name: &str) -> bool {
+    pub(crate) fn has_user_or_deletion(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }
 
@@ -288,7 +288,7 @@ impl UserSet {
     }
 
     /// Creates the user, or stamps those of its fields and entries that differ.
-    pub(super) fn put(&mut self, at: Stamp, user: &User) {
+    pub(crate) fn put(&mut self, at: Stamp, user: &User) {
         let UserInfo { password, user_status, user_type, username } = user.to_info(/* with_password */ true);
         let mut record =
             self.record(&username).filter(|record| record.user.is_some()).unwrap_or(UserRecord::deleted(at));
@@ -314,7 +314,7 @@ impl UserSet {
 
     /// Stamps the values that a request set explicitly, even if they did not change. It is called after
     /// [`UserSet::put`], which stamps only changed values.
-    pub(super) fn stamp_explicit_values(&mut self, at: Stamp, name: &str, explicit: &ExplicitValues) {
+    pub(crate) fn stamp_explicit_values(&mut self, at: Stamp, name: &str, explicit: &ExplicitValues) {
         let Some(mut record) = self.record(name) else { return };
         let Some(fields) = &mut record.user else { return };
         match explicit {
@@ -340,7 +340,7 @@ impl UserSet {
     }
 
     /// Deletes a user. The deletion is recorded even for an unknown name, because another replica may have that user.
-    pub(super) fn delete(&mut self, at: Stamp, name: &str) {
+    pub(crate) fn delete(&mut self, at: Stamp, name: &str) {
         self.set_record(name, &UserRecord::deleted(at));
     }
 
@@ -373,7 +373,7 @@ impl UserSet {
     }
 
     /// Removes the old passwords that have expired. This changes no stamp, so all replicas reach the same state.
-    pub(super) fn remove_expired_passwords(&mut self, now: Millis) {
+    pub(crate) fn remove_expired_passwords(&mut self, now: Millis) {
         for (name, encoded) in &mut self.0 {
             if encoded.old_password_expires_at.is_some_and(|expiry| expiry <= now) {
                 let mut record = encoded.decode();
@@ -384,7 +384,7 @@ impl UserSet {
     }
 
     /// Forgets the oldest deletions until the remaining ones fit in `TOMBSTONE_BYTES_MAX`.
-    pub(super) fn forget_oldest_deletions(&mut self) {
+    pub(crate) fn forget_oldest_deletions(&mut self) {
         self.trim_tombstones_to(TOMBSTONE_BYTES_MAX);
     }
 
@@ -411,7 +411,7 @@ impl UserSet {
 
     /// Builds the access table, and lists the users that could not be added to it. The merged users can exceed a limit
     /// although each replica stayed within it. The oldest users then take precedence, and the others have no access.
-    pub(super) fn to_table(&self) -> (AccessTable, Vec<(&str, EditError)>) {
+    pub(crate) fn to_table(&self) -> (AccessTable, Vec<(&str, EditError)>) {
         let (mut table, mut omitted) = (AccessTable::default(), Vec::new());
         let mut records: Vec<_> = self.0.iter().collect();
         records.sort_by_key(|(_, record)| record.since);
@@ -423,7 +423,7 @@ impl UserSet {
     }
 
     /// Passes the user set's JSON to `write`, piece by piece.
-    pub(super) fn write_json(&self, write: &mut dyn FnMut(&[u8])) {
+    pub(crate) fn write_json(&self, write: &mut dyn FnMut(&[u8])) {
         write(b"{");
         for (index, (name, record)) in self.0.iter().enumerate() {
             if index > 0 {
@@ -495,7 +495,7 @@ fn entries_by_key(user: &User) -> BTreeMap<String, PolicyInfo> {
 }
 
 /// Serializes a value whose maps have string keys, which cannot fail.
-pub(super) fn to_json(value: &impl Serialize) -> Vec<u8> {
+pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
     let json = serde_json::to_vec(value);
     debug_assert!(json.is_ok());
     json.unwrap_or_default()
@@ -505,8 +505,8 @@ pub(super) fn to_json(value: &impl Serialize) -> Vec<u8> {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::testing::{describe_users, user};
     use super::*;
+    use crate::auth::testing::{describe_users, user};
 
     /// Returns a copy of the user set in which `user` was put with the stamp `at`. The tests build users with
     /// `user(name, password, topics)`, and `describe_users` prints each as `name:password resources`.

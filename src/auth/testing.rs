@@ -5,7 +5,7 @@ use crate::auth::{AccessTable, User};
 use crate::protocol::body::access::{PolicyEntryInfo, PolicyInfo, UserInfo};
 
 /// Returns a normal user (not a super user) who may publish to `topics`.
-pub(super) fn user(name: &str, password: &str, topics: &[&str]) -> User {
+pub(crate) fn user(name: &str, password: &str, topics: &[&str]) -> User {
     let entry = |topic| PolicyEntryInfo {
         actions: vec!["Pub".to_owned()],
         decision: "Allow".to_owned(),
@@ -20,7 +20,7 @@ pub(super) fn user(name: &str, password: &str, topics: &[&str]) -> User {
 
 /// Describes each user in `user_set` (a broker's mergeable users and policies) by its name, password and resources,
 /// such as `ann:secret Topic:a Topic:b`.
-pub(super) fn describe_users(user_set: &UserSet) -> Vec<String> {
+pub(crate) fn describe_users(user_set: &UserSet) -> Vec<String> {
     let (table, omitted) = user_set.to_table();
     assert_eq!(omitted, []);
     let describe_user = |user: &User| {
