@@ -17,7 +17,7 @@ use super::lite::parent_or_self;
 use super::pop::{Handle, Source};
 use super::properties::Directives;
 use super::properties::key::DELETED_TOPIC;
-use super::raft::{MemberId, Membership};
+use super::raft::{ChangeRefused, MemberChange, MemberId, Membership};
 use super::record::{RecordFrame, RecordHeader};
 use super::requests::{Port, RequestPolicy};
 use super::timer::Properties;
@@ -150,6 +150,12 @@ impl<'p> Directives<'p> {
 }
 
 impl Membership {
+    /// Former name of [`Self::with_change`].
+    #[deprecated(note = "renamed to `with_change`")]
+    pub fn changed(&self, change: MemberChange) -> Result<Membership, ChangeRefused> {
+        self.with_change(change)
+    }
+
     /// Former name of [`Self::initial`].
     #[deprecated(note = "renamed to `initial`")]
     #[must_use]

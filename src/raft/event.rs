@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Gossip, HardState, MemberId, Membership, Message, Term};
+use super::{Gossip, HardState, MemberChange, MemberId, Membership, Message, Term};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::raft::Content;
 
@@ -197,19 +197,6 @@ impl Event {
         };
         gossip.map(|gossip| Event::Gossip { from, gossip }).into_iter().chain([event])
     }
-}
-
-/// A single-member change of the membership. Any majority before the change shares a voter with any majority after it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum MemberChange {
-    /// Makes a learner or a new member a voter. A new member should be a learner until it has nearly the whole log.
-    AddVoter(MemberId),
-    /// Removes a voter. A leader that removes itself transfers leadership.
-    RemoveVoter(MemberId),
-    /// Adds a member that receives the log but does not vote.
-    AddLearner(MemberId),
-    /// Removes a learner.
-    RemoveLearner(MemberId),
 }
 
 /// An action for the caller. Actions must be carried out in order.

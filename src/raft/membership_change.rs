@@ -5,63 +5,8 @@
 //! membership on disk, and only that one is in effect.
 
 use super::core::State;
-use super::{MEMBERS_MAX, MemberChange, MemberId, Membership, Raft};
+use super::{ChangeRefused, MemberChange, MemberId, Membership, Raft};
 use crate::protocol::ids::Moment;
-
-/// The reason why a membership change is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ChangeRefused {
-    /// Only the leader can change the membership.
-    #[error("this member is not the leader")]
-    NotLeader,
-    /// The previous change is incomplete, or nothing is committed in this term yet.
-    #[error("the previous change is not complete, or nothing is committed yet in this term; try again in a moment")]
-    PreviousChangePending,
-    /// A leadership transfer is in progress.
-    #[error("a leadership transfer is in progress")]
-    Transferring,
-    /// The change would have no effect.
-    #[error("the membership already includes this change")]
-    AlreadyApplied,
-    /// The change would remove the last voter.
-    #[error("a group needs a voter")]
-    LastVoter,
-    /// The group would have more than [`MEMBERS_MAX`] members.
-    #[error("a group has at most {MEMBERS_MAX} members")]
-    TooManyMembers,
-    /// A voter must be removed before it can become a learner.
-    #[error("{0} is a voter: remove it before adding it as a learner")]
-    AlreadyVoter(MemberId),
-}
-
-impl Membership {
-    /// Returns the membership with `change` applied and the next version number.
-    ///
-    /// # Errors
-    /// Returns [`ChangeRefused`] if the change is not valid for this membership.
-    pub fn with_change(&self, change: MemberChange) -> Result<Membership, ChangeRefused> {
-        let mut next = self.clone();
-        next.id.version += 1;
-        let has_effect = match change {
-            MemberChange::AddVoter(member) => {
-                next.learners.remove(&member);
-                next.voters.insert(member)
-            }
-            MemberChange::RemoveVoter(member) => next.voters.remove(&member),
-            MemberChange::AddLearner(member) if self.voters.contains(&member) => {
-                return Err(ChangeRefused::AlreadyVoter(member));
-            }
-            MemberChange::AddLearner(member) => next.learners.insert(member),
-            MemberChange::RemoveLearner(member) => next.learners.remove(&member),
-        };
-        match has_effect {
-            false => Err(ChangeRefused::AlreadyApplied),
-            _ if next.voters.is_empty() => Err(ChangeRefused::LastVoter),
-            _ if next.members().count() > MEMBERS_MAX => Err(ChangeRefused::TooManyMembers),
-            true => Ok(next),
-        }
-    }
-}
 
 impl Raft {
     /// Returns whether `member` is this leader, or has responded to it within the longest election timeout.

@@ -60,7 +60,6 @@
 
 mod commit;
 mod core;
-mod deprecated;
 mod election;
 mod event;
 mod follower;
@@ -81,14 +80,13 @@ mod tests;
 
 pub use self::core::Raft;
 pub use crate::protocol::raft::{
-    Envelope, Gossip, HighWaterMark, HighWaterMarks, LogEnd, MEMBERS_MAX, MemberId, Membership, MembershipId, Message,
-    Term,
+    ChangeRefused, Envelope, Gossip, HighWaterMark, HighWaterMarks, LogEnd, MEMBERS_MAX, MemberChange, MemberId,
+    Membership, MembershipId, Message, Term,
 };
-pub use event::{Action, Event, MemberChange, Options, Role};
+pub use event::{Action, Event, Options, Role};
 pub use hard_state::{HardState, HardStateFileError};
 pub(crate) use hard_state::{format_marks, parse_marks};
 pub use leader::Progress;
 pub use log_loss::SuspectedLogLoss;
-pub use membership_change::ChangeRefused;
 pub(crate) use placement::Placement;
 pub use transfer::TransferRefused;

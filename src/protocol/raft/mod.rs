@@ -37,7 +37,7 @@ pub use envelopes::{
     ENVELOPES_MAX, Envelope, EnvelopeError, FRAME_BYTES_MAX, FRAME_HEAD_BYTES, GREETING, GREETING_BYTES,
     GROUP_BYTES_MAX, Greeting, VERSION, decode_frame, encode_frame, frame_length,
 };
-pub use membership::{MEMBERS_MAX, Membership, MembershipId};
+pub use membership::{ChangeRefused, MEMBERS_MAX, MemberChange, Membership, MembershipId};
 pub use message::Message;
 // Public only for tests; not part of the supported API.
 #[doc(hidden)]
