@@ -136,10 +136,8 @@ impl Error {
         match self {
             Error::Unreachable { source: CallError::Push(PushError::TooLong { .. }), .. } => false,
             Error::Unreachable { .. } | Error::NoMaster { .. } => true,
-            // A new master responds like this until its slaves have connected. RocketMQ has no code of its own for it.
-            Error::Rejected { code: response::SYSTEM_ERROR, remark, .. } => {
-                remark.starts_with("in-sync replicas not enough")
-            }
+            // A new master responds like this until its slaves have connected.
+            Error::Rejected { code: response::SYSTEM_ERROR, remark, .. } => remark.starts_with(NOT_ENOUGH_REPLICAS),
             Error::Rejected { code, .. } => {
                 matches!(
                     *code,
@@ -263,7 +261,6 @@ pub(super) fn split_off_errors<T>(results: Vec<Result<T, Error>>, errors: &mut V
 mod tests {
     use super::*;
     use crate::protocol::codes::request;
-    use crate::replication::ack::NotEnoughReplicas;
 
     fn rejected(code: i32, remark: &str) -> Error {
         Error::Rejected {
@@ -276,7 +273,7 @@ mod tests {
 
     #[test]
     fn a_lack_of_replicas_is_the_only_retryable_system_error() {
-        let lack = rejected(response::SYSTEM_ERROR, &NotEnoughReplicas { in_sync: 1, needed: 2 }.to_string());
+        let lack = rejected(response::SYSTEM_ERROR, "in-sync replicas not enough: 1 of 2");
         assert!(lack.is_retryable() && lack.is_retryable_send());
         let unreplicated = "the change is in effect on this broker, but too few slaves have confirmed it";
         assert!(rejected(response::SYSTEM_ERROR, unreplicated).is_retryable());

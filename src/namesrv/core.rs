@@ -11,9 +11,7 @@ use super::Error;
 use super::files::File;
 use super::request::{BrokerAddress, BrokerRequest, KeyValueRequest, Request, TopicsRequest};
 use super::settings::Settings;
-use super::table::{
-    self, KvConfig, Limits, MinBrokerChanged, ORDER_TOPICS, Registration, RemovedBrokers, Table, WritePermission,
-};
+use super::table::{self, KvConfig, Limits, MinBrokerChanged, Registration, RemovedBrokers, Table, WritePermission};
 use crate::protocol::body::route::{BrokerMemberGroup, BrokerMemberGroupBody, ExtendedClusterInfo};
 use crate::protocol::body::stats::KvTable;
 use crate::protocol::body::topic::TopicList;
@@ -208,7 +206,8 @@ impl Core {
         }
         let (network, topic) = key;
         // `order_message` is the setting `orderMessageEnable`, with which a route includes its `orderTopicConf`.
-        let order_topic_conf = self.settings.rules.order_message.then(|| self.kv.get(ORDER_TOPICS, &topic)).flatten();
+        let order_topic_conf =
+            self.settings.rules.order_message.then(|| self.kv.get(header::ORDER_TOPICS, &topic)).flatten();
         let Some(mut route) = self.table.route(&topic, order_topic_conf, &self.settings.rules) else {
             return Err(Error::NoRoute { topic });
         };
@@ -293,7 +292,8 @@ impl Core {
                 .push(format!("registration ignored, another broker holds the id with a newer state: {broker}"));
         }
         effects.notifications.extend(registered.notification);
-        let order_topics = self.settings.rules.return_order_topics.then(|| self.kv.namespace(ORDER_TOPICS)).flatten();
+        let order_topics =
+            self.settings.rules.return_order_topics.then(|| self.kv.namespace(header::ORDER_TOPICS)).flatten();
         let mut response =
             order_topics.map(|table| Response::json(&KvTable { table: table.clone() })).unwrap_or_default();
         header::DrainedResponse { is_drained: is_unwritable.then_some(true) }.encode(&mut response.ext);
@@ -323,7 +323,7 @@ impl Core {
                 self.table.delete_topic(&topic, cluster.as_deref());
                 // Also delete the topic's order configuration and its queue layout, the list of queues over which
                 // Proxies distribute its message groups. They would otherwise apply to a new topic of this name.
-                for namespace in [ORDER_TOPICS, header::QUEUE_LAYOUT_NAMESPACE] {
+                for namespace in [header::ORDER_TOPICS, header::QUEUE_LAYOUT_NAMESPACE] {
                     if !self.table.has_topic(&topic) && self.kv.get(namespace, &topic).is_some() {
                         self.kv.delete(namespace, &topic);
                         effects.persist = Some(File::KeyValues);

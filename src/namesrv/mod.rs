@@ -35,5 +35,5 @@ pub use deprecated::Numbers;
 pub use error::{Error, StartError};
 pub use service::{Handle, Options, RouteCounts, start, start_with_credentials};
 pub use settings::Settings;
+pub(crate) use table::TABLE_FULL;
 pub use table::{Limits, Rules};
-pub(crate) use table::{ORDER_TOPICS, TABLE_FULL};

@@ -457,6 +457,9 @@ pub fn restore_truncated_request(code: i32) -> i32 {
     if request_name(code).is_none() && request_name(untruncated).is_some() { untruncated } else { code }
 }
 
+/// The start of the remark of a send that is refused for a lack of replicas. RocketMQ has no response code for that.
+pub(crate) const NOT_ENOUGH_REPLICAS: &str = "in-sync replicas not enough";
+
 #[cfg(test)]
 mod tests {
     use super::*;

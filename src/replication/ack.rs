@@ -7,6 +7,7 @@
 //! does not.
 
 use crate::config::{Replication, Role};
+use crate::protocol::codes::NOT_ENOUGH_REPLICAS;
 
 /// Replica counts of the group at the time a message arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +20,7 @@ pub(crate) struct ReplicaCounts {
 
 /// The error for a message that is rejected because too few replicas are in sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("in-sync replicas not enough: {in_sync} of {needed}")]
+#[error("{NOT_ENOUGH_REPLICAS}: {in_sync} of {needed}")]
 pub struct NotEnoughReplicas {
     /// Replicas in sync, the leader included.
     pub in_sync: usize,

@@ -3,10 +3,6 @@
 
 use std::collections::BTreeMap;
 
-/// The namespace for ordered topics (`NamesrvUtil.NAMESPACE_ORDER_TOPIC_CONFIG`). Each key is a topic, and its value
-/// lists broker names with their queue counts, as in `broker-a:8;broker-b:8`.
-pub(crate) const ORDER_TOPICS: &str = "ORDER_TOPIC_CONFIG";
-
 /// Maximum total size of all namespace names, keys and values. It is limited because every change rewrites the whole
 /// file at `kvConfigPath`.
 const BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -42,7 +42,6 @@ use crate::remoting::ConnectionId;
 
 pub(crate) use brokers::TABLE_FULL;
 pub use brokers::{Registration, RegistrationError};
-pub(crate) use kv::ORDER_TOPICS;
 pub use kv::{KvConfig, KvRefused};
 pub use liveness::{MinBrokerChanged, RemovedBrokers};
 pub(crate) use routes::filter_by_zone;

@@ -6,6 +6,10 @@ use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{BrokerId, PhysicalOffset};
 
+/// The namespace for ordered topics (`NamesrvUtil.NAMESPACE_ORDER_TOPIC_CONFIG`). Each key is a topic, and its value
+/// lists broker names with their queue counts, as in `broker-a:8;broker-b:8`.
+pub(crate) const ORDER_TOPICS: &str = "ORDER_TOPIC_CONFIG";
+
 /// The namespace of the NameServer's key-value configuration in which Proxies store each topic's queue layout: the
 /// brokers and queue counts over which the message groups of FIFO messages are hashed. The key is the topic name.
 pub(crate) const QUEUE_LAYOUT_NAMESPACE: &str = "PROXY_QUEUE_LAYOUT";

@@ -8,9 +8,9 @@ use super::brokers::{self, BrokerSelection};
 use super::java_format;
 use super::values::{self, AttributeChanges};
 use crate::admin::{self, AdminClient, Broker};
-use crate::namesrv::ORDER_TOPICS;
 use crate::protocol::body::route::{QueueData, TopicRouteData};
 use crate::protocol::body::topic::TopicConfig;
+use crate::protocol::headers::namesrv::ORDER_TOPICS;
 use crate::protocol::sys_flag::{perm, topic};
 use crate::tools::commands::{Error, Output};
 
