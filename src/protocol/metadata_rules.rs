@@ -227,7 +227,6 @@ pub(crate) const QUEUES_MAX: i32 = 65_536;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::basics::error::Error;
 
     /// Applies `changes` to attributes written as `name=value,...`, or to a new topic if `current` is `None`. An
     /// expected error starts with its response code: 1 (SYSTEM_ERROR) or 29 (INVALID_PARAMETER).
@@ -239,7 +238,10 @@ mod tests {
         let current = current.map(to_attributes);
         let actual =
             parse_changes(changes).and_then(|changes| apply_topic_attribute_changes(current.as_ref(), &changes));
-        let actual = actual.map_err(Error::from).map_err(|error| format!("{} {error}", error.code()));
+        let actual = actual.map_err(|error| match error {
+            RuleError::Attribute(reason) => format!("1 {reason}"),
+            RuleError::InvalidParameter(reason) => format!("29 {reason}"),
+        });
         assert_eq!(actual, expected.map(to_attributes).map_err(str::to_owned), "{changes}");
     }
 

@@ -536,3 +536,18 @@ fn append_error_code(error: &AppendError) -> i32 {
         | AppendError::Corrupt { .. } => response::SYSTEM_ERROR,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broken_metadata_rule_has_the_response_code_of_java() {
+        let response = |error: RuleError| {
+            let error = Error::from(error);
+            format!("{} {error}", error.code())
+        };
+        assert_eq!(response(RuleError::Attribute("why".to_owned())), "1 why");
+        assert_eq!(response(RuleError::InvalidParameter("why".to_owned())), "29 why");
+    }
+}
