@@ -39,6 +39,7 @@ mod stream;
 mod system_disk;
 mod systemd;
 mod tasks;
+pub mod testing;
 mod tls;
 mod unit_sandbox;
 mod usage;

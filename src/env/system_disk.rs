@@ -246,9 +246,6 @@ impl Disk for SystemDisk {
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         let stat = rustix::fs::statvfs(path)?;
         let (used, available) = (stat.f_blocks.saturating_sub(stat.f_bfree), stat.f_bavail);
-        // Unit tests must not depend on how full the developer's disk is, so they see it at most half full.
-        #[cfg(test)]
-        let used = used.min(available);
         Ok(DiskSpace { total: (used + available) * stat.f_frsize, available: available * stat.f_frsize })
     }
 

@@ -29,7 +29,8 @@ use crate::broker::tables::metadata::table::Table as _;
 use crate::broker::tables::metrics::lag::SeriesSlots;
 use crate::broker::tables::metrics::snapshot::Snapshot;
 use crate::config::{Broker, Config, HostEnv};
-use crate::env::{Computation, Disk, SystemDisk};
+use crate::env::testing::HostDisk;
+use crate::env::{Computation, Disk};
 use crate::protocol::body::heartbeat::{ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -140,7 +141,7 @@ impl TestBroker {
     pub(super) fn with_config(config_lines: &str) -> TestBroker {
         let dir = tempfile::tempdir().unwrap();
         let config = broker_config(dir.path(), config_lines);
-        let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
+        let disk: Arc<dyn Disk> = Arc::new(HostDisk);
         let mut broker = TestBroker {
             machine: open_machine(config, &disk, &LoadedMetadata::default(), START_CLOCKS),
             now: START_CLOCKS,

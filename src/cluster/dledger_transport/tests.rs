@@ -12,7 +12,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::*;
-use crate::env::{IoPool, SystemClock, SystemDisk, SystemEntropy, listen};
+use crate::env::testing::HostDisk;
+use crate::env::{IoPool, SystemClock, SystemEntropy, listen};
 use crate::protocol::ids::Moment;
 use crate::protocol::raft::{
     Envelope, Frame, GREETING, GREETING_BYTES, Gossip, Greeting, Incarnation, MembershipId, Message, Roster, Term,
@@ -69,7 +70,7 @@ impl Container {
     fn new() -> Container {
         let env = Env {
             clock: Arc::new(SystemClock::new()),
-            disk: Arc::new(SystemDisk),
+            disk: Arc::new(HostDisk),
             entropy: Arc::new(SystemEntropy),
             memory: Arc::default(),
             pool: IoPool::start(1, 1).unwrap(),

@@ -10,7 +10,8 @@ use smallvec::smallvec;
 
 use super::Store;
 use crate::config::{Config, HostEnv};
-use crate::env::{Disk, OpenMode, SystemDisk};
+use crate::env::testing::HostDisk;
+use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{Millis, Now, PhysicalOffset, QueueId};
 use crate::protocol::properties;
 use crate::protocol::record::{BLANK_SIZE, RECORD_SIZE_MIN};
@@ -31,7 +32,7 @@ fn open(root: &Path, writes_checksums: bool) -> Store {
          maxMessageSize = 2048\nforceVerifyPropCRC = true\n"
     );
     let host_env = HostEnv {
-        read: Box::new(|path| SystemDisk.read(path)),
+        read: Box::new(|path| HostDisk.read(path)),
         var: Box::new(|_| None),
         local_address: std::net::Ipv4Addr::LOCALHOST.into(),
         current_dir: root.to_owned(),
@@ -41,7 +42,7 @@ fn open(root: &Path, writes_checksums: bool) -> Store {
     broker.store.max_message_bytes = FILE_BYTES;
     broker.store.retention.disk_warning_percent = 100;
     let options = Options { writes_checksums, ..Options::new(broker.store, broker.delay_levels) };
-    Store::open(options, Arc::new(SystemDisk), Now::default(), &Progress::default()).unwrap()
+    Store::open(options, Arc::new(HostDisk), Now::default(), &Progress::default()).unwrap()
 }
 
 fn message(properties: &str, body_bytes: usize) -> Append {
@@ -78,14 +79,14 @@ fn run_jobs_at(store: &mut Store, millis: i64) {
         if jobs.is_empty() {
             return;
         }
-        jobs.into_iter().for_each(|job| drop(store.complete(job.run(&SystemDisk), Millis(0))));
+        jobs.into_iter().for_each(|job| drop(store.complete(job.run(&HostDisk), Millis(0))));
     }
 }
 
 fn stop(mut store: Store) {
     store.begin_drain();
     run_jobs(&mut store);
-    drop(store.create_final_job(Now::default()).run(&SystemDisk));
+    drop(store.create_final_job(Now::default()).run(&HostDisk));
 }
 
 fn truncate(store: &mut Store, record: &Appended) {
@@ -95,7 +96,7 @@ fn truncate(store: &mut Store, record: &Appended) {
 }
 
 fn overwrite(root: &Path, position: PhysicalOffset, bytes: &[u8]) {
-    let file = SystemDisk.open(&root.join(COMMIT_LOG).join("0".repeat(20)), OpenMode::Existing).unwrap();
+    let file = HostDisk.open(&root.join(COMMIT_LOG).join("0".repeat(20)), OpenMode::Existing).unwrap();
     file.write_all_at(position.0.unsigned_abs(), bytes).unwrap();
 }
 
@@ -129,8 +130,8 @@ fn checksums_are_remembered_after_a_crash_and_without_the_derived_files() {
             damage(root, &record);
             record
         });
-        SystemDisk.remove(&root.join(CHECKPOINT)).unwrap();
-        SystemDisk.remove_dir(&root.join(CONSUME_QUEUES)).unwrap();
+        HostDisk.remove(&root.join(CHECKPOINT)).unwrap();
+        HostDisk.remove_dir(&root.join(CONSUME_QUEUES)).unwrap();
         assert_eq!(covered(&open(root, OFF), records.each_ref()), [false, true, false, true]);
     }
 }
@@ -141,9 +142,9 @@ fn a_store_without_checksums_has_no_trace_of_them() {
     let mut store = open(dir.path(), OFF);
     let record = append(&mut store, 1);
     assert!(bytes_of(&store, &record).ends_with(CLIENT_TRAILER.as_bytes()));
-    assert!(!SystemDisk.read(&dir.path().join(ABORT)).unwrap().contains(&b' '));
+    assert!(!HostDisk.read(&dir.path().join(ABORT)).unwrap().contains(&b' '));
     stop(store);
-    assert!(!SystemDisk.exists(&dir.path().join(CHECKSUMMED)));
+    assert!(!HostDisk.exists(&dir.path().join(CHECKSUMMED)));
 }
 
 #[test]
@@ -170,16 +171,16 @@ fn checksums_are_not_claimed_for_what_another_program_appended_or_rewrote() {
             end_run(store);
 
             // Another program leaves `checksummed` alone, and writes an `abort` file without a note.
-            let saved = SystemDisk.read(&root.join(CHECKSUMMED)).unwrap();
+            let saved = HostDisk.read(&root.join(CHECKSUMMED)).unwrap();
             let mut store = open(root, OFF);
             if rewrites {
                 truncate(&mut store, &own);
                 assert!(store.try_promote());
             }
             let foreign = [append(&mut store, 3), append(&mut store, 3)];
-            SystemDisk.replace(&root.join(ABORT), b"1", None).unwrap();
+            HostDisk.replace(&root.join(ABORT), b"1", None).unwrap();
             end_other_run(store);
-            SystemDisk.replace(&root.join(CHECKSUMMED), &saved, None).unwrap();
+            HostDisk.replace(&root.join(CHECKSUMMED), &saved, None).unwrap();
 
             for _ in 0..2 {
                 assert_eq!(covered(&open(root, ON), [&own, &foreign[0], &foreign[1]]), [!rewrites, false, false]);
@@ -218,11 +219,11 @@ fn the_checksum_note_is_not_trusted_after_a_power_loss() {
     let abort = dir.path().join(ABORT);
     let mut store = open(dir.path(), ON);
     append(&mut store, 1);
-    let outdated = SystemDisk.read(&abort).unwrap();
+    let outdated = HostDisk.read(&abort).unwrap();
     let full = message(&"p".repeat(properties::LENGTH_MAX), 4);
     let record = store.append(&[full], Millis(1)).remove(0).unwrap();
     drop(store);
-    SystemDisk.replace(&abort, &[&outdated[..], b"-another-boot"].concat(), None).unwrap();
+    HostDisk.replace(&abort, &[&outdated[..], b"-another-boot"].concat(), None).unwrap();
     assert_eq!(covered(&open(dir.path(), ON), [&record]), [false]);
 }
 
@@ -233,14 +234,14 @@ fn checksums_are_forgotten_with_the_log() {
         let mut store = open(dir.path(), ON);
         append(&mut store, 1);
         end_run(store);
-        SystemDisk.remove(&dir.path().join(CHECKPOINT)).unwrap();
+        HostDisk.remove(&dir.path().join(CHECKPOINT)).unwrap();
         for name in [COMMIT_LOG, CONSUME_QUEUES] {
-            SystemDisk.remove_dir(&dir.path().join(name)).unwrap();
+            HostDisk.remove_dir(&dir.path().join(name)).unwrap();
         }
         let mut store = open(dir.path(), OFF);
         let record = append(&mut store, 1);
         assert_eq!(covered(&store, [&record]), [false]);
-        assert!(!SystemDisk.exists(&dir.path().join(CHECKSUMMED)));
+        assert!(!HostDisk.exists(&dir.path().join(CHECKSUMMED)));
     }
 }
 

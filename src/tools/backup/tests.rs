@@ -15,7 +15,8 @@ use super::install::Target;
 use super::manifest::SavedStore;
 use super::state_files::{StateFiles, StorePaths};
 use crate::config::{Broker, Config, HostEnv};
-use crate::env::{Disk, SystemDisk};
+use crate::env::Disk;
+use crate::env::testing::HostDisk;
 use crate::protocol::dledger_entry::testing::{Message, record};
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueId};
@@ -31,7 +32,7 @@ const MEMBER: &str = "enableDLegerCommitLog = true\ndLegerSelfId = \"n0\"\ndLege
 
 fn broker(dir: &Path, settings: &str) -> Broker {
     let host_env = HostEnv {
-        read: Box::new(|path| SystemDisk.read(path)),
+        read: Box::new(|path| HostDisk.read(path)),
         var: Box::new(|_| None),
         local_address: std::net::Ipv4Addr::LOCALHOST.into(),
         current_dir: "/".into(),
@@ -57,7 +58,7 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         let broker = broker(dir.path(), "");
         fs::create_dir_all(&broker.store.commit_log).unwrap();
-        Fixture { dir, disk: Arc::new(SystemDisk), paths: StorePaths::new(&broker), broker }
+        Fixture { dir, disk: Arc::new(HostDisk), paths: StorePaths::new(&broker), broker }
     }
 
     fn log_file(&self, position: i64) -> PathBuf {
@@ -101,9 +102,9 @@ impl Fixture {
     #[track_caller]
     fn assert_has_log(&self, saved: &SavedStore, range: std::ops::Range<i64>) {
         let backup = self.dir.path().join("backup");
-        saved.verify(&SystemDisk, &backup).unwrap();
+        saved.verify(&HostDisk, &backup).unwrap();
         assert_eq!(saved.summary.log_start..saved.summary.log_end, range);
-        let files = SystemDisk.list(&backup.join(&saved.dir).join("commitlog")).unwrap();
+        let files = HostDisk.list(&backup.join(&saved.dir).join("commitlog")).unwrap();
         assert_eq!(files[0].name, file_name_for_offset(range.start));
         for file in files {
             let original = fs::read(self.log_file(file.name.parse().unwrap())).unwrap();
@@ -238,7 +239,7 @@ fn the_max_offset_of_an_expired_queue_is_taken_from_its_files() {
 fn the_log_of_a_quarantined_store_is_found_on_its_own_disk() {
     let store = Fixture::new();
     let root = store.broker.store.root.join("set-aside/1-whole");
-    let log_dir = || StorePaths::in_dir(&SystemDisk, &store.broker, &root).store.commit_log;
+    let log_dir = || StorePaths::in_dir(&HostDisk, &store.broker, &root).store.commit_log;
     assert_eq!(log_dir(), root.join("commitlog"));
     let on_log_disk = store.broker.store.commit_log.join("set-aside/1-whole");
     fs::create_dir_all(&on_log_disk).unwrap();
@@ -322,7 +323,7 @@ fn the_archive_is_copied_as_it_was_when_its_floors_were_read() {
     let names = saved.files.iter().filter_map(|file| file.name.strip_prefix("archive/"));
     assert_eq!(names.collect::<Vec<_>>(), [kept.data.as_str(), kept.manifest.as_str(), "replica"]);
     assert_eq!(store.saved_file(&saved, "archive/replica"), b"new floors");
-    saved.verify(&SystemDisk, &store.dir.path().join("backup")).unwrap();
+    saved.verify(&HostDisk, &store.dir.path().join("backup")).unwrap();
 }
 
 #[test]

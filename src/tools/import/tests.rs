@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use super::{Arguments, EntryCorruption, ImportContext, ImportError, run};
 use crate::config::{Config, HostEnv};
-use crate::env::{Disk, SystemDisk};
+use crate::env::Disk;
+use crate::env::testing::HostDisk;
 use crate::protocol::dledger_entry::EntryId;
 use crate::protocol::dledger_entry::testing::{Message, encode_entry, record};
 use crate::protocol::ids::{Millis, Now, PhysicalOffset, QueueId};
@@ -37,7 +38,7 @@ const CRASH: bool = false;
 /// Returns a host environment with real files and fixed values for everything else.
 fn host_env() -> HostEnv {
     HostEnv {
-        read: Box::new(|path| SystemDisk.read(path)),
+        read: Box::new(|path| HostDisk.read(path)),
         var: Box::new(|_| None),
         local_address: std::net::Ipv4Addr::LOCALHOST.into(),
         current_dir: "/".into(),
@@ -166,7 +167,7 @@ fn import_from(from: Vec<String>, to: &Path, cut_damaged: bool) -> Result<String
     let arguments = Arguments { from, to: to.to_owned(), conf: None, delay_levels: None, cut_damaged };
     let host_env = host_env();
     let mut context = ImportContext {
-        disk: Arc::new(SystemDisk),
+        disk: Arc::new(HostDisk),
         host_env: &host_env,
         now: Millis(1_700_000_000_000),
         print_line: &mut |_| {},
@@ -203,7 +204,7 @@ fn assert_store_contains(to: &Path, log_start: usize, expected: &[(i64, usize)])
     let (config, _) = Config::load(Path::new("test"), lines.as_bytes(), &host_env()).unwrap();
     let broker = config.brokers.into_iter().next().unwrap();
     let options = Options::new(broker.store, broker.delay_levels);
-    let store = Store::open(options, Arc::new(SystemDisk), Now::default(), &Progress::default()).unwrap();
+    let store = Store::open(options, Arc::new(HostDisk), Now::default(), &Progress::default()).unwrap();
     let range = store.view().queue_range("TopicTest", QueueId(1));
     let offsets = (expected[0].0, expected[expected.len() - 1].0 + 1);
     assert_eq!((range.min.0, range.max.0), offsets, "offset range of the consume queue");
@@ -388,7 +389,7 @@ fn invalid_input_is_rejected_and_leaves_no_files() {
     assert_rejected(import(&[&member, &member], &to, FAIL_IF_DAMAGED), "named twice");
     assert_rejected(member.import(&member.root.join("new")), "must not be nested");
     fs::write(member.root.join("lock"), "lock").unwrap();
-    let broker_lock = SystemDisk.lock(&member.root.join("lock")).unwrap();
+    let broker_lock = HostDisk.lock(&member.root.join("lock")).unwrap();
     assert_rejected(member.import(&to), "its broker is still running");
     drop(broker_lock);
     let empty = MemberDir::new(directory.path(), "empty");
