@@ -61,3 +61,13 @@ impl Disk for HostDisk {
 pub fn is_on_host_disk(path: &Path) -> bool {
     SystemDisk.device(path).ok() == SystemDisk.device(&std::env::temp_dir()).ok()
 }
+
+/// Reads a file by its path in the repository. Unlike with `include_str!`, an edit of the file recompiles nothing.
+///
+/// # Panics
+/// Panics if the file cannot be read.
+#[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
+pub fn repository_file(path: &str) -> String {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
+    std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("cannot read {}: {error}", path.display()))
+}

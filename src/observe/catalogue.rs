@@ -488,7 +488,7 @@ mod tests {
 
     #[test]
     fn documentation_matches_the_catalogue() {
-        let markdown = include_str!("../../docs/reference/metrics.md");
+        let markdown = crate::env::testing::repository_file("docs/reference/metrics.md");
         assert!(markdown == metrics_reference(), "run: cargo run -- check --metrics > docs/reference/metrics.md");
     }
 

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use super::{diagnostic_lines, fake_host, load};
 use crate::config::{ClusterFile, Config, HostChoice, HostEnv};
+use crate::env::testing::repository_file;
 
 const HOSTS: &str = "[hosts]
 a = { id = 0, address = '10.0.0.1' }
@@ -164,9 +165,9 @@ fn the_expanded_file_is_equivalent_and_has_no_secret() {
         file.expanded_text(&load(text, &host_env).unwrap().0, &host_env).unwrap()
     };
     for text in [
-        include_str!("../../../examples/crossed.toml"),
-        include_str!("../../../examples/controller.toml"),
-        include_str!("../../../examples/dledger.toml"),
+        &repository_file("examples/crossed.toml"),
+        &repository_file("examples/controller.toml"),
+        &repository_file("examples/dledger.toml"),
     ] {
         assert_same_settings(&load(text, &host_env).unwrap().0, &expand(text));
     }

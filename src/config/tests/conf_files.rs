@@ -4,7 +4,8 @@
 use std::path::Path;
 
 use super::{diagnostic_lines, fake_host, load};
-use crate::config::{BUILT_IN, Config, Warnings, summary};
+use crate::config::{Config, Warnings, summary};
+use crate::env::testing::repository_file;
 
 const BROKER_CONF: &str =
     "brokerClusterName=DefaultCluster\nbrokerName=broker-b\nlistenPort=20911\nbrokerIP1=10.0.0.1\n";
@@ -220,7 +221,7 @@ fn broker_files_supply_namesrv_addr_when_the_container_has_none() {
 
 #[test]
 fn a_java_broker_file_added_to_the_built_in_configuration_keeps_java_defaults() {
-    let text = format!("{BUILT_IN}\n[[broker]]\ninclude = \"stock.conf\"\n");
+    let text = repository_file("container.toml") + "\n[[broker]]\ninclude = \"stock.conf\"\n";
     let host_env = fake_host(&[("stock.conf", "brokerName=stock\nlistenPort=30911\n")], &[("HOME", "/home/mq")]);
     let (config, _) = load(&text, &host_env).expect("a valid configuration");
     let stock = config.brokers.last().expect("the included broker follows the five built-in ones");

@@ -1,5 +1,4 @@
-//! Tests that the key table, `container.toml` and the reference documentation agree. `BUILT_IN` is the text of
-//! `container.toml`. `document` generates docs/reference/configuration.md, and `ignored_keys` generates
+//! Tests that the key table, `container.toml` and the reference documentation agree.
 //! docs/reference/ignored-keys.md.
 
 use std::collections::BTreeSet;
@@ -8,7 +7,8 @@ use super::{fake_host, load};
 use crate::config::keys::{Default, Key, Kind, Section};
 use crate::config::raw::{RawValue, read_toml};
 use crate::config::resolve::default_value;
-use crate::config::{BUILT_IN, Errors, document, ignored_keys};
+use crate::config::{Errors, document, ignored_keys};
+use crate::env::testing::repository_file;
 
 #[test]
 fn the_reference_docs_match_the_key_table() {
@@ -18,14 +18,10 @@ fn the_reference_docs_match_the_key_table() {
         assert_eq!(first_difference, None, "run: cargo run -- check {command}");
         assert_eq!(committed.len(), generated.len(), "run: cargo run -- check {command}");
     };
-    check(
-        include_str!("../../../docs/reference/configuration.md"),
-        &document(),
-        "--keys > docs/reference/configuration.md",
-    );
+    check(&repository_file("docs/reference/configuration.md"), &document(), "--keys > docs/reference/configuration.md");
     assert!(document().contains("sub-tables: `acl`, `admin`, `audit`, "));
     check(
-        include_str!("../../../docs/reference/ignored-keys.md"),
+        &repository_file("docs/reference/ignored-keys.md"),
         &ignored_keys(),
         "--ignored-keys > docs/reference/ignored-keys.md",
     );
@@ -116,7 +112,8 @@ fn commented_lines_of_container_toml_show_defaults() {
     let mut checked_lines = 0;
     let mut section = None;
     let mut prefix = "";
-    for line in BUILT_IN.lines() {
+    let built_in = repository_file("container.toml");
+    for line in built_in.lines() {
         // Remove a trailing comment, which follows two spaces.
         let line = line.split("  #").next().unwrap_or(line).trim_end();
         if let Some(table) = line.strip_prefix('[') {

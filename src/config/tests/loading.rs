@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::{diagnostic_lines, fake_host, load};
-use crate::config::{BUILT_IN, Broker, Config, FlushDiskType, Ports, Replication, Role, summary};
+use crate::config::{Broker, Config, FlushDiskType, Ports, Replication, Role, summary};
+use crate::env::testing::repository_file;
 
 /// A file in the style of Java's stock files, with typical user additions.
 const STOCK_JAVA_CONF: &str = "\
@@ -58,8 +59,8 @@ broker-d-0  DefaultCluster  DLEDGER      127.0.0.1:20911  20909  20912  async  d
 broker-d-1  DefaultCluster  DLEDGER      127.0.0.1:20921  20919  20922  async  data/broker-d-1
 broker-d-2  DefaultCluster  DLEDGER      127.0.0.1:20931  20929  20932  async  data/broker-d-2
 ";
-    assert_eq!(summary(&load_config(BUILT_IN)), expected);
-    assert_diagnostics(BUILT_IN, &[]);
+    assert_eq!(summary(&load_config(&repository_file("container.toml"))), expected);
+    assert_diagnostics(&repository_file("container.toml"), &[]);
 }
 
 #[test]

@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_the_same_entries() {
-        let page = include_str!("../../../docs/reference/files.md");
+        let page = crate::env::testing::repository_file("docs/reference/files.md");
         let tables = page.split("\n\n").filter(|block| block.starts_with("| Path |"));
         let first_cells = tables.flat_map(str::lines).filter_map(|row| row.split('|').nth(1));
         let paths = first_cells.flat_map(|cell| cell.split('`').skip(1).step_by(2));
