@@ -8,8 +8,8 @@ use std::sync::OnceLock;
 use super::paths;
 use super::shell::Exited;
 
-pub const REVISION: &str = "a0e417b3";
-pub const VERSION: &str = "0.1.2";
+pub const REVISION: &str = "cf6bc774";
+pub const VERSION: &str = "0.1.3";
 
 /// Returns the program that `UPGRADE_FROM` names, or else a debug build of [`REVISION`]. The first build takes minutes,
 /// and needs a clone that has that revision.
