@@ -63,6 +63,16 @@ pub fn run_with_config(config: &Path, line: &str) -> Exited {
     Exited::run(&mut command, b"")
 }
 
+/// Writes a configuration to `file` and runs `mqcontainer check` on it, so that no warning depends on the machine. The
+/// connections fit into 1,024 open files, the time zone needs no tzdata, and `NAMESRV_ADDR` is not set.
+pub fn check_config(file: &Path, text: &str) -> Exited {
+    let (before, after) = text.split_once("[container]\n").expect("the configuration has no [container] table");
+    std::fs::write(file, format!("{before}[container]\nlimits.connections = 100\n{after}")).unwrap();
+    let mut command = isolated(paths::program());
+    command.args(["check", "-c"]).arg(file).current_dir(file.parent().unwrap()).env("TZ", "UTC");
+    Exited::run(&mut command, b"")
+}
+
 impl Shell {
     pub fn new(namesrv: &str) -> Shell {
         Shell { namesrv: namesrv.to_owned() }

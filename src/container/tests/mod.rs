@@ -13,7 +13,9 @@ use super::*;
 /// connection's queue of unsent responses).
 fn check_transport_limits(lines: &str, expected: Result<(u64, usize, usize, usize, usize), &str>) {
     let text = format!("[container]\n[container.limits]\n{lines}\n[[broker]]\nbrokerName = \"b\"\n");
-    let loaded = Config::load(Path::new("container.toml"), text.as_bytes(), &host_env());
+    // The machine's files could show a memory limit, which would lower the defaults.
+    let host = HostEnv { read: Box::new(|_| Err(std::io::ErrorKind::NotFound.into())), ..host_env() };
+    let loaded = Config::load(Path::new("container.toml"), text.as_bytes(), &host);
     let actual = loaded.map(|(config, _warnings)| {
         let transport = Transport::new(transport_limits(&config));
         let limits = transport.limits();

@@ -16,6 +16,7 @@ use mqcontainer::remoting::{Limits, TlsClient, TlsClientOptions, Transport};
 use toml::{Table, Value};
 
 use crate::support::process::Process;
+use crate::support::shell::check_config;
 use crate::support::{
     TestClient, TestResult, broker_table, configuration, create_topic_command, free_port, send_command,
 };
@@ -67,19 +68,18 @@ async fn the_printed_settings_close_a_container() -> TestResult<()> {
     let (printed, mut output) = run(dir, &["secure", "--ca-key", "ca.key"])?;
     let closed_config = merge(&open_config, &printed)?;
     // Only `check` sees the address 0.0.0.0; the container below listens on loopback.
-    let warnings = |config: &str| {
-        fs::write(
-            dir.join("exposed.toml"),
-            config.replace("bindAddress = \"127.0.0.1\"", "bindAddress = \"0.0.0.0\""),
-        )?;
-        run(dir, &["check", "-c", "exposed.toml"])
+    let check = |config: &str| {
+        let exposed = config.replace("bindAddress = \"127.0.0.1\"", "bindAddress = \"0.0.0.0\"");
+        let checked = check_config(&dir.join("exposed.toml"), &exposed);
+        assert_eq!(checked.code, 0, "{checked:?}");
+        checked
     };
-    assert_eq!(warnings(&open_config)?.1.matches("run `mqcontainer secure`").count(), 2);
-    let (summary, remaining_warnings) = warnings(&closed_config)?;
-    // The limit on open files depends on the machine.
-    assert!(remaining_warnings.lines().all(|line| line.contains("ulimit -Hn")), "{remaining_warnings}");
+    assert_eq!(check(&open_config).stderr.matches("run `mqcontainer secure`").count(), 2);
+    let closed = check(&closed_config);
+    assert_eq!(closed.stderr, "");
+    let summary = closed.stdout;
     fs::copy(dir.join("ca.key"), dir.join("secrets/ca.key"))?;
-    assert!(warnings(&closed_config)?.1.contains("contains ca.key"));
+    assert!(check(&closed_config).stderr.contains("contains ca.key"));
     fs::remove_file(dir.join("secrets/ca.key"))?;
 
     fs::write(dir.join("container.toml"), closed_config)?;

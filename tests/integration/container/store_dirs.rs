@@ -15,7 +15,7 @@ use mqcontainer::protocol::ids::QueueOffset;
 use tempfile::TempDir;
 
 use crate::support::child::Child;
-use crate::support::shell::run_with_config;
+use crate::support::shell::{Exited, check_config, run_with_config};
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, configuration, free_port, until};
 
 /// Returns a `[[broker]]` table with `dir` as the store directory.
@@ -167,12 +167,9 @@ async fn a_symlinked_commit_log_is_opened_only_by_its_owner() -> TestResult<()> 
     Ok(())
 }
 
-/// Runs `mqcontainer check` on a configuration with the given tables. Returns whether it succeeded, and its stderr.
-fn run_check(dir: &Path, tables: &str) -> TestResult<(bool, String)> {
-    let file = dir.join("container.toml");
-    fs::write(&file, configuration(dir, free_port(), free_port(), tables))?;
-    let output = Command::new(env!("CARGO_BIN_EXE_mqcontainer")).arg("check").arg("-c").arg(&file).output()?;
-    Ok((output.status.success(), String::from_utf8(output.stderr)?))
+/// Runs `mqcontainer check` on a configuration with the given tables.
+fn run_check(dir: &Path, tables: &str) -> Exited {
+    check_config(&dir.join("container.toml"), &configuration(dir, free_port(), free_port(), tables))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -205,7 +202,8 @@ async fn a_promoted_slave_refuses_to_start_empty_next_to_its_old_store() -> Test
         old_store.display(),
         new_store.display()
     );
-    assert_eq!(run_check(dir.path(), &table)?, (false, format!("error: {expected}\n")));
+    let Exited { code, stderr, .. } = run_check(dir.path(), &table);
+    assert_eq!((code, stderr), (1, format!("error: {expected}\n")));
     let running = start_container(dir, &table).await?;
     assert_eq!(failure_reason(&running, "a").await, Some(expected));
     let dir = running.stop().await;
@@ -217,7 +215,7 @@ async fn a_promoted_slave_refuses_to_start_empty_next_to_its_old_store() -> Test
     // The check also finds a store from an earlier release, which has no owner marker. The operator confirms that an
     // empty store is intended by creating its directory.
     fs::remove_dir_all(old_store.join("owner"))?;
-    assert!(!run_check(dir.path(), &table)?.0);
+    assert_eq!(run_check(dir.path(), &table).code, 1);
     fs::create_dir(&new_store)?;
     let running = start_container(dir, &table).await?;
     assert_eq!(failure_reason(&running, "a").await, None);
@@ -240,8 +238,7 @@ async fn a_commit_log_on_an_unmounted_disk_is_reported_missing() -> TestResult<(
     let expected =
         format!("{} has no commit log files, but {}", commit_log_dir.display(), root.join("consumequeue").display());
     for role in ["", "brokerRole = \"SLAVE\"\nbrokerId = 1\n"] {
-        let (passed, stderr) = run_check(dir.path(), &(table.clone() + role))?;
-        assert!(!passed && stderr.contains(&expected), "{stderr}");
+        run_check(dir.path(), &(table.clone() + role)).expect(1, &expected);
     }
     let running = start_container(dir, &table).await?;
     assert!(failure_reason(&running, "a").await.is_some_and(|reason| reason.starts_with(&expected)));
@@ -267,20 +264,20 @@ async fn check_detects_directories_owned_by_other_brokers() -> TestResult<()> {
     let dir = running.stop().await;
     let [dir_a, dir_b, link] = ["a", "b", "link"].map(|name| dir.path().join(name));
     symlink(&dir_a, &link)?;
-    let check = |tables: String, expected: &[&str]| -> TestResult<()> {
-        let (passed, stderr) = run_check(dir.path(), &tables)?;
-        assert_eq!((passed, stderr.lines().count()), (expected.is_empty(), expected.len()), "{stderr}");
+    let check = |tables: String, expected: &[&str]| {
+        let Exited { code, stderr, .. } = run_check(dir.path(), &tables);
+        assert_eq!((code == 0, stderr.lines().count()), (expected.is_empty(), expected.len()), "{stderr}");
         assert!(stderr.lines().zip(expected).all(|(line, expected)| line.contains(expected)), "{stderr}");
-        Ok(())
     };
-    check(broker_in("a", a, &dir_a) + &broker_in("b", b, &dir_b), &[])?;
-    check(broker_in("a", a, &dir_b) + &broker_in("b", b, &dir_a), &["b is the store of b", "a is the store of a"])?;
+    check(broker_in("a", a, &dir_a) + &broker_in("b", b, &dir_b), &[]);
+    check(broker_in("a", a, &dir_b) + &broker_in("b", b, &dir_a), &["b is the store of b", "a is the store of a"]);
     let shared = format!(
         "{} of DefaultCluster_a_1 is the same directory as {} of DefaultCluster_a_0",
         link.display(),
         dir_a.display()
     );
-    check(broker_in("a", a, &dir_a) + &slave_in("a", b, &link), &[&shared])
+    check(broker_in("a", a, &dir_a) + &slave_in("a", b, &link), &[&shared]);
+    Ok(())
 }
 
 /// Each directory of a store may be a mount point with its own `lost+found`. That directory is not a topic, and only
@@ -314,7 +311,6 @@ async fn lost_and_found_directories_are_left_untouched() -> TestResult<()> {
 fn check_reports_a_missing_proxy_certificate() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let table = format!("[proxy]\ntlsTestModeEnable = false\ntlsCertPath = {:?}\n", dir.path().join("absent.crt"));
-    let (passed, stderr) = run_check(dir.path(), &table)?;
-    assert!(!passed && stderr.contains("absent.crt: No such file"), "{stderr}");
+    run_check(dir.path(), &table).expect(1, "absent.crt: No such file");
     Ok(())
 }
