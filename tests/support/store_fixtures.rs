@@ -1,17 +1,37 @@
-//! Finds, copies and writes the stores of earlier releases in `tests/fixtures/stores`.
+//! Unpacks, copies and writes the stores of earlier releases in `tests/fixtures/stores`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use flate2::read::GzDecoder;
 use mqcontainer::store::file_names::ENTRIES;
+use tempfile::TempDir;
 
 use super::{TestResult, paths};
 
-/// Returns the fixture directories of format version `first` and later.
-pub fn versions(first: u32) -> Vec<PathBuf> {
+/// The stores of one format version.
+pub struct Version {
+    pub number: u32,
+    archive: PathBuf,
+}
+
+impl Version {
+    /// Unpacks the stores into a new directory, which the test may change.
+    pub fn unpack(&self) -> TestResult<TempDir> {
+        let dir = tempfile::tempdir()?;
+        let mut archive = tar::Archive::new(GzDecoder::new(fs::File::open(&self.archive)?));
+        // A commit log file expires by its modification time, so the age of the archive must not show.
+        archive.set_preserve_mtime(false);
+        archive.unpack(dir.path())?;
+        Ok(dir)
+    }
+}
+
+/// Returns format version `first` and all later ones.
+pub fn versions(first: u32) -> Vec<Version> {
     let fixtures_dir = paths::repository().join("tests/fixtures/stores");
-    let versions = (first..).map(|version| fixtures_dir.join(version.to_string()));
-    let versions: Vec<PathBuf> = versions.take_while(|path| path.is_dir()).collect();
+    let versions = (first..).map(|number| Version { number, archive: fixtures_dir.join(format!("{number}.tar.gz")) });
+    let versions: Vec<Version> = versions.take_while(|version| version.archive.is_file()).collect();
     assert!(!versions.is_empty(), "there are no stores of format version {first}");
     versions
 }

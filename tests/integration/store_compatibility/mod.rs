@@ -1,35 +1,7 @@
 //! Tests that every store written by an earlier release opens intact in this one.
-//! `tests/fixtures/stores/N` holds small stores of format version N:
-//!
-//! | directory | written by | since version |
-//! |---|---|---|
-//! | `master` | a master, killed | 1 |
-//! | `slave` | its slave, stopped | 1 |
-//! | `n0`, `n1`, `n2` | the members of a DLedger group, killed | 1 |
-//! | `replica` | a master under a Controller, stopped | 2 |
-//! | `controller` | its Controller, killed | 2 |
-//!
-//! The broker name is `pair` for the master and its slave, `group` for the DLedger members, and `controlled` for the
-//! master under a Controller.
-//!
-//! Version 2 was written by revision ae101f9. From that version on, the stores also hold pending work such as timers
-//! and open transactions (`pending/`). `handles.json` holds what their clients needed to finish that work: a recall
-//! handle, a POP receipt handle and the offsets of a half message.
-//!
-//! Version 3 was written by revision bf0b6357. From that version on, the stores also hold users and light queues.
-//!
-//! Version 4 was written by release 0.1.1, revision 39963ca5. From that version on, there are also stores with an
-//! archive (`tests/program/archive/earlier_releases.rs`).
-//!
-//! Version 5 was written by release 0.1.2, revision a0e417b3.
+//! `tests/fixtures/stores/README.md` describes the stores, and how to add those of a release.
 //!
 //! The tests set the broker's wall clock relative to the time of writing, so their results do not depend on the date.
-//!
-//! To add a version, run this command with MinIO installed. `WRITER` names the binary that writes the stores (default: this build).
-//!
-//! ```text
-//! WRITE_STORES=tests/fixtures/stores/N cargo test --test integration --test program this_release_writes
-//! ```
 
 mod contents;
 mod light_queues;
@@ -62,7 +34,7 @@ const HANDLES_FILE: &str = "handles.json";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn master_store_opens_intact() -> TestResult<()> {
     for version in versions(1) {
-        let server = Server::open(StoreDirs::copy(&version)?, &["master"], AGE_NOTHING_DUE).await?;
+        let server = Server::open(StoreDirs::unpack(&version)?, &["master"], AGE_NOTHING_DUE).await?;
         contents::check_all(&TestClient::new(), &server.addresses["master"]).await?;
         contents::check_next_offset(&TestClient::new(), &server.addresses["master"]).await?;
         server.stop().await;
@@ -74,7 +46,7 @@ async fn master_store_opens_intact() -> TestResult<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slave_store_opens_intact() -> TestResult<()> {
     for version in versions(1) {
-        let server = Server::open(StoreDirs::copy(&version)?, &["slave"], AGE_NOTHING_DUE).await?;
+        let server = Server::open(StoreDirs::unpack(&version)?, &["slave"], AGE_NOTHING_DUE).await?;
         contents::check_all(&TestClient::new(), &server.addresses["slave"]).await?;
         server.stop().await;
     }
@@ -85,7 +57,7 @@ async fn slave_store_opens_intact() -> TestResult<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn master_and_slave_stores_open_intact() -> TestResult<()> {
     for version in versions(1) {
-        let server = Server::open(StoreDirs::copy(&version)?, &["master", "slave"], AGE_NOTHING_DUE).await?;
+        let server = Server::open(StoreDirs::unpack(&version)?, &["master", "slave"], AGE_NOTHING_DUE).await?;
         for name in ["slave", "master"] {
             contents::check_all(&TestClient::new(), &server.addresses[name]).await?;
         }
@@ -98,7 +70,7 @@ async fn master_and_slave_stores_open_intact() -> TestResult<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dledger_stores_open_intact() -> TestResult<()> {
     for version in versions(1) {
-        let server = Server::open(StoreDirs::copy(&version)?, &MEMBERS, AGE_NOTHING_DUE).await?;
+        let server = Server::open(StoreDirs::unpack(&version)?, &MEMBERS, AGE_NOTHING_DUE).await?;
         let client = TestClient::new();
         let leader = contents::leader(&client, server.namesrv(), "group").await?;
         contents::check_all(&client, &leader).await?;
@@ -115,7 +87,7 @@ async fn dledger_stores_open_intact() -> TestResult<()> {
 async fn broker_and_controller_stores_open_intact() -> TestResult<()> {
     for version in versions(2) {
         // The Controller runs alone at first, so its state can only come from its own store.
-        let server = Server::open(StoreDirs::copy(&version)?, &["controller"], AGE_NOTHING_DUE).await?;
+        let server = Server::open(StoreDirs::unpack(&version)?, &["controller"], AGE_NOTHING_DUE).await?;
         until("the Controller knows the SyncStateSet", || async {
             let Ok((_, body)) = server.running.http_get("/brokers").await else { return false };
             let group = &serde_json::from_str::<serde_json::Value>(&body).unwrap()["controller"]["brokers"][0];
@@ -138,14 +110,14 @@ async fn users_and_light_queues_are_intact() -> TestResult<()> {
         [("pair", &["master"]), ("group", &MEMBERS), ("controlled", &["controller", "replica"])];
     for version in versions(3) {
         for (broker_name, stores) in groups {
-            let server = Server::open(StoreDirs::copy(&version)?, stores, AGE_NOTHING_DUE).await?;
+            let server = Server::open(StoreDirs::unpack(&version)?, stores, AGE_NOTHING_DUE).await?;
             let client = TestClient::new();
             let master = contents::leader(&client, server.namesrv(), broker_name).await?;
             users::check(&master).await?;
             light_queues::check(&client, &master).await?;
             server.stop().await;
         }
-        let server = Server::open(StoreDirs::copy(&version)?, &["slave"], AGE_NOTHING_DUE).await?;
+        let server = Server::open(StoreDirs::unpack(&version)?, &["slave"], AGE_NOTHING_DUE).await?;
         users::check(&server.addresses["slave"]).await?;
         server.stop().await;
     }
@@ -156,7 +128,7 @@ async fn users_and_light_queues_are_intact() -> TestResult<()> {
 async fn assert_overdue_work_is_delivered(broker_name: &str, stores: &[&'static str]) -> TestResult<()> {
     for version in versions(2) {
         let (server, client) =
-            (Server::open(StoreDirs::copy(&version)?, stores, AGE_ALL_OVERDUE).await?, TestClient::new());
+            (Server::open(StoreDirs::unpack(&version)?, stores, AGE_ALL_OVERDUE).await?, TestClient::new());
         let master = contents::leader(&client, server.namesrv(), broker_name).await?;
         pending::check_delivered(&client, &master, pending::HandlesUsed::No).await?;
         server.stop().await;
@@ -167,9 +139,10 @@ async fn assert_overdue_work_is_delivered(broker_name: &str, stores: &[&'static 
 /// Opens the stores before their pending work is due, uses the old handles, and opens them again when the rest is due.
 async fn assert_pending_work_is_kept(broker_name: &str, stores: &[&'static str]) -> TestResult<()> {
     for version in versions(2) {
-        let handles: BTreeMap<String, Handles> = serde_json::from_slice(&fs::read(version.join(HANDLES_FILE))?)?;
-        let (server, client) =
-            (Server::open(StoreDirs::copy(&version)?, stores, AGE_NOTHING_DUE).await?, TestClient::new());
+        let dirs = StoreDirs::unpack(&version)?;
+        let handles: BTreeMap<String, Handles> = serde_json::from_slice(&fs::read(dirs.path().join(HANDLES_FILE))?)?;
+        let server = Server::open(dirs, stores, AGE_NOTHING_DUE).await?;
+        let client = TestClient::new();
         let master = contents::leader(&client, server.namesrv(), broker_name).await?;
         pending::check_pending_and_use_handles(&client, &master, &handles[broker_name]).await?;
 
@@ -214,8 +187,9 @@ async fn a_broker_under_a_controller_keeps_pending_work_and_accepts_old_handles(
 /// A backup has no consume queues, index or timer wheel, and the restored Controller starts empty.
 async fn assert_backup_keeps_everything(broker_name: &str, stores: &[&'static str]) -> TestResult<()> {
     for version in versions(3) {
-        let handles: BTreeMap<String, Handles> = serde_json::from_slice(&fs::read(version.join(HANDLES_FILE))?)?;
-        let restored = StoreDirs::copy(&version)?.back_up_and_restore(stores)?;
+        let dirs = StoreDirs::unpack(&version)?;
+        let handles: BTreeMap<String, Handles> = serde_json::from_slice(&fs::read(dirs.path().join(HANDLES_FILE))?)?;
+        let restored = dirs.back_up_and_restore(stores)?;
         let server = Server::open(restored, stores, AGE_NOTHING_DUE).await?;
         let client = TestClient::new();
         let master = contents::leader(&client, server.namesrv(), broker_name).await?;

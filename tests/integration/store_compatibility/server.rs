@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use super::users;
 use crate::support::process::Process;
 use crate::support::shell::run_with_config;
-use crate::support::store_fixtures::{assert_files_are_classified, copy_dir, writer_program};
+use crate::support::store_fixtures::{Version, assert_files_are_classified, copy_dir, writer_program};
 use crate::support::{TestClient, TestContainer, TestResult, configuration, free_port, light_queues, until};
 
 /// The store directories of one format version.
@@ -57,13 +57,15 @@ pub struct StoreDirs {
 }
 
 impl StoreDirs {
-    pub fn copy(fixture_dir: &Path) -> TestResult<StoreDirs> {
-        let dir = tempfile::tempdir()?;
-        copy_dir(fixture_dir, dir.path())?;
-        let log = fs::read(fixture_dir.join("master/commitlog/00000000000000000000"))?;
+    pub fn unpack(version: &Version) -> TestResult<StoreDirs> {
+        let dir = version.unpack()?;
+        let log = fs::read(dir.path().join("master/commitlog/00000000000000000000"))?;
         let first = records(&log, BodyCrc::Check).next().ok_or("the master's log is empty")??;
-        let version = fixture_dir.file_name().ok_or("no version")?.to_string_lossy().parse()?;
-        Ok(StoreDirs { dir, version, written_at: first.store_timestamp.0 })
+        Ok(StoreDirs { dir, version: version.number, written_at: first.store_timestamp.0 })
+    }
+
+    pub fn path(&self) -> &Path {
+        self.dir.path()
     }
 
     /// Backs up the stores `names`, and restores them into an empty directory.

@@ -1,11 +1,5 @@
 //! The stores with an archive in `tests/fixtures/stores`, from format version 4 on. Each belongs to a lone broker.
 //!
-//! | directory | content |
-//! |---|---|
-//! | `with-directory` | a store with its archive directory, stopped |
-//! | `with-bucket` | a store whose archive is in a bucket, killed |
-//! | `bucket` | the objects of that bucket, below its prefix |
-//!
 //! Messages were removed from them by purges and topic deletions, whose floors are partly in the archive's state and
 //! partly still in the commit log.
 
@@ -203,14 +197,14 @@ fn check_lost_store_is_recovered(version: &Path, minio: Option<&Minio>) -> TestR
 fn with_buckets(check: fn(&Path, Option<&Minio>) -> TestResult<()>) -> TestResult<()> {
     for version in versions(4) {
         let Some(minio) = Minio::start()? else { return Ok(()) };
-        check(&version, Some(&minio))?;
+        check(version.unpack()?.path(), Some(&minio))?;
     }
     Ok(())
 }
 
 #[test]
 fn a_store_with_an_archive_directory_opens_intact() -> TestResult<()> {
-    versions(4).iter().try_for_each(|version| check_store_opens_intact(version, None))
+    versions(4).iter().try_for_each(|version| check_store_opens_intact(version.unpack()?.path(), None))
 }
 
 #[test]
@@ -220,7 +214,7 @@ fn a_store_with_a_bucket_opens_intact() -> TestResult<()> {
 
 #[test]
 fn a_lost_store_is_recovered_from_its_archive_directory() -> TestResult<()> {
-    versions(4).iter().try_for_each(|version| check_lost_store_is_recovered(version, None))
+    versions(4).iter().try_for_each(|version| check_lost_store_is_recovered(version.unpack()?.path(), None))
 }
 
 #[test]
