@@ -1,6 +1,6 @@
 //! Errors of admin operations, and results to which only some brokers contributed.
 
-use crate::protocol::codes::{request_name, response, response_name};
+use crate::protocol::codes::{NOT_ENOUGH_REPLICAS, request_name, response, response_name};
 use crate::protocol::topic_name;
 use crate::remoting::{CallError, PushError};
 

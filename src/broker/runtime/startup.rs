@@ -4,7 +4,7 @@
 //! An *epoch* is a range of the commit log that one master wrote. A *pre-online* broker is still catching up with its
 //! group. To *resync* is to discard the local commit log and replicate it from scratch.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Tests that the key table, `container.toml` and the reference documentation agree.
-//! docs/reference/ignored-keys.md.
+//! Tests that the key table, `container.toml` and the reference documentation agree. `document` generates
+//! docs/reference/configuration.md, and `ignored_keys` generates docs/reference/ignored-keys.md.
 
 use std::collections::BTreeSet;
 
