@@ -15,18 +15,16 @@ use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand, value_parser};
+use mqcontainer_config::{ClusterFile, Config, HostChoice, HostEnv, Warnings};
+use mqcontainer_env::{Bucket, Clock, HandshakeLimiter, SystemClock, SystemDisk, SystemEntropy, TlsMode, probe_bucket};
+use mqcontainer_observe::{build_info, catalogue, logs};
+use mqcontainer_protocol::ids::Millis;
+use mqcontainer_tools::commands::{maintenance, reload};
+use mqcontainer_tools::connection::LocalCluster;
+use mqcontainer_tools::{archive, backup, bench, commands, import, mqadmin, secure};
 
-use crate::admin;
-use crate::config::{self, ClusterFile, Config, HostChoice, HostEnv, Warnings};
 use crate::container::{self, Configuration, Outcome};
-use crate::env::{Bucket, Clock, HandshakeLimiter, SystemClock, SystemDisk, SystemEntropy, TlsMode, probe_bucket};
 use crate::java_commands::{self, CommandOutcome};
-use crate::observe::{build_info, catalogue, logs};
-use crate::protocol::ids::Millis;
-use crate::proxy;
-use crate::tools::commands::{maintenance, reload};
-use crate::tools::connection::LocalCluster;
-use crate::tools::{archive, backup, bench, commands, import, mqadmin, secure};
 
 /// The configuration is invalid, or its store directories do not match it. The same code also reports an invalid log
 /// filter, a failed `health` check, output that could not be written, and a Java command (such as `mqbroker` or
@@ -155,10 +153,10 @@ pub fn main() -> ExitCode {
     let log_filter = arguments.log.as_deref();
     match arguments.command.unwrap_or(Command::Run) {
         Command::Run => run(file, log_filter),
-        Command::Check { keys: true, .. } => print(&config::document()),
-        Command::Check { ignored_keys: true, .. } => print(&config::ignored_keys()),
+        Command::Check { keys: true, .. } => print(&mqcontainer_config::document()),
+        Command::Check { ignored_keys: true, .. } => print(&mqcontainer_config::ignored_keys()),
         Command::Check { metrics: true, .. } => print(&catalogue::metrics_reference()),
-        Command::Check { built_in: true, .. } => print(config::BUILT_IN),
+        Command::Check { built_in: true, .. } => print(crate::config::BUILT_IN),
         Command::Check { expand: true, .. } => expand(file),
         Command::Check { skip_bucket, .. } => check(file, skip_bucket),
         Command::Reload(arguments) => run_on_container(&arguments.target, file, log_filter, |local, host_env| {
@@ -243,7 +241,10 @@ fn run_on_container(
     target: &reload::ContainerOptions,
     file: ConfigFile<'_>,
     log_filter: Option<&str>,
-    command: impl FnOnce(Option<reload::LocalContainer>, &config::HostEnv) -> Result<commands::Outcome, commands::Error>,
+    command: impl FnOnce(
+        Option<reload::LocalContainer>,
+        &mqcontainer_config::HostEnv,
+    ) -> Result<commands::Outcome, commands::Error>,
 ) -> ExitCode {
     if let Some(log_filter) = log_filter
         && let Err(error) = logs::start_with_optional_file(None, Some(log_filter), None)
@@ -255,7 +256,7 @@ fn run_on_container(
     let uses_local_file = file.path.is_some() || !target.names_container();
     let file = if target.names_container() { file.or_any_host() } else { file };
     let local_container = |(config, _): (Config, Warnings)| {
-        let config::Container { bind, ports, .. } = config.container;
+        let mqcontainer_config::Container { bind, ports, .. } = config.container;
         let address = ports.are_enabled().then(|| local_address(bind, ports.main).to_string());
         reload::LocalContainer { address, cluster: cluster_of(&config) }
     };
@@ -285,7 +286,7 @@ fn shell_exit_code(result: Result<commands::Outcome, commands::Error>) -> ExitCo
         Ok(commands::Outcome::Incomplete) => ExitCode::from(EXIT_INCOMPLETE),
         Ok(commands::Outcome::Unhealthy) => ExitCode::from(EXIT_UNHEALTHY),
         Err(error @ commands::Error::Output(_)) => fail(&error, EXIT_CONFIG),
-        Err(error @ commands::Error::Admin(admin::Error::BrokerMissing { .. })) => {
+        Err(error @ commands::Error::Admin(mqcontainer_admin::Error::BrokerMissing { .. })) => {
             fail(&commands::escape(&error.to_string()), EXIT_INCOMPLETE)
         }
         Err(error) => fail(&commands::escape(&error.to_string()), EXIT_FAILED),
@@ -382,7 +383,7 @@ fn run_store_command(
             host_env: &host_env,
             brokers: &config.brokers,
             bucket: config.archive.bucket.as_ref(),
-            controller_file: config.controller.as_ref().map(config::Controller::file),
+            controller_file: config.controller.as_ref().map(mqcontainer_config::Controller::file),
             local_cluster: cluster_of(&config),
             now: Millis(SystemClock::new().now_millis()),
         })),
@@ -457,7 +458,7 @@ fn fail(error: &dyn Display, code: u8) -> ExitCode {
     ExitCode::from(code)
 }
 
-fn report_config_errors(errors: &config::Errors) -> ExitCode {
+fn report_config_errors(errors: &mqcontainer_config::Errors) -> ExitCode {
     for error in &errors.0 {
         logs::print_error(error);
     }
@@ -500,7 +501,7 @@ fn check(file: ConfigFile<'_>, skips_bucket: bool) -> ExitCode {
             for problem in &problems {
                 logs::print_error(problem);
             }
-            if problems.is_empty() { print(&config::summary(&config)) } else { ExitCode::from(EXIT_CONFIG) }
+            if problems.is_empty() { print(&mqcontainer_config::summary(&config)) } else { ExitCode::from(EXIT_CONFIG) }
         }
         Err(errors) => report_config_errors(&errors),
     }
@@ -521,7 +522,7 @@ fn check_hosts(
             Ok((_, warnings)) => all_warnings.extend(warnings.0.iter().map(ToString::to_string)),
             Err(errors) => {
                 for error in errors.0 {
-                    if has_host && matches!(error, config::Error::Unreadable { .. }) {
+                    if has_host && matches!(error, mqcontainer_config::Error::Unreadable { .. }) {
                         logs::print_warning(&format!("the host {name} was not fully checked: {error}"));
                     } else {
                         hosts_by_error.entry(error.to_string()).or_default().push(name);
@@ -569,7 +570,8 @@ fn tls_problem(config: &Config) -> Option<String> {
     if let Err(error) = container::ContainerTls::load(config, &SystemDisk) {
         return Some(error.to_string());
     }
-    let error = proxy::load_certificate(config.proxy.as_ref()?, &SystemDisk, &HandshakeLimiter::for_tls()).err()?;
+    let error =
+        mqcontainer_proxy::load_certificate(config.proxy.as_ref()?, &SystemDisk, &HandshakeLimiter::for_tls()).err()?;
     Some(error.to_string())
 }
 
@@ -589,23 +591,26 @@ fn print(text: &str) -> ExitCode {
 }
 
 /// Loads the given configuration file, or else `DEFAULT_CONFIG_FILE`, or else the built-in configuration.
-fn load_config(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<(Config, Warnings), config::Errors> {
+fn load_config(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<(Config, Warnings), mqcontainer_config::Errors> {
     let path = file.path();
     let Configuration { config, warnings } = match (host_env.read)(path) {
-        Err(error) if file.path.is_none() && error.kind() == io::ErrorKind::NotFound => {
-            Configuration::read(Path::new(config::BUILT_IN_NAME), config::BUILT_IN.as_bytes(), file.host, host_env)?
-        }
+        Err(error) if file.path.is_none() && error.kind() == io::ErrorKind::NotFound => Configuration::read(
+            Path::new(mqcontainer_config::BUILT_IN_NAME),
+            crate::config::BUILT_IN.as_bytes(),
+            file.host,
+            host_env,
+        )?,
         read => Configuration::read(
             path,
-            &read.map_err(|error| config::Errors::unreadable(path, &error))?,
+            &read.map_err(|error| mqcontainer_config::Errors::unreadable(path, &error))?,
             file.host,
             host_env,
         )?,
     };
     if matches!(file.host, HostChoice::Named(_)) && config.cluster_host.is_none() {
-        let place = config::SourceLocation { file: config.main_file().into(), line: 1 };
+        let place = mqcontainer_config::SourceLocation { file: config.main_file().into(), line: 1 };
         let what = "--host needs a cluster file, which has a table [hosts]; name one with -c".to_owned();
-        return Err(config::Errors(vec![config::Error::Contradiction { place, what }]));
+        return Err(mqcontainer_config::Errors(vec![mqcontainer_config::Error::Contradiction { place, what }]));
     }
     Ok((config, warnings))
 }

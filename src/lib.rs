@@ -14,71 +14,41 @@
 // On systems other than Linux, the library is empty, so that a build fails only with the explanation in main.rs.
 #![cfg(target_os = "linux")]
 #![warn(clippy::too_many_lines)]
+#![cfg_attr(not(test), warn(unused_crate_dependencies))]
 
-pub mod admin;
+#[doc(inline)]
+pub use mqcontainer_admin as admin;
 
 // Released internals are hidden only without `semver_checks`. `.ci/release` sets it, because cargo-semver-checks skips
-// hidden items. Modules that are always hidden are public only for tests and benchmarks.
+// hidden items.
 
 #[cfg_attr(not(semver_checks), doc(hidden))]
 pub mod cli;
 
-#[doc(hidden)]
-pub mod java_commands;
+#[cfg_attr(not(semver_checks), doc(hidden))]
+pub mod config;
 
 #[cfg_attr(not(semver_checks), doc(hidden))]
 pub mod container;
 
-#[doc(hidden)]
-pub mod proxy;
+#[cfg_attr(not(semver_checks), doc(hidden))]
+pub use {mqcontainer_namesrv as namesrv, mqcontainer_protocol as protocol, mqcontainer_remoting as remoting};
+
+// Modules that are always hidden are public only for tests and benchmarks.
 
 #[doc(hidden)]
 pub mod cluster;
 
-#[cfg_attr(not(semver_checks), doc(hidden))]
-pub mod remoting;
+#[doc(hidden)]
+pub mod java_commands;
 
 #[doc(hidden)]
-pub mod ports;
-
-#[doc(hidden)]
-pub mod broker;
-
-#[doc(hidden)]
-pub mod controller;
-
-#[doc(hidden)]
-pub mod quorum;
-
-#[doc(hidden)]
-pub mod store;
-
-#[doc(hidden)]
-pub mod replication;
-
-#[doc(hidden)]
-pub mod raft;
-
-#[cfg_attr(not(semver_checks), doc(hidden))]
-pub mod namesrv;
-
-#[cfg_attr(not(semver_checks), doc(hidden))]
-pub mod protocol;
-
-#[cfg_attr(not(semver_checks), doc(hidden))]
-pub mod config;
-
-#[doc(hidden)]
-pub mod auth;
-
-#[doc(hidden)]
-pub mod env;
-
-#[doc(hidden)]
-pub mod observe;
-
-#[doc(hidden)]
-pub mod tools;
+pub use {
+    mqcontainer_auth as auth, mqcontainer_broker as broker, mqcontainer_controller as controller,
+    mqcontainer_env as env, mqcontainer_observe as observe, mqcontainer_ports as ports, mqcontainer_proxy as proxy,
+    mqcontainer_quorum as quorum, mqcontainer_raft as raft, mqcontainer_replication as replication,
+    mqcontainer_store as store, mqcontainer_tools as tools,
+};
 
 #[doc(inline)]
 pub use auth::{Credentials, Secret};

@@ -16,12 +16,10 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+use mqcontainer_broker::MasterAddresses;
+use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity};
+use mqcontainer_replication::link::local::LocalLink;
 use tokio::sync::watch;
-
-use crate::broker::MasterAddresses;
-use crate::config;
-use crate::protocol::ids::{BrokerId, BrokerIdentity};
-use crate::replication::link::local::LocalLink;
 
 /// The masters of this process, by cluster and name.
 #[derive(Clone, Debug)]
@@ -66,7 +64,13 @@ impl LocalMasters {
 
     /// Adds or updates a master when it begins to accept replication links, and again when it comes online. Brokers
     /// other than masters are ignored.
-    pub(crate) fn register(&self, broker: &config::Broker, bind_ip: IpAddr, local_link: &LocalLink, is_online: bool) {
+    pub(crate) fn register(
+        &self,
+        broker: &mqcontainer_config::Broker,
+        bind_ip: IpAddr,
+        local_link: &LocalLink,
+        is_online: bool,
+    ) {
         if is_configured_master(broker) {
             let master = LocalMaster {
                 upstream: local_upstream(broker, bind_ip, local_link),
@@ -79,14 +83,14 @@ impl LocalMasters {
     }
 
     /// Removes a broker that has stopped.
-    pub(crate) fn unregister(&self, broker: &config::Broker) {
+    pub(crate) fn unregister(&self, broker: &mqcontainer_config::Broker) {
         if is_configured_master(broker) {
             self.by_name.send_modify(|masters| drop(masters.remove(&group_key(&broker.identity))));
         }
     }
 
     /// Returns the master with this broker's cluster and name, if it runs in this process.
-    pub(crate) fn master_of(&self, broker: &config::Broker) -> Option<LocalMaster> {
+    pub(crate) fn master_of(&self, broker: &mqcontainer_config::Broker) -> Option<LocalMaster> {
         self.by_name.borrow().get(&group_key(&broker.identity)).cloned()
     }
 
@@ -119,7 +123,7 @@ impl LocalMaster {
 /// is the slave's current one. Masters, and brokers whose role is decided by elections (DLedger or a Controller), keep
 /// `current`.
 pub(crate) fn upstream_for_broker(
-    broker: &config::Broker,
+    broker: &mqcontainer_config::Broker,
     local_master: Option<&LocalMaster>,
     reported: Option<MasterAddresses>,
     current: MasterAddresses,
@@ -165,7 +169,7 @@ fn choose_upstream(
 
 /// Returns whether the broker is configured as a master. Brokers whose role is elected do not count: members of DLedger
 /// groups find their leader by themselves, and Java's container does not count them as masters either.
-fn is_configured_master(broker: &config::Broker) -> bool {
+fn is_configured_master(broker: &mqcontainer_config::Broker) -> bool {
     broker.identity.id == BrokerId::MASTER && !broker.uses_elections()
 }
 
@@ -175,7 +179,7 @@ fn group_key(identity: &BrokerIdentity) -> (String, String) {
 
 /// Returns the addresses at which this process reaches one of its own brokers. They use `bind_ip` unless it is the
 /// wildcard address, because the advertised `brokerIP1` may be reachable only from outside.
-fn local_upstream(broker: &config::Broker, bind_ip: IpAddr, local_link: &LocalLink) -> MasterAddresses {
+fn local_upstream(broker: &mqcontainer_config::Broker, bind_ip: IpAddr, local_link: &LocalLink) -> MasterAddresses {
     let endpoint = |advertised: IpAddr, port| {
         let ip = if bind_ip.is_unspecified() { advertised } else { bind_ip };
         Some(SocketAddr::new(ip, port).to_string())

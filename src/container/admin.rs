@@ -19,24 +19,23 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use parking_lot::Mutex;
-
-use crate::config::{self, Config, HostEnv, Warning, Warnings};
-use crate::env::{Env, TaskKind};
-use crate::ports::access::verified_access_key;
-use crate::ports::not_supported;
-use crate::protocol::body::data_version::DataVersion;
-use crate::protocol::body::reload::Reload;
-use crate::protocol::codes::{own, request, response};
-use crate::protocol::command::Command;
-use crate::protocol::headers::container::{
+use mqcontainer_config::{Config, HostEnv, Warning, Warnings};
+use mqcontainer_env::{Env, TaskKind};
+use mqcontainer_ports::access::verified_access_key;
+use mqcontainer_ports::not_supported;
+use mqcontainer_protocol::body::data_version::DataVersion;
+use mqcontainer_protocol::body::reload::Reload;
+use mqcontainer_protocol::codes::{own, request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::container::{
     AddBrokerRequest, GetReloadRequest, ID_FOR_CLIENTS_FIELD, REFUSE_RISKS_FIELD, RISKS_FIELD, RemoveBrokerRequest,
     StartReloadRequest, WARNING_SEPARATOR,
 };
-use crate::protocol::ids::{BrokerIdentity, Millis};
-use crate::protocol::json;
-use crate::proxy::Proxy;
-use crate::remoting::{Connection, ReplySlot, Request, Service};
+use mqcontainer_protocol::ids::{BrokerIdentity, Millis};
+use mqcontainer_protocol::json;
+use mqcontainer_proxy::Proxy;
+use mqcontainer_remoting::{Connection, ReplySlot, Request, Service};
+use parking_lot::Mutex;
 
 use super::controller::Controller;
 use super::error::Error;
@@ -87,7 +86,7 @@ struct AdminState {
     /// The name under which the tasks of this service appear in logs and metrics.
     owner: Arc<str>,
     /// This service's share of the I/O pool, for reading configuration files.
-    config_read_pool: crate::env::PoolShare,
+    config_read_pool: mqcontainer_env::PoolShare,
     changes_in_progress: AtomicUsize,
     current_config: Arc<Mutex<CurrentConfig>>,
 }
@@ -146,7 +145,7 @@ impl AdminService {
     }
 
     /// Returns the `[container]` settings in force.
-    pub(super) fn container_config(&self) -> config::Container {
+    pub(super) fn container_config(&self) -> mqcontainer_config::Container {
         self.shared.current_config.lock().config.container.clone()
     }
 
@@ -238,7 +237,7 @@ impl AdminState {
     }
 
     /// Reads a broker's configuration from a `.conf` file on the I/O pool.
-    async fn read_broker_config(&self, path: PathBuf) -> Result<(config::Broker, Warnings), Error> {
+    async fn read_broker_config(&self, path: PathBuf) -> Result<(mqcontainer_config::Broker, Warnings), Error> {
         let (config, host_env) = (self.config(), Arc::clone(&self.host_env));
         let config_path = path.clone();
         let result = self.config_read_pool.run(move || config.broker_from_conf(&path, &host_env)).await;
@@ -251,7 +250,7 @@ impl AdminState {
                 Ok((broker, warnings))
             }
             Ok(Err(errors)) => Err(match errors.0.as_slice() {
-                [config::Error::Unreadable { reason, .. }] => unreadable(reason.clone()),
+                [mqcontainer_config::Error::Unreadable { reason, .. }] => unreadable(reason.clone()),
                 _ => Error::Config(errors),
             }),
             Err(pool_full) => Err(unreadable(pool_full.to_string())),
@@ -289,7 +288,7 @@ impl AdminState {
 
     fn get_config(&self) -> Command {
         let current = self.current_config.lock();
-        let body = config::properties_text(&current.config.container.effective());
+        let body = mqcontainer_config::properties_text(&current.config.container.effective());
         let mut response = Command { body: body.into_bytes().into(), ..success() };
         response.ext.set("version", current.version_text());
         response

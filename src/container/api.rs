@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::config::{Config, Errors, HostChoice, HostEnv, Warning, Warnings};
+use mqcontainer_config::{Config, Errors, HostChoice, HostEnv, Warning, Warnings};
 
 use super::process::fd_budget;
 use super::{BrokerStatus, Container, NameServer, StartError, State, environment, host_env};
@@ -154,7 +154,7 @@ impl Container {
             name_server: self.namesrv.as_ref().map(|NameServer { port, .. }| port.address()),
             controller: self.controller.as_ref().map(|(_, port)| port.address()),
             http: self.http_address(),
-            grpc: self.proxy.as_ref().map(crate::proxy::Proxy::grpc_address),
+            grpc: self.proxy.as_ref().map(mqcontainer_proxy::Proxy::grpc_address),
             container: self.ports.as_ref().map(|[main_port, _]| main_port.address()),
         }
     }

@@ -8,22 +8,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::SharedString;
+use mqcontainer_controller::{AppendStats, COMMIT_LATENCY_BUCKETS_MILLIS, GroupStatus, Status};
+use mqcontainer_env::Env;
+use mqcontainer_observe::catalogue::{self as series, Family};
+use mqcontainer_observe::exposition::{Buckets, Exposition, MetricsSource, to_sample};
+use mqcontainer_observe::recorder::ProcessMetrics;
+use mqcontainer_ports::{Admission, AdmissionLimits, OpenPort, PortTable, RpcLabels};
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::requests::Port;
+use mqcontainer_quorum::ALL_VOTERS_REMEDY;
+use mqcontainer_raft::Role;
 use serde_json::{Value, json};
 
 use super::StartError;
 use super::supervisor::status::raft_role_name;
-use crate::config;
-use crate::controller::{self, AppendStats, COMMIT_LATENCY_BUCKETS_MILLIS, GroupStatus, Status};
-use crate::env::Env;
-use crate::observe::catalogue::{self as series, Family};
-use crate::observe::exposition::{Buckets, Exposition, MetricsSource, to_sample};
-use crate::observe::recorder::ProcessMetrics;
-use crate::ports::{self, Admission, AdmissionLimits, OpenPort, PortTable, RpcLabels};
-use crate::protocol::codes::response;
-use crate::protocol::requests::Port;
-use crate::quorum::ALL_VOTERS_REMEDY;
-use crate::raft::Role;
-use crate::remoting;
 
 /// The name that identifies the Controller as the owner of its port in logs and metrics.
 pub(super) const OWNER: &str = "controller";
@@ -31,14 +29,14 @@ pub(super) const OWNER: &str = "controller";
 /// The Controller of this process.
 #[derive(Clone)]
 pub(super) struct Controller {
-    pub(super) handle: controller::Handle,
-    config: Arc<config::Controller>,
+    pub(super) handle: mqcontainer_controller::Handle,
+    config: Arc<mqcontainer_config::Controller>,
 }
 
 impl Controller {
     pub(super) async fn start(
-        config: &config::Controller,
-        security: &config::Security,
+        config: &mqcontainer_config::Controller,
+        security: &mqcontainer_config::Security,
         env: &Env,
         port_table: &PortTable,
         metrics: &ProcessMetrics,
@@ -47,9 +45,9 @@ impl Controller {
         // Check first that the port is free. This Controller may take over the log of a Java Controller, but only after
         // the Java Controller has stopped. A Java Controller holds no file lock, so its open port is the only sign that
         // it is running.
-        let bind_error = |source| ports::Error::Bind { owner: OWNER.into(), address, source };
-        drop(remoting::bind(address, remoting::BACKLOG).map_err(bind_error)?);
-        let handle = controller::start(config, security, env, port_table.transport()).await?;
+        let bind_error = |source| mqcontainer_ports::Error::Bind { owner: OWNER.into(), address, source };
+        drop(mqcontainer_remoting::bind(address, mqcontainer_remoting::BACKLOG).map_err(bind_error)?);
+        let handle = mqcontainer_controller::start(config, security, env, port_table.transport()).await?;
         let admission = Admission::with_observer(
             Port::Controller,
             AdmissionLimits::default(),
@@ -137,7 +135,10 @@ impl Controller {
 }
 
 /// Returns a callback that records each completed request in the process-wide recorder.
-fn request_recorder(config: &config::Controller, metrics: ProcessMetrics) -> impl Fn(RpcLabels, Duration) + use<> {
+fn request_recorder(
+    config: &mqcontainer_config::Controller,
+    metrics: ProcessMetrics,
+) -> impl Fn(RpcLabels, Duration) + use<> {
     let to_label = |value: &str| SharedString::from_shared(value.into());
     let base_labels = [config.address_of(config.me), &config.group, &config.id_of(config.me)].map(to_label);
     move |rpc, latency| {

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use mqcontainer_broker::{CatchUpStatus, ReplicaStatus};
+use mqcontainer_config::{Config, HostEnv};
+use mqcontainer_env::Disk;
+
 use super::{BrokerStatus, State, StoreDirError, check_store_dirs, host_env};
-use crate::broker::{CatchUpStatus, ReplicaStatus};
-use crate::config::{Config, HostEnv};
-use crate::env::Disk;
 
 /// Former name of [`StoreDirError`].
 pub use super::StoreDirError as FolderError;

@@ -4,8 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use crate::protocol::ids::BrokerIdentity;
-use crate::{config, namesrv, ports, store};
+use mqcontainer_protocol::ids::BrokerIdentity;
 
 /// The reason why a container did not start.
 #[derive(Debug, thiserror::Error)]
@@ -19,7 +18,7 @@ pub enum StartError {
     /// A port of the container or of an embedded service could not be opened, or TLS or the audit log could not be set
     /// up.
     #[error(transparent)]
-    Port(#[from] ports::Error),
+    Port(#[from] mqcontainer_ports::Error),
     /// The HTTP endpoint could not bind its address.
     #[error("http cannot listen on {address}: {source}; set listen in [http] to another port")]
     Http {
@@ -30,16 +29,16 @@ pub enum StartError {
     },
     /// The embedded NameServer did not start.
     #[error("the embedded NameServer did not start: {0}")]
-    NameServer(#[from] namesrv::StartError),
+    NameServer(#[from] mqcontainer_namesrv::StartError),
     /// The embedded Proxy did not start.
     #[error(transparent)]
-    Proxy(#[from] crate::proxy::Error),
+    Proxy(#[from] mqcontainer_proxy::Error),
     /// None of the configured brokers started. The value is the number of configured brokers.
     #[error("none of the {0} brokers started")]
     NoBroker(usize),
     /// The embedded Controller did not start.
     #[error("the Controller did not start: {0}")]
-    Controller(#[from] crate::controller::OpenError),
+    Controller(#[from] mqcontainer_controller::OpenError),
 }
 
 /// The reason why a broker may not use its configured store directory.
@@ -47,10 +46,10 @@ pub enum StartError {
 pub enum StoreDirError {
     /// The directory belongs to another broker.
     #[error(transparent)]
-    Foreign(store::Error),
+    Foreign(mqcontainer_store::Error),
     /// The store's commit log is not at the configured location.
     #[error(transparent)]
-    Log(store::Error),
+    Log(mqcontainer_store::Error),
     /// Two brokers are configured with the same directory.
     #[error("{} of {broker} is the same directory as {} of {other}: give each broker its own", path.display(), other_path.display())]
     Shared {
@@ -105,7 +104,7 @@ pub enum Error {
     /// The file of `ADD_BROKER` (902) is invalid or conflicts with another broker, or the changes of
     /// `UPDATE_BROKER_CONFIG` (25) are invalid.
     #[error("{0}")]
-    Config(config::Errors),
+    Config(mqcontainer_config::Errors),
     /// The broker of `ADD_BROKER` (902) is already in this container.
     #[error("{0} has already been added to current broker container")]
     AlreadyAdded(BrokerIdentity),

@@ -62,16 +62,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::{Config, HostEnv};
-use crate::env::{Env, MemoryGuard, Tasks};
-use crate::namesrv;
-use crate::observe::http::{BoundListener, Server};
-use crate::observe::recorder::ProcessMetrics;
-use crate::ports::access::Access;
-use crate::ports::{Admission, AdmissionLimits, OpenPort, PortTable};
-use crate::protocol::requests::Port;
-use crate::proxy::{NameServerAddresses, Proxy};
-use crate::remoting::{Client, Limits, Service, Transport};
+use mqcontainer_config::{Config, HostEnv};
+use mqcontainer_env::{Env, MemoryGuard, Tasks};
+use mqcontainer_observe::http::{BoundListener, Server};
+use mqcontainer_observe::recorder::ProcessMetrics;
+use mqcontainer_ports::access::Access;
+use mqcontainer_ports::{Admission, AdmissionLimits, OpenPort, PortTable};
+use mqcontainer_protocol::requests::Port;
+use mqcontainer_proxy::{NameServerAddresses, Proxy};
+use mqcontainer_remoting::{Client, Limits, Service, Transport};
+use mqcontainer_store::DiskShares;
 
 use crate::cluster::dledger_transport::DledgerTransport;
 use crate::cluster::local_masters::LocalMasters;
@@ -126,7 +126,7 @@ pub struct Container {
 
 /// The embedded NameServer.
 struct NameServer {
-    handle: namesrv::Handle,
+    handle: mqcontainer_namesrv::Handle,
     port: OpenPort,
     /// The additional ports for clients of other networks (`networks.ports`).
     network_ports: Vec<OpenPort>,
@@ -226,14 +226,14 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     let (port_table, config) = (PortTable::new(&transport, &env.tasks), Arc::new(config));
 
     let metrics = http::scrape::process_metrics(&config, env);
-    let access = Access::start(&config.security, env).map_err(crate::ports::Error::AuditLog)?;
+    let access = Access::start(&config.security, env).map_err(mqcontainer_ports::Error::AuditLog)?;
 
     let namesrv = start_namesrv(&config, env, &port_table, &access).await?;
     let controller = start_controller(&config, env, &port_table, &access, &metrics).await?;
     let registrar = Registrar::for_container(&config.container, env, &transport).await;
     // TLS and authentication for the HA and Raft connections between replicas.
     let link_security = tls.link_security(&config, env, access.audit().clone());
-    let memory_guard = Arc::new(MemoryGuard::new(crate::config::memory_limit(&host_env).map(i64::unsigned_abs)));
+    let memory_guard = Arc::new(MemoryGuard::new(mqcontainer_config::memory_limit(&host_env).map(i64::unsigned_abs)));
     let process_status = process::status::ProcessStatusSource::new(&transport, &config.container, &*env.entropy);
     process_status.set_file(&config);
     let shared = Arc::new(Shared {
@@ -247,8 +247,8 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         client: Client::new(&CONTAINER_OWNER.into(), &transport, Arc::clone(&env.clock), &env.tasks, None),
         security: config.security.clone(),
         access: access.clone(),
-        archive: crate::broker::ArchiveResources::new(&config.archive),
-        disk_shares: crate::store::DiskShares::expecting(config.brokers.iter().map(|it| it.store.commit_log.clone())),
+        archive: mqcontainer_broker::ArchiveResources::new(&config.archive),
+        disk_shares: DiskShares::expecting(config.brokers.iter().map(|it| it.store.commit_log.clone())),
         bind: config.container.bind,
         process_status: Arc::clone(&process_status),
         placement_changed: tokio::sync::Notify::new(),
@@ -364,7 +364,8 @@ async fn start_namesrv(
 ) -> Result<Option<NameServer>, StartError> {
     let Some(options) = &config.namesrv else { return Ok(None) };
     let credentials = config.security.credentials_for_registered_brokers(&config.security.namesrv);
-    let handle = namesrv::start_with_credentials(options.into(), credentials, env, port_table.transport()).await?;
+    let handle =
+        mqcontainer_namesrv::start_with_credentials(options.into(), credentials, env, port_table.transport()).await?;
     let service: Arc<dyn Service> = Arc::new(handle.with_networks(options.networks.clone()));
     let admission = Admission::new(Port::NameServer, AdmissionLimits::default(), Arc::clone(&env.clock));
     let port_table =

@@ -4,17 +4,18 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::admin::AdminClient;
-use crate::auth::SharedAccessTable;
-use crate::broker::{AccessContext, ArchiveResources};
-use crate::config::{Broker, Security};
+use mqcontainer_admin::AdminClient;
+use mqcontainer_auth::SharedAccessTable;
+use mqcontainer_broker::{AccessContext, ArchiveResources};
+use mqcontainer_config::{Broker, Security};
+use mqcontainer_env::{Env, Tasks};
+use mqcontainer_ports::PortTable;
+use mqcontainer_ports::access::Access;
+use mqcontainer_remoting::Client;
+use mqcontainer_replication::link::security::LinkSecurity;
+use mqcontainer_store::DiskShares;
+
 use crate::container::process::status::ProcessStatusSource;
-use crate::env::{Env, Tasks};
-use crate::ports::PortTable;
-use crate::ports::access::Access;
-use crate::remoting::Client;
-use crate::replication::link::security::LinkSecurity;
-use crate::store::DiskShares;
 
 use crate::cluster::dledger_transport::DledgerTransport;
 use crate::cluster::escape::EscapeContext;

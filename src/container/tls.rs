@@ -5,14 +5,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::config::Config;
-use crate::env::{Disk, Env, HandshakeLimiter, TlsClient, TlsError, TlsFiles, TlsServer, TlsServerOptions};
-use crate::observe::catalogue as series;
-use crate::observe::exposition::{MetricsSource, to_sample};
-use crate::ports;
-use crate::ports::access::AuditLog;
-use crate::remoting::TransportSecurity;
-use crate::replication::link::security::LinkSecurity;
+use mqcontainer_config::Config;
+use mqcontainer_env::{Disk, Env, HandshakeLimiter, TlsClient, TlsError, TlsFiles, TlsServer, TlsServerOptions};
+use mqcontainer_observe::catalogue as series;
+use mqcontainer_observe::exposition::{MetricsSource, to_sample};
+use mqcontainer_ports::access::AuditLog;
+use mqcontainer_remoting::TransportSecurity;
+use mqcontainer_replication::link::security::LinkSecurity;
 
 /// The TLS servers and the TLS client that `[tls]` configures. The Proxy's ports are not included.
 pub(crate) struct ContainerTls {
@@ -31,8 +30,8 @@ pub(crate) struct ContainerTls {
 
 impl ContainerTls {
     /// Reads and validates the configured files.
-    pub(crate) fn load(config: &Config, disk: &dyn Disk) -> Result<ContainerTls, ports::Error> {
-        ContainerTls::read(config, disk).map_err(ports::Error::Tls)
+    pub(crate) fn load(config: &Config, disk: &dyn Disk) -> Result<ContainerTls, mqcontainer_ports::Error> {
+        ContainerTls::read(config, disk).map_err(mqcontainer_ports::Error::Tls)
     }
 
     fn read(config: &Config, disk: &dyn Disk) -> Result<ContainerTls, TlsError> {
@@ -106,7 +105,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::env::SystemDisk;
+    use mqcontainer_env::SystemDisk;
 
     #[test]
     fn replication_and_remoting_ports_share_the_certificate_but_not_the_handshake_limiter() {

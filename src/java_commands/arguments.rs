@@ -7,7 +7,7 @@
 
 use std::fmt::Write;
 
-use crate::config::JavaServer;
+use mqcontainer_config::JavaServer;
 
 /// An option of a start command, with or without a value. One without a value is called a switch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,9 +4,8 @@
 use std::net::SocketAddr;
 
 use chrono::DateTime;
-
-use crate::config::{Config, JavaServer};
-use crate::protocol::ids::BrokerIdentity;
+use mqcontainer_config::{Config, JavaServer};
+use mqcontainer_protocol::ids::BrokerIdentity;
 
 const SUCCESS: &str = "boot success. serializeType=JSON";
 

@@ -8,8 +8,8 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::config::{HostEnv, normalize_path};
-use crate::env::{Disk, SystemDisk, is_same_file, is_shared_dir};
+use mqcontainer_config::{HostEnv, normalize_path};
+use mqcontainer_env::{Disk, SystemDisk, is_same_file, is_shared_dir};
 
 /// The queries that the commands make of the file system.
 pub(super) trait Directories {

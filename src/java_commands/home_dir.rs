@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use crate::config::{Config, DefaultDataDir, HostEnv, JavaOptions};
+use mqcontainer_config::{Config, DefaultDataDir, HostEnv, JavaOptions};
 
 use super::conf_dir::Directories;
 

@@ -22,10 +22,11 @@ mod system_properties;
 use std::ffi::OsString;
 use std::io;
 
-use crate::config::{self, HostEnv, JavaServer};
+use mqcontainer_config::{HostEnv, JavaServer};
+use mqcontainer_env::SystemDisk;
+use mqcontainer_observe::logs;
+
 use crate::container::{self, Outcome};
-use crate::env::SystemDisk;
-use crate::observe::logs;
 
 /// Java's server commands.
 #[derive(clap::Subcommand)]
@@ -70,7 +71,7 @@ pub(crate) enum Error {
     #[error("the argument {0:?} is not UTF-8")]
     NotUtf8(OsString),
     #[error("{0}")]
-    Config(config::Errors),
+    Config(mqcontainer_config::Errors),
     #[error(transparent)]
     ConfDir(#[from] conf_dir::AmbiguousMountError),
     #[error(transparent)]

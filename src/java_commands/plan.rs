@@ -7,7 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::config::{HostEnv, JavaOptions, JavaServer, Override};
+use mqcontainer_config::{HostEnv, JavaOptions, JavaServer, Override};
 
 use super::arguments::{
     Arguments, BROKER_CONFIG, BROKER_FILES, CONFIG, ENABLE_PROXY, NAMESRV, PROXY_CONFIG, PROXY_MODE,

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use crate::env::ServerProcess;
+use mqcontainer_env::ServerProcess;
 
 use super::{Error, SERVERS, ServerNames, server_names};
 

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::{self, Config, HostEnv, JavaOptions, JavaServer, LogFile, Warnings};
+use mqcontainer_config::{Config, HostEnv, JavaOptions, JavaServer, LogFile, Warnings};
+use mqcontainer_env::{Clock, SystemClock, SystemDisk};
+use mqcontainer_observe::{build_info, logs};
+use mqcontainer_store::owner;
+
 use crate::container::{self, ProcessOptions};
-use crate::env::{self, Clock, SystemClock, SystemDisk};
-use crate::observe::{build_info, logs};
-use crate::store::owner;
 
 use super::arguments::{self, Arguments, HELP, PRINT_ALL, PRINT_IMPORTANT};
 use super::boot_lines::BootLines;
@@ -35,14 +36,14 @@ pub(super) fn run(
     if arguments.has(HELP) {
         return Ok(CommandOutcome::TextToPrint(arguments::help(server_names(server).command, flags)));
     }
-    let machine = Machine { host_name: env::host_name(), passwd_home: env::passwd_home() };
+    let machine = Machine { host_name: mqcontainer_env::host_name(), passwd_home: mqcontainer_env::passwd_home() };
     let Plan { options, host_env, mut warnings } =
         Plan::new(server, &arguments, container::host_env(), machine, &SystemDisk)?;
     let (config, config_warnings) = load(&options, &host_env, &mut warnings)?;
     if arguments.has(PRINT_ALL) || arguments.has(PRINT_IMPORTANT) {
         let mut values = effective_values(server, &config);
         values.retain(|key, _| arguments.has(PRINT_ALL) || IMPORTANT_KEYS.split_whitespace().any(|it| it == key));
-        return Ok(CommandOutcome::TextToPrint(config::properties_text(&values)));
+        return Ok(CommandOutcome::TextToPrint(mqcontainer_config::properties_text(&values)));
     }
     start_logging(options.server, &config, &host_env, log_filter)?;
     build_info::log_start();
@@ -79,8 +80,9 @@ fn load(options: &JavaOptions, host_env: &HostEnv, warnings: &mut Vec<String>) -
     // Load again with the stored broker name in place of the host name. This changes nothing if the configuration file
     // sets `brokerName`.
     let renamed = Config::load_java(&JavaOptions { host_name: marker.broker.clone(), ..options.clone() }, host_env);
-    let matches_store =
-        |renamed: &config::Broker| renamed.identity.name == marker.broker && renamed.store.root == broker.store.root;
+    let matches_store = |renamed: &mqcontainer_config::Broker| {
+        renamed.identity.name == marker.broker && renamed.store.root == broker.store.root
+    };
     let Some(renamed) = renamed.ok().filter(|(config, _)| config.brokers.iter().all(matches_store)) else {
         return Ok(loaded);
     };
@@ -106,9 +108,9 @@ fn start_logging(server: JavaServer, config: &Config, host_env: &HostEnv, filter
 /// Returns the configuration keys and values of the server that the command starts, without secrets.
 fn effective_values(server: JavaServer, config: &Config) -> BTreeMap<String, String> {
     let values = match server {
-        JavaServer::NameServer => config.namesrv.as_ref().map(config::Namesrv::effective),
-        JavaServer::Controller => config.controller.as_ref().map(config::Controller::effective),
-        JavaServer::Proxy => config.proxy.as_ref().map(config::Proxy::effective),
+        JavaServer::NameServer => config.namesrv.as_ref().map(mqcontainer_config::Namesrv::effective),
+        JavaServer::Controller => config.controller.as_ref().map(mqcontainer_config::Controller::effective),
+        JavaServer::Proxy => config.proxy.as_ref().map(mqcontainer_config::Proxy::effective),
         JavaServer::Container => Some(config.container.effective()),
         JavaServer::Broker => config.brokers.first().map(|broker| {
             let mut values = broker.effective();

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::{HostEnv, Override};
+use mqcontainer_config::{HostEnv, Override};
 
 /// Pairs of a property and the broker configuration key that it overrides. The property is a fraction, such as 0.85,
 /// and the key is a percentage.

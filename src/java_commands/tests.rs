@@ -6,6 +6,9 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
+use mqcontainer_config::JavaServer::{Broker, Container, Controller, NameServer, Proxy};
+use mqcontainer_config::{Config, HostEnv, JavaServer};
+use mqcontainer_env::TlsMode;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -13,9 +16,6 @@ use super::arguments::{self, Arguments, BROKER_WITH_PROXY, CONFIG, NAMESRV, PROX
 use super::boot_lines::BootLines;
 use super::conf_dir::Directories;
 use super::plan::{Machine, Plan};
-use crate::config::JavaServer::{Broker, Container, Controller, NameServer, Proxy};
-use crate::config::{Config, HostEnv, JavaServer};
-use crate::env::TlsMode;
 
 /// The file that comes with the installation in `ROCKETMQ_HOME`.
 const STOCK_CONF: &str = "/home/rocketmq-5.5.0/conf/broker.conf";

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use mqcontainer::config::keys::Section;
 
-use super::source_rules::{Source, sources};
+use super::source_rules::{Source, product_sources};
 
 /// A field of a struct in `config/checked`.
 struct Field<'a> {
@@ -62,7 +62,7 @@ impl<'a> Reader<'a> {
         let is_in_module = |name: &str| self.source.path.iter().any(|part| part == name);
         let mut holders = all_fields.iter().filter(|holder| has_word(holder.type_name, field.owner));
         self.accessed.contains(field.name)
-            && (self.source.path.starts_with(format!("src/{}", field.owner.to_lowercase()))
+            && (self.source.path.iter().nth(1).is_some_and(|part| *part == *field.owner.to_lowercase())
                 || holders.any(|holder| self.accessed.contains(holder.name) || is_in_module(holder.name))
                 || has_word(&self.source.code, field.owner))
     }
@@ -91,11 +91,13 @@ fn fields_for_key<'a>(parser: &'a str, before_key: &'a str) -> Vec<&'a str> {
 /// key must be parsed into a field that the code outside `config` reads.
 #[test]
 fn every_config_key_is_read_or_marked_idle() {
-    let all_sources = sources("src");
-    let (config, others): (Vec<&Source>, Vec<&Source>) =
-        all_sources.iter().filter(|source| !source.is_test()).partition(|source| source.path.starts_with("src/config"));
+    let all_sources = product_sources();
+    let (config, others): (Vec<&Source>, Vec<&Source>) = all_sources
+        .iter()
+        .filter(|source| !source.is_test())
+        .partition(|source| source.path.starts_with("crates/config/src"));
     let (parsers, other_config): (Vec<&Source>, Vec<&Source>) =
-        config.into_iter().partition(|source| source.path.starts_with("src/config/checked"));
+        config.into_iter().partition(|source| source.path.starts_with("crates/config/src/checked"));
     // Configuration tables such as `[container]` and `[namesrv]` share some key names with `[[broker]]`, so each table
     // is searched separately, in the `impl` block of its type.
     let is_process_parser = |source: &&&Source| source.path.ends_with("container.rs");
@@ -116,7 +118,7 @@ fn every_config_key_is_read_or_marked_idle() {
     let readers: Vec<Reader> = others.into_iter().map(Reader::new).collect();
     // A key also counts as used if the code that loads or updates the configuration refers to it by name.
     let is_used_by_config = |key: &str| {
-        let mut candidates = other_config.iter().filter(|source| !source.path.starts_with("src/config/keys"));
+        let mut candidates = other_config.iter().filter(|source| !source.path.starts_with("crates/config/src/keys"));
         candidates.any(|source| source.code.contains(&format!("\"{key}\"")))
     };
     let is_read = |parser: &str, key: &str| {

@@ -18,7 +18,7 @@ use base64::engine::general_purpose::STANDARD;
 use mqcontainer::config;
 use mqcontainer::observe::catalogue;
 
-use super::source_rules::sources;
+use super::source_rules::product_sources;
 
 struct Document {
     path: PathBuf,
@@ -38,7 +38,8 @@ fn documents() -> Vec<Document> {
 /// Returns the files that the documentation may refer to, as paths relative to the package root.
 fn source_files() -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut pending: Vec<PathBuf> = ["src", "tests", "benches", "examples", "docs"].map(|name| root.join(name)).into();
+    let mut pending: Vec<PathBuf> =
+        ["src", "crates", "tests", "benches", "examples", "docs"].map(|name| root.join(name)).into();
     let mut files = Vec::new();
     while let Some(path) = pending.pop() {
         if path.is_dir() {
@@ -140,8 +141,10 @@ fn keys_and_metrics_exist() {
             name.is_some_and(|name| metric_reference.contains(name))
         };
         // A word that ends in `_` is a prefix that stands for a family of metrics.
-        let is_unknown =
-            |word: &&str| !metric_reference.contains(*word) && !is_histogram_series(word) && !word.ends_with('_');
+        let is_crate = |word: &str| Path::new(&word.replacen("mqcontainer_", "crates/", 1)).exists();
+        let is_unknown = |word: &&str| {
+            !is_crate(word) && !metric_reference.contains(*word) && !is_histogram_series(word) && !word.ends_with('_')
+        };
         unknown.extend(metrics.filter(is_unknown).map(str::to_owned));
     }
     assert_eq!(unknown, [""; 0]);
@@ -172,7 +175,9 @@ const THIRD_PARTY_NAMES: &[&str] = &[
 /// `mqadmin` commands.
 #[test]
 fn camel_case_names_in_prose_exist() {
-    let defines_names = |file: &String| file.starts_with("src/") || file.ends_with(".script");
+    let defines_names = |file: &String| {
+        file.starts_with("src/") || file.starts_with("crates/") && file.contains("/src/") || file.ends_with(".script")
+    };
     let code: String = source_files()
         .iter()
         .filter(|file| defines_names(file))
@@ -195,10 +200,12 @@ fn camel_case_names_in_prose_exist() {
 }
 
 /// A path in the documentation may be any suffix of the path of a file or directory, such as
-/// `store/commit_log/flush.rs`, `tests/simulation/brokers/bugs.rs` or `broker/engine`.
+/// `store/commit_log/flush.rs`, `tests/simulation/brokers/bugs.rs` or `broker/engine`. It may omit a crate's `src`.
 #[test]
 fn referenced_source_paths_exist() {
-    let files = source_files();
+    let mut files = source_files();
+    let in_crates = files.iter().filter(|file| file.starts_with("crates/"));
+    files.extend(in_crates.map(|file| file.replacen("/src/", "/", 1)).collect::<Vec<_>>());
     let dirs: BTreeSet<&str> = files.iter().flat_map(|file| file.split('/').take(2)).collect();
     let is_path = |span: &str| {
         let is_under_known_dir = span.split_once('/').is_some_and(|(first, _)| dirs.contains(first));
@@ -245,7 +252,7 @@ struct CommandChecker {
 impl CommandChecker {
     fn load() -> CommandChecker {
         let is_test_code =
-            |file: &String| !["src/", "docs/", "tests/fixtures/"].iter().any(|dir| file.starts_with(dir));
+            |file: &String| !["src/", "crates/", "docs/", "tests/fixtures/"].iter().any(|dir| file.starts_with(dir));
         let read = |file: String| (file.clone(), fs::read(&file).unwrap());
         let sources = source_files().into_iter().filter(is_test_code).map(read);
         let sources = sources.map(|(file, text)| (file, String::from_utf8_lossy(&text).into_owned())).collect();
@@ -432,7 +439,7 @@ fn toml_examples_pass_check() {
 #[test]
 fn troubleshooting_log_lines_exist() {
     let mut code = String::new();
-    for source in sources("src").iter().filter(|source| !source.is_test()) {
+    for source in product_sources().iter().filter(|source| !source.is_test()) {
         // A backslash at the end of a line continues a string literal after the next line's indentation.
         code.extend(source.code.split("\\\n").map(str::trim_start));
     }

@@ -97,14 +97,14 @@ impl Module {
     }
 }
 
-/// The modules of `src/`, by their path from the crate root.
+/// The modules of a crate, by their path from the crate root.
 pub(crate) struct Modules(pub(crate) BTreeMap<Path, Module>);
 
 impl Modules {
     /// Parses files given as pairs of a path relative to `src/` and the file's code.
     pub(crate) fn parse<'a>(files: impl IntoIterator<Item = (&'a str, &'a str)>) -> Modules {
         let modules = files.into_iter().map(|(file, code)| {
-            let segments = file.trim_end_matches(".rs").split('/').filter(|segment| *segment != "mod");
+            let segments = file.trim_end_matches(".rs").split('/').filter(|segment| !matches!(*segment, "mod" | "lib"));
             (segments.map(str::to_owned).collect(), Module::parse(code))
         });
         Modules(modules.collect())

@@ -1,4 +1,5 @@
-//! Checks the top level of `src/`, the store and the broker against their layer tables in ARCHITECTURE.md.
+//! Checks the modules of the root package, the store and the broker against their layer tables in ARCHITECTURE.md.
+//! Cargo enforces the order of the crates.
 //!
 //! A table ranks its modules, and a module may name only those of a lower rank. Code that obeys it has no cycles.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed assumption should fail the test")]
@@ -15,8 +16,6 @@ struct Entry {
 }
 
 struct LayerTable {
-    /// The module whose contents the table ranks. It is empty for the top level.
-    root: Path,
     entries: Vec<Entry>,
 }
 
@@ -25,9 +24,9 @@ fn module_path(text: &str) -> Path {
 }
 
 impl LayerTable {
-    /// Reads the table between the comments `<root> layers` of `document`. Its highest layer comes first.
-    fn parse(document: &str, root: &str) -> LayerTable {
-        let marker = format!("{root} layers").trim_start().to_owned();
+    /// Reads the table between the comments `<name> layers` of `document`. Its highest layer comes first.
+    fn parse(document: &str, name: &str) -> LayerTable {
+        let marker = format!("{name} layers");
         let (_, table) = document.split_once(&format!("<!-- {marker}:")).expect("the table has no start marker");
         let (table, _) = table.split_once(&format!("<!-- /{marker} -->")).expect("the table has no end marker");
         let lines = table.lines().filter(|line| line.starts_with("| "));
@@ -39,11 +38,11 @@ impl LayerTable {
             let directory = column("Directory").map_or("", |index| row[index]);
             for peers in row[column("Modules").expect("the table lists no modules")].split(',') {
                 let rank = entries.len();
-                let modules = peers.split(';').map(|name| module_path(&format!("{root}/{directory}/{name}")));
+                let modules = peers.split(';').map(|name| module_path(&format!("{directory}/{name}")));
                 entries.extend(modules.map(|module| Entry { module, rank }));
             }
         }
-        LayerTable { root: module_path(root), entries }
+        LayerTable { entries }
     }
 
     /// Returns the entry of the innermost module that contains `path`.
@@ -52,8 +51,8 @@ impl LayerTable {
     }
 
     fn allows(&self, own: &Entry, target: &[String]) -> bool {
-        // A glob import hides which items are used, and below the top level they may be re-exports of any layer.
-        let hides_items = !self.root.is_empty() && target.last().is_some_and(|last| last == "*");
+        // A glob import hides which items are used, and they may be re-exports of any layer.
+        let hides_items = target.last().is_some_and(|last| last == "*");
         let is_usable = |entry: &Entry| entry.rank < own.rank || entry.module == own.module;
         // An unlisted directory may be imported to shorten paths, which are then checked themselves.
         let is_directory = || self.entries.iter().any(|entry| entry.module.starts_with(target));
@@ -64,7 +63,7 @@ impl LayerTable {
     fn violations(&self, modules: &Modules) -> BTreeSet<String> {
         let missing = self.entries.iter().filter(|entry| !modules.0.contains_key(&entry.module));
         let mut found: BTreeSet<_> = missing.map(|entry| entry.module.join("::") + " does not exist").collect();
-        for (path, module) in modules.0.iter().filter(|(path, _)| path.starts_with(&self.root)) {
+        for (path, module) in &modules.0 {
             let name = path.join("::");
             let Some(own) = self.entry_of(path) else {
                 // A file of mere re-exports needs no place. Its users are checked against the definitions.
@@ -73,7 +72,7 @@ impl LayerTable {
             };
             for target in module.paths.iter().filter_map(|written| modules.resolve(path, written)) {
                 let is_own_reexport = !module.has_definitions && target.starts_with(path);
-                if target.starts_with(&self.root) && !is_own_reexport && !self.allows(own, &target) {
+                if !is_own_reexport && !self.allows(own, &target) {
                     found.insert(format!("{name} names {}", target.join("::")));
                 }
             }
@@ -84,15 +83,16 @@ impl LayerTable {
 
 #[test]
 fn every_module_depends_only_on_lower_layers() {
-    let sources = sources("src");
-    let files = sources
-        .iter()
-        .filter(|source| !source.is_test() && !source.path.ends_with("src/lib.rs"))
-        .map(|source| (source.path.strip_prefix("src").unwrap().to_str().unwrap(), source.code.as_str()));
-    let modules = Modules::parse(files);
-    let tables = ["", "store", "broker"].map(|root| LayerTable::parse(include_str!("../../ARCHITECTURE.md"), root));
-    let violations: Vec<String> = tables.iter().flat_map(|table| table.violations(&modules)).collect();
-    assert!(violations.is_empty(), "pass the data as an argument, or move the code to its layer: {violations:#?}");
+    let architecture = include_str!("../../ARCHITECTURE.md");
+    for (name, dir) in [("root", "src"), ("store", "crates/store/src"), ("broker", "crates/broker/src")] {
+        let sources = sources(dir);
+        let files = sources
+            .iter()
+            .filter(|source| !source.is_test())
+            .map(|source| (source.path.strip_prefix(dir).unwrap().to_str().unwrap(), source.code.as_str()));
+        let violations = LayerTable::parse(architecture, name).violations(&Modules::parse(files));
+        assert!(violations.is_empty(), "{dir}: pass the data as an argument, or move the code: {violations:#?}");
+    }
 }
 
 const EXAMPLE_TABLE: &str = "<!-- app layers: an example -->
@@ -106,41 +106,40 @@ const EXAMPLE_TABLE: &str = "<!-- app layers: an example -->
 /// Checks the violations of a small program that obeys `EXAMPLE_TABLE`, after `code` was written to `file`.
 fn check(file: &str, code: &str, expected: &[&str]) {
     let modules = Modules::parse([
-        ("app/mod.rs", "pub use self::{engine::Core as Broker, error::Error};"),
-        ("app/engine.rs", ""),
-        ("app/state/pop/mod.rs", ""),
-        ("app/state/pop/work.rs", ""),
-        ("app/state/lite.rs", ""),
-        ("app/error.rs", ""),
-        (&format!("app/{file}"), code),
+        ("lib.rs", "pub use self::{engine::Core as Broker, error::Error};"),
+        ("engine.rs", ""),
+        ("state/pop/mod.rs", ""),
+        ("state/pop/work.rs", ""),
+        ("state/lite.rs", ""),
+        ("error.rs", ""),
+        (file, code),
     ]);
     let violations = LayerTable::parse(EXAMPLE_TABLE, "app").violations(&modules);
-    let violations: Vec<String> = violations.iter().map(|line| line.replace("app::", "")).collect();
-    assert_eq!(violations, expected, "{file}: {code}");
+    assert_eq!(Vec::from_iter(violations), expected, "{file}: {code}");
 }
 
 #[test]
 fn the_check_detects_every_way_to_name_an_item() {
     for code in [
-        "use crate::app::engine::Core;",
+        "use crate::engine::Core;",
         "pub use super::{engine::{Core as C}};",
         "fn f(_: &super::engine::Core) {}",
-        "use crate::{env::Disk, app::{Broker}};",
-        "use crate::app as a; fn f(_: a::Broker) {}",
-        r#"const A: (char, &str) = ('"', "\\"); type B = crate::app::Broker;"#,
+        "use crate::{error::Error, Broker};",
+        "use crate as a; fn f(_: a::Broker) {}",
+        r#"const A: (char, &str) = ('"', "\\"); type B = crate::Broker;"#,
     ] {
         check("error.rs", code, &["error names engine::Core"]);
     }
     check("engine.rs", "use super::error::*;", &["engine names error::*"]);
-    check("error.rs", "// super::Broker\npub(in crate::app) const A: &str = \"super::Broker\";", &[]);
+    check("error.rs", "// super::Broker\npub(in crate::engine) const A: &str = \"super::Broker\";", &[]);
 }
 
 #[test]
 fn the_check_follows_the_ranks_of_the_table() {
     check("engine.rs", "use super::{Error, state::pop::work::Step}; use bytes::Bytes;", &[]);
     check("state/pop/ack.rs", "use super::Pop;", &[]);
-    check("state/pop/work.rs", "use crate::app::state::lite::Lite;", &[]);
-    check("state/pop/work.rs", "use crate::app::Broker;", &["state::pop::work names engine::Core"]);
+    check("state/pop/work.rs", "use crate::state::lite::Lite;", &[]);
+    check("state/pop/work.rs", "use crate::Broker;", &["state::pop::work names engine::Core"]);
     check("state/pop/mod.rs", "struct Pop(work::Step);", &["state::pop names state::pop::work::Step"]);
     check("state/pop/mod.rs", "use super::lite::Lite;", &["state::pop names state::lite::Lite"]);
     check("state/lite.rs", "use super::pop::Pop;", &["state::lite names state::pop::Pop"]);
@@ -150,5 +149,5 @@ fn the_check_follows_the_ranks_of_the_table() {
 fn the_check_detects_an_outdated_table() {
     check("index.rs", "fn f() {}", &["index is not in the table"]);
     let violations = LayerTable::parse(EXAMPLE_TABLE, "app").violations(&Modules::parse([]));
-    assert!(violations.contains("app::engine does not exist"), "{violations:?}");
+    assert!(violations.contains("engine does not exist"), "{violations:?}");
 }

@@ -5,6 +5,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use super::source_rules::source_dirs;
+
+/// The crates that need nothing from the operating system, and so compile everywhere.
+const PORTABLE: [&str; 2] = ["crates/protocol/src", "crates/raft/src"];
+
 /// The test cannot rely on a Rust target for another operating system being installed. It therefore compiles copies of
 /// the crate roots that require FreeBSD instead of Linux, which makes Linux the unsupported system.
 #[test]
@@ -24,7 +29,9 @@ fn build_fails_with_one_message() {
     // The library's documentation includes this file.
     fs::create_dir(dir.path().join("examples")).unwrap();
     fs::write(dir.path().join("examples/embed.rs"), "").unwrap();
-    assert_eq!(compile("src/lib.rs", "lib"), "");
+    for dir in source_dirs().iter().filter(|dir| !PORTABLE.contains(&dir.as_str())) {
+        assert_eq!(compile(&format!("{dir}/lib.rs"), "lib"), "");
+    }
     let errors = compile("src/main.rs", "bin");
     assert!(
         errors.contains("mqcontainer runs only on Linux") && errors.contains("due to 1 previous error"),

@@ -12,7 +12,7 @@ const REQUIRED_PACKAGES: [&str; 7] =
     ["tokio", "tokio-util", "toml", "serde", "crossbeam-channel", "metrics", "metrics-exporter-prometheus"];
 
 pub(crate) struct Source {
-    /// The path relative to the package root.
+    /// The path relative to the repository.
     pub(crate) path: PathBuf,
     /// The contents up to the file's test module.
     pub(crate) code: String,
@@ -29,7 +29,7 @@ impl Source {
     }
 }
 
-/// Returns all Rust files under `dir`, which is relative to the package root, sorted by path.
+/// Returns all Rust files under `dir`, which is relative to the repository, sorted by path.
 pub(crate) fn sources(dir: &str) -> Vec<Source> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut pending = vec![root.join(dir)];
@@ -48,10 +48,22 @@ pub(crate) fn sources(dir: &str) -> Vec<Source> {
     sources
 }
 
+/// Returns the source directories of the root package and of all crates.
+pub(crate) fn source_dirs() -> Vec<String> {
+    let crates = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("crates")).unwrap();
+    let dirs = crates.map(|entry| format!("crates/{}/src", entry.unwrap().file_name().display()));
+    dirs.chain(["src".to_owned()]).collect()
+}
+
+/// Returns the Rust files of the root package and of all crates.
+pub(crate) fn product_sources() -> Vec<Source> {
+    source_dirs().iter().flat_map(|dir| sources(dir)).collect()
+}
+
 #[test]
 fn files_stay_within_the_size_limit() {
     let mut violations = Vec::new();
-    for source in sources("src") {
+    for source in product_sources() {
         let lines = source.code.lines().filter(|line| !line.trim_start().starts_with("//")).count();
         if lines > FILE_LINES_MAX {
             violations.push(format!("{} has {lines} lines", source.path.display()));
@@ -73,17 +85,28 @@ fn uses_crate(code: &str, name: &str) -> bool {
 #[test]
 fn required_packages_are_dependencies_and_used() {
     let manifest: toml::Table = include_str!("../../Cargo.toml").parse().unwrap();
-    let sources = sources("src");
+    let sources = product_sources();
     for package in REQUIRED_PACKAGES {
-        let dependency = manifest["dependencies"].get(package);
+        let dependency = manifest["workspace"]["dependencies"].get(package);
         let is_unconditional = dependency.is_some_and(|entry| entry.get("optional").or(entry.get("package")).is_none());
-        assert!(is_unconditional, "{package} is missing from [dependencies], or is optional or an alias");
+        assert!(is_unconditional, "{package} is missing from [workspace.dependencies], or is optional or an alias");
         let name = package.replace('-', "_");
         let is_used = sources.iter().any(|source| !source.is_test() && uses_crate(&source.code, &name));
-        assert!(is_used, "{package} is not used in src/");
+        assert!(is_used, "{package} is not used by any crate");
     }
     assert!(uses_crate("use metrics::Key;", "metrics"));
     for code in ["// metrics::Key", "use super::metrics::Key;", "mod metrics;\nuse metrics::Key;", "my_metrics::Key"] {
         assert!(!uses_crate(code, "metrics"), "{code}");
     }
+}
+
+/// Plain `cargo test` would silently leave out the tests of any other crate.
+#[test]
+fn every_crate_is_a_default_member() {
+    let manifest: toml::Table = include_str!("../../Cargo.toml").parse().unwrap();
+    let members = manifest["workspace"]["default-members"].as_array().unwrap();
+    let dirs = source_dirs();
+    let crates = dirs.iter().map(|dir| dir.strip_suffix("/src").unwrap_or("."));
+    let missing: Vec<&str> = crates.filter(|dir| !members.contains(&(*dir).into())).collect();
+    assert_eq!(missing, ["crates/workspace-hack"]);
 }

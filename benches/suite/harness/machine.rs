@@ -7,7 +7,7 @@ use super::process::output;
 use crate::Result;
 
 /// The files that make up the program.
-const SOURCES: [&str; 4] = ["src", "proto", "Cargo.toml", "Cargo.lock"];
+const SOURCES: [&str; 4] = ["src", "crates", "Cargo.toml", "Cargo.lock"];
 
 pub fn description() -> Result<String> {
     let cpus = fs::read_to_string("/proc/cpuinfo")?;

@@ -12,18 +12,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use mqcontainer_config::Peer;
+use mqcontainer_env::mailbox::{self, Receiver, Sender};
+use mqcontainer_env::sleep_or_pending;
+use mqcontainer_env::{Env, Stream, TaskKind};
+use mqcontainer_protocol::raft::{Content, Greeting, MemberId, Message, Parcel, Roster};
+use mqcontainer_quorum::DUPLICATE_REMEDY;
+use mqcontainer_replication::link::security::LinkSecurity;
 use tokio::sync::watch;
 
 use super::plan::{Action, ContainerId, DialError, NextHop, StreamId, TransportPlan};
 use super::stream::{self, RemoteGreeting, StreamTask};
 use super::{Counters, GroupMemberKey, MemberSink};
-use crate::config::Peer;
-use crate::env::mailbox::{self, Receiver, Sender};
-use crate::env::sleep_or_pending;
-use crate::env::{Env, Stream, TaskKind};
-use crate::protocol::raft::{Content, Greeting, MemberId, Message, Parcel, Roster};
-use crate::quorum::DUPLICATE_REMEDY;
-use crate::replication::link::security::LinkSecurity;
 
 /// Maximum number of envelopes queued for one stream; further ones are dropped.
 const QUEUED_ENVELOPES_MAX: usize = 1_024;

@@ -8,15 +8,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_env::mailbox::Sender;
+use mqcontainer_env::{AcceptedConnection, HandshakeLimiter, ListeningSocket, Stream, TaskKind, Tasks};
+use mqcontainer_protocol::raft::{GREETING, GREETING_BYTES};
+use mqcontainer_replication::link::security::{LinkKind, LinkSecurity};
 use tokio::io::AsyncReadExt;
 
 use super::HandoffSender;
 use super::actor::Event;
 use super::stream::RemoteGreeting;
-use crate::env::mailbox::Sender;
-use crate::env::{AcceptedConnection, HandshakeLimiter, ListeningSocket, Stream, TaskKind, Tasks};
-use crate::protocol::raft::{GREETING, GREETING_BYTES};
-use crate::replication::link::security::{LinkKind, LinkSecurity};
 
 /// Time limit for a new connection to send its first bytes. It must exceed 5 s, because a Java slave waits that long
 /// before it sends anything.

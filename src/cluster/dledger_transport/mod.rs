@@ -43,14 +43,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use mqcontainer_config::Peer;
+use mqcontainer_env::mailbox::{self, Receiver, Sender};
+use mqcontainer_env::{Env, ListeningSocket, Stream, TaskKind, Tasks};
+use mqcontainer_protocol::raft::{Content, MemberId, Parcel};
+use mqcontainer_replication::link::local::LocalLink;
+use mqcontainer_replication::link::security::LinkSecurity;
 use tokio::sync::watch;
-
-use crate::config::Peer;
-use crate::env::mailbox::{self, Receiver, Sender};
-use crate::env::{Env, ListeningSocket, Stream, TaskKind, Tasks};
-use crate::protocol::raft::{Content, MemberId, Parcel};
-use crate::replication::link::local::LocalLink;
-use crate::replication::link::security::LinkSecurity;
 
 use actor::{Event, TransportActor};
 use listener::MemberListener;

@@ -8,10 +8,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use mqcontainer_config::Peer;
+use mqcontainer_protocol::raft::{Incarnation, MemberId, Roster};
+
 use super::GroupMemberKey;
 use super::stream::IDLE_TIMEOUT;
-use crate::config::Peer;
-use crate::protocol::raft::{Incarnation, MemberId, Roster};
 
 /// Delay after the first failed dial; it doubles with each failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);

@@ -9,17 +9,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use mqcontainer_env::mailbox::{Receiver, Sender};
+use mqcontainer_env::{ReadHalf, Stream, WriteHalf};
+use mqcontainer_protocol::raft::{
+    ENVELOPES_MAX, EnvelopeError, Frame, GREETING_BYTES, Greeting, Parcel, Roster, encode_frame, frame_length,
+};
+use mqcontainer_replication::link::security::{LinkKind, LinkSecurity};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 
 use super::actor::Event;
 use super::plan::{ContainerId, DialError, StreamId};
-use crate::env::mailbox::{Receiver, Sender};
-use crate::env::{ReadHalf, Stream, WriteHalf};
-use crate::protocol::raft::{
-    ENVELOPES_MAX, EnvelopeError, Frame, GREETING_BYTES, Greeting, Parcel, Roster, encode_frame, frame_length,
-};
-use crate::replication::link::security::{LinkKind, LinkSecurity};
 
 /// Timeout for each step of dialing another container: connecting, securing the link and exchanging greetings.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -7,18 +7,18 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use mqcontainer_env::testing::HostDisk;
+use mqcontainer_env::{IoPool, SystemClock, SystemEntropy, listen};
+use mqcontainer_protocol::ids::Moment;
+use mqcontainer_protocol::raft::{
+    Envelope, Frame, GREETING, GREETING_BYTES, Gossip, Greeting, Incarnation, MembershipId, Message, Roster, Term,
+    encode_frame,
+};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::*;
-use crate::env::testing::HostDisk;
-use crate::env::{IoPool, SystemClock, SystemEntropy, listen};
-use crate::protocol::ids::Moment;
-use crate::protocol::raft::{
-    Envelope, Frame, GREETING, GREETING_BYTES, Gossip, Greeting, Incarnation, MembershipId, Message, Roster, Term,
-    encode_frame,
-};
 
 /// Records the events that one member receives, in order: `n1 7` is a message with term 7 from member 1, and `n1 gone`
 /// is the notification that member 1 has stopped.
@@ -201,7 +201,7 @@ async fn killed_process_is_reported_as_stopped_and_found_after_restart() {
     right.kill().await;
     wait_until(|| zero.received().last().is_some_and(|last| last == "n1 gone")).await;
     let restarted = Container::new();
-    let socket = crate::remoting::bind(address, 16).unwrap().into_socket();
+    let socket = mqcontainer_remoting::bind(address, 16).unwrap().into_socket();
     let one = restarted.join("g", 1, &peers, socket).await;
     zero.send_until_received(&one, 3).await;
     one.send_until_received(&zero, 4).await;
@@ -220,7 +220,7 @@ async fn replacement_process_reports_its_predecessor_as_stopped() {
     one.tasks.cancel();
     one.tasks.ended().await;
     let restarted = Container::new();
-    let socket = crate::remoting::bind(address, 16).unwrap().into_socket();
+    let socket = mqcontainer_remoting::bind(address, 16).unwrap().into_socket();
     let restarted_one = restarted.join("g", 1, &peers, socket).await;
     right.kill().await;
     restarted_one.send_until_received(&zero, 5).await;
@@ -246,7 +246,7 @@ async fn member_port_also_accepts_replication_connections() {
         stream.read_exact(&mut read).await.unwrap();
         assert_eq!(read, first_bytes, "the listener consumed no bytes");
     };
-    let replication_greeting = crate::protocol::ha::GREETING.to_be_bytes();
+    let replication_greeting = mqcontainer_protocol::ha::GREETING.to_be_bytes();
     assert_handed_off(&mut zero, &replication_greeting).await;
     assert_handed_off(&mut zero, &[0, 0, 0, 0, 0, 0, 0, 9]).await;
     // The connection is also handed off if its first bytes arrive one at a time.
@@ -335,7 +335,7 @@ async fn invalid_input_closes_only_its_own_connection() {
     assert!(!zero.received().contains(&"n2 66".to_owned()), "an envelope sent before the roster is not delivered");
     assert_eq!(
         GREETING.to_be_bytes()[..2],
-        crate::protocol::ha::GREETING.to_be_bytes()[..2],
+        mqcontainer_protocol::ha::GREETING.to_be_bytes()[..2],
         "the greetings of the Raft transport and of replication share their first two bytes"
     );
 }

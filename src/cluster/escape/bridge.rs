@@ -7,25 +7,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use mqcontainer_auth::refuses_credentials;
+use mqcontainer_broker::EscapeRequest;
+use mqcontainer_env::mailbox::{self, Receiver, Sender};
+use mqcontainer_env::{Env, TaskKind, Tasks};
+use mqcontainer_protocol::body::route::TopicRouteData;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::namesrv::route_query;
+use mqcontainer_protocol::ids::{BrokerIdentity, QueueId};
+use mqcontainer_protocol::{json, properties_text, topic_name};
+use mqcontainer_remoting::{Client, HedgedCalls};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::candidates::{self, Candidate, SendOutcome};
 use super::message::EscapeMessage;
-use crate::auth::refuses_credentials;
-use crate::broker::EscapeRequest;
 use crate::cluster::local_masters::LocalMasters;
 use crate::cluster::registration::Registrar;
-use crate::config;
-use crate::env::mailbox::{self, Receiver, Sender};
-use crate::env::{Env, TaskKind, Tasks};
-use crate::protocol::body::route::TopicRouteData;
-use crate::protocol::codes::{request, response};
-use crate::protocol::command::Command;
-use crate::protocol::headers::namesrv::route_query;
-use crate::protocol::ids::{BrokerIdentity, QueueId};
-use crate::protocol::{json, properties_text, topic_name};
-use crate::remoting::{Client, HedgedCalls};
 
 /// Maximum number of queued messages per broker.
 const QUEUED_MAX: usize = 256;
@@ -62,7 +61,7 @@ pub(crate) struct EscapeContext {
 /// `enableSlaveActingMaster`. `broker_label` identifies the broker in logs and task accounting.
 pub(crate) fn start(
     context: impl FnOnce() -> EscapeContext,
-    config: &config::Broker,
+    config: &mqcontainer_config::Broker,
     tasks: &Tasks,
     broker_label: &Arc<str>,
 ) -> Sender<EscapeRequest> {

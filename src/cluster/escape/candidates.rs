@@ -1,10 +1,10 @@
 //! Selection and ordering of the masters to which the escape bridge forwards a message, and classification of their
 //! responses.
 
-use crate::protocol::body::route::{QueueData, TopicRouteData};
-use crate::protocol::codes::response;
-use crate::protocol::ids::{BrokerId, BrokerIdentity};
-use crate::protocol::sys_flag::perm;
+use mqcontainer_protocol::body::route::{QueueData, TopicRouteData};
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity};
+use mqcontainer_protocol::sys_flag::perm;
 
 /// A master to which a message may be forwarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(crate) fn from_route(
     };
     let other_brokers =
         broker_datas.into_iter().filter(|data| data.cluster == forwarder.cluster && data.broker_name != forwarder.name);
-    let to_candidate = |mut data: crate::protocol::body::route::BrokerData| {
+    let to_candidate = |mut data: mqcontainer_protocol::body::route::BrokerData| {
         let queue_count = write_queue_count_of(&data.broker_name)?;
         let address = data.broker_addrs.remove(&BrokerId::MASTER.0)?;
         Some(Candidate {

@@ -1,18 +1,17 @@
 //! Conversion of a message that the escape bridge forwards to another master into an ordinary producer send request.
 
 use bytes::Bytes;
-
-use crate::admin::MESSAGE_TYPE;
-use crate::protocol::body::topic::TopicConfig;
-use crate::protocol::codes::request;
-use crate::protocol::command::Command;
-use crate::protocol::headers::send::SendRequest;
-use crate::protocol::headers::topic_admin::CreateTopicRequest;
-use crate::protocol::ids::{BrokerIdentity, Millis, QueueId};
-use crate::protocol::properties::{self, key};
-use crate::protocol::retention::{RESERVE_TIME, RETENTION_BYTES, RETENTION_MILLIS};
-use crate::protocol::{sys_flag, topic_name};
-use crate::store::NewMessage;
+use mqcontainer_admin::MESSAGE_TYPE;
+use mqcontainer_protocol::body::topic::TopicConfig;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::send::SendRequest;
+use mqcontainer_protocol::headers::topic_admin::CreateTopicRequest;
+use mqcontainer_protocol::ids::{BrokerIdentity, Millis, QueueId};
+use mqcontainer_protocol::properties::{self, key};
+use mqcontainer_protocol::retention::{RESERVE_TIME, RETENTION_BYTES, RETENTION_MILLIS};
+use mqcontainer_protocol::{sys_flag, topic_name};
+use mqcontainer_store::NewMessage;
 
 /// The properties that make a master delay a message.
 const DELAY_PROPERTIES: [&str; 4] =

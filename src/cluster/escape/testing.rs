@@ -1,10 +1,9 @@
 //! Sample message shared by the tests of the escape bridge, which forwards messages to other masters.
 
 use bytes::Bytes;
-
-use crate::protocol::ids::{Millis, PhysicalOffset, QueueId};
-use crate::protocol::{properties, sys_flag};
-use crate::store::NewMessage;
+use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueId};
+use mqcontainer_protocol::{properties, sys_flag};
+use mqcontainer_store::NewMessage;
 
 /// Returns a sample message for queue 2 of `topic`, with the given properties and a `reconsume_times` of 3.
 pub(crate) fn message(topic: &str, properties: &[(&str, &str)]) -> NewMessage {

@@ -5,18 +5,19 @@
 //! FLUSH_DISK_TIMEOUT, SLAVE_NOT_AVAILABLE and FLUSH_SLAVE_TIMEOUT; 1 and 29 are SYSTEM_ERROR and INVALID_PARAMETER. In
 //! a property string, `\u{1}` ends a name and `\u{2}` ends a value.
 
+use mqcontainer_auth::AuthenticationError;
+use mqcontainer_protocol::body::route::{BrokerData, QueueData, TopicRouteData};
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::send::SendRequest;
+use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity, Millis, QueueId};
+use mqcontainer_protocol::sys_flag;
+use mqcontainer_store::NewMessage;
+
 use super::bridge::describe_response;
 use super::candidates::{Candidate, SendOutcome, classify_response, from_route, round_robin};
 use super::message::EscapeMessage;
 use super::testing::message;
-use crate::auth::AuthenticationError;
-use crate::protocol::body::route::{BrokerData, QueueData, TopicRouteData};
-use crate::protocol::codes::response;
-use crate::protocol::command::Command;
-use crate::protocol::headers::send::SendRequest;
-use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis, QueueId};
-use crate::protocol::sys_flag;
-use crate::store::NewMessage;
 
 /// Returns the identity of the forwarding broker.
 fn identity() -> BrokerIdentity {

@@ -3,25 +3,25 @@
 //! (`compatibleWithOldNameSrv`).
 
 use bytes::Bytes;
-
-use super::plan::{CallKind, Outcome};
-use super::{ActingMasterOptions, DuplicateMaster, Registration};
-use crate::broker::tables::metadata::snapshot::RegisteredTopics;
-use crate::broker::{MasterAddresses, Members};
-use crate::protocol::body::data_version::DataVersion;
-use crate::protocol::body::oversized::BODY_BYTES_MAX;
-use crate::protocol::body::register::INFLATED_MAX;
-use crate::protocol::body::route::{BrokerMemberGroupBody, TopicRouteData};
-use crate::protocol::codes::{request, response};
-use crate::protocol::command::Command;
-use crate::protocol::frame::MAX_FRAME;
-use crate::protocol::headers::namesrv::{
+use mqcontainer_broker::tables::metadata::snapshot::RegisteredTopics;
+use mqcontainer_broker::{MasterAddresses, Members};
+use mqcontainer_protocol::body::data_version::DataVersion;
+use mqcontainer_protocol::body::oversized::BODY_BYTES_MAX;
+use mqcontainer_protocol::body::register::INFLATED_MAX;
+use mqcontainer_protocol::body::route::{BrokerMemberGroupBody, TopicRouteData};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::frame::MAX_FRAME;
+use mqcontainer_protocol::headers::namesrv::{
     AllTopicsRequest, BrokerHeartbeatRequest, BrokerMemberGroupRequest, BrokerRequest, DrainedResponse,
     KnownNetworksResponse, NetworkAddressesRequest, QueryDataVersionResponse, RegisterBrokerRequest,
     RegisterBrokerResponse, SecondMasterResponse, route_query,
 };
-use crate::protocol::ids::{BrokerId, BrokerIdentity};
-use crate::protocol::{json, topic_name};
+use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity};
+use mqcontainer_protocol::{json, topic_name};
+
+use super::plan::{CallKind, Outcome};
+use super::{ActingMasterOptions, DuplicateMaster, Registration};
 
 /// The body of a registration, ready to be sent to every NameServer, with its checksum.
 #[derive(Clone, Debug, Default)]
@@ -253,7 +253,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::protocol::body::register::RegisterBrokerBody;
+    use mqcontainer_protocol::body::register::RegisterBrokerBody;
 
     fn registration(uses_legacy_requests: bool) -> Registration {
         let options = ActingMasterOptions {

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use mqcontainer_config::AddressServer;
+use mqcontainer_remoting::address_server::fetch_name_servers;
+
 use super::dns_lookup::NameServerNames;
-use crate::config::{self, AddressServer};
-use crate::remoting::address_server::fetch_name_servers;
 
 /// Maximum interval between requests to an address server that has never listed a NameServer.
 const UNANSWERED_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,7 +29,7 @@ struct Listing {
 
 impl Discovery {
     /// Returns `None` if the container uses its `namesrvAddr` as it is.
-    pub(super) fn for_container(config: &config::Container) -> Option<Discovery> {
+    pub(super) fn for_container(config: &mqcontainer_config::Container) -> Option<Discovery> {
         let server = config.address_server.as_ref();
         let interval = config.namesrv_lookup_interval.or(server.map(|server| server.interval))?;
         let dns = config.namesrv_lookup_interval.map(|_| NameServerNames::default());

@@ -25,11 +25,11 @@ mod tests;
 
 use std::time::Duration;
 
-use crate::auth::Credentials;
-use crate::broker::tables::metadata::snapshot::RegisteredTopics;
-use crate::protocol::body::register::RegisterBrokerBody;
-use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis};
-use crate::protocol::networks::NetworkAddresses;
+use mqcontainer_auth::Credentials;
+use mqcontainer_broker::tables::metadata::snapshot::RegisteredTopics;
+use mqcontainer_protocol::body::register::RegisterBrokerBody;
+use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity, Millis};
+use mqcontainer_protocol::networks::NetworkAddresses;
 
 pub use registrar::Registrar;
 

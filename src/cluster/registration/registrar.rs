@@ -6,6 +6,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_broker::{MasterAddresses, Members};
+use mqcontainer_env::mailbox::{self, Receiver, Sender, oneshot};
+use mqcontainer_env::sleep_or_pending;
+use mqcontainer_env::{Clock, Computation, ComputePool, Env, TaskKind, Tasks};
+use mqcontainer_namesrv::TABLE_FULL;
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::ids::{BrokerIdentity, Millis};
+use mqcontainer_remoting::{Client, Connection, ConnectionId, Request, Service, Transport};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -13,16 +22,6 @@ use super::calls::{self, EncodedBody};
 use super::discovery::Discovery;
 use super::plan::{Call, CallKind, LogEvent, Outcome, RegistrationPayload, RegistrationPlan, Timestamps};
 use super::{DuplicateMaster, NameServerStatus, RegistrationUpdate};
-use crate::broker::{MasterAddresses, Members};
-use crate::config;
-use crate::env::mailbox::{self, Receiver, Sender, oneshot};
-use crate::env::sleep_or_pending;
-use crate::env::{Clock, Computation, ComputePool, Env, TaskKind, Tasks};
-use crate::namesrv::TABLE_FULL;
-use crate::protocol::codes::response;
-use crate::protocol::command::Command;
-use crate::protocol::ids::{BrokerIdentity, Millis};
-use crate::remoting::{Client, Connection, ConnectionId, Request, Service, Transport};
 
 /// Maximum number of events queued for the actor; senders wait when the queue is full.
 const QUEUED_EVENTS_MAX: usize = 1024;
@@ -138,7 +137,11 @@ impl Registrar {
 
     /// Starts the registrar for the NameServers of `config`, without brokers. With an address server or
     /// `fetchNameSrvAddrByDnsLookup`, they are looked up first, and then again periodically.
-    pub(crate) async fn for_container(config: &config::Container, env: &Env, transport: &Arc<Transport>) -> Registrar {
+    pub(crate) async fn for_container(
+        config: &mqcontainer_config::Container,
+        env: &Env,
+        transport: &Arc<Transport>,
+    ) -> Registrar {
         let Some(mut discovery) = Discovery::for_container(config) else {
             return Registrar::start(&config.namesrv_addrs, env, transport);
         };
@@ -224,7 +227,7 @@ impl Registrar {
 
     /// Returns a function that yields the current NameServer addresses, reachable ones first.
     #[must_use]
-    pub fn name_servers(&self) -> crate::broker::NameServers {
+    pub fn name_servers(&self) -> mqcontainer_broker::NameServers {
         let status = self.status.clone();
         Arc::new(move || {
             let mut servers = status.borrow().clone();

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mqcontainer_admin::AdminClient;
+use mqcontainer_config::{Broker, Peer};
+use mqcontainer_quorum::could_found_group;
+use mqcontainer_store::file_names::RAFT_STATE;
 
-use crate::admin::AdminClient;
-use crate::config::{Broker, Peer};
 use crate::container::shared::Shared;
 use crate::container::supervisor::display_name::display_name;
-use crate::quorum::could_found_group;
-use crate::store::file_names::RAFT_STATE;
 
 /// How long a NameServer or member may take to respond.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);

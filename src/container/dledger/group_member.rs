@@ -6,14 +6,13 @@
 
 use std::sync::Arc;
 
+use mqcontainer_broker::{Handle, LocalLinks, RaftStatus, StartedBroker};
+use mqcontainer_config::Peer;
+use mqcontainer_env::{Env, ListeningSocket};
+use mqcontainer_protocol::raft::{Content, MemberId};
+use mqcontainer_quorum::{ALL_VOTERS_REMEDY, DUPLICATE_REMEDY};
+use mqcontainer_replication::link::tcp::Listener;
 use tokio::sync::watch;
-
-use crate::broker::{Handle, LocalLinks, RaftStatus, StartedBroker};
-use crate::config::{self, Peer};
-use crate::env::{Env, ListeningSocket};
-use crate::protocol::raft::{Content, MemberId};
-use crate::quorum::{ALL_VOTERS_REMEDY, DUPLICATE_REMEDY};
-use crate::replication::link::tcp::Listener;
 
 use super::peers;
 use crate::cluster::dledger_transport::{DledgerTransport, GroupMemberKey, HandoffSender, MemberSink, handoff_channel};
@@ -40,7 +39,7 @@ impl DledgerMember {
     /// without DLedger, in which case the broker accepts replication connections on `port` itself.
     pub(crate) fn prepare(
         transport: &DledgerTransport,
-        config: &config::Broker,
+        config: &mqcontainer_config::Broker,
         port: ListeningSocket,
     ) -> (Listener, watch::Receiver<LocalLinks>, Option<DledgerMember>) {
         let Some(dledger) = &config.dledger else {
@@ -66,7 +65,7 @@ impl DledgerMember {
     pub(crate) async fn register(
         &mut self,
         env: &Env,
-        config: &config::Broker,
+        config: &mqcontainer_config::Broker,
         broker_label: &Arc<str>,
         started: &StartedBroker,
     ) {
@@ -89,7 +88,7 @@ impl DledgerMember {
     }
 
     /// Applies and persists the peer list of an updated configuration, if the list has changed.
-    pub(crate) async fn update_peers(&mut self, env: &Env, config: &config::Broker) {
+    pub(crate) async fn update_peers(&mut self, env: &Env, config: &mqcontainer_config::Broker) {
         let peers = transport_peers(config);
         if self.peers != peers {
             self.peers = peers;
@@ -110,7 +109,7 @@ impl DledgerMember {
 
 /// Returns the peers, with no address for those that were dropped. A dropped peer that still runs connects to this
 /// member itself, and one that has stopped must not be contacted.
-fn transport_peers(config: &config::Broker) -> Vec<Peer> {
+fn transport_peers(config: &mqcontainer_config::Broker) -> Vec<Peer> {
     let dropped = config.peer_history.dropped.iter().map(|peer| Peer { member: peer.member, address: String::new() });
     config.dledger.iter().flat_map(|group| &group.peers).cloned().chain(dropped).collect()
 }

@@ -17,11 +17,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::config::{Broker, Dledger, Peer};
-use crate::env::{Disk, Env};
-use crate::protocol::raft::{MemberId, Membership, Term};
-use crate::raft::HardState;
-use crate::store::file_names::{RAFT_PEERS, RAFT_STATE};
+use mqcontainer_config::{Broker, Dledger, Peer};
+use mqcontainer_env::{Disk, Env};
+use mqcontainer_protocol::raft::{MemberId, Membership, Term};
+use mqcontainer_raft::HardState;
+use mqcontainer_store::file_names::{RAFT_PEERS, RAFT_STATE};
 
 use crate::container::supervisor::display_name::display_name;
 
@@ -201,7 +201,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::config::Config;
+    use mqcontainer_config::Config;
 
     fn peer(member: u32) -> Peer {
         Peer { member, address: format!("h{member}:1") }

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use crate::auth::{Credentials, parse_basic_header};
-use crate::config::Security;
+use mqcontainer_auth::{Credentials, parse_basic_header};
+use mqcontainer_config::Security;
 
 /// The result of authenticating one request.
 #[derive(Debug, PartialEq, Eq)]

@@ -12,19 +12,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::broker::Snapshot;
-use crate::broker::features::transactions::COMMIT_MILLIS_BOUNDS;
-use crate::broker::tables::metrics::snapshot::{
+use mqcontainer_broker::Snapshot;
+use mqcontainer_broker::features::transactions::COMMIT_MILLIS_BOUNDS;
+use mqcontainer_broker::tables::metrics::snapshot::{
     CREATION_MILLIS_BOUNDS, CreationKind, GroupCounts, GroupLag, OVERFLOW_LABEL, SIZE_BOUNDS, TOPIC_GROUP_SERIES_MAX,
     TopicCounts,
 };
-use crate::observe::catalogue::{self as series, Family};
-use crate::observe::exposition::{Buckets, Exposition, MetricsSource, OwnerLabels, to_sample};
-use crate::protocol::body::heartbeat::ConsumeType;
-use crate::protocol::codes::{language, version};
-use crate::protocol::delivery_limit::DeliveryLimit;
-use crate::store::ArchiveRequests;
-use crate::store::timers::{DELAY_BOUNDS_SECONDS, DUE_BOUNDS_SECONDS};
+use mqcontainer_observe::catalogue::{self as series, Family};
+use mqcontainer_observe::exposition::{Buckets, Exposition, MetricsSource, OwnerLabels, to_sample};
+use mqcontainer_protocol::body::heartbeat::ConsumeType;
+use mqcontainer_protocol::codes::{language, version};
+use mqcontainer_protocol::delivery_limit::DeliveryLimit;
+use mqcontainer_store::ArchiveRequests;
+use mqcontainer_store::timers::{DELAY_BOUNDS_SECONDS, DUE_BOUNDS_SECONDS};
 
 /// Value of the `protocol_type` label for the brokers' ports.
 pub(super) const PROTOCOL: &str = "remoting";

@@ -9,12 +9,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_config::MetricsAddress;
+use mqcontainer_env::{TaskKind, Tasks, sleep_or_pending};
+use mqcontainer_observe::http::{BoundListener, HttpRequest, HttpResponse, ResponseFuture, Routes};
 use tokio::net::lookup_host;
 
 use super::routes::ContainerRoutes;
-use crate::config::MetricsAddress;
-use crate::env::{TaskKind, Tasks, sleep_or_pending};
-use crate::observe::http::{BoundListener, HttpRequest, HttpResponse, ResponseFuture, Routes};
 
 /// Maximum number of open connections to one port. They use the file descriptors that are reserved for its broker.
 const CONNECTIONS_MAX: u64 = 4;

@@ -3,14 +3,13 @@
 use std::fmt::Write;
 use std::net::IpAddr;
 
+use mqcontainer_auth::audit::{AuditRecord, AuditVerdict};
+use mqcontainer_broker::RaftStatus;
+use mqcontainer_config::{MetricsAddress, Role, Security};
+use mqcontainer_env::Env;
+use mqcontainer_observe::exposition::Format;
+use mqcontainer_observe::http::{self, Content, HttpRequest, HttpResponse, ResponseFuture};
 use serde_json::{Value, json};
-
-use crate::auth::audit::{AuditRecord, AuditVerdict};
-use crate::broker::RaftStatus;
-use crate::config::{MetricsAddress, Role, Security};
-use crate::env::Env;
-use crate::observe::exposition::Format;
-use crate::observe::http::{self, Content, HttpRequest, HttpResponse, ResponseFuture};
 
 use super::access::{self, AuthOutcome};
 use super::api::Api;

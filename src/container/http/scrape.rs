@@ -9,22 +9,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::broker::tables::metrics::snapshot::OVERFLOW_LABEL;
-use crate::broker::tables::metrics::stages::{BATCH_BOUNDS, NANOS_BOUNDS, StageMetrics};
-use crate::broker::{RaftStatus, ReplicaRole, ReplicaStatus, Snapshot};
-use crate::config::{Config, MetricsAddress};
-use crate::env::{Env, ProcessInfo, ProcessUsage, TaskKind};
-use crate::observe::build_info;
-use crate::observe::catalogue as series;
-use crate::observe::exposition::{Buckets, Exposition, Format, MetricsSource, OwnerLabels, ScrapeResponse, to_sample};
-use crate::observe::histogram::Histogram;
-use crate::observe::http::query_parameter;
-use crate::observe::recorder::ProcessMetrics;
-use crate::ports::access::Access;
-use crate::ports::{Admission, LATENCY_BOUNDS_MICROS, Lane, PortTable};
-use crate::proxy;
-use crate::raft::Role;
-use crate::remoting::{CloseReason, Counters};
+use mqcontainer_broker::tables::metrics::snapshot::OVERFLOW_LABEL;
+use mqcontainer_broker::tables::metrics::stages::{BATCH_BOUNDS, NANOS_BOUNDS, StageMetrics};
+use mqcontainer_broker::{RaftStatus, ReplicaRole, ReplicaStatus, Snapshot};
+use mqcontainer_config::{Config, MetricsAddress};
+use mqcontainer_env::{Env, ProcessInfo, ProcessUsage, TaskKind};
+use mqcontainer_observe::build_info;
+use mqcontainer_observe::catalogue as series;
+use mqcontainer_observe::exposition::{
+    Buckets, Exposition, Format, MetricsSource, OwnerLabels, ScrapeResponse, to_sample,
+};
+use mqcontainer_observe::histogram::Histogram;
+use mqcontainer_observe::http::query_parameter;
+use mqcontainer_observe::recorder::ProcessMetrics;
+use mqcontainer_ports::access::Access;
+use mqcontainer_ports::{Admission, LATENCY_BOUNDS_MICROS, Lane, PortTable};
+use mqcontainer_raft::Role;
+use mqcontainer_remoting::{CloseReason, Counters};
 
 use super::broker_metrics;
 use super::cluster_state::ClusterState;
@@ -76,7 +77,7 @@ pub(crate) struct Scraper {
     pub(crate) access: Access,
     pub(crate) env: Env,
     pub(crate) config: Arc<Config>,
-    pub(crate) proxy: Option<proxy::ProxyMetrics>,
+    pub(crate) proxy: Option<mqcontainer_proxy::ProxyMetrics>,
     pub(crate) tls: ContainerTls,
     pub(crate) controller: Option<Controller>,
 }
@@ -89,11 +90,11 @@ impl Scraper {
             snapshots.iter().filter_map(|(_, snapshot)| snapshot.as_ref()).map(|it| it.aggregated_series_count).sum();
         let mut sources = self.broker_sources(snapshots, detail);
         sources.extend(self.controller.as_ref().map(Controller::metrics_source));
-        sources.extend(self.proxy.as_ref().map(proxy::ProxyMetrics::access_metrics_callback));
+        sources.extend(self.proxy.as_ref().map(mqcontainer_proxy::ProxyMetrics::access_metrics_callback));
         sources.push(self.non_broker_port_metrics());
         sources.push(self.name_server_metrics());
         sources.extend(self.cluster.metrics());
-        let proxy_tls_files = self.proxy.iter().flat_map(proxy::ProxyMetrics::tls_files).collect();
+        let proxy_tls_files = self.proxy.iter().flat_map(mqcontainer_proxy::ProxyMetrics::tls_files).collect();
         sources.push(self.tls.metrics(proxy_tls_files));
         self.record_shared_resources();
         self.record_dledger_transport();

@@ -5,19 +5,19 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mqcontainer_admin::placement::absence;
+use mqcontainer_broker::{Duty, LiveState};
+use mqcontainer_protocol::body::maintenance::{Assessment, Duties};
+use mqcontainer_protocol::codes::{own, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::placement::{MaintenanceFields, RebalanceRequest};
+use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity};
+use mqcontainer_protocol::json;
+use mqcontainer_raft::Role;
 
 use super::Masters;
-use crate::admin::placement::absence;
-use crate::broker::{Duty, LiveState};
 use crate::container::State;
 use crate::container::reload::live_state;
-use crate::protocol::body::maintenance::{Assessment, Duties};
-use crate::protocol::codes::{own, response};
-use crate::protocol::command::Command;
-use crate::protocol::headers::placement::{MaintenanceFields, RebalanceRequest};
-use crate::protocol::ids::{BrokerId, BrokerIdentity};
-use crate::protocol::json;
-use crate::raft::Role;
 
 impl Masters {
     /// Handles CHECK_MAINTENANCE, SET_MAINTENANCE, GET_MAINTENANCE and REBALANCE_MASTERS.

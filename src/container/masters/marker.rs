@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::env::{Disk, Env, PoolShare};
-use crate::protocol::headers::placement::MaintenanceFields;
-use crate::store::file_names::MAINTENANCE;
+use mqcontainer_env::{Disk, Env, PoolShare};
+use mqcontainer_protocol::headers::placement::MaintenanceFields;
+use mqcontainer_store::file_names::MAINTENANCE;
 
 const CONTENT: &[u8] = b"The container of this store is in maintenance until \"mqcontainer maintenance off\".\n";
 
@@ -110,7 +110,7 @@ pub(super) fn maintenance_at_start(has_marker: Result<bool, String>) -> Option<M
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::SystemDisk;
+    use mqcontainer_env::SystemDisk;
 
     #[test]
     fn a_directory_that_cannot_be_inspected_may_have_a_marker() {

@@ -18,17 +18,16 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use mqcontainer_admin::AdminClient;
+use mqcontainer_auth::Credentials;
+use mqcontainer_env::TaskKind;
+use mqcontainer_protocol::ids::BrokerIdentity;
+use mqcontainer_raft::Placement;
 use parking_lot::Mutex;
 
 use super::admin::CurrentConfig;
 use super::shared::Shared;
 use super::{CONTAINER_OWNER, State, Supervisor};
-use crate::admin::AdminClient;
-use crate::auth::Credentials;
-use crate::controller;
-use crate::env::TaskKind;
-use crate::protocol::ids::BrokerIdentity;
-use crate::raft::Placement;
 use marker::Markers;
 
 /// The shortest time between two rounds of placements, so that the elections of many groups share one.
@@ -38,7 +37,7 @@ pub(super) struct Masters {
     shared: Arc<Shared>,
     supervisor: Supervisor,
     current_config: Arc<Mutex<CurrentConfig>>,
-    controller: OnceLock<controller::Handle>,
+    controller: OnceLock<mqcontainer_controller::Handle>,
     /// Locked while the maintenance begins or ends.
     markers: tokio::sync::Mutex<Markers>,
     /// The brokers that a reload treats as being in maintenance.
@@ -56,7 +55,7 @@ impl Masters {
     }
 
     /// Restores a maintenance, and starts the task that places and rebalances the masters.
-    pub(super) async fn start(self: &Arc<Self>, controller: Option<controller::Handle>) {
+    pub(super) async fn start(self: &Arc<Self>, controller: Option<mqcontainer_controller::Handle>) {
         if let Some(controller) = controller {
             self.controller.get_or_init(|| controller);
         }

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use mqcontainer_admin::Error;
+use mqcontainer_admin::placement::spread;
+use mqcontainer_protocol::body::maintenance::MasterMove;
+
 use super::Masters;
-use crate::admin::Error;
-use crate::admin::placement::spread;
-use crate::protocol::body::maintenance::MasterMove;
 
 /// The interval at which the task reads its key, and so the shortest time between two surveys of the cluster.
 const TICK: Duration = Duration::from_secs(1);

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::{Dledger, Peer};
-use crate::protocol::host_port::HostPort;
-use crate::protocol::raft::MemberId;
+use mqcontainer_config::{Dledger, Peer};
+use mqcontainer_protocol::host_port::HostPort;
+use mqcontainer_protocol::raft::MemberId;
 
 pub(super) struct Group {
     pub config: Dledger,

@@ -5,8 +5,8 @@ use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use crate::config::Config;
-use crate::env::TlsMode;
+use mqcontainer_config::Config;
+use mqcontainer_env::TlsMode;
 
 use crate::container::supervisor::status::{BrokerStatus, State};
 

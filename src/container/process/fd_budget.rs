@@ -9,10 +9,9 @@
 //! Without a reserve, clients could use up all descriptors, and a store that cannot open its next file cannot continue.
 //! If the limit is too low for the full reserve, stores keep fewer files open, which is slower but loses no messages.
 
+use mqcontainer_config::STORE_OPEN_FILES_MAX;
+use mqcontainer_env::raise_file_limit;
 use rustix::process::{Resource, getrlimit};
-
-use crate::config::STORE_OPEN_FILES_MAX;
-use crate::env::raise_file_limit;
 
 /// Descriptors reserved for the process itself: HTTP, the container's ports, the runtime and a log file.
 const PROCESS_RESERVED: u64 = 96;

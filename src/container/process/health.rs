@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::io;
 use std::time::Duration;
 
-use crate::env::{PublishedStatus, ServerProcess};
+use mqcontainer_env::{PublishedStatus, ServerProcess};
 
 /// A server publishes its status every second. One that has not done so for this long is stuck.
 const STATUS_AGE_MAX: Duration = Duration::from_secs(10);

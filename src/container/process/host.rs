@@ -4,8 +4,8 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::config::{self, HostEnv};
-use crate::env::{Disk, Env, IoPool, SystemClock, SystemDisk, SystemEntropy, Tasks, host_name, local_address};
+use mqcontainer_config::HostEnv;
+use mqcontainer_env::{Disk, Env, IoPool, SystemClock, SystemDisk, SystemEntropy, Tasks, host_name, local_address};
 
 /// Maximum number of jobs, across all brokers, that may wait for a thread of the I/O pool.
 const POOL_QUEUE_MAX: usize = 4_096;
@@ -17,7 +17,7 @@ pub fn host_env() -> HostEnv {
     HostEnv {
         read: Box::new(|path| SystemDisk.read(path)),
         var: Box::new(|name| {
-            std::env::var(name).ok().or_else(|| (name == config::MACHINE_NAME_VARIABLE).then(host_name))
+            std::env::var(name).ok().or_else(|| (name == mqcontainer_config::MACHINE_NAME_VARIABLE).then(host_name))
         }),
         local_address: local_address(),
         current_dir: std::env::current_dir().unwrap_or_default(),
@@ -29,7 +29,7 @@ pub fn host_env() -> HostEnv {
 ///
 /// # Errors
 /// Returns the operating system's error if a thread cannot be started.
-pub fn environment(config: &config::Container) -> io::Result<Env> {
+pub fn environment(config: &mqcontainer_config::Container) -> io::Result<Env> {
     Ok(Env {
         clock: Arc::new(SystemClock::new()),
         disk: Arc::new(SystemDisk),

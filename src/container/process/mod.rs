@@ -28,12 +28,10 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use mqcontainer_config::{Config, HostEnv};
+use mqcontainer_env::{Env, Output, StatusFile, ignores_hangup, with_write_access_hint};
+use mqcontainer_observe::logs;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-
-use crate::config::{Config, HostEnv};
-use crate::env::{Env, Output, StatusFile, ignores_hangup, with_write_access_hint};
-use crate::observe::logs;
-use crate::ports;
 
 use super::{Container, StartError, State};
 use notifications::Phase;
@@ -223,7 +221,7 @@ fn failed_component_dir<'a>(config: &'a Config, error: &StartError) -> Option<&'
     match error {
         StartError::Controller(_) => Some(&config.controller.as_ref()?.store),
         StartError::NameServer(_) => config.namesrv.as_ref()?.kv_config.parent(),
-        StartError::Port(ports::Error::AuditLog(_)) => config.security.audit.as_ref()?.path.parent(),
+        StartError::Port(mqcontainer_ports::Error::AuditLog(_)) => config.security.audit.as_ref()?.path.parent(),
         _ => None,
     }
 }

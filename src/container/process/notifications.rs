@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::env::Notification;
+use mqcontainer_env::Notification;
 
 /// Time that startup may go without visible progress before systemd ends the process. It is long because some steps of
 /// a recovery, such as loading the consume queues, report no progress.

@@ -1,11 +1,11 @@
 //! What `mqcontainer check` finds out about this machine. These are only warnings, because the server may run as
 //! another user, with other limits or elsewhere.
 
+use mqcontainer_config::Config;
+use mqcontainer_env::{dir_write_problem, file_write_problem};
 use rustix::process::{Resource, getrlimit};
 
 use super::fd_budget;
-use crate::config::Config;
-use crate::env::{dir_write_problem, file_write_problem};
 
 /// Returns warnings about paths that this user cannot write, and about too low a limit on open files.
 pub(crate) fn machine_warnings(config: &Config) -> Vec<String> {

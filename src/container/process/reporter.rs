@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
+use mqcontainer_env::{Env, StatusFile, notify_systemd, systemd_watchdog_timeout};
+use mqcontainer_protocol::ids::BrokerIdentity;
+
 use crate::cluster::registration::{NameServerStatus, Registrar};
 use crate::container::Container;
 use crate::container::controller::Controller;
 use crate::container::supervisor::Supervisor;
 use crate::container::supervisor::status::{BrokerStatus, State};
-use crate::env::{Env, StatusFile, notify_systemd, systemd_watchdog_timeout};
-use crate::protocol::ids::BrokerIdentity;
 
 use super::notifications::{Notifier, Phase};
 use super::watchdog::with_periodic_callback;

@@ -3,16 +3,15 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use mqcontainer_env::{Entropy, TlsFiles};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::container::{CLUSTER_FILE_FIELD, CLUSTER_HOST_FIELD, PENDING_CHANGES_FIELD};
+use mqcontainer_protocol::headers::operations::{ContainerFields, ProcessStatus};
+use mqcontainer_protocol::headers::placement::MaintenanceFields;
+use mqcontainer_remoting::Transport;
 use parking_lot::Mutex;
 
 use crate::cluster::registration::Registrar;
-use crate::config;
-use crate::env::{Entropy, TlsFiles};
-use crate::protocol::command::Command;
-use crate::protocol::headers::container::{CLUSTER_FILE_FIELD, CLUSTER_HOST_FIELD, PENDING_CHANGES_FIELD};
-use crate::protocol::headers::operations::{ContainerFields, ProcessStatus};
-use crate::protocol::headers::placement::MaintenanceFields;
-use crate::remoting::Transport;
 
 pub(crate) struct ProcessStatusSource {
     transport: Arc<Transport>,
@@ -22,14 +21,14 @@ pub(crate) struct ProcessStatusSource {
     tls_files: Mutex<Vec<Arc<TlsFiles>>>,
     /// What the last reload has left pending.
     pending_changes: Mutex<Option<String>>,
-    cluster_host: Mutex<Option<config::ClusterHost>>,
+    cluster_host: Mutex<Option<mqcontainer_config::ClusterHost>>,
     maintenance: Mutex<MaintenanceFields>,
 }
 
 impl ProcessStatusSource {
     pub(crate) fn new(
         transport: &Arc<Transport>,
-        config: &config::Container,
+        config: &mqcontainer_config::Container,
         entropy: &dyn Entropy,
     ) -> Arc<ProcessStatusSource> {
         let container = ContainerFields {
@@ -57,7 +56,7 @@ impl ProcessStatusSource {
     }
 
     /// Records the file that the container has started or reloaded with.
-    pub(crate) fn set_file(&self, file: &config::Config) {
+    pub(crate) fn set_file(&self, file: &mqcontainer_config::Config) {
         *self.cluster_host.lock() = file.cluster_host.clone();
     }
 

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-
-use crate::config::{Broker, KeyChange, Peer};
-use crate::env::Stream;
-use crate::protocol::host_port::HostPort;
+use mqcontainer_config::{Broker, KeyChange, Peer};
+use mqcontainer_env::Stream;
+use mqcontainer_protocol::host_port::HostPort;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -4,21 +4,21 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_auth::audit::{AuditRecord, AuditVerdict};
+use mqcontainer_broker::Duty;
+use mqcontainer_config::keys::Section;
+use mqcontainer_config::{Broker, Config};
+use mqcontainer_env::TaskKind;
+use mqcontainer_protocol::body::reload::{self as wire, Reload};
+use mqcontainer_protocol::codes::{self, response};
+use mqcontainer_protocol::ids::{BrokerIdentity, Millis};
 use tokio::sync::OwnedRwLockWriteGuard;
 use tokio_util::sync::CancellationToken;
 
 use super::plan::{Condition, Step, Work, are_replicas, is_replaced};
 use super::quorum::Sends;
 use super::{BROKER_TIMEOUT, Caller, Prepared, Reloader, departure, live_state};
-use crate::auth::audit::{AuditRecord, AuditVerdict};
-use crate::broker::Duty;
-use crate::config::keys::Section;
-use crate::config::{Broker, Config};
 use crate::container::{BrokerStatus, CONTAINER_OWNER, Error, State};
-use crate::env::TaskKind;
-use crate::protocol::body::reload::{self as wire, Reload};
-use crate::protocol::codes::{self, response};
-use crate::protocol::ids::{BrokerIdentity, Millis};
 
 /// The interval at which a step checks the broker that it waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mqcontainer_admin::ReplicaState;
+use mqcontainer_config::{Broker, Config};
+use mqcontainer_protocol::ids::BrokerIdentity;
 
 use super::plan::{self, Plan, RunningBroker, Step, Work, are_replicas};
 use super::{Reloader, RouteVerdict, addresses, routes};
-use crate::admin::ReplicaState;
-use crate::config::{Broker, Config};
 use crate::container::BrokerStatus;
-use crate::protocol::ids::BrokerIdentity;
 
 /// How long a NameServer or replica may take to respond.
 pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(3);

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use crate::admin::{self, AdminClient};
-use crate::config::{Broker, Peer, Role};
+use mqcontainer_admin::AdminClient;
+use mqcontainer_config::{Broker, Peer, Role};
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::ids::BrokerId;
+use mqcontainer_protocol::raft::MemberId;
+
 use crate::container::shared::Shared;
-use crate::protocol::codes::response;
-use crate::protocol::ids::BrokerId;
-use crate::protocol::raft::MemberId;
 
 /// How long the Controller may take to notice that a replica has stopped, and its master to shrink the SyncStateSet.
 const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -84,7 +85,7 @@ pub(super) async fn check_membership(shared: &Shared, broker: &Broker) -> Result
 }
 
 /// Makes the master of `broker`, if one is registered, stop expecting the slave `id`.
-async fn tell_master(shared: &Shared, broker: &Broker, id: BrokerId) -> Result<(), admin::Error> {
+async fn tell_master(shared: &Shared, broker: &Broker, id: BrokerId) -> Result<(), mqcontainer_admin::Error> {
     let admin = shared.admin_client(broker);
     let groups = admin.replica_groups().await?;
     let mut primaries = groups.iter().map(|group| &group.primary);
@@ -93,8 +94,9 @@ async fn tell_master(shared: &Shared, broker: &Broker, id: BrokerId) -> Result<(
     let deadline = clock.monotonic() + LINK_CLOSE_TIMEOUT;
     loop {
         match admin.forget_slave(master, id.0).await {
-            Err(admin::Error::Rejected { code: response::REQUEST_CODE_NOT_SUPPORTED, .. }) => return Ok(()),
-            Err(admin::Error::Rejected { code: response::SYSTEM_ERROR, .. }) if clock.monotonic() < deadline => {}
+            Err(mqcontainer_admin::Error::Rejected { code: response::REQUEST_CODE_NOT_SUPPORTED, .. }) => return Ok(()),
+            Err(mqcontainer_admin::Error::Rejected { code: response::SYSTEM_ERROR, .. })
+                if clock.monotonic() < deadline => {}
             result => return result,
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -107,14 +109,14 @@ async fn forget_replica(
     addresses: &str,
     broker: &Broker,
     id: BrokerId,
-) -> Result<(), admin::Error> {
+) -> Result<(), mqcontainer_admin::Error> {
     let identity = &broker.identity;
     let controller = admin.controller(addresses).await?;
     let Some(group) = controller.replicas(&[&identity.name]).await?.remove(&identity.name) else { return Ok(()) };
     let is_in_sync = group.in_sync_replicas.iter().any(|replica| replica.broker_id == id.0);
     let is_last = group.in_sync_replicas.len() + group.not_in_sync_replicas.len() == 1;
     if is_in_sync && !is_last {
-        return Err(admin::Error::Invalid("it is in the SyncStateSet".to_owned()));
+        return Err(mqcontainer_admin::Error::Invalid("it is in the SyncStateSet".to_owned()));
     }
     let ids = if is_in_sync { Vec::new() } else { vec![id.0] };
     let includes_living = false;

@@ -43,15 +43,14 @@ use super::masters::Masters;
 use super::shared::Shared;
 use super::supervisor::store_dirs::check_store_dirs;
 use super::{BrokerStatus, CONTAINER_OWNER, State, Supervisor};
-use crate::auth::audit::{AuditRecord, AuditVerdict};
-use crate::broker::{Duty, LiveState};
-use crate::config::{Broker, Config, HostEnv, Role, Warnings, normalize_path};
-use crate::controller;
-use crate::env::{Disk, PoolShare, TaskKind};
-use crate::ports::access::Quotas;
-use crate::protocol::body::reload::{self as wire, Reload};
-use crate::protocol::headers::container::StartReloadRequest;
-use crate::protocol::ids::BrokerIdentity;
+use mqcontainer_auth::audit::{AuditRecord, AuditVerdict};
+use mqcontainer_broker::{Duty, LiveState};
+use mqcontainer_config::{Broker, Config, HostEnv, Role, Warnings, normalize_path};
+use mqcontainer_env::{Disk, PoolShare, TaskKind};
+use mqcontainer_ports::access::Quotas;
+use mqcontainer_protocol::body::reload::{self as wire, Reload};
+use mqcontainer_protocol::headers::container::StartReloadRequest;
+use mqcontainer_protocol::ids::BrokerIdentity;
 use plan::{Condition, Plan, RunningBroker, Work};
 pub(super) use routes::RouteVerdict;
 
@@ -114,7 +113,7 @@ impl Caller {
 
 /// The parts of the process, other than brokers, that have live keys.
 pub(super) struct Components {
-    pub controller: Option<controller::Handle>,
+    pub controller: Option<mqcontainer_controller::Handle>,
     pub proxy_quotas: Option<Arc<Quotas>>,
 }
 
@@ -286,7 +285,7 @@ impl Reloader {
     async fn prepare(&self) -> Result<Prepared, Refusal> {
         let components = self.components.get().ok_or(Refusal::Starting)?;
         let mut process = Config::clone(&self.current_config.lock().config);
-        process.controller = components.controller.as_ref().map(controller::Handle::config);
+        process.controller = components.controller.as_ref().map(mqcontainer_controller::Handle::config);
         let process = Arc::new(process);
         let (file, Warnings(warnings)) = self.read_file(Arc::clone(&process)).await?;
         self.history.lock().replaceable_by(&file)?;

@@ -1,10 +1,11 @@
 //! Whether a replica that is to be removed has messages that the others lack. A replica counts as in sync once it has the
 //! end of the log, even if a smaller disk or size limit has made it delete the start.
 
+use mqcontainer_admin::ReplicaState;
+use mqcontainer_config::Broker;
+
 use super::Reloader;
 use super::cluster::QUERY_TIMEOUT;
-use crate::admin::{self, ReplicaState};
-use crate::config::Broker;
 
 const ONLY_COPY: &str = "the other replicas lack its oldest messages, so those become unavailable";
 const NOT_CHECKED: &str = "it could not be compared with the other replicas, which may lack its oldest messages";
@@ -23,7 +24,7 @@ impl Reloader {
         }
         let kept_from = earliest_log_start(elsewhere?).filter(|start| *start > 0)?;
         let client = self.shared.admin_client(old).with_timeout(QUERY_TIMEOUT);
-        let runtime = client.runtime_info(&admin::Broker::from_address(&old.client_endpoint())).await;
+        let runtime = client.runtime_info(&mqcontainer_admin::Broker::from_address(&old.client_endpoint())).await;
         let own_start: Option<i64> = runtime.ok().and_then(|runtime| runtime.get("commitLogMinOffset"));
         match own_start {
             Some(start) => (start < kept_from).then(|| ONLY_COPY.to_owned()),

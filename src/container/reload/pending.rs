@@ -2,7 +2,7 @@
 //!
 //! Each `holds_` method returns the reason as a clause that continues the title of a step, or `None` if the step may run.
 
-use crate::config::{Broker, Config, KeyChange};
+use mqcontainer_config::{Broker, Config, KeyChange};
 
 const SECURITY: &str = "whose access control may depend on [security]";
 const ARCHIVE: &str = "which could delete messages that the new [archive] would keep";

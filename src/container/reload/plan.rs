@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use mqcontainer_admin::ReplicaState;
+use mqcontainer_broker::Duty;
+use mqcontainer_config::keys::Section;
+use mqcontainer_config::{Broker, Config, KeyChange, Role};
+use mqcontainer_protocol::body::reload::{self as wire, Action};
+use mqcontainer_protocol::ids::BrokerIdentity;
+use mqcontainer_protocol::raft::MemberId;
+
 use super::pending::PendingSettings;
 use super::quorum::{NOT_CHECKED, listed_members};
-use crate::admin::ReplicaState;
-use crate::broker::Duty;
-use crate::config::keys::Section;
-use crate::config::{Broker, Config, KeyChange, Role};
-use crate::protocol::body::reload::{self as wire, Action};
-use crate::protocol::ids::BrokerIdentity;
-use crate::protocol::raft::MemberId;
 
 const NO_HANDOVER: &str = "no other replica can take over, so sends fail until the master is back";
 const NO_QUORUM: &str = "too few other replicas are in sync, so sends fail until this one is back";

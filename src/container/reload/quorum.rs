@@ -1,10 +1,11 @@
 //! Whether a broker name has enough replicas in sync to acknowledge sends after a change.
 
+use mqcontainer_admin::ReplicaState;
+use mqcontainer_broker::{follower_id, replicas_needed};
+use mqcontainer_config::{Broker, Dledger, Role};
+use mqcontainer_protocol::raft::MemberId;
+
 use super::plan::{RunningBroker, are_replicas};
-use crate::admin::ReplicaState;
-use crate::broker::{follower_id, replicas_needed};
-use crate::config::{Broker, Dledger, Role};
-use crate::protocol::raft::MemberId;
 
 pub(super) const NOT_CHECKED: &str =
     "the replicas in other containers could not be checked, so sends may fail and messages may become unavailable";

@@ -1,7 +1,7 @@
 //! Whether a broker may take its place in the routes, next to the replicas that other containers have registered.
 
-use crate::admin::ReplicaState;
-use crate::config::Broker;
+use mqcontainer_admin::ReplicaState;
+use mqcontainer_config::Broker;
 
 const NOT_CHECKED: &str =
     "no NameServer responds, so it may displace another replica in the routes and hide that one's messages";

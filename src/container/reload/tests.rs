@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use mqcontainer_admin::ReplicaState;
+use mqcontainer_broker::Duty;
+use mqcontainer_config::{Broker, Config};
+use mqcontainer_protocol::raft::MemberId;
+
 use super::RouteVerdict::{Refused, Risky, Safe};
 use super::plan::{Condition, RunningBroker, plan};
-use crate::admin::{self, ReplicaState};
-use crate::broker::Duty;
-use crate::config::{Broker, Config};
-use crate::protocol::raft::MemberId;
 
 const REPLICA: Condition = Condition::Serving(Duty::Replica);
 const MASTER: Condition = Condition::Serving(Duty::MasterWithSuccessor);
@@ -38,8 +39,9 @@ fn running(config: &Config, conditions: &[Condition]) -> Vec<RunningBroker> {
 
 /// Returns a replica in another container that is in sync.
 fn remote(id: i64) -> ReplicaState {
-    let broker =
-        admin::Broker { cluster: "DefaultCluster".to_owned(), id, ..admin::Broker::from_address("10.0.0.1:7000") };
+    let mut broker = mqcontainer_admin::Broker::from_address("10.0.0.1:7000");
+    broker.cluster = "DefaultCluster".to_owned();
+    broker.id = id;
     ReplicaState {
         broker,
         is_running: true,

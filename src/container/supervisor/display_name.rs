@@ -4,20 +4,19 @@
 //! which is the id in its `BrokerIdentity`; and the broker id that clients see. That broker id is 0 for the leader,
 //! and otherwise the member number plus one (2 for `n1`).
 
-use crate::config;
-use crate::protocol::ids::{BrokerId, BrokerIdentity};
-use crate::protocol::raft::MemberId;
+use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity};
+use mqcontainer_protocol::raft::MemberId;
 
 use super::status::BrokerStatus;
 use crate::container::error::Error;
 
 /// Returns the cluster, broker name and id, followed by the member name for a member of a DLedger group.
-pub(crate) fn display_name(broker: &config::Broker) -> String {
+pub(crate) fn display_name(broker: &mqcontainer_config::Broker) -> String {
     broker.log_label()
 }
 
 /// Returns the broker's member id in its DLedger group, if it has one.
-pub(crate) fn dledger_member_id(broker: &config::Broker) -> Option<MemberId> {
+pub(crate) fn dledger_member_id(broker: &mqcontainer_config::Broker) -> Option<MemberId> {
     // `me` is the number in this broker's `dLegerSelfId`.
     broker.dledger.as_ref().map(|dledger| MemberId(dledger.me))
 }

@@ -31,13 +31,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_config::Config;
+use mqcontainer_env::Env;
+use mqcontainer_ports::Lane;
+use mqcontainer_protocol::ids::BrokerIdentity;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-
-use crate::config::{self, Config};
-use crate::env::Env;
-use crate::ports::Lane;
-use crate::protocol::ids::BrokerIdentity;
 
 use super::error::Error;
 use super::process::fd_budget;
@@ -74,7 +73,7 @@ struct BrokerTable {
 }
 
 struct BrokerEntry {
-    config: Arc<config::Broker>,
+    config: Arc<mqcontainer_config::Broker>,
     lifecycle: LifecycleHandle,
 }
 
@@ -116,7 +115,7 @@ impl Supervisor {
     ///
     /// # Errors
     /// Returns an error if the broker conflicts with another one in this container or does not start.
-    pub async fn add(&self, broker: config::Broker) -> Result<BrokerIdentity, Error> {
+    pub async fn add(&self, broker: mqcontainer_config::Broker) -> Result<BrokerIdentity, Error> {
         let identity = broker.identity.clone();
         let lifecycle = {
             let mut table = self.table.lock();
@@ -154,7 +153,7 @@ impl Supervisor {
 
     /// Starts a broker with new settings after [`Supervisor::stop`], and returns when it has started. If it fails to
     /// start, it is retried like any broker of the file.
-    pub(super) async fn start_again(&self, broker: config::Broker) -> Result<(), Error> {
+    pub(super) async fn start_again(&self, broker: mqcontainer_config::Broker) -> Result<(), Error> {
         let identity = broker.identity.clone();
         let lifecycle = {
             let mut table = self.table.lock();
@@ -180,7 +179,7 @@ impl Supervisor {
     }
 
     /// Records the settings that a reload has given a running broker, and applies their quotas to its ports.
-    pub(super) fn on_settings_changed(&self, config: Arc<config::Broker>) {
+    pub(super) fn on_settings_changed(&self, config: Arc<mqcontainer_config::Broker>) {
         let guard = self.shared.access.broker_guard(&config.identity);
         if let Some(policy) = guard.as_ref().and_then(|guard| guard.broker_policy()) {
             policy.quotas().set_limits(&config.access.quotas);
@@ -313,7 +312,7 @@ impl Supervisor {
     }
 
     /// Returns the address of each broker that has a metrics port.
-    pub(super) fn metrics_addresses(&self) -> BTreeMap<BrokerIdentity, config::MetricsAddress> {
+    pub(super) fn metrics_addresses(&self) -> BTreeMap<BrokerIdentity, mqcontainer_config::MetricsAddress> {
         let address =
             |entry: &BrokerEntry| Some((entry.config.identity.clone(), self.config.metrics_address(&entry.config)?));
         self.table.lock().brokers.values().filter_map(address).collect()
@@ -325,12 +324,12 @@ impl Supervisor {
     }
 
     /// Returns the configuration that a broker got when it was added, or from the last reload.
-    pub(super) fn initial_config(&self, identity: &BrokerIdentity) -> Option<Arc<config::Broker>> {
+    pub(super) fn initial_config(&self, identity: &BrokerIdentity) -> Option<Arc<mqcontainer_config::Broker>> {
         self.table.lock().brokers.get(identity).map(|entry| Arc::clone(&entry.config))
     }
 
     /// Returns the settings that a broker had last, including the changes at run time, even if it has failed.
-    pub(super) fn last_config(&self, identity: &BrokerIdentity) -> Option<Arc<config::Broker>> {
+    pub(super) fn last_config(&self, identity: &BrokerIdentity) -> Option<Arc<mqcontainer_config::Broker>> {
         self.table.lock().brokers.get(identity).map(|entry| entry.lifecycle.last_config())
     }
 
@@ -339,7 +338,7 @@ impl Supervisor {
     fn spawn_broker(
         &self,
         table: &mut BrokerTable,
-        mut broker: config::Broker,
+        mut broker: mqcontainer_config::Broker,
         policy: FirstFailurePolicy,
         other_store_roots: Vec<PathBuf>,
     ) -> LifecycleHandle {

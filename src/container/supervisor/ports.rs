@@ -20,18 +20,16 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-use crate::broker;
-use crate::config;
-use crate::env::MemoryGuard;
-use crate::ports::access::{LocalBrokerRegistration, explain_without_access_control};
-use crate::ports::{self, Admission, AdmissionLimits, LaneLimits, OpenPort, PortTable};
-use crate::protocol::codes::{own, request, response};
-use crate::protocol::command::Command;
-use crate::protocol::headers::operations::UsageFields;
-use crate::protocol::ids::BrokerIdentity;
-use crate::protocol::requests::{Permission, Port};
-use crate::remoting::{Connection, Counters, PortAlias, Request, Service};
-use crate::store::Progress;
+use mqcontainer_env::MemoryGuard;
+use mqcontainer_ports::access::{LocalBrokerRegistration, explain_without_access_control};
+use mqcontainer_ports::{Admission, AdmissionLimits, LaneLimits, OpenPort, PortTable};
+use mqcontainer_protocol::codes::{own, request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::operations::UsageFields;
+use mqcontainer_protocol::ids::BrokerIdentity;
+use mqcontainer_protocol::requests::{Permission, Port};
+use mqcontainer_remoting::{Connection, Counters, PortAlias, Request, Service};
+use mqcontainer_store::Progress;
 
 use super::status::describe_recovery;
 use crate::cluster::registration::Registrar;
@@ -42,7 +40,7 @@ use crate::container::shared::Shared;
 pub(crate) struct StartupGate {
     identity: BrokerIdentity,
     recovery_progress: Arc<Progress>,
-    broker: OnceLock<broker::Handle>,
+    broker: OnceLock<mqcontainer_broker::Handle>,
     /// Queries the NameServers for the members of the broker's group.
     registrar: Registrar,
     memory: Arc<MemoryGuard>,
@@ -52,7 +50,11 @@ pub(crate) struct StartupGate {
 }
 
 impl StartupGate {
-    pub(crate) fn new(config: &config::Broker, recovery_progress: &Arc<Progress>, shared: &Shared) -> Arc<StartupGate> {
+    pub(crate) fn new(
+        config: &mqcontainer_config::Broker,
+        recovery_progress: &Arc<Progress>,
+        shared: &Shared,
+    ) -> Arc<StartupGate> {
         Arc::new(StartupGate {
             identity: config.identity.clone(),
             recovery_progress: Arc::clone(recovery_progress),
@@ -65,7 +67,7 @@ impl StartupGate {
     }
 
     /// Starts forwarding requests to the broker.
-    pub(crate) fn open(&self, handle: broker::Handle) {
+    pub(crate) fn open(&self, handle: mqcontainer_broker::Handle) {
         let is_first_open = self.broker.set(handle).is_ok();
         assert!(is_first_open, "a startup gate opens only once");
     }
@@ -143,10 +145,10 @@ impl BrokerPorts {
         port_table: &PortTable,
         bind: std::net::IpAddr,
         owner: &Arc<str>,
-        config: &config::Broker,
+        config: &mqcontainer_config::Broker,
         gate: &Arc<StartupGate>,
         proxy_registration: LocalBrokerRegistration,
-    ) -> Result<BrokerPorts, ports::Error> {
+    ) -> Result<BrokerPorts, mqcontainer_ports::Error> {
         let admission = Arc::clone(&gate.admission);
         let open = |port| {
             let service = Arc::clone(gate) as Arc<dyn Service>;
@@ -196,7 +198,7 @@ impl BrokerPorts {
 /// Divides `[broker.limits]` among the three lanes (classes of requests): half of the bytes for sends, and a quarter
 /// each for fetches and control requests. The fetch lane uses Java's higher request limit
 /// (`pullThreadPoolQueueCapacity`), because it also counts suspended long polls, which cause no load while they wait.
-fn admission_limits(config: &config::Broker) -> AdmissionLimits {
+fn admission_limits(config: &mqcontainer_config::Broker) -> AdmissionLimits {
     let requests = config.limits.inflight_requests;
     let bytes = config.limits.inflight_bytes;
     AdmissionLimits {

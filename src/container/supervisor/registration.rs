@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::broker::messages::action::RegistrationInfo;
-use crate::broker::{Members, StartedBroker};
-use crate::config;
+use mqcontainer_broker::messages::action::RegistrationInfo;
+use mqcontainer_broker::{Members, StartedBroker};
+use mqcontainer_protocol::body::register::RegisterBrokerBody;
+use mqcontainer_protocol::body::topic::TopicConfigAndMapping;
+use mqcontainer_protocol::ids::BrokerIdentity;
+
 use crate::container::shared::Shared;
-use crate::protocol::body::register::RegisterBrokerBody;
-use crate::protocol::body::topic::TopicConfigAndMapping;
-use crate::protocol::ids::BrokerIdentity;
 
 use super::ports::BrokerPorts;
 use crate::cluster::registration::{ActingMasterOptions, Registrar, Registration, RegistrationUpdate};
@@ -22,7 +22,7 @@ const FORGET_TIMEOUT: Duration = Duration::from_secs(2);
 /// pre-online, which means that it still waits for the other brokers of its group.
 pub(crate) fn registration(
     shared: &Shared,
-    config: &config::Broker,
+    config: &mqcontainer_config::Broker,
     started: &StartedBroker,
     is_online: bool,
 ) -> RegistrationUpdate {
@@ -58,7 +58,7 @@ pub(crate) fn registration(
 }
 
 /// Tells the NameServers that a broker was stopped on purpose, so that they do not report its name as missing.
-pub(super) async fn announce_removal(shared: &Shared, config: &config::Broker) {
+pub(super) async fn announce_removal(shared: &Shared, config: &mqcontainer_config::Broker) {
     let admin = shared.admin_client(config);
     for error in admin.with_timeout(FORGET_TIMEOUT).forget_missing_broker(&config.identity.name).await {
         tracing::warn!(
@@ -73,8 +73,8 @@ pub(super) async fn announce_removal(shared: &Shared, config: &config::Broker) {
 pub(super) async fn apply_address_changes(
     shared: &Shared,
     ports: &BrokerPorts,
-    previous: &config::Broker,
-    current: &config::Broker,
+    previous: &mqcontainer_config::Broker,
+    current: &mqcontainer_config::Broker,
 ) {
     if current.client_endpoint() != previous.client_endpoint() {
         ports.set_advertised_address(current.client_endpoint());

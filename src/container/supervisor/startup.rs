@@ -7,12 +7,11 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use mqcontainer_broker::{PeerChannels, StartedBroker};
+use mqcontainer_config::Addresses;
+use mqcontainer_env::{Env, TaskKind, local_address, with_write_access_hint};
+use mqcontainer_store::Progress;
 use tokio::net::lookup_host;
-
-use crate::broker::{self, PeerChannels, StartedBroker};
-use crate::config::{self, Addresses};
-use crate::env::{Env, TaskKind, local_address, with_write_access_hint};
-use crate::store::Progress;
 
 use super::store_dirs::check_for_overlooked_store;
 
@@ -27,7 +26,7 @@ const POOL_SHARE_JOBS_MAX: usize = 1;
 pub(super) async fn start_broker(
     env: &Env,
     owner: &Arc<str>,
-    (config, other_roots): (&Arc<config::Broker>, &Arc<[PathBuf]>),
+    (config, other_roots): (&Arc<mqcontainer_config::Broker>, &Arc<[PathBuf]>),
     progress: &Arc<Progress>,
     peer_channels: PeerChannels,
 ) -> Result<StartedBroker, String> {
@@ -39,7 +38,7 @@ pub(super) async fn start_broker(
         let pool_share = task_env.pool.create_share(POOL_SHARE_WEIGHT, POOL_SHARE_JOBS_MAX);
         let check_result = pool_share.run(move || check_for_overlooked_store(&*disk, &job_config, &other_roots)).await;
         check_result.map_err(|pool_full| pool_full.to_string())?.map_err(|error| error.to_string())?;
-        let started = broker::start(Arc::clone(&config), &task_env, progress, peer_channels).await;
+        let started = mqcontainer_broker::start(Arc::clone(&config), &task_env, progress, peer_channels).await;
         match started.map_err(|error| error.to_string()) {
             Ok(started) => Ok(started),
             Err(error) => Err(explain_failure(&task_env, &config, error).await),
@@ -53,7 +52,7 @@ pub(super) async fn start_broker(
 }
 
 /// If the store's directories are not writable, appends advice on how to fix that to the startup error.
-async fn explain_failure(env: &Env, config: &Arc<config::Broker>, error: String) -> String {
+async fn explain_failure(env: &Env, config: &Arc<mqcontainer_config::Broker>, error: String) -> String {
     let (config, reason) = (Arc::clone(config), error.clone());
     let explain = move || with_write_access_hint(reason, &[&config.store.root, &config.store.commit_log]);
     env.pool.create_share(POOL_SHARE_WEIGHT, POOL_SHARE_JOBS_MAX).run(explain).await.unwrap_or(error)
@@ -64,7 +63,10 @@ async fn explain_failure(env: &Env, config: &Arc<config::Broker>, error: String)
 ///
 /// A name that does not resolve does not prevent the start. A pod's name may resolve only once the pod is ready, and a
 /// name for outside clients may never resolve on this machine.
-pub(super) async fn resolve_hosts(broker: &Arc<config::Broker>, bind: IpAddr) -> Arc<config::Broker> {
+pub(super) async fn resolve_hosts(
+    broker: &Arc<mqcontainer_config::Broker>,
+    bind: IpAddr,
+) -> Arc<mqcontainer_config::Broker> {
     let Addresses { client, ha } = broker.addresses;
     let [client_name, ha_name] = broker.host_names();
     if client_name.is_none() && ha_name.is_none() {
@@ -102,7 +104,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::config::Config;
+    use mqcontainer_config::Config;
 
     /// Loads a broker with these TOML `lines` and the bind address 10.0.0.9, and resolves its host names. `endpoints`
     /// and `addresses` are the expected results, each for clients and for slaves.

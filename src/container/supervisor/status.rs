@@ -9,16 +9,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::broker::{
-    self, CatchUpStatus, MasterAddresses, RaftStatus, ReplicaRole, ReplicaStatus, UpstreamStatus, follower_id,
+use mqcontainer_broker::{
+    CatchUpStatus, MasterAddresses, RaftStatus, ReplicaRole, ReplicaStatus, UpstreamStatus, follower_id,
 };
-use crate::config::Role;
-use crate::ports::Admission;
-use crate::protocol::ids::{BrokerId, BrokerIdentity};
-use crate::protocol::raft::MemberId;
-use crate::raft;
-use crate::remoting::Counters;
-use crate::store::{Phase, Progress};
+use mqcontainer_config::Role;
+use mqcontainer_ports::Admission;
+use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity};
+use mqcontainer_protocol::raft::MemberId;
+use mqcontainer_remoting::Counters;
+use mqcontainer_store::{Phase, Progress};
 
 /// A serving broker that completes no turn for this long is considered stalled. Even an idle broker runs a turn every
 /// second.
@@ -80,7 +79,7 @@ pub enum State {
 pub struct Serving {
     /// Handle for sending requests to the broker.
     #[cfg_attr(not(semver_checks), doc(hidden))]
-    pub handle: broker::Handle,
+    pub handle: mqcontainer_broker::Handle,
     /// Admission control, which counts the broker's requests in flight.
     #[cfg_attr(not(semver_checks), doc(hidden))]
     pub admission: Arc<Admission>,
@@ -184,7 +183,7 @@ impl BrokerStatus {
             // `Fenced` is a master that currently rejects sends, for example because its lease has expired.
             return if matches!(role, ReplicaRole::Master | ReplicaRole::Fenced) { BrokerId::MASTER } else { id };
         }
-        let is_leader = self.standing.is_some_and(|raft_status| raft_status.role == raft::Role::Leader);
+        let is_leader = self.standing.is_some_and(|raft_status| raft_status.role == mqcontainer_raft::Role::Leader);
         match self.member {
             Some(_) if is_leader => BrokerId::MASTER,
             Some(member) => follower_id(member),
@@ -302,12 +301,12 @@ impl BrokerStatus {
 
 /// Returns the name of a Raft role, as used in status output and metric labels.
 #[must_use]
-pub(crate) fn raft_role_name(role: raft::Role) -> &'static str {
+pub(crate) fn raft_role_name(role: mqcontainer_raft::Role) -> &'static str {
     match role {
-        raft::Role::Follower => "follower",
-        raft::Role::PreCandidate => "pre-candidate",
-        raft::Role::Candidate => "candidate",
-        raft::Role::Leader => "leader",
+        mqcontainer_raft::Role::Follower => "follower",
+        mqcontainer_raft::Role::PreCandidate => "pre-candidate",
+        mqcontainer_raft::Role::Candidate => "candidate",
+        mqcontainer_raft::Role::Leader => "leader",
     }
 }
 

@@ -7,14 +7,14 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::config::{self, Config, Role};
-use crate::env::Disk;
-use crate::protocol::topic_name;
-use crate::replication::resync::needs_resync;
-use crate::store::check_log_not_missing;
-use crate::store::file_names::{COMMIT_LOG, CONSUME_QUEUES, LOCK};
-use crate::store::owner::StoreOwner;
-use crate::store::owner::{self, may_open, read_marker};
+use mqcontainer_config::{Config, Role};
+use mqcontainer_env::Disk;
+use mqcontainer_protocol::topic_name;
+use mqcontainer_replication::resync::needs_resync;
+use mqcontainer_store::check_log_not_missing;
+use mqcontainer_store::file_names::{COMMIT_LOG, CONSUME_QUEUES, LOCK};
+use mqcontainer_store::owner::StoreOwner;
+use mqcontainer_store::owner::{self, may_open, read_marker};
 
 use crate::container::error::StoreDirError;
 
@@ -25,7 +25,7 @@ const DIR_ENTRIES_MAX: usize = 1_000;
 #[must_use]
 pub fn check_store_dirs(config: &Config, disk: &dyn Disk) -> Vec<StoreDirError> {
     let mut problems = Vec::new();
-    let mut claimed_dirs: Vec<(PathBuf, &config::Broker)> = Vec::new();
+    let mut claimed_dirs: Vec<(PathBuf, &mqcontainer_config::Broker)> = Vec::new();
     for broker in &config.brokers {
         let store = &broker.store;
         let other_roots: Vec<PathBuf> =
@@ -50,7 +50,7 @@ pub fn check_store_dirs(config: &Config, disk: &dyn Disk) -> Vec<StoreDirError> 
 }
 
 /// Returns the store root directory of each broker.
-pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a config::Broker>) -> Vec<PathBuf> {
+pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a mqcontainer_config::Broker>) -> Vec<PathBuf> {
     brokers.map(|broker| broker.store.root.clone()).collect()
 }
 
@@ -67,7 +67,7 @@ pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a config::Broker>)
 /// that holds the messages.
 pub(super) fn check_for_overlooked_store(
     disk: &dyn Disk,
-    broker: &config::Broker,
+    broker: &mqcontainer_config::Broker,
     other_roots: &[PathBuf],
 ) -> Result<(), StoreDirError> {
     let store = &broker.store;
@@ -128,7 +128,7 @@ fn holds_messages(disk: &dyn Disk, log: &Path, queues: &Path) -> bool {
 
 /// Returns whether the store in `dir` belongs to a broker with this name. It checks the store's `owner` marker or,
 /// without one, the system topics that every broker creates for itself.
-fn belongs_to(disk: &dyn Disk, dir: &Path, broker: &config::Broker) -> bool {
+fn belongs_to(disk: &dyn Disk, dir: &Path, broker: &mqcontainer_config::Broker) -> bool {
     let identity = StoreOwner::of(broker);
     if let Some(marker) = read_marker(disk, dir) {
         return may_open(Some(&marker), &identity);

@@ -6,35 +6,36 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::broker::EscapeRequest;
+use mqcontainer_broker::EscapeRequest;
+use mqcontainer_config::Config;
+use mqcontainer_env::mailbox::oneshot;
+use mqcontainer_ports::PortTable;
+use mqcontainer_protocol::body::topic::TopicConfig;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::offset::OffsetResponse;
+use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_remoting::{Client, Limits, Transport};
+use mqcontainer_store::NewMessage;
+
 use crate::cluster::escape::{self, testing::message};
 use crate::cluster::local_masters::LocalMasters;
 use crate::cluster::registration::Registrar;
-use crate::config::{self, Config};
 use crate::container::Container;
 use crate::container::shared::Shared;
 use crate::container::supervisor::lifecycle::{FirstFailurePolicy, LifecycleHandle};
-use crate::env::mailbox::oneshot;
-use crate::ports::PortTable;
-use crate::protocol::body::topic::TopicConfig;
-use crate::protocol::codes::request;
-use crate::protocol::command::Command;
-use crate::protocol::headers::offset::OffsetResponse;
-use crate::protocol::ids::QueueId;
-use crate::remoting::{Client, Limits, Transport};
-use crate::store::NewMessage;
 
 /// A minimal container for starting brokers. `brokers[0]` is the slave whose messages escape. It is not started, so
 /// `lifecycles[0]` belongs to `brokers[1]`, the first master.
 pub(super) struct Fixture {
     pub(super) shared: Arc<Shared>,
-    pub(super) brokers: Vec<Arc<config::Broker>>,
+    pub(super) brokers: Vec<Arc<mqcontainer_config::Broker>>,
     pub(super) lifecycles: Vec<LifecycleHandle>,
 }
 
 /// Reserves a port together with its neighbours, which a broker uses as its fast port (-2) and HA port (+1).
 fn free_port() -> u16 {
-    crate::env::claim_port(&[-2, -1, 0, 1]).unwrap()
+    mqcontainer_env::claim_port(&[-2, -1, 0, 1]).unwrap()
 }
 
 /// Returns the TOML of a broker that keeps its files under `dir`.
@@ -67,9 +68,9 @@ impl Fixture {
         let env = crate::container::environment(&config.container).unwrap();
         let transport = Transport::new(Limits::default());
         let registrar = Registrar::start(name_servers, &env, &transport);
-        let link_security = crate::replication::link::security::LinkSecurity::unsecured(&env);
+        let link_security = mqcontainer_replication::link::security::LinkSecurity::unsecured(&env);
         let shared = Arc::new(Shared {
-            access: crate::ports::access::Access::start(&config.security, &env).unwrap(),
+            access: mqcontainer_ports::access::Access::start(&config.security, &env).unwrap(),
             port_table: PortTable::new(&transport, &env.tasks),
             registrar,
             sole_namesrv_started_at: None,
@@ -79,8 +80,8 @@ impl Fixture {
             client: Client::new(&"test".into(), &transport, Arc::clone(&env.clock), &env.tasks, None),
             security: config.security.clone(),
             bind: config.container.bind,
-            archive: crate::broker::ArchiveResources::new(&config.archive),
-            disk_shares: crate::store::DiskShares::default(),
+            archive: mqcontainer_broker::ArchiveResources::new(&config.archive),
+            disk_shares: mqcontainer_store::DiskShares::default(),
             process_status: crate::container::process::status::ProcessStatusSource::new(
                 &transport,
                 &config.container,

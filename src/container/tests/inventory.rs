@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use mqcontainer_admin::{AdminClient, Broker};
+use mqcontainer_protocol::body::topic::TopicConfig;
+
 use super::escape::Fixture;
-use crate::admin::{AdminClient, Broker};
-use crate::protocol::body::topic::TopicConfig;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_inventory_stops_at_its_limit_and_says_so() {

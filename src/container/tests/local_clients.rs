@@ -5,16 +5,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_protocol::body::heartbeat::{ConsumerData, HeartbeatData};
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::json;
+use mqcontainer_protocol::record::{BodyCrc, records};
+use mqcontainer_remoting::{CallError, Client, Connection, Limits, Request, Service, Transport};
 use parking_lot::Mutex;
 
 use super::escape::Fixture;
 use crate::container::supervisor::status::State;
-use crate::protocol::body::heartbeat::{ConsumerData, HeartbeatData};
-use crate::protocol::codes::{request, response};
-use crate::protocol::command::Command;
-use crate::protocol::json;
-use crate::protocol::record::{BodyCrc, records};
-use crate::remoting::{CallError, Client, Connection, Limits, Request, Service, Transport};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

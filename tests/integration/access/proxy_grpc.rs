@@ -140,7 +140,7 @@ async fn a_send_needs_pub_on_each_light_queue_that_it_lists() {
 async fn every_method_missing_from_the_cases_is_unimplemented() {
     let cluster = Cluster::start(&[CLOSED], CLOSED).await;
     let client = cluster.proxy.client("admin").await;
-    let definition = include_str!("../../../proto/apache/rocketmq/v2/service.proto");
+    let definition = include_str!("../../../crates/proxy/proto/apache/rocketmq/v2/service.proto");
     let methods = definition.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
     let untested: Vec<_> = methods.filter(|method| cases().iter().all(|case| case.0 != *method)).collect();
     assert!(untested.contains(&"UpdateOffset"), "{untested:?}");

@@ -87,7 +87,7 @@ async fn the_printed_settings_close_a_container() -> TestResult<()> {
     let [admin, namesrv, broker] = [admin, namesrv, broker].map(|port| format!("127.0.0.1:{port}"));
     let files = read_files(dir)?;
     let user: BTreeMap<String, String> = serde_json::from_str(&files["admin.json"])?;
-    let tools: BTreeMap<String, String> = serde_saphyr::from_str(&files["tools.yml"])?;
+    let tools: BTreeMap<String, String> = serde_yaml_ng::from_str(&files["tools.yml"])?;
     let mut options = TlsClientOptions::default();
     options.trusted = Some(dir.join("secrets/ca.crt"));
     options.verifies_host_name = true;

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use mqcontainer_broker::Members;
+
 use super::next_round;
-use crate::broker::Members;
 
 /// State of the periodic member query for one group on one NameServer (Java: `syncBrokerMemberGroup`).
 #[derive(Debug)]

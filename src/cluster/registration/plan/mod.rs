@@ -24,14 +24,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_broker::tables::metadata::snapshot::RegisteredTopics;
+use mqcontainer_broker::{MasterAddresses, Members};
+use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity, Millis, Moment, millis};
 use tokio::sync::OnceCell;
 
 use self::state::RegistrationState;
 use super::calls::EncodedBody;
 use super::{ActingMasterOptions, DuplicateMaster, NameServerStatus, Registration, RegistrationUpdate};
-use crate::broker::tables::metadata::snapshot::RegisteredTopics;
-use crate::broker::{MasterAddresses, Members};
-use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis, Moment, millis};
 
 /// How long a former master waits before it registers as a slave. Its successor registers meanwhile, so that no client
 /// fetches a route without a master and keeps it for 30 s.

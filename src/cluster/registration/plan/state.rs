@@ -16,10 +16,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_protocol::ids::BrokerId;
+
 use super::members::MemberPoll;
 use super::{BrokerEntry, CallKind, Outcome, RegistrationPayload, next_round};
 use crate::cluster::registration::ActingMasterOptions;
-use crate::protocol::ids::BrokerId;
 
 /// Delay after the first failure.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);

@@ -7,19 +7,19 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use mqcontainer_admin::{
+    ArchiveCondition, ArchiveFault, Finding, FindingKind, Load, PendingWork, Subject, describe_store_findings,
+    natural_order,
+};
+use mqcontainer_broker::{Snapshot, UpstreamStatus};
+use mqcontainer_store::{ArchiveStatus, Standing};
 use serde::Serialize;
 
 use super::list::{Row, SortOrder};
 use super::problems::Health;
 use super::round_rate;
 use super::sample::MetricsSample;
-use crate::admin::{
-    ArchiveCondition, ArchiveFault, Finding, FindingKind, Load, PendingWork, Subject, describe_store_findings,
-    natural_order,
-};
-use crate::broker::{Snapshot, UpstreamStatus};
 use crate::container::supervisor::status::{BrokerStatus, State};
-use crate::store::{ArchiveStatus, Standing};
 
 /// Number of 10-second intervals in a broker's rate history.
 const HISTORY_LEN: usize = 30;

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_env::Env;
 use tokio::sync::Mutex;
-
-use crate::env::Env;
 
 /// Minimum time for which collected data is reused. It is slightly below the status page's polling interval.
 const REUSE_MIN: Duration = Duration::from_millis(1_500);

@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use mqcontainer_broker::runtime::inventory::{ClientRole, Membership};
+use mqcontainer_broker::tables::clients::registry::Member;
+use mqcontainer_protocol::codes::{language, version};
 use serde::Serialize;
 
 use super::cache::CollectionCost;
 use super::list::{Row, Rows, SortOrder};
 use super::{Components, truncate_name};
-use crate::broker::runtime::inventory::{ClientRole, Membership};
-use crate::broker::tables::clients::registry::Member;
 use crate::container::supervisor::status::State;
-use crate::protocol::codes::{language, version};
 
 /// Maximum number of clients that are collected. At the limit, the list is marked as incomplete.
 const CLIENTS_MAX: usize = 100_000;

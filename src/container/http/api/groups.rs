@@ -6,16 +6,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mqcontainer_admin::{QueueLag, is_system_group};
+use mqcontainer_broker::Snapshot;
+use mqcontainer_broker::tables::metrics::snapshot::OVERFLOW_LABEL;
+use mqcontainer_env::let_others_run;
+use mqcontainer_protocol::body::heartbeat::ConsumeType;
+use mqcontainer_protocol::delivery_limit::DeliveryLimit;
 use serde::Serialize;
 
 use super::list::{Row, Rows, SortOrder};
 use super::{round_rate, truncate_name};
-use crate::admin::{QueueLag, is_system_group};
-use crate::broker::Snapshot;
-use crate::broker::tables::metrics::snapshot::OVERFLOW_LABEL;
-use crate::env::let_others_run;
-use crate::protocol::body::heartbeat::ConsumeType;
-use crate::protocol::delivery_limit::DeliveryLimit;
 
 /// Maximum number of topics that are listed for one group.
 pub(super) const TOPICS_PER_GROUP_MAX: usize = 5;

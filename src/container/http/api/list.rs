@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use mqcontainer_admin::Load;
+use mqcontainer_observe::http::query_parameter;
 use serde::Serialize;
 
 use super::ApiError;
-use crate::admin::Load;
-use crate::observe::http::query_parameter;
 
 /// Number of items in a page if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 50;

@@ -43,16 +43,15 @@ use serde_json::json;
 use super::cluster_state::{ClusterState, Unavailable};
 use super::scrape::Scraper;
 use crate::cluster::registration::Registrar;
-use crate::config::Config;
 use crate::container::admin::AdminService;
 use crate::container::controller::Controller;
 use crate::container::supervisor::Supervisor;
-use crate::env::{ComputePool, Env};
-use crate::namesrv;
-use crate::observe::http::{self, HttpRequest, HttpResponse};
 pub(super) use cache::CollectionCost;
 use cache::{Cache, Collected};
 use list::{ListQuery, Row};
+use mqcontainer_config::Config;
+use mqcontainer_env::{ComputePool, Env};
+use mqcontainer_observe::http::{self, HttpRequest, HttpResponse};
 use sample::MetricsSample;
 
 /// The `is_complete` argument of `Api::page` for a list that is never reported as partial.
@@ -63,7 +62,7 @@ struct Components {
     supervisor: Supervisor,
     registrar: Registrar,
     admin: AdminService,
-    namesrv: Option<namesrv::Handle>,
+    namesrv: Option<mqcontainer_namesrv::Handle>,
     controller: Option<Controller>,
     config: Arc<Config>,
     env: Env,
@@ -100,7 +99,11 @@ enum ApiError {
 }
 
 impl Api {
-    pub(in crate::container) fn new(scraper: &Scraper, admin: AdminService, namesrv: Option<namesrv::Handle>) -> Api {
+    pub(in crate::container) fn new(
+        scraper: &Scraper,
+        admin: AdminService,
+        namesrv: Option<mqcontainer_namesrv::Handle>,
+    ) -> Api {
         let components = Components {
             supervisor: scraper.supervisor.clone(),
             registrar: scraper.registrar.clone(),

@@ -7,6 +7,8 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use mqcontainer_admin::{Finding, Subject};
+use mqcontainer_protocol::delivery_limit::DeliveryLimit;
 use serde::Serialize;
 
 use super::brokers;
@@ -15,9 +17,7 @@ use super::list::Row;
 use super::problems::{Health, PROBLEMS_MAX, ProblemList};
 use super::sample::MetricsSample;
 use super::{Components, round_rate};
-use crate::admin::{Finding, Subject};
 use crate::cluster::registration::NameServerStatus;
-use crate::protocol::delivery_limit::DeliveryLimit;
 
 #[derive(Serialize)]
 pub(super) struct Overview {

@@ -2,9 +2,8 @@
 
 use std::cmp::Reverse;
 
+use mqcontainer_admin::{Finding, FindingKind, Subject};
 use serde::Serialize;
-
-use crate::admin::{Finding, FindingKind, Subject};
 
 /// Maximum number of problems that are listed.
 pub(super) const PROBLEMS_MAX: usize = 20;

@@ -5,17 +5,17 @@
 
 use std::collections::BTreeMap;
 
+use mqcontainer_admin::natural_order;
+use mqcontainer_broker::Snapshot;
+use mqcontainer_config::Role;
+use mqcontainer_controller::GroupStatus;
+use mqcontainer_protocol::ids::BrokerId;
 use serde::Serialize;
 
 use super::Components;
 use super::list::{Row, SortOrder};
 use super::sample::MetricsSample;
-use crate::admin::natural_order;
-use crate::broker::Snapshot;
-use crate::config::Role;
 use crate::container::supervisor::status::{BrokerStatus, State};
-use crate::controller::GroupStatus;
-use crate::protocol::ids::BrokerId;
 
 /// Maximum number of replicas that are listed for one group.
 const REPLICAS_MAX: usize = 16;

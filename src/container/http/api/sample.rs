@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mqcontainer_admin::PendingWork;
+use mqcontainer_broker::Snapshot;
+use mqcontainer_broker::tables::metrics::snapshot::MessageRates;
+use mqcontainer_protocol::ids::BrokerIdentity;
 
 use super::Components;
 use super::cache::CollectionCost;
 use super::groups::{self, GroupRow};
 use super::list::Rows;
-use crate::admin::PendingWork;
-use crate::broker::Snapshot;
-use crate::broker::tables::metrics::snapshot::MessageRates;
 use crate::container::http::scrape::collect_snapshots;
 use crate::container::supervisor::status::{BrokerStatus, State};
-use crate::protocol::ids::BrokerIdentity;
 
 /// The result of one collection of metrics.
 pub(super) struct MetricsSample {

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mqcontainer_admin::PendingWork;
+use mqcontainer_broker::runtime::inventory::TopicEntry;
+use mqcontainer_protocol::topic_name;
 use serde::Serialize;
 
 use super::cache::CollectionCost;
 use super::list::{Row, Rows, SortOrder};
 use super::{Components, round_rate};
-use crate::admin::PendingWork;
-use crate::broker::runtime::inventory::TopicEntry;
 use crate::container::supervisor::status::{BrokerStatus, State};
-use crate::protocol::topic_name;
 
 /// Maximum number of topics that are collected. At the limit, the list is marked as incomplete.
 const TOPICS_MAX: usize = 200_000;

@@ -22,16 +22,16 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::api::CollectionCost;
-use crate::admin::definitions::{Drift, Kind};
-use crate::admin::{self, AdminClient, Broker, Finding, Health, Inventory, Partial, Viewer};
 use crate::cluster::registration::Registrar;
-use crate::config::Config;
 use crate::container::supervisor::Supervisor;
-use crate::env::Env;
-use crate::observe::catalogue as series;
-use crate::observe::exposition::{MetricsSource, to_sample};
-use crate::protocol::ids::BrokerId;
-use crate::remoting::{Client, Transport};
+use mqcontainer_admin::definitions::{Drift, Kind};
+use mqcontainer_admin::{AdminClient, Broker, Finding, Health, Inventory, Partial, Viewer};
+use mqcontainer_config::Config;
+use mqcontainer_env::Env;
+use mqcontainer_observe::catalogue as series;
+use mqcontainer_observe::exposition::{MetricsSource, to_sample};
+use mqcontainer_protocol::ids::BrokerId;
+use mqcontainer_remoting::{Client, Transport};
 pub(super) use refresh::Reading;
 use refresh::Refreshed;
 
@@ -181,7 +181,7 @@ impl ClusterState {
             let drift = state.find_drift(&admin, &health).await;
             let entries = state.inventory.latest().map_or(0, |inventory| inventory.value.value.items);
             let reuse_time = CollectionCost { brokers: health.brokers.len(), entries }.reuse_time();
-            let warnings = admin::describe_drift(&drift, |kind| !kind.is_access_control());
+            let warnings = mqcontainer_admin::describe_drift(&drift, |kind| !kind.is_access_control());
             state.reading(warnings, reuse_time * DRIFT_REUSE_FACTOR)
         });
         let latest = self.drift_warnings.latest_within(FIRST_VALUE_TIMEOUT).await;
@@ -232,9 +232,9 @@ impl ClusterState {
         self.reading(gauges, (GAUGES_REUSE_PER_BROKER * brokers).max(pause).max(GAUGES_REUSE_MIN))
     }
 
-    async fn check_health(&self, admin: &AdminClient) -> Result<Health, admin::Error> {
+    async fn check_health(&self, admin: &AdminClient) -> Result<Health, mqcontainer_admin::Error> {
         let health = match admin.health().await {
-            Err(error @ admin::Error::NoNameServer { .. }) => {
+            Err(error @ mqcontainer_admin::Error::NoNameServer { .. }) => {
                 admin.health_without_namesrvs(&self.known_brokers(), &error).await
             }
             health => health?,
@@ -254,7 +254,7 @@ impl ClusterState {
                 let name = local.identity.name.clone();
                 // An election may have changed the ids since the last check.
                 brokers.retain(|known| known.address != address && (&known.name, known.id) != (&name, id.0));
-                brokers.push(Broker { cluster: local.identity.cluster.clone(), name, id: id.0, address });
+                brokers.push(Broker::new(local.identity.cluster.clone(), name, id.0, address));
             }
         }
         brokers.sort_by(|one, other| (&one.name, one.id).cmp(&(&other.name, other.id)));

@@ -4,9 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_env::{ComputePool, Env, TaskKind};
 use tokio::sync::{Mutex, watch};
-
-use crate::env::{ComputePool, Env, TaskKind};
 
 /// The result of one collection.
 pub(in crate::container::http) struct Reading<T> {

@@ -1,7 +1,7 @@
 //! Decides with which rights the HTTP endpoint may query the cluster.
 
-use crate::auth::Credentials;
-use crate::config::Security;
+use mqcontainer_auth::Credentials;
+use mqcontainer_config::Security;
 
 /// The cluster needs credentials, and the HTTP endpoint may not use the container's.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

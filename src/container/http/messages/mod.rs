@@ -16,6 +16,14 @@ mod query;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_admin::{Error, Viewer};
+use mqcontainer_auth::audit::{AuditRecord, AuditVerdict};
+use mqcontainer_auth::{Credentials, parse_basic_header};
+use mqcontainer_config::Config;
+use mqcontainer_env::ComputePool;
+use mqcontainer_observe::http::{HttpRequest, HttpResponse};
+use mqcontainer_ports::access::AuditLog;
+use mqcontainer_protocol::topic_name;
 use serde_json::json;
 use tokio::sync::Semaphore;
 
@@ -23,14 +31,6 @@ use self::policy::Refusal;
 use self::query::Query;
 use super::cluster_state::ClusterState;
 use super::scrape::Scraper;
-use crate::admin::{Error, Viewer};
-use crate::auth::audit::{AuditRecord, AuditVerdict};
-use crate::auth::{Credentials, parse_basic_header};
-use crate::config::Config;
-use crate::env::ComputePool;
-use crate::observe::http::{HttpRequest, HttpResponse};
-use crate::ports::access::AuditLog;
-use crate::protocol::topic_name;
 
 /// The path that only applies the policy, so that the page can explain a refusal before the first search.
 const ACCESS_PATH: &str = "/api/messages/access";

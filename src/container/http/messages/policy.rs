@@ -1,14 +1,11 @@
 //! Decides whether a request that the HTTP port has admitted may read messages, and with which credentials.
 
-use std::net::IpAddr;
-
 use hyper::http::uri::Authority;
-
-use crate::auth::{Credentials, parse_basic_header};
-use crate::config::Config;
-use crate::env::ClientAuth;
-use crate::observe::http::HttpRequest;
-use crate::protocol::host_port::HostPort;
+use mqcontainer_auth::{Credentials, parse_basic_header};
+use mqcontainer_config::Config;
+use mqcontainer_env::ClientAuth;
+use mqcontainer_observe::http::HttpRequest;
+use mqcontainer_protocol::host_port::HostPort;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
@@ -75,7 +72,7 @@ fn is_own_host(header: &str, host_names: &[String]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::net::Ipv4Addr;
+    use std::net::{IpAddr, Ipv4Addr};
     use std::path::Path;
 
     use super::*;

@@ -2,13 +2,12 @@
 
 use std::str::FromStr;
 
+use mqcontainer_admin::trace::Tracer;
+use mqcontainer_admin::{AdminClient, Error, MessageFilter, Partial, ReadRange};
+use mqcontainer_observe::http::query_parameter;
+use mqcontainer_protocol::ids::Millis;
+use mqcontainer_protocol::topic_name;
 use serde_json::{Value, json};
-
-use crate::admin::trace::Tracer;
-use crate::admin::{AdminClient, Error, MessageFilter, Partial, ReadRange};
-use crate::observe::http::query_parameter;
-use crate::protocol::ids::Millis;
-use crate::protocol::topic_name;
 
 /// Maximum length of a query string.
 const QUERY_BYTES_MAX: usize = 4_096;

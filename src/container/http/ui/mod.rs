@@ -2,7 +2,7 @@
 //!
 //! All URLs in the page and in redirects are relative, so the page also works below a reverse proxy's path prefix.
 
-use crate::observe::http::{Content, HttpResponse};
+use mqcontainer_observe::http::{Content, HttpResponse};
 
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 

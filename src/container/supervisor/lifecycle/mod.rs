@@ -30,17 +30,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_broker::{MasterAddresses, Members, RaftStatus, StartedBroker};
+use mqcontainer_env::{TaskKind, Tasks, sleep_or_pending};
 use tokio::sync::watch;
 
 use super::display_name;
 use super::ports::BrokerPorts;
 use super::restart::{Action, Event, RestartBackoff};
 use super::status::State;
-use crate::broker::{MasterAddresses, Members, RaftStatus, StartedBroker};
-use crate::config;
 use crate::container::dledger::group_member::DledgerMember;
 use crate::container::shared::Shared;
-use crate::env::{TaskKind, Tasks, sleep_or_pending};
 
 /// Maximum number of start attempts for a master while the NameServers route its broker name to another live master.
 ///
@@ -66,7 +65,7 @@ type RaftStatusReceiver = watch::Receiver<Option<RaftStatus>>;
 pub(crate) struct LifecycleHandle {
     state: watch::Receiver<State>,
     restarts: watch::Receiver<u64>,
-    last_config: watch::Receiver<Arc<config::Broker>>,
+    last_config: watch::Receiver<Arc<mqcontainer_config::Broker>>,
     upstream: watch::Receiver<MasterAddresses>,
     raft_status: watch::Receiver<Option<RaftStatusReceiver>>,
     tasks: Tasks,
@@ -77,7 +76,7 @@ impl LifecycleHandle {
     /// container's other brokers.
     pub(crate) fn spawn(
         shared: &Arc<Shared>,
-        config: &Arc<config::Broker>,
+        config: &Arc<mqcontainer_config::Broker>,
         policy: FirstFailurePolicy,
         other_store_dirs: Vec<PathBuf>,
     ) -> LifecycleHandle {
@@ -119,7 +118,7 @@ impl LifecycleHandle {
     }
 
     /// Returns the broker's last settings, including the changes at run time. A restart after a failure keeps them.
-    pub(super) fn last_config(&self) -> Arc<config::Broker> {
+    pub(super) fn last_config(&self) -> Arc<mqcontainer_config::Broker> {
         Arc::clone(&self.last_config.borrow())
     }
 
@@ -194,7 +193,7 @@ struct RunningBroker {
 
 struct LifecycleTask {
     shared: Arc<Shared>,
-    config: Arc<config::Broker>,
+    config: Arc<mqcontainer_config::Broker>,
     /// Store directories of the container's other brokers.
     other_store_dirs: Arc<[PathBuf]>,
     /// The broker's name in logs and metrics.
@@ -203,7 +202,7 @@ struct LifecycleTask {
     state: watch::Sender<State>,
     restarts: watch::Sender<u64>,
     /// Publishes `config` whenever the broker has changed it.
-    last_config: watch::Sender<Arc<config::Broker>>,
+    last_config: watch::Sender<Arc<mqcontainer_config::Broker>>,
     upstream: Arc<watch::Sender<MasterAddresses>>,
     raft_status: watch::Sender<Option<RaftStatusReceiver>>,
     /// The master addresses that the NameServers last reported.

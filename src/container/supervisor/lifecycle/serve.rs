@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
+use mqcontainer_broker::{Members, OnlineStatus, StartedBroker};
 use tokio::sync::watch;
 
 use super::stop::{failure_reason, stop_replication};
 use super::{DUPLICATE_MASTER_STARTS_MAX, LifecycleTask, RunningBroker, StopReason};
-use crate::broker::{Members, OnlineStatus, StartedBroker};
 use crate::cluster::local_masters;
 use crate::cluster::registration::DuplicateMaster;
-use crate::config;
 use crate::container::dledger::group_member;
 use crate::container::supervisor::registration::{apply_address_changes, registration};
 use crate::container::supervisor::status::State;
@@ -80,7 +79,7 @@ impl LifecycleTask {
                     publish_members(&members, current);
                 }
                 // While a slave has lost the link to its master, the registrar polls the NameServers for the master.
-                Ok(()) = started.is_following.changed(), if self.config.role == config::Role::Slave && !self.config.uses_elections() => {
+                Ok(()) = started.is_following.changed(), if self.config.role == mqcontainer_config::Role::Slave && !self.config.uses_elections() => {
                     let is_following = *started.is_following.borrow_and_update();
                     self.shared.registrar.set_master_lost(&self.config.identity, !is_following).await;
                 }
@@ -116,7 +115,7 @@ impl LifecycleTask {
 
     /// Keeps the configuration changes made at runtime, so that they survive a restart of the broker. Returns the
     /// previous configuration.
-    fn keep_updated_config(&mut self, started: &StartedBroker) -> Arc<config::Broker> {
+    fn keep_updated_config(&mut self, started: &StartedBroker) -> Arc<mqcontainer_config::Broker> {
         let config = Arc::clone(&started.registrations.borrow().config);
         self.last_config.send_replace(Arc::clone(&config));
         std::mem::replace(&mut self.config, config)

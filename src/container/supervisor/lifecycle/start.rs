@@ -3,13 +3,17 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use mqcontainer_auth::SharedAccessTable;
+use mqcontainer_broker::{PeerChannels, StartedBroker};
+use mqcontainer_env::{Env, ListeningSocket};
+use mqcontainer_raft::Placement;
+use mqcontainer_remoting::BACKLOG;
+use mqcontainer_store::Progress;
 use tokio::sync::watch;
 
 use super::serve::pre_online_reason;
 use super::stop::{stop_links, stop_replication};
 use super::{LifecycleTask, RunningBroker, StopReason};
-use crate::auth::SharedAccessTable;
-use crate::broker::{PeerChannels, StartedBroker};
 use crate::cluster::escape;
 use crate::container::dledger::group_member::DledgerMember;
 use crate::container::dledger::{first_start, peers};
@@ -17,11 +21,6 @@ use crate::container::supervisor::ports::{BrokerPorts, StartupGate};
 use crate::container::supervisor::registration::{empty_master_unready_reason, registration};
 use crate::container::supervisor::startup::{self, start_broker};
 use crate::container::supervisor::status::{Serving, State};
-use crate::env::{Env, ListeningSocket};
-use crate::ports;
-use crate::raft::Placement;
-use crate::remoting::{self, BACKLOG};
-use crate::store::Progress;
 
 impl LifecycleTask {
     /// Binds the ports, opens the store, opens the startup gate and registers, in this order. If a step fails, the
@@ -172,11 +171,11 @@ impl LifecycleTask {
     }
 
     /// Binds the HA port, to which slaves connect.
-    fn bind_ha_port(&self) -> Result<ListeningSocket, ports::Error> {
+    fn bind_ha_port(&self) -> Result<ListeningSocket, mqcontainer_ports::Error> {
         let address = SocketAddr::new(self.shared.bind, self.config.ports.ha);
-        match remoting::bind(address, BACKLOG) {
+        match mqcontainer_remoting::bind(address, BACKLOG) {
             Ok(listener) => Ok(listener.into_socket()),
-            Err(source) => Err(ports::Error::Bind { owner: Arc::clone(&self.label), address, source }),
+            Err(source) => Err(mqcontainer_ports::Error::Bind { owner: Arc::clone(&self.label), address, source }),
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Stops a broker and releases its resources.
 
+use mqcontainer_broker::{Exit, StartedBroker};
+use mqcontainer_env::{Panicked, Tasks};
 use tokio::task::JoinError;
 
 use super::{LifecycleTask, StopReason};
-use crate::broker::{Exit, StartedBroker};
 use crate::container::dledger::group_member::DledgerMember;
 use crate::container::supervisor::ports::BrokerPorts;
 use crate::container::supervisor::status::State;
-use crate::env::{Panicked, Tasks};
 
 impl LifecycleTask {
     /// Unregisters the broker, closes its ports and stops it. `failure` is the failure reason, or `None` for a

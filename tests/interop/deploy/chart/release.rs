@@ -31,7 +31,7 @@ impl Release {
     }
 
     fn parse(manifest: &str) -> Release {
-        Release(manifest.split("\n---\n").map(|document| serde_saphyr::from_str(document).unwrap()).collect())
+        Release(manifest.split("\n---\n").map(|document| serde_yaml_ng::from_str(document).unwrap()).collect())
     }
 
     pub fn all<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Value> {

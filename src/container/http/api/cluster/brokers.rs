@@ -1,8 +1,8 @@
 //! `/api/v1/cluster/brokers`: every master and slave that is registered or missing.
 
+use mqcontainer_admin::{BrokerHealth, Load, PendingWork, Subject, natural_order};
 use serde::Serialize;
 
-use crate::admin::{self, BrokerHealth, Load, PendingWork, Subject, natural_order};
 use crate::container::http::api::list::{Row, SortOrder};
 use crate::container::http::api::problems::Health;
 use crate::container::http::api::round_rate;
@@ -11,7 +11,7 @@ use crate::container::supervisor::status::BrokerStatus;
 #[derive(Serialize)]
 pub(super) struct BrokerRow {
     #[serde(flatten)]
-    broker: admin::Broker,
+    broker: mqcontainer_admin::Broker,
     role: &'static str,
     state: &'static str,
     /// The health of the broker name, which all its replicas share.
@@ -51,8 +51,8 @@ impl Row for BrokerRow {
 }
 
 /// Returns the rows of all brokers, or of those called `name`.
-pub(super) fn rows(health: &admin::Health, local: &[BrokerStatus], name: Option<&str>) -> Vec<BrokerRow> {
-    let missing_row = |broker: &admin::Broker| BrokerRow {
+pub(super) fn rows(health: &mqcontainer_admin::Health, local: &[BrokerStatus], name: Option<&str>) -> Vec<BrokerRow> {
+    let missing_row = |broker: &mqcontainer_admin::Broker| BrokerRow {
         broker: broker.clone(),
         role: if broker.is_master() { "master" } else { "slave" },
         state: "missing",
@@ -90,7 +90,7 @@ pub(super) fn rows(health: &admin::Health, local: &[BrokerStatus], name: Option<
         pending: state.broker.is_master().then_some(state.pending),
         ..missing_row(&state.broker)
     };
-    let is_selected = |broker: &admin::Broker| name.is_none_or(|name| name == broker.name);
+    let is_selected = |broker: &mqcontainer_admin::Broker| name.is_none_or(|name| name == broker.name);
     let mut rows: Vec<_> = health.brokers.iter().filter(|state| is_selected(&state.broker)).map(row).collect();
     rows.extend(health.missing_brokers.iter().filter(|broker| is_selected(broker)).map(missing_row));
     rows.sort_by(|a, b| natural_order(&a.broker.name, &b.broker.name));
@@ -98,7 +98,7 @@ pub(super) fn rows(health: &admin::Health, local: &[BrokerStatus], name: Option<
 }
 
 /// Returns the severity of the worst finding about a broker name.
-pub(super) fn health_of(name: &str, health: &admin::Health) -> Health {
+pub(super) fn health_of(name: &str, health: &mqcontainer_admin::Health) -> Health {
     let is_about_it = |subject: &Subject| matches!(subject, Subject::BrokerName(other) if other == name);
     Health::of(health.findings().iter().filter(|finding| is_about_it(&finding.subject)))
 }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use mqcontainer_admin::ClientConnection;
+use mqcontainer_broker::runtime::inventory::ClientRole;
+use mqcontainer_protocol::host_port::HostPort;
+
 use super::InventoryRequest;
-use crate::admin::ClientConnection;
-use crate::broker::runtime::inventory::ClientRole;
 use crate::container::http::api::clients::{Client, ClientRow};
 use crate::container::http::api::{ApiError, encode, truncate_name};
-use crate::protocol::host_port::HostPort;
 
 pub(super) fn identify(connection: &ClientConnection) -> Client {
     let ClientConnection { client_id, address, language, version, .. } = connection;

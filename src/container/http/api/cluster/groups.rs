@@ -3,16 +3,16 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use mqcontainer_admin::{Group, Inventory, PendingWork, QueueLag};
+use mqcontainer_protocol::topic_name;
 use serde::Serialize;
 
 use super::clients::identify;
 use super::{DETAILS_MAX, InventoryRequest};
-use crate::admin::{Group, Inventory, PendingWork, QueueLag};
 use crate::container::http::api::clients::Client;
 use crate::container::http::api::groups::{Consumption, GroupRow, Progress, TOPICS_PER_GROUP_MAX, TopicLag};
 use crate::container::http::api::list::{Page, Row, SortOrder};
 use crate::container::http::api::{ApiError, encode, round_rate, truncate_name};
-use crate::protocol::topic_name;
 
 #[derive(Serialize)]
 struct Subscription {

@@ -10,11 +10,12 @@ mod topics;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_admin::{Inventory, Partial};
+use mqcontainer_env::Computation;
+use mqcontainer_observe::http::query_parameter;
+
 use super::list::{ListQuery, Row};
 use super::{ALWAYS_COMPLETE, Api, ApiError, encode};
-use crate::admin::{Inventory, Partial};
-use crate::env::Computation;
-use crate::observe::http::query_parameter;
 
 /// Maximum length of each list in the description of one topic or group, except for its queues, which are paged.
 const DETAILS_MAX: usize = 500;

@@ -4,16 +4,16 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use mqcontainer_admin::{BrokerHealth, Finding, FindingKind, Inventory, Subject};
+use mqcontainer_protocol::ids::Millis;
 use serde::Serialize;
 
 use super::brokers::health_of;
-use crate::admin::{self, BrokerHealth, Finding, FindingKind, Inventory, Subject};
 use crate::container::http::api::brokers::{find_problem, is_serving};
 use crate::container::http::api::groups::Progress;
 use crate::container::http::api::overview::{NameServer, controller_problem, group_problem};
 use crate::container::http::api::problems::{Health, PROBLEMS_MAX, ProblemList};
 use crate::container::http::api::{Api, ApiError, round_rate, truncate_name};
-use crate::protocol::ids::Millis;
 
 /// Maximum number of findings that the problem of one machine quotes.
 const FINDINGS_PER_MACHINE_MAX: usize = 5;
@@ -56,7 +56,7 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
             problems.extend(lagging_groups(&inventory.value.value));
             // A missing broker is already among the problems.
             let errors = inventory.value.errors.iter();
-            let errors = errors.filter(|error| !matches!(error, admin::Error::BrokerMissing { .. }));
+            let errors = errors.filter(|error| !matches!(error, mqcontainer_admin::Error::BrokerMissing { .. }));
             not_checked.extend(errors.map(|error| format!("topics and groups may be missing or out of date: {error}")));
         }
         Err(reason) => not_checked.push(format!("the lag is not known: {reason}")),
@@ -67,7 +67,7 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
     let total = |rate: fn(&BrokerHealth) -> Option<f64>| health.brokers.iter().filter_map(rate).fold(0.0, |a, b| a + b);
     let disks = health.brokers.iter().filter_map(|state| Some((state.disk_used_ratio?, &state.broker.name)));
     let fullest = disks.max_by(|one, other| one.0.total_cmp(&other.0));
-    let name_server = |server: &admin::NameServerHealth| NameServer {
+    let name_server = |server: &mqcontainer_admin::NameServerHealth| NameServer {
         address: server.address.clone(),
         reachable: Some(server.brokers.is_some()),
     };
@@ -96,12 +96,15 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
 }
 
 /// Returns whether a replica of every broker name has contributed to an inventory that has these errors.
-fn covers_every_name(errors: &[admin::Error], health: &admin::Health) -> bool {
+fn covers_every_name(errors: &[mqcontainer_admin::Error], health: &mqcontainer_admin::Health) -> bool {
     let mut groups = health.brokers.chunk_by(|a, b| a.broker.name == b.broker.name);
     groups.all(|replicas| replicas.iter().any(|state| state.is_reachable))
-        && !errors
-            .iter()
-            .any(|error| matches!(error, admin::Error::Unreachable { .. } | admin::Error::BrokerMissing { .. }))
+        && !errors.iter().any(|error| {
+            matches!(
+                error,
+                mqcontainer_admin::Error::Unreachable { .. } | mqcontainer_admin::Error::BrokerMissing { .. }
+            )
+        })
 }
 
 /// Combines the findings about the failed servers of each host into one problem.
@@ -138,7 +141,7 @@ fn machine_problem(host: String, mut findings: Vec<Finding>) -> Finding {
 
 /// Returns the problems of this container's Controller and brokers, without the warnings about a broker name for which
 /// `health` has a problem, because those usually have the same cause.
-async fn local_problems(api: &Api, health: &admin::Health) -> Vec<Finding> {
+async fn local_problems(api: &Api, health: &mqcontainer_admin::Health) -> Vec<Finding> {
     let sample = api.sample().await;
     let now = api.now();
     let mut findings = Vec::from_iter(controller_problem(&api.components));

@@ -2,17 +2,19 @@
 
 use std::cmp::Reverse;
 
+use mqcontainer_admin::{
+    Group, Inventory, MESSAGE_TYPE, PendingWork, QueueRange, RetentionSource, Topic, TopicOnBroker,
+};
+use mqcontainer_observe::http::query_parameter;
+use mqcontainer_protocol::delivery_limit::DeliveryLimit;
+use mqcontainer_protocol::sys_flag::perm;
 use serde::Serialize;
 
 use super::{DETAILS_MAX, InventoryRequest};
-use crate::admin::{Group, Inventory, MESSAGE_TYPE, PendingWork, QueueRange, RetentionSource, Topic, TopicOnBroker};
 use crate::container::http::api::groups::Progress;
 use crate::container::http::api::list::{Page, Row, SortOrder};
 use crate::container::http::api::topics::{TopicRow, Totals};
 use crate::container::http::api::{ApiError, encode, round_rate, truncate_name};
-use crate::observe::http::query_parameter;
-use crate::protocol::delivery_limit::DeliveryLimit;
-use crate::protocol::sys_flag::perm;
 
 #[derive(Serialize)]
 struct Placement {

@@ -1,0 +1,422 @@
+//! The client's connections, and requests to single brokers and to the NameServers.
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
+use mqcontainer_auth::Credentials;
+use mqcontainer_env::{Clock, Env, SystemClock, Tasks};
+use mqcontainer_protocol::body::oversized;
+use mqcontainer_protocol::body::route::TopicRouteData;
+use mqcontainer_protocol::codes::{own, request, response};
+use mqcontainer_protocol::command::{Command, ExtFields};
+use mqcontainer_protocol::headers::namesrv::route_query;
+use mqcontainer_protocol::host_port::HostPort;
+use mqcontainer_protocol::ids::Millis;
+use mqcontainer_protocol::json;
+use mqcontainer_remoting::{CallError, Client, Limits, PushError, Transport};
+use serde::de::DeserializeOwned;
+
+use super::error::none_if_rejected_with;
+use super::{Broker, Error, Viewer, send_timeout};
+
+const NAMESRV_PORT: u16 = 9876;
+
+/// The time limit of a request, unless [`AdminClient::with_timeout`] sets another. `mqadmin` uses the same.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a master may wait for its replicas before it responds to a metadata change. It is added to the timeout of
+/// such requests.
+const REPLICATION_WAIT: Duration = Duration::from_secs(3);
+
+/// How long a container may need for the plan of a reload, for which it reads files and asks each broker.
+const RELOAD_WAIT: Duration = Duration::from_secs(15);
+
+/// How long a container may need to query all brokers of its cluster and to move masters.
+const MAINTENANCE_WAIT: Duration = Duration::from_secs(120);
+
+/// How long a query waits for the other NameServers after the first has responded. A NameServer that has just started
+/// does not know all brokers yet, so the first response is not necessarily the best.
+const NAMESRV_GRACE_PERIOD: Duration = Duration::from_millis(300);
+
+/// Maximum number of concurrent requests in one step of an operation.
+pub(super) const CONCURRENT_CALLS_MAX: usize = 32;
+
+/// Maximum number of requests that wait on one connection. It is high because reading a topic takes one pending long
+/// poll for each of its queues.
+const CALLS_PER_CONNECTION_MAX: usize = 1 << 17;
+
+/// A client of one cluster. It connects on first use. Cloning is cheap, and clones share the connections.
+#[derive(Clone)]
+pub struct AdminClient {
+    remoting: Client,
+    namesrvs: Arc<[String]>,
+    timeout: Duration,
+    pub(super) clock: Arc<dyn Clock>,
+    viewer: Option<Arc<Viewer>>,
+    _close_on_drop: Option<Arc<CancelOnDrop>>,
+}
+
+/// Closes the connections when the last clone of the client is dropped.
+struct CancelOnDrop(Tasks);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
+impl AdminClient {
+    /// Creates a client for the NameServers in `namesrv`, a list of `host:port` separated by `;` or `,`. The port is
+    /// 9876 if it is left out.
+    ///
+    /// # Panics
+    /// If called outside a tokio runtime.
+    #[must_use]
+    pub fn new(namesrv: &str) -> AdminClient {
+        AdminClient::with_transport(namesrv, &Transport::new(AdminClient::limits()))
+    }
+
+    /// Like [`AdminClient::new`], but uses the caller's transport. Its limits should be based on
+    /// [`AdminClient::limits`].
+    #[must_use]
+    pub fn with_transport(namesrv: &str, transport: &Arc<Transport>) -> AdminClient {
+        let (clock, tasks): (Arc<dyn Clock>, _) = (Arc::new(SystemClock::new()), Tasks::new());
+        AdminClient {
+            remoting: Client::new(&"admin".into(), transport, Arc::clone(&clock), &tasks, None),
+            namesrvs: parse_namesrv_addresses(namesrv).into(),
+            timeout: DEFAULT_TIMEOUT,
+            clock,
+            viewer: None,
+            _close_on_drop: Some(Arc::new(CancelOnDrop(tasks))),
+        }
+    }
+
+    /// Creates a client that uses the connections and credentials of `remoting`, and leaves them open when dropped.
+    #[doc(hidden)]
+    pub fn over(remoting: Client, namesrvs: Vec<String>, clock: Arc<dyn Clock>) -> AdminClient {
+        AdminClient {
+            remoting,
+            namesrvs: namesrvs.into(),
+            timeout: DEFAULT_TIMEOUT,
+            clock,
+            viewer: None,
+            _close_on_drop: None,
+        }
+    }
+
+    /// Creates a client that acts for `viewer`. It has its own connections, because a broker closes a connection after
+    /// too many wrong signatures.
+    #[doc(hidden)]
+    pub fn for_viewer(
+        viewer: &Arc<Viewer>,
+        namesrvs: Vec<String>,
+        transport: &Arc<Transport>,
+        env: &Env,
+    ) -> AdminClient {
+        let tasks = env.tasks.child();
+        let remoting = Client::new(&"viewer".into(), transport, Arc::clone(&env.clock), &tasks, None);
+        AdminClient {
+            viewer: Some(Arc::clone(viewer)),
+            _close_on_drop: Some(Arc::new(CancelOnDrop(tasks))),
+            ..AdminClient::over(remoting, namesrvs, Arc::clone(&env.clock))
+        }
+    }
+
+    /// Returns the transport limits that the client needs.
+    #[must_use]
+    pub fn limits() -> Limits {
+        Limits { calls_per_connection: CALLS_PER_CONNECTION_MAX, ..Limits::default() }
+    }
+
+    /// Sets the time limit of each request, including the time to connect. A change of a broker's metadata gets 3
+    /// seconds more, because a master may wait that long for its replicas.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> AdminClient {
+        AdminClient { timeout, ..self }
+    }
+
+    /// Sets the credentials with which every request is signed.
+    #[must_use]
+    pub fn with_credentials(self, credentials: Option<Credentials>) -> AdminClient {
+        AdminClient { remoting: self.remoting.with_credentials(credentials), ..self }
+    }
+
+    /// Returns the name of the user who signs the requests.
+    #[doc(hidden)]
+    pub fn access_key(&self) -> Option<&str> {
+        self.remoting.access_key()
+    }
+
+    /// Returns the addresses of the NameServers.
+    #[must_use]
+    pub fn namesrvs(&self) -> &[String] {
+        &self.namesrvs
+    }
+
+    /// Returns the current time by this machine's clock.
+    #[must_use]
+    pub fn now(&self) -> Millis {
+        Millis(self.clock.now_millis())
+    }
+
+    /// Sends any request to a broker and returns its successful response.
+    ///
+    /// # Errors
+    /// The broker does not respond, or responds with a code other than `SUCCESS`.
+    pub async fn call(&self, broker: &Broker, command: Command) -> Result<Command, Error> {
+        let code = command.code;
+        let is_change = is_metadata_change(code);
+        let extra_time = if is_change { REPLICATION_WAIT } else { Duration::ZERO };
+        match self.call_accepting_any_code(broker, command, extra_time).await {
+            Ok(response) => ensure_success(broker, code, response),
+            Err(Error::Unreachable { server, source: source @ (CallError::Timeout { .. } | CallError::Closed(_)) })
+                if is_change =>
+            {
+                Err(Error::Unconfirmed { server, source })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Like [`AdminClient::call`], and decodes the JSON body of the response.
+    ///
+    /// # Errors
+    /// As for [`AdminClient::call`], or the body is not a `T`.
+    pub async fn call_json<T: DeserializeOwned>(&self, broker: &Broker, command: Command) -> Result<T, Error> {
+        decode_body(broker, &self.call(broker, command).await?)
+    }
+
+    /// Sends any request to the NameServer at `address` and returns its successful response.
+    ///
+    /// # Errors
+    /// The NameServer does not respond, or responds with a code other than `SUCCESS`.
+    pub async fn call_namesrv(&self, address: &str, command: Command) -> Result<Command, Error> {
+        self.call_server("NameServer", address, command).await
+    }
+
+    /// Sends a request to a server other than a broker, and returns its successful response. `kind` names the server in
+    /// errors.
+    pub(super) async fn call_server(&self, kind: &str, address: &str, command: Command) -> Result<Command, Error> {
+        let server = format!("{kind} {address}");
+        let code = command.code;
+        let extra_time = match code {
+            // An election waits for the handover of the old master.
+            request::CONTROLLER_ELECT_MASTER => REPLICATION_WAIT,
+            own::PLAN_RELOAD | own::START_RELOAD | own::GET_RELOAD => RELOAD_WAIT,
+            // A container first asks the other replicas of a broker that is to be added or removed.
+            request::ADD_BROKER | request::GET_BROKER_CONFIG => RELOAD_WAIT,
+            own::SET_MAINTENANCE | own::GET_MAINTENANCE => RELOAD_WAIT,
+            own::CHECK_MAINTENANCE | own::REBALANCE_MASTERS => MAINTENANCE_WAIT,
+            _ => Duration::ZERO,
+        };
+        match self.call_address(address, command, self.timeout.saturating_add(extra_time)).await {
+            Ok(mut response) => {
+                if let Some(remark) = response.remark.as_mut().filter(|_| response.code == response::NO_PERMISSION) {
+                    remark.push_str(" (this port knows only the container's credentials, not the users of brokers)");
+                }
+                ensure_success(&server, code, response)
+            }
+            Err(source) => Err(Error::Unreachable { server, source }),
+        }
+    }
+
+    /// Returns a broker's response whatever its code. `extra_time` is added to the timeout. It is how long the broker
+    /// may hold the request, as in a long poll.
+    pub(super) async fn call_accepting_any_code(
+        &self,
+        broker: &Broker,
+        command: Command,
+        extra_time: Duration,
+    ) -> Result<Command, Error> {
+        let timeout = self.timeout.saturating_add(extra_time);
+        if let Some(viewer) = &self.viewer {
+            // Boxed, because it would enlarge the future of every call.
+            return viewer.call(&self.remoting, broker, command, timeout).boxed().await;
+        }
+        let response = self.call_address(&broker.address, command, timeout).await;
+        response.map_err(|source| Error::Unreachable { server: broker.to_string(), source })
+    }
+
+    /// Sends a message, and waits longer than the broker may hold it.
+    pub(super) async fn call_send(&self, broker: &Broker, send: Command) -> Result<Command, Error> {
+        let unreachable = |source| Error::Unreachable { server: broker.to_string(), source };
+        let connected = self.remoting.connect(&broker.address).await;
+        let connected =
+            connected.inspect_err(|_| self.remoting.forget(&broker.address, "the connection attempt failed"));
+        let remote = connected.map_err(unreachable)?.remote();
+        // Boxed, because few sends get as far as this query.
+        let config = async { Box::pin(self.broker_config(broker)).await.unwrap_or_default() };
+        tokio::select! {
+            biased;
+            response = self.call_accepting_any_code(broker, send, send_timeout::DURABILITY_WAIT_MAX) => response,
+            timeout = send_timeout::elapse(self.timeout, config) => {
+                Err(unreachable(CallError::Timeout { remote, timeout }))
+            }
+        }
+    }
+
+    async fn call_address(&self, address: &str, command: Command, timeout: Duration) -> Result<Command, CallError> {
+        let response = self.remoting.call(address, command, timeout).await;
+        if matches!(response, Err(CallError::Connect { .. })) {
+            // Reset the reconnect backoff. Callers decide themselves when to retry, and the backoff would only delay
+            // them.
+            self.remoting.forget(address, "the connection attempt failed");
+        }
+        // Report the whole time limit, not the part that remained after connecting.
+        response.map_err(|error| match error {
+            CallError::Timeout { remote, .. } => CallError::Timeout { remote, timeout },
+            error => error,
+        })
+    }
+
+    /// Sends a query to all NameServers and returns the most complete response: the one for which `size` is largest.
+    pub(super) async fn query_namesrvs<T: DeserializeOwned, S: Ord>(
+        &self,
+        command: &Command,
+        size: fn(&T) -> S,
+    ) -> Result<T, Error> {
+        self.query_each_namesrv(command).await?.into_iter().max_by_key(size).ok_or_else(|| namesrv_error(Vec::new()))
+    }
+
+    /// Sends a query to all NameServers and returns their results, or fails if there is none. Responses that arrive
+    /// more than `NAMESRV_GRACE_PERIOD` after the first are ignored.
+    pub(super) async fn query_each_namesrv<T: DeserializeOwned>(&self, command: &Command) -> Result<Vec<T>, Error> {
+        let mut pending = FuturesUnordered::new();
+        for address in self.namesrvs.iter() {
+            pending.push(async move {
+                let response = self.call_namesrv(address, command.clone()).await?;
+                decode_body::<T>(&format!("NameServer {address}"), &response)
+            });
+        }
+        let mut results = Vec::new();
+        while let Some(result) = pending.next().await {
+            let has_responded = !matches!(result, Err(Error::Unreachable { .. }));
+            results.push(result);
+            if has_responded {
+                break;
+            }
+        }
+        results.extend(pending.take_until(tokio::time::sleep(NAMESRV_GRACE_PERIOD)).collect::<Vec<_>>().await);
+        let mut errors = Vec::new();
+        let values = super::error::split_off_errors(results, &mut errors);
+        if values.is_empty() { Err(namesrv_error(errors)) } else { Ok(values) }
+    }
+
+    /// Returns the route of a topic, or `None` if no registered broker has the topic.
+    ///
+    /// # Errors
+    /// No NameServer responds.
+    pub async fn route(&self, topic: &str) -> Result<Option<TopicRouteData>, Error> {
+        // A NameServer that has just restarted can list every broker name, but only with its slaves.
+        let size = |route: &TopicRouteData| {
+            let replicas: usize = route.broker_datas.iter().map(|broker| broker.broker_addrs.len()).sum();
+            (route.queue_datas.len(), replicas)
+        };
+        let route = self.query_namesrvs(&route_query(topic), size).await;
+        none_if_rejected_with(response::TOPIC_NOT_EXIST, route)
+    }
+}
+
+/// Splits a list at `;` and `,`, and adds the default NameServer port to addresses without a port.
+pub fn parse_namesrv_addresses(list: &str) -> Vec<String> {
+    parse_addresses(list, NAMESRV_PORT)
+}
+
+/// Splits a list of addresses that are separated by `;` or `,`, and adds `default_port` to those without a port.
+pub(super) fn parse_addresses(list: &str, default_port: u16) -> Vec<String> {
+    let with_port = |address: &str| match HostPort::split(address).port_text.is_some() {
+        true => address.to_owned(),
+        false => format!("{address}:{default_port}"),
+    };
+    list.split([';', ',']).map(str::trim).filter(|address| !address.is_empty()).map(with_port).collect()
+}
+
+fn is_metadata_change(code: i32) -> bool {
+    matches!(
+        code,
+        request::UPDATE_AND_CREATE_TOPIC
+            | request::DELETE_TOPIC_IN_BROKER
+            | own::PURGE_TOPIC
+            | request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP
+            | request::DELETE_SUBSCRIPTIONGROUP
+            | request::SET_MESSAGE_REQUEST_MODE
+            | request::UPDATE_AND_GET_GROUP_FORBIDDEN
+            | request::UPDATE_CONSUMER_OFFSET
+            | request::INVOKE_BROKER_TO_RESET_OFFSET
+            | request::AUTH_CREATE_USER
+            | request::AUTH_UPDATE_USER
+            | request::AUTH_DELETE_USER
+            | request::AUTH_CREATE_ACL
+            | request::AUTH_UPDATE_ACL
+            | request::AUTH_DELETE_ACL
+    )
+}
+
+/// Selects the error to report when no NameServer gave a result. An error response is preferred, because it is more
+/// informative than a failed connection.
+pub(super) fn namesrv_error(errors: Vec<Error>) -> Error {
+    let mut attempts = Vec::new();
+    for error in errors {
+        match error {
+            Error::Unreachable { source: source @ CallError::Connect { .. }, .. } => attempts.push(source.to_string()),
+            Error::Unreachable { source: CallError::Closed(_) | CallError::Push(PushError::Closed(_)), .. } => {
+                attempts.push(format!("{error} (the port may require TLS or a client certificate)"));
+            }
+            Error::Unreachable { .. } => attempts.push(error.to_string()),
+            error => return error,
+        }
+    }
+    let attempts = if attempts.is_empty() { "no address was given".to_owned() } else { attempts.join("; ") };
+    Error::NoNameServer { attempts }
+}
+
+/// Builds a request whose header fields are set by `encode`.
+pub(super) fn command(code: i32, encode: impl FnOnce(&mut ExtFields)) -> Command {
+    let mut command = Command { code, ..Command::default() };
+    encode(&mut command.ext);
+    command
+}
+
+pub(super) fn ensure_success(server: &impl Display, request: i32, response: Command) -> Result<Command, Error> {
+    if response.code == response::SUCCESS { Ok(response) } else { Err(rejection(server, request, response)) }
+}
+
+/// Converts an error response into an error. `request` is the request code.
+pub(super) fn rejection(server: &impl Display, request: i32, response: Command) -> Error {
+    let remark = response.remark.unwrap_or_else(|| "no reason given".to_owned());
+    Error::Rejected { server: server.to_string(), request, code: response.code, remark }
+}
+
+pub(super) fn malformed_response_error(server: &impl Display, reason: impl Display) -> Error {
+    Error::Malformed { what: format!("the response of {server}"), reason: reason.to_string() }
+}
+
+pub(super) fn decode_body<T: DeserializeOwned>(server: &impl Display, response: &Command) -> Result<T, Error> {
+    let body = oversized::decompressed_body(response).map_err(|error| malformed_response_error(server, error))?;
+    json::from_java(&body).map_err(|error| malformed_response_error(server, error))
+}
+
+/// Runs the futures, at most [`CONCURRENT_CALLS_MAX`] at a time, and returns their results in order.
+pub(super) fn concurrently<F: Future>(futures: Vec<F>) -> impl Future<Output = Vec<F::Output>> {
+    stream::iter(futures).buffered(CONCURRENT_CALLS_MAX).collect()
+}
+
+/// Like [`concurrently`], but stops at the first error, so that a broker that hangs costs only one timeout.
+pub(super) fn try_concurrently<T, F: Future<Output = Result<T, Error>>>(
+    futures: Vec<F>,
+) -> impl Future<Output = Result<Vec<T>, Error>> {
+    stream::iter(futures).buffered(CONCURRENT_CALLS_MAX).try_collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_may_lack_a_port_and_be_separated_by_commas() {
+        assert_eq!(parse_addresses("a, b:1;[::1];[::1]:2,", 9), ["a:9", "b:1", "[::1]:9", "[::1]:2"]);
+    }
+}

@@ -1,0 +1,365 @@
+//! A document: the definitions of a whole cluster, each for all brokers or for some.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mqcontainer_auth::Secret;
+use mqcontainer_protocol::body::group::SubscriptionGroupConfig;
+use mqcontainer_protocol::body::topic::TopicConfig;
+use mqcontainer_protocol::json;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::diff::changed_fields;
+use super::model::{Definition, Definitions, Key, Kind, Snapshot, User};
+use crate::Broker;
+use crate::topic_kind::is_internal;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Document {
+    /// The kinds that the document covers. It says nothing about the others.
+    pub kinds: BTreeSet<Kind>,
+    /// Whether the document is the output of Java's `mqadmin exportMetadata`.
+    pub is_java_export: bool,
+    variants: BTreeMap<Key, Vec<Variant>>,
+}
+
+/// One form of a definition, and the brokers that have it in this form.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Variant {
+    definition: Definition,
+    /// `None` stands for all brokers that no other variant names.
+    brokers: Option<BTreeSet<String>>,
+}
+
+/// A definition that [`Document::shared_by`] has left out.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Omission {
+    pub key: Key,
+    /// Whether every broker has it, but not in the same form. Otherwise only some brokers have it.
+    pub is_conflict: bool,
+}
+
+/// The tables of Java's `metadata.json`, `topics.json` and `subscriptionGroup.json`.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct JavaTables {
+    topic_config_table: Option<BTreeMap<String, TopicConfig>>,
+    subscription_group_table: Option<BTreeMap<String, SubscriptionGroupConfig>>,
+    export_time: Option<i64>,
+}
+
+impl Document {
+    /// Parses TOML, the same structure as JSON, or Java's JSON tables.
+    ///
+    /// # Errors
+    /// The text is malformed or has an invalid definition. The reason never quotes a line, which may hold a password.
+    pub fn parse(text: &str) -> Result<Document, String> {
+        if !text.trim_start().starts_with('{') {
+            mqcontainer_config::check_toml_memory(text)?;
+            return Document::from_table(text.parse().map_err(|error: toml::de::Error| {
+                let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+                format!("line {}: {}", 1 + before.filter(|byte| *byte == b'\n').count(), error.message())
+            })?);
+        }
+        let tables: JavaTables = json::from_java(text.as_bytes()).map_err(|error| error.to_string())?;
+        if tables.topic_config_table.is_some() || tables.subscription_group_table.is_some() {
+            return Document::from_java(tables);
+        }
+        Document::from_table(serde_json::from_str(text).map_err(|error| error.to_string())?)
+    }
+
+    fn from_table(mut table: toml::Table) -> Result<Document, String> {
+        let mut document = Document::default();
+        if let Some(kinds) = table.remove("kinds") {
+            document.kinds = kinds.try_into().map_err(|error| format!("kinds: {}", one_line(&error)))?;
+        }
+        for (name, entries) in table {
+            let Some(kind) = Kind::ALL.into_iter().find(|kind| kind.name() == name) else {
+                return Err(format!("unknown key {name:?}, expected kinds, {}", Kind::ALL.map(Kind::name).join(", ")));
+            };
+            let entries: Vec<toml::Table> =
+                entries.try_into().map_err(|_| format!("{name} must be an array of tables; write [[{name}]]"))?;
+            document.kinds.insert(kind);
+            for (number, entry) in (1..).zip(entries) {
+                let label = match entry.get("name").and_then(toml::Value::as_str) {
+                    Some(entry_name) => format!("{name} {entry_name}"),
+                    None => format!("{name} number {number}"),
+                };
+                let added = parse_variant(kind, entry).and_then(|variant| document.add(variant));
+                added.map_err(|reason| format!("{label}: {reason}"))?;
+            }
+        }
+        Ok(document)
+    }
+
+    fn from_java(tables: JavaTables) -> Result<Document, String> {
+        let mut document = Document { is_java_export: tables.export_time.is_some(), ..Document::default() };
+        document.kinds.extend(tables.topic_config_table.is_some().then_some(Kind::Topic));
+        document.kinds.extend(tables.subscription_group_table.is_some().then_some(Kind::Group));
+        let topics = tables.topic_config_table.into_iter().flatten();
+        let topics = topics.map(|(topic_name, config)| Definition::Topic(TopicConfig { topic_name, ..config }.into()));
+        let groups = tables.subscription_group_table.into_iter().flatten();
+        let groups = groups
+            .map(|(group_name, config)| Definition::Group(SubscriptionGroupConfig { group_name, ..config }.into()));
+        for definition in topics.chain(groups).filter(|definition| !definition.is_internal()) {
+            let key = definition.key();
+            let definition = definition.checked().map_err(|reason| format!("{key}: {reason}"))?;
+            document.add(Variant { definition, brokers: None })?;
+        }
+        Ok(document)
+    }
+
+    /// Returns the users whose password looks as if it should have been replaced, such as `${PASSWORD}`.
+    pub fn users_with_placeholders(&self) -> impl Iterator<Item = &Key> {
+        let has_placeholder = |variant: &Variant| {
+            let password = variant.definition.password().map_or("", Secret::expose);
+            mqcontainer_config::has_shell_substitution(password) || mqcontainer_config::is_secret_reference(password)
+        };
+        self.variants.iter().filter(move |(_, variants)| variants.iter().any(has_placeholder)).map(|(key, _)| key)
+    }
+
+    fn add(&mut self, variant: Variant) -> Result<(), String> {
+        let variants = self.variants.entry(variant.definition.key()).or_default();
+        let overlaps = |other: &Variant| match (&variant.brokers, &other.brokers) {
+            (Some(brokers), Some(others)) => !brokers.is_disjoint(others),
+            (brokers, others) => brokers == others,
+        };
+        if variants.iter().any(overlaps) {
+            return Err("it is defined twice for the same broker".to_owned());
+        }
+        variants.push(variant);
+        Ok(())
+    }
+
+    /// Returns the document that describes these masters exactly.
+    pub fn merge(masters: &[&Snapshot], kinds: &BTreeSet<Kind>, with_passwords: bool) -> Document {
+        let mut document = Document { kinds: kinds.clone(), ..Document::default() };
+        for Snapshot { broker, definitions, .. } in masters {
+            for (key, definition) in definitions {
+                let mut definition = definition.clone();
+                if let Definition::User(user) = &mut definition {
+                    user.password.take_if(|_| !with_passwords);
+                }
+                let variants = document.variants.entry(key.clone()).or_default();
+                match variants.iter_mut().find(|variant| changed_fields(&variant.definition, &definition).is_empty()) {
+                    Some(variant) => _ = variant.brokers.get_or_insert_default().insert(broker.name.clone()),
+                    None => variants.push(Variant { definition, brokers: Some([broker.name.clone()].into()) }),
+                }
+            }
+        }
+        for variant in document.variants.values_mut().flatten() {
+            variant.brokers.take_if(|brokers| brokers.len() == masters.len());
+        }
+        document
+    }
+
+    /// Returns the definitions that all these masters have in the same form, with their passwords, and the others.
+    pub fn shared_by(masters: &[&Snapshot]) -> (Document, Vec<Omission>) {
+        let with_passwords = true;
+        let mut document = Document::merge(masters, &Kind::ALL.into(), with_passwords);
+        let mut omissions = Vec::new();
+        let mut kept: BTreeMap<Key, Vec<Variant>> = BTreeMap::new();
+        for (key, variants) in std::mem::take(&mut document.variants) {
+            let holders: usize = variants.iter().flat_map(|variant| &variant.brokers).map(BTreeSet::len).sum();
+            if variants.iter().any(|variant| variant.brokers.is_none()) {
+                kept.insert(key, variants);
+            } else {
+                omissions.push(Omission { key, is_conflict: holders == masters.len() });
+            }
+        }
+        // A user that arrives without some of its policies may gain rights, if one of those denies something.
+        for Omission { key, .. } in omissions.iter().filter(|omission| omission.key.kind.is_access_control()) {
+            kept.retain(|other, _| !(other.kind.is_access_control() && other.name == key.name));
+        }
+        (Document { variants: kept, ..document }, omissions)
+    }
+
+    /// Returns the definitions that `broker` should have.
+    pub(super) fn for_broker(&self, broker: &Broker) -> Definitions {
+        let select = |variants: &[Variant]| {
+            let is_named = |variant: &&Variant| variant.brokers.as_ref().is_some_and(|all| all.contains(&broker.name));
+            let general = || variants.iter().find(|variant| variant.brokers.is_none());
+            variants.iter().find(is_named).or_else(general).map(|variant| variant.definition.clone())
+        };
+        let applies = |key: &Key| match key.kind {
+            kind if kind.is_access_control() => true,
+            Kind::Topic => broker.is_master() && !is_internal(&key.name, broker),
+            _ => broker.is_master(),
+        };
+        let applicable = self.variants.iter().filter(|(key, _)| applies(key));
+        applicable.filter_map(|(key, variants)| Some((key.clone(), select(variants)?))).collect()
+    }
+
+    /// Iterates over all forms of all definitions.
+    pub(super) fn definitions(&self) -> impl Iterator<Item = &Definition> {
+        self.variants.values().flatten().map(|variant| &variant.definition)
+    }
+
+    /// Returns whether the document has the definition for any broker.
+    pub(super) fn contains(&self, key: &Key) -> bool {
+        self.variants.contains_key(key)
+    }
+
+    /// Returns the names of the brokers to which some definition is limited.
+    pub fn named_brokers(&self) -> BTreeSet<&String> {
+        self.variants.values().flatten().flat_map(|variant| variant.brokers.iter().flatten()).collect()
+    }
+
+    /// Returns the name of a user that has no password, if there is one.
+    pub fn user_without_password(&self) -> Option<&str> {
+        self.variants.values().flatten().find_map(|variant| match &variant.definition {
+            Definition::User(User { name, password: None, .. }) => Some(name.as_str()),
+            _ => None,
+        })
+    }
+
+    /// Returns the entries of one kind as [`Document::parse`] reads them, sorted, and without most fields that have
+    /// their default. **They contain the document's passwords.**
+    pub fn entries(&self, kind: Kind) -> Vec<Map<String, Value>> {
+        const ALWAYS_WRITTEN: [&str; 2] = ["queues", "mode"];
+        let defaults = Definition::default_of(kind).fields();
+        let variants = self.variants.iter().filter(|(key, _)| key.kind == kind).flat_map(|(_, variants)| variants);
+        let to_entry = |Variant { definition, brokers }: &Variant| {
+            let mut entry = definition.fields();
+            entry.retain(|field, value| ALWAYS_WRITTEN.contains(&field.as_str()) || defaults.get(field) != Some(value));
+            entry.extend(definition.password().map(|password| ("password".to_owned(), json!(password.expose()))));
+            entry.extend(brokers.as_ref().map(|brokers| ("brokers".to_owned(), json!(brokers))));
+            entry
+        };
+        variants.map(to_entry).collect()
+    }
+}
+
+fn parse_variant(kind: Kind, mut entry: toml::Table) -> Result<Variant, String> {
+    let brokers = match entry.remove("brokers").map(toml::Value::try_into::<BTreeSet<String>>) {
+        None => None,
+        Some(Ok(brokers)) if !brokers.is_empty() => Some(brokers),
+        Some(_) => return Err("brokers must list at least one name; leave it out to select all brokers".to_owned()),
+    };
+    let definition = match kind {
+        Kind::Topic => entry.try_into().map(Definition::Topic),
+        Kind::Group => entry.try_into().map(Definition::Group),
+        Kind::RequestMode => entry.try_into().map(Definition::RequestMode),
+        Kind::ForbiddenTopic => entry.try_into().map(Definition::ForbiddenTopic),
+        Kind::Policy => entry.try_into().map(Definition::Policy),
+        Kind::User => {
+            let password = match entry.remove("password") {
+                None => None,
+                Some(toml::Value::String(text)) => Some(Secret::new(text)),
+                Some(_) => return Err("the password must be in quotes".to_owned()),
+            };
+            entry.try_into().map(|user| Definition::User(User { password, ..user }))
+        }
+    };
+    Ok(Variant { definition: definition.map_err(|error| one_line(&error))?.checked()?, brokers })
+}
+
+fn one_line(error: &toml::de::Error) -> String {
+    error.to_string().trim_end().replace('\n', " ")
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    /// Returns a broker with the definitions in `text`. `a` is a master, and `a/1` is its slave.
+    pub fn snapshot(label: &str, text: &str) -> Snapshot {
+        let (name, id) = label.split_once('/').unwrap_or((label, "0"));
+        let broker = Broker { cluster: "c".into(), name: name.into(), id: id.parse().unwrap(), address: String::new() };
+        let kinds = Kind::ALL.into_iter().filter(|kind| broker.is_master() || kind.is_access_control()).collect();
+        Snapshot { definitions: Document::parse(text).unwrap().for_broker(&broker), kinds, broker }
+    }
+
+    #[test]
+    fn a_merged_document_gives_each_broker_its_own_definitions() {
+        let a = snapshot("a", "topic = [{ name = 'all' }, { name = 'some' }, { name = 'varies', queues = 1 }]");
+        let b = snapshot("b", "topic = [{ name = 'all' }, { name = 'varies', queues = 2 }]");
+        let document = Document::merge(&[&a, &b], &[Kind::Topic].into(), false);
+        assert_eq!(document.for_broker(&a.broker), a.definitions);
+        assert_eq!(document.for_broker(&b.broker), b.definitions);
+        let new = snapshot("new", "topic = [{ name = 'all' }]");
+        assert_eq!(document.for_broker(&new.broker), new.definitions);
+
+        let (shared, omissions) = Document::shared_by(&[&a, &b]);
+        assert_eq!(shared.for_broker(&a.broker), new.definitions);
+        let omissions: Vec<_> = omissions.iter().map(|omission| (&*omission.key.name, omission.is_conflict)).collect();
+        assert_eq!(omissions, [("some", false), ("varies", true)]);
+    }
+
+    #[test]
+    fn a_user_is_shared_only_with_all_its_policies() {
+        let allow = "{ user = 'u', resource = 'Topic:*', entries = [{ actions = ['Sub'] }] }";
+        let deny = "{ user = 'u', resource = 'Topic:t', entries = [{ actions = ['Sub'], deny = true }] }";
+        let a = snapshot("a", &format!("user = [{{ name = 'u' }}]\npolicy = [{allow}, {deny}]"));
+        let b = snapshot("b", &format!("user = [{{ name = 'u' }}]\npolicy = [{allow}]"));
+        assert_eq!(Document::shared_by(&[&a, &b]).0.for_broker(&a.broker), Definitions::new());
+    }
+
+    #[test]
+    fn an_entry_that_names_a_broker_overrides_the_general_one() {
+        let text = "topic = [{ name = 't' }, { name = 't', queues = 2, brokers = ['b'] }]";
+        assert_eq!(snapshot("a", text).definitions, snapshot("a", "topic = [{ name = 't' }]").definitions);
+        assert_eq!(snapshot("b", text).definitions, snapshot("b", "topic = [{ name = 't', queues = 2 }]").definitions);
+    }
+
+    #[test]
+    fn limits_with_units_equal_their_attributes() {
+        let topic = |fields: &str| snapshot("a", &format!("topic = [{{ name = 't', {fields} }}]")).definitions;
+        let attributes = "attributes = { 'retention.ms' = '2592000000', 'retention.bytes' = '53687091200' }";
+        assert_eq!(topic("retention = '30d', max_size = '50GiB'"), topic(attributes));
+        assert_eq!(topic("retention = 'none', max_size = 'none'"), topic("queues = 8"));
+    }
+
+    #[test]
+    fn java_tables_cover_only_their_kinds_and_lose_their_internal_entries() {
+        let text = r#"{"exportTime":1,"topicConfigTable":{"%RETRY%g":{},"TBW102":{},"c":{},
+            "t":{"readQueueNums":4,"writeQueueNums":4,"perm":4,"attributes":{"message.type":"FIFO"}}}}"#;
+        let document = Document::parse(text).unwrap();
+        assert!(document.is_java_export && document.kinds == [Kind::Topic].into());
+        let expected = snapshot("a", "topic = [{ name = 't', queues = 4, type = 'fifo', writable = false }]");
+        assert_eq!(document.for_broker(&expected.broker), expected.definitions);
+    }
+
+    #[test]
+    fn invalid_documents_are_refused_without_quoting_a_password() {
+        for (text, reason) in [
+            ("[[topics]]", "unknown key \"topics\""),
+            ("[topic]\nname = 't'", "write [[topic]]"),
+            ("kinds = ['queue']", "unknown variant `queue`"),
+            ("topic = [{ name = 't', queus = 1 }]", "topic t: unknown field `queus`"),
+            ("topic = [{ name = 't', queues = -1 }]", "negative"),
+            ("topic = [{ name = 't', type = 'ordered' }]", "expected one of normal"),
+            (
+                "topic = [{ name = 't', retention = '30' }]",
+                "topic t: retention: expected a positive number with a unit",
+            ),
+            ("topic = [{ name = 't', retention = '500ms' }]", "not in range(1000,"),
+            ("topic = [{ name = 't', max_size = '50G' }]", "topic t: max_size: expected"),
+            ("topic = [{ name = 't', max_size = '1KB' }]", "not in range(1024,"),
+            ("topic = [{ name = 't', attributes = { 'retention.ms' = '30d' } }]", "not in range(1000,"),
+            ("topic = [{ name = 't', retention = '1d', attributes = { 'retention.ms' = '1000' } }]", "set either"),
+            ("request_mode = [{ group = 'g', topic = '%RETRY%g', mode = 'pop' }]", "always pulled"),
+            ("topic = [{ queues = 1 }]", "topic number 1: The specified topic is blank"),
+            ("topic = [{ name = '%DLQ%g' }]", "maintain it themselves"),
+            ("topic = [{ name = 't' }, { name = 't' }]", "defined twice"),
+            ("topic = [{ name = 't', brokers = ['a'] }, { name = 't', brokers = ['a', 'b'] }]", "defined twice"),
+            ("topic = [{ name = 't', brokers = [] }]", "at least one name"),
+            ("request_mode = [{ group = 'g', topic = 't' }]", "missing field `mode`"),
+            ("policy = [{ user = 'u', resource = 'Topic:t', entries = [{ actions = ['Publish'] }] }]", "Publish"),
+            ("[[user]]\nname = 'u'\npassword = 7654321", "must be in quotes"),
+            ("[[user]]\nname = 'u'\npassword = '7654321", "line 3"),
+            (r#"{"user":[{"name":"u","password":7654321}]}"#, "must be in quotes"),
+        ] {
+            let error = Document::parse(text).unwrap_err();
+            assert!(error.contains(reason) && !error.contains("7654321"), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn placeholders_in_passwords_are_found() {
+        for (password, count) in [("${PASSWORD}", 1), ("env:PASSWORD", 1), ("k3Jx9-7Qp2", 0)] {
+            let document = Document::parse(&format!("[[user]]\nname = 'billing'\npassword = '{password}'")).unwrap();
+            assert_eq!(document.users_with_placeholders().count(), count, "{password}");
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! The configuration of consumer groups, and their creation and deletion.
+
+use std::collections::BTreeMap;
+
+use mqcontainer_protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupTable};
+use mqcontainer_protocol::body::oversized;
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::group_admin::DeleteGroupRequest;
+use mqcontainer_protocol::{json, topic_name};
+
+use super::client::{command, concurrently};
+use super::error::split_off_errors;
+use super::{AdminClient, Applied, Broker, Change, Error, Partial, Scope};
+
+/// The built-in group under which tools read messages.
+pub(super) const TOOLS_GROUP: &str = "TOOLS_CONSUMER";
+
+/// The settings to give a group. Those that are `None` keep their current or default values.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupSettings {
+    /// The number of retries before a message becomes a dead letter.
+    pub max_retries: Option<i32>,
+    /// Whether gRPC consumers receive the messages of a message group in order.
+    pub is_ordered: Option<bool>,
+}
+
+impl GroupSettings {
+    /// Returns a copy of `config` with these settings applied.
+    fn applied_to(&self, config: &SubscriptionGroupConfig) -> SubscriptionGroupConfig {
+        SubscriptionGroupConfig {
+            retry_max_times: self.max_retries.unwrap_or(config.retry_max_times),
+            consume_message_orderly: self.is_ordered.unwrap_or(config.consume_message_orderly),
+            ..config.clone()
+        }
+    }
+}
+
+/// Returns whether this is one of the brokers' built-in groups.
+pub fn is_system(group: &str) -> bool {
+    [topic_name::SYSTEM_GROUP_PREFIX, "CID_ONSAPI_"].iter().any(|prefix| group.starts_with(prefix))
+        || [TOOLS_GROUP, "FILTERSRV_CONSUMER", "SELF_TEST_C_GROUP", "CID_ONS-HTTP-PROXY"].contains(&group)
+}
+
+impl AdminClient {
+    /// Returns the configuration of every group of a broker.
+    ///
+    /// # Errors
+    /// The request fails.
+    pub async fn group_configs(&self, broker: &Broker) -> Result<BTreeMap<String, SubscriptionGroupConfig>, Error> {
+        let mut query = command(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, |_| ());
+        // Allow a compressed response, because the table may be too large for one frame.
+        oversized::accept_compression(&mut query);
+        Ok(self.call_json::<SubscriptionGroupTable>(broker, query).await?.subscription_group_table)
+    }
+
+    /// Returns a group's configuration. It fetches the whole group table, because a query for one group would make a
+    /// Java broker create that group if it is missing.
+    pub(super) async fn group_config(
+        &self,
+        broker: &Broker,
+        group: &str,
+    ) -> Result<Option<SubscriptionGroupConfig>, Error> {
+        Ok(self.group_configs(broker).await?.remove(group))
+    }
+
+    /// Creates a group on the masters in `scope` that do not have it. A broker that has the group with other settings
+    /// is left unchanged and reported as an error.
+    ///
+    /// # Errors
+    /// The name or the scope is invalid, or no NameServer responds.
+    pub async fn create_group(
+        &self,
+        group: &str,
+        settings: &GroupSettings,
+        scope: &Scope,
+    ) -> Result<Partial<Vec<Applied>>, Error> {
+        topic_name::check_group(group).map_err(Error::invalid)?;
+        let Partial { value: masters, mut errors } = self.masters_for_creation(scope).await?;
+        let create = |broker| async move {
+            match self.group_config(broker, group).await? {
+                None => self
+                    .put_group_with_defaults(broker, group, settings)
+                    .await
+                    .map(|()| Applied::new(broker, Change::Created)),
+                Some(config) if settings.applied_to(&config) == config => Ok(Applied::new(broker, Change::Unchanged)),
+                Some(config) => Err(Error::Invalid(format!(
+                    "group {group} exists on {} with other settings (max retries: {}, ordered: {}); \
+                     update the group to change them",
+                    broker.name, config.retry_max_times, config.consume_message_orderly
+                ))),
+            }
+        };
+        let applied = split_off_errors(concurrently(masters.iter().map(create).collect()).await, &mut errors);
+        Ok(Partial { value: applied, errors })
+    }
+
+    /// Changes a group on the masters in `scope` that have it, and keeps the settings that `settings` leaves out.
+    ///
+    /// # Errors
+    /// The group does not exist, the scope is invalid, or no NameServer responds.
+    pub async fn update_group(
+        &self,
+        group: &str,
+        settings: &GroupSettings,
+        scope: &Scope,
+    ) -> Result<Partial<Vec<Applied>>, Error> {
+        let Partial { value: masters, mut errors } = self.masters(scope).await?;
+        let update = |broker| async move {
+            let Some(config) = self.group_config(broker, group).await? else { return Ok(None) };
+            let updated = settings.applied_to(&config);
+            if updated == config {
+                return Ok(Some(Applied::new(broker, Change::Unchanged)));
+            }
+            // A request lists only the changes of attributes.
+            self.put_group_config(broker, &SubscriptionGroupConfig { attributes: BTreeMap::new(), ..updated }).await?;
+            Ok(Some(Applied::new(broker, Change::Updated)))
+        };
+        let results = concurrently(masters.iter().map(update).collect()).await;
+        let applied: Vec<Applied> = split_off_errors(results, &mut errors).into_iter().flatten().collect();
+        if applied.is_empty() && errors.is_empty() {
+            return Err(Error::not_found("group", group));
+        }
+        Ok(Partial { value: applied, errors })
+    }
+
+    /// Creates or overwrites a group on one broker, with defaults for everything that `settings` leaves out.
+    pub(super) async fn put_group_with_defaults(
+        &self,
+        broker: &Broker,
+        group: &str,
+        settings: &GroupSettings,
+    ) -> Result<(), Error> {
+        let config =
+            settings.applied_to(&SubscriptionGroupConfig { group_name: group.to_owned(), ..Default::default() });
+        self.put_group_config(broker, &config).await
+    }
+
+    /// Creates a group on one broker, or replaces all its settings. The attributes in `config` are applied as changes
+    /// to the existing ones: a name that starts with `+` sets an attribute, and one that starts with `-` removes it.
+    ///
+    /// # Errors
+    /// The request fails.
+    pub async fn put_group_config(&self, broker: &Broker, config: &SubscriptionGroupConfig) -> Result<(), Error> {
+        let body = json::to_java(config).into();
+        let update = Command { code: request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, body, ..Command::default() };
+        self.call(broker, update).await.map(drop)
+    }
+
+    /// Deletes a group from one broker. `clean_offset` also deletes its consumer offsets.
+    pub(super) async fn delete_group_on_broker(
+        &self,
+        broker: &Broker,
+        group: &str,
+        clean_offset: bool,
+    ) -> Result<(), Error> {
+        let header = DeleteGroupRequest { group_name: group, clean_offset };
+        self.call(broker, command(request::DELETE_SUBSCRIPTIONGROUP, |ext| header.encode(ext))).await.map(drop)
+    }
+
+    /// Deletes a group with its consumer offsets and its retry topic from all masters. Its dead letters are kept. If
+    /// the deletion fails on any master, the retry topic is kept too.
+    ///
+    /// # Errors
+    /// The group does not exist or is built in, or no NameServer responds.
+    pub async fn delete_group(&self, group: &str) -> Result<Partial<Vec<Applied>>, Error> {
+        if is_system(group) {
+            return Err(Error::Invalid(format!("{group} is a system group")));
+        }
+        let Partial { value: masters, mut errors } = self.masters(&Scope::default()).await?;
+        let delete = |broker| async move {
+            // A broker that was added to one of the group's topics can have its offsets without the group.
+            if self.group_config(broker, group).await?.is_none()
+                && self.consumed_topics(broker, group).await?.is_empty()
+            {
+                return Ok(None);
+            }
+            self.delete_group_with_offsets(broker, group).await.map(Some)
+        };
+        let results = concurrently(masters.iter().map(delete).collect()).await;
+        let applied: Vec<Applied> = split_off_errors(results, &mut errors).into_iter().flatten().collect();
+        if errors.is_empty() {
+            if applied.is_empty() {
+                return Err(Error::not_found("group", group));
+            }
+            match self.delete_topic_without_precheck(&topic_name::retry_topic(group)).await {
+                Ok(deletion) => errors.extend(deletion.errors),
+                Err(Error::NotFound { .. }) => {}
+                Err(error) => errors.push(error),
+            }
+        }
+        Ok(Partial { value: applied, errors })
+    }
+
+    /// Like [`AdminClient::delete_group`], for these masters of one cluster. Other clusters keep their retry topic.
+    pub(super) async fn delete_group_in_cluster(
+        &self,
+        masters: Vec<Broker>,
+        group: &str,
+        cluster: &str,
+    ) -> Partial<Vec<Applied>> {
+        let mut result = Partial::<Vec<Applied>>::default();
+        for master in &masters {
+            match self.delete_group_with_offsets(master, group).await {
+                Ok(applied) => result.value.push(applied),
+                Err(error) => result.errors.push(error),
+            }
+        }
+        let retry_topic = topic_name::retry_topic(group);
+        if result.errors.is_empty() {
+            result.errors = match self.route(&retry_topic).await {
+                Ok(Some(_)) => {
+                    self.remove_topic_from(Partial::complete(masters), &retry_topic, Some(cluster)).await.errors
+                }
+                Ok(None) => Vec::new(),
+                Err(error) => vec![error],
+            };
+        }
+        result
+    }
+
+    async fn delete_group_with_offsets(&self, master: &Broker, group: &str) -> Result<Applied, Error> {
+        let clean_offset = true;
+        self.delete_group_on_broker(master, group, clean_offset).await.map(|()| Applied::new(master, Change::Deleted))
+    }
+}

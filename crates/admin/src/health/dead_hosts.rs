@@ -1,0 +1,96 @@
+//! Reports a host on which no server responds once, instead of once for each of its servers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Finding, FindingKind, Health, Subject};
+use crate::Broker;
+use crate::brokers::host_of;
+
+impl Health {
+    /// Replaces the findings that only say that servers of a dead host are down with one finding for that host.
+    #[doc(hidden)]
+    pub fn merge_dead_hosts(&mut self) {
+        let mut by_host: BTreeMap<&str, Vec<&Finding>> = BTreeMap::new();
+        let mut others = Vec::new();
+        for finding in &self.findings {
+            let hosts = self.hosts_behind(finding);
+            if hosts.is_empty() || hosts.iter().any(|host| self.responds_on(host)) {
+                others.push(finding.clone());
+                continue;
+            }
+            for host in hosts {
+                by_host.entry(host).or_default().push(finding);
+            }
+        }
+        let merged = Vec::from_iter(by_host.iter().map(|(host, findings)| self.dead_host(host, findings)));
+        self.findings.clear();
+        self.problems.clear();
+        self.warnings.clear();
+        self.not_checked.clear();
+        self.add_findings(merged.into_iter().chain(others));
+    }
+
+    /// Returns the replicas that are missing or do not respond.
+    #[doc(hidden)]
+    pub fn failed_brokers(&self) -> impl Iterator<Item = &Broker> {
+        self.brokers.iter().filter(|state| state.is_down()).map(|state| &state.broker).chain(&self.missing_brokers)
+    }
+
+    /// Returns advice that names the replicas whose outage `finding` reports, if any are known.
+    #[doc(hidden)]
+    pub fn advice_for_outage(&self, finding: &Finding) -> Option<String> {
+        let Subject::BrokerName(name) = &finding.subject else { return None };
+        let addresses =
+            Vec::from_iter(self.failed_brokers().filter(|it| it.name == *name).map(|it| it.address.as_str()));
+        (finding.is_outage && !addresses.is_empty()).then(|| {
+            format!("Read the log of {name} at {}, and start it or replace its host.", addresses.join(" and "))
+        })
+    }
+
+    /// Returns the hosts of the servers whose outage a finding reports.
+    fn hosts_behind<'a>(&'a self, finding: &'a Finding) -> BTreeSet<&'a str> {
+        match &finding.subject {
+            _ if !finding.is_outage => BTreeSet::new(),
+            Subject::BrokerName(name) => {
+                self.failed_brokers().filter(|it| it.name == *name).map(Broker::host).collect()
+            }
+            _ => finding.failed_host.as_deref().into_iter().collect(),
+        }
+    }
+
+    fn responds_on(&self, host: &str) -> bool {
+        self.brokers.iter().any(|state| !state.is_down() && state.broker.host() == host)
+            || self.namesrvs.iter().any(|server| server.brokers.is_some() && host_of(&server.address) == host)
+    }
+
+    fn dead_host(&self, host: &str, findings: &[&Finding]) -> Finding {
+        if let [only] = findings
+            && self.hosts_behind(only).len() == 1
+        {
+            return (*only).clone();
+        }
+        let mut names_by_effect: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for Broker { name, .. } in self.failed_brokers().filter(|broker| broker.host() == host) {
+            // A master comes before its slaves.
+            let effect = match self.brokers.iter().find(|state| state.broker.name == *name && !state.is_down()) {
+                None => "messages are unavailable on",
+                Some(state) if state.broker.is_master() => "one or more replicas are missing from",
+                Some(_) => "no master accepts messages for",
+            };
+            names_by_effect.entry(effect).or_default().insert(name.as_str());
+        }
+        let mut clauses = vec![format!("the servers on host {host} are down or unreachable")];
+        clauses.extend(
+            names_by_effect.into_iter().map(|(effect, names)| format!("{effect} {}", Vec::from_iter(names).join(", "))),
+        );
+        let kind = findings.iter().map(|finding| finding.kind).fold(FindingKind::Warning, Ord::max);
+        let mut next_step = "Start or replace the host.".to_owned();
+        if self.has_controllers {
+            next_step += &format!(" If it will not return, run \"mqcontainer broker forget-host {host}\".");
+        }
+        Finding {
+            next_step: Some(next_step + " \"mqcontainer doctor\" lists each of its servers."),
+            ..Finding::new(kind, Subject::Machine(host.to_owned()), clauses.join("; "))
+        }
+    }
+}

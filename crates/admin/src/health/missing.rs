@@ -1,0 +1,94 @@
+//! The brokers that the NameServers miss, and the machines whose failure explains a finding.
+
+use std::collections::BTreeSet;
+
+use mqcontainer_protocol::body::controller::ReplicasInfo;
+
+use super::{Finding, Health, Report, Subject, rules};
+use crate::Broker;
+
+impl Health {
+    /// Reports a broker name that a NameServer remembers, but that has no registered replica. `controlled` is what a
+    /// Controller knows about it.
+    pub(super) fn add_missing_name(&mut self, name: &str, missing: &[Broker], controlled: Option<&ReplicasInfo>) {
+        let description = if let Some(replicas) = controlled.filter(|replicas| replicas.master_broker_id.is_none()) {
+            self.missing_replicas += rules::all_replicas(replicas).count();
+            describe_name_without_master(name)
+        } else {
+            let addresses: Vec<&str> = missing.iter().map(|replica| replica.address.as_str()).collect();
+            self.missing_replicas += missing.len();
+            format!(
+                "{name} ({}) is missing, so its messages are unavailable; start it or, if it runs, see what its /readyz \
+                 waits for; run \"mqcontainer broker forget {name}\" only if it will not return",
+                addresses.join(", ")
+            )
+        };
+        self.missing_brokers.extend_from_slice(missing);
+        self.add_findings_of_name(name, vec![Finding::outage(Subject::BrokerName(name.to_owned()), description)]);
+    }
+
+    /// Reports a broker name that a Controller knows, but the NameServers do not.
+    pub(super) fn add_unregistered_name(&mut self, name: &str, controlled: &ReplicasInfo) {
+        // The Controllers may also serve brokers that register with other NameServers.
+        let finding = if controlled.master_broker_id.is_some() {
+            Finding::warning(
+                Subject::Cluster,
+                format!("the Controller knows a master of {name}, which is not registered here"),
+            )
+        } else {
+            self.missing_replicas += rules::all_replicas(controlled).count();
+            Finding::problem(Subject::Cluster, describe_name_without_master(name))
+        };
+        self.add_findings([finding]);
+    }
+
+    /// Counts the replicas that a registered name lacks, and lists that many of the `missing` ones, which the
+    /// NameServers remember. The others were removed on purpose.
+    pub(super) fn add_missing_replicas(
+        &mut self,
+        reports: &[Report],
+        missing: &[Broker],
+        controlled: Option<&ReplicasInfo>,
+    ) {
+        let primary = &reports[0];
+        let known_to_controller = controlled.map_or(0, |replicas| rules::all_replicas(replicas).count());
+        let required = known_to_controller.max(primary.required_replicas().unwrap_or(0));
+        let lacking = required.saturating_sub(reports.len());
+        let lost_slaves = primary.known_replicas().unwrap_or(0).saturating_sub(reports.len());
+        let listed =
+            if primary.broker.is_master() { lacking.max(lost_slaves).min(missing.len()) } else { missing.len() };
+        self.missing_replicas += lacking.max(listed);
+        self.missing_brokers.extend_from_slice(&missing[..listed]);
+    }
+
+    /// Adds the findings about a broker name, with the host of its failed replicas. Its registered and missing replicas
+    /// must have been added.
+    pub(super) fn add_findings_of_name(&mut self, name: &str, mut findings: Vec<Finding>) {
+        for finding in &mut findings {
+            finding.failed_host = self.host_of_failed_replicas(name).map(str::to_owned);
+        }
+        self.add_findings(findings);
+    }
+
+    /// Returns the broker names that have no registered replica.
+    #[doc(hidden)]
+    pub fn missing_names(&self) -> BTreeSet<&str> {
+        let is_registered = |name: &str| self.brokers.binary_search_by(|state| (*state.broker.name).cmp(name)).is_ok();
+        self.missing_brokers.iter().map(|broker| broker.name.as_str()).filter(|name| !is_registered(name)).collect()
+    }
+
+    /// Returns the host on which all missing and unreachable replicas of a broker name are, if it is a single one.
+    #[doc(hidden)]
+    pub fn host_of_failed_replicas(&self, name: &str) -> Option<&str> {
+        let mut hosts = self.failed_brokers().filter(|broker| broker.name == name).map(Broker::host);
+        let first = hosts.next()?;
+        hosts.all(|host| host == first).then_some(first)
+    }
+}
+
+fn describe_name_without_master(name: &str) -> String {
+    format!(
+        "{name} has no master, so its messages are unavailable; \"mqcontainer broker show {name} --controller ADDRESS\" \
+         lists its replicas, and \"broker forget\" with --all removes a retired name"
+    )
+}

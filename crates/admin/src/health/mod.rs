@@ -1,0 +1,423 @@
+//! The health of a cluster. This file asks the servers. The pure functions in `rules`, `archive`, `clock` and `store`
+//! compare their reports with what should exist, and return a `Finding` for each difference.
+
+mod archive;
+mod clock;
+mod cluster_files;
+mod dead_hosts;
+mod drift;
+mod finding;
+mod missing;
+mod placement;
+mod replica_states;
+mod rules;
+mod store;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::client::{concurrently, decode_body};
+use super::controllers::configured_controllers;
+use super::membership::{self, Membership};
+use super::{AdminClient, Broker, Error, Partial, PendingWork, RuntimeInfo};
+pub use archive::{ArchiveCondition, ArchiveFault};
+pub use drift::describe_drift;
+pub use finding::{Finding, FindingKind, Subject};
+use mqcontainer_config::ClusterHost;
+use mqcontainer_protocol::body::controller::ReplicasInfo;
+use mqcontainer_protocol::body::route::ExtendedClusterInfo;
+use mqcontainer_protocol::body::stats::HaRuntimeInfo;
+use mqcontainer_protocol::headers::operations::{ContainerFields, ProcessStatus, UsageFields, runtime_key};
+use mqcontainer_protocol::headers::placement::MaintenanceFields;
+pub use replica_states::ReplicaState;
+pub use store::describe_store_findings;
+
+/// The state of a cluster.
+#[derive(Clone, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Health {
+    /// One sentence for each problem. The cluster is healthy if there is none.
+    pub problems: Vec<String>,
+    /// One sentence for each condition that deserves attention, but leaves the cluster healthy.
+    pub warnings: Vec<String>,
+    /// One sentence for each check that could not be made, for example because the user lacks a right.
+    pub not_checked: Vec<String>,
+    /// The NameServers that the client was given.
+    pub namesrvs: Vec<NameServerHealth>,
+    /// The registered masters and slaves, sorted by name and id.
+    pub brokers: Vec<BrokerHealth>,
+    /// The masters and slaves that should be registered but are not, as a NameServer last saw them, sorted by name.
+    pub missing_brokers: Vec<Broker>,
+    /// All findings, in the order in which they were made. The three lists of sentences repeat their descriptions for
+    /// the library's users and for JSON, so only `add_findings` may extend any of them.
+    #[serde(skip)]
+    findings: Vec<Finding>,
+    /// The number of replicas that should exist, but are not among `brokers`.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub missing_replicas: usize,
+    /// Whether a broker has reported that it runs in Controller mode.
+    #[serde(skip)]
+    has_controllers: bool,
+}
+
+impl Health {
+    #[doc(hidden)]
+    pub fn findings(&self) -> &[Finding] {
+        &self.findings
+    }
+
+    #[doc(hidden)]
+    pub fn findings_of(&self, kind: FindingKind) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(move |finding| finding.kind == kind)
+    }
+
+    #[doc(hidden)]
+    pub fn add_findings(&mut self, findings: impl IntoIterator<Item = Finding>) {
+        for finding in findings {
+            let sentences = match finding.kind {
+                FindingKind::Problem => &mut self.problems,
+                FindingKind::Warning => &mut self.warnings,
+                FindingKind::NotChecked => &mut self.not_checked,
+            };
+            sentences.push(finding.to_string());
+            self.findings.push(finding);
+        }
+    }
+
+    /// Returns the master of each broker name or, with an error, a slave. Unlike [`AdminClient::brokers_to_query`], it
+    /// leaves out the brokers that have not responded, so that further queries do not wait for them again.
+    #[doc(hidden)]
+    pub fn brokers_to_query(&self) -> Partial<Vec<&Broker>> {
+        let mut selected = Partial::<Vec<&Broker>>::default();
+        for replicas in self.brokers.chunk_by(|a, b| a.broker.name == b.broker.name) {
+            let broker = replicas.iter().find(|state| state.is_reachable).map(|state| &state.broker);
+            if !broker.is_some_and(Broker::is_master) {
+                selected
+                    .errors
+                    .push(Error::Unavailable(format!("no master of {} has reported", replicas[0].broker.name)));
+            }
+            selected.value.extend(broker);
+        }
+        selected
+            .errors
+            .extend(self.missing_names().into_iter().map(|name| Error::BrokerMissing { broker: name.into() }));
+        selected
+    }
+
+    /// Adds the brokers of one name. `reports` is sorted by broker id.
+    fn add_brokers(&mut self, reports: &[Report], is_drained: Option<bool>) {
+        self.brokers.extend(reports.iter().map(|report| broker_health(report, reports, is_drained)));
+    }
+}
+
+/// The state of a NameServer.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct NameServerHealth {
+    /// The address.
+    pub address: String,
+    /// The number of registered masters and slaves, or `None` if the NameServer did not respond.
+    pub brokers: Option<usize>,
+}
+
+/// The state of a master or slave. A value is `None` if the broker did not report it.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct BrokerHealth {
+    /// The broker.
+    #[serde(flatten)]
+    pub broker: Broker,
+    /// Whether the broker reported its statistics.
+    pub is_reachable: bool,
+    /// Whether the broker responded, but denied the caller access to its statistics.
+    #[serde(skip)]
+    pub is_denied: bool,
+    /// The RocketMQ version, such as `V5_5_0`.
+    pub version: Option<String>,
+    /// Messages stored per second.
+    pub put_rate: Option<f64>,
+    /// Messages delivered per second.
+    pub get_rate: Option<f64>,
+    /// The estimated number of CPU cores that the broker has recently used.
+    pub cpu_cores: Option<f64>,
+    /// The bytes of the broker's requests in flight.
+    pub request_bytes: Option<u64>,
+    /// The used share of the commit log's disk, from 0 to 1.
+    pub disk_used_ratio: Option<f64>,
+    /// The size of the broker's files on that disk.
+    pub store_used_bytes: Option<u64>,
+    /// The broker's share of that disk in bytes.
+    pub store_share_bytes: Option<u64>,
+    /// For a slave, the number of bytes by which its commit log is behind its master's or, while there is no master,
+    /// behind the longest log of its broker name.
+    pub replication_lag_bytes: Option<i64>,
+    /// The pending work that the broker reports.
+    pub pending: PendingWork,
+    /// The address of the admin port of the broker's container.
+    pub container: Option<String>,
+    /// The container's name in its cluster file.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub host_name: Option<String>,
+    /// A number that is the same for all brokers of one process.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub process_incarnation: Option<i64>,
+    /// Whether the broker is known to listen only on a loopback address.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub is_loopback_only: bool,
+    /// For a master, whether at least one NameServer keeps producers away from it.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub is_drained: Option<bool>,
+}
+
+impl BrokerHealth {
+    /// Returns whether the broker has failed to report for another reason than the caller's rights.
+    #[doc(hidden)]
+    pub fn is_down(&self) -> bool {
+        !self.is_reachable && !self.is_denied
+    }
+}
+
+/// What one broker reported.
+struct Report {
+    broker: Broker,
+    /// The broker's runtime statistics, or the error of the query that failed.
+    runtime: Result<RuntimeInfo, Error>,
+    /// The replication status of a master.
+    replication: Option<HaRuntimeInfo>,
+    /// The configuration. It is empty if the user may not see it.
+    config: BTreeMap<String, String>,
+    /// The state of an mqcontainer broker's process.
+    process: Option<ProcessStatus>,
+    container: ContainerFields,
+    usage: UsageFields,
+    /// What the last reload of that process has left pending.
+    pending_changes: Option<String>,
+    cluster_host: Option<ClusterHost>,
+    maintenance: MaintenanceFields,
+}
+
+/// What the Controllers of one or more broker names reported.
+struct ControllersReport {
+    /// The number of Controllers that the brokers know.
+    count: usize,
+    /// The address and error of each one that did not respond.
+    unreachable: Vec<(String, Error)>,
+    /// The replicas of each broker name according to the leader, or the reason why they are unknown.
+    replicas: Result<BTreeMap<String, ReplicasInfo>, Error>,
+}
+
+impl AdminClient {
+    /// Checks every NameServer, every registered broker and their Controllers. A broker that has stopped is no longer
+    /// registered, so it is noticed only if an mqcontainer NameServer, a Controller or another replica remembers it.
+    ///
+    /// # Errors
+    /// No NameServer responds.
+    pub async fn health(&self) -> Result<Health, Error> {
+        let namesrv_views =
+            concurrently(self.namesrvs().iter().map(|address| self.fetch_membership(address)).collect()).await;
+        let count_brokers = |view: &Membership| view.registered().count();
+        // The NameServer that lists the most brokers is the reference for the others.
+        let Some(membership) = Membership::merge(namesrv_views.iter().flatten()) else {
+            return Err(super::client::namesrv_error(namesrv_views.into_iter().filter_map(Result::err).collect()));
+        };
+        let mut health = Health::default();
+        for (address, view) in self.namesrvs().iter().zip(&namesrv_views) {
+            health
+                .namesrvs
+                .push(NameServerHealth { address: address.clone(), brokers: view.as_ref().ok().map(count_brokers) });
+            health.add_findings(rules::check_namesrv(address, view, &membership));
+        }
+        if membership.groups.is_empty() && membership.missing_replicas.is_empty() {
+            health.add_findings([Finding::problem(Subject::Cluster, "no broker is registered")]);
+        }
+        let reports = concurrently(membership.registered().map(|broker| self.fetch_report(broker)).collect()).await;
+        // The loss of a NameServer is reported above.
+        let permissions = self.write_permissions().await.value;
+        let mut replicas = BTreeMap::new();
+        for (addresses, users) in reports_by_controllers(&reports) {
+            health.has_controllers = true;
+            let controllers = self.fetch_controllers_report(&addresses, &users).await;
+            health.add_findings(rules::check_controllers(&controllers, &users));
+            replicas.extend(controllers.replicas.unwrap_or_default());
+        }
+        for reports in reports.chunk_by(|a, b| a.broker.name == b.broker.name) {
+            let name = &reports[0].broker.name;
+            let controlled = replicas.remove(name);
+            let missing = membership.missing_replicas.get(name).map_or(&[][..], Vec::as_slice);
+            let is_drained = !permissions.is_writable(name) || permissions.is_disputed(name);
+            health.add_brokers(reports, Some(is_drained));
+            health.add_missing_replicas(reports, missing, controlled.as_ref());
+            health.add_findings_of_name(name, rules::check_group(reports, controlled.as_ref(), &permissions));
+        }
+        for Broker { name, .. } in membership.missing_names() {
+            health.add_missing_name(name, &membership.missing_replicas[name], replicas.remove(name).as_ref());
+        }
+        health.missing_brokers.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
+        replicas.iter().for_each(|(name, controlled)| health.add_unregistered_name(name, controlled));
+        health.add_findings(reports.iter().flat_map(store::check_store));
+        health.add_findings(rules::check_processes(&reports, self.now()));
+        health.add_findings(placement::check_placement(&reports));
+        Ok(health)
+    }
+
+    /// Checks `brokers`, sorted by name and id, after [`AdminClient::health`] has failed with `outage`. The list may be
+    /// incomplete or out of date, so each broker is judged only by itself.
+    #[doc(hidden)]
+    pub async fn health_without_namesrvs(&self, brokers: &[Broker], outage: &Error) -> Health {
+        let unreachable = |address: &String| NameServerHealth { address: address.clone(), brokers: None };
+        let mut health = Health { namesrvs: self.namesrvs().iter().map(unreachable).collect(), ..Health::default() };
+        health.add_findings([
+            Finding::problem(Subject::Cluster, outage.to_string()),
+            Finding::not_checked(
+                Subject::Cluster,
+                "without a NameServer, brokers may be missing and their roles out of date",
+            ),
+        ]);
+        let reports = concurrently(brokers.iter().map(|broker| self.fetch_report(broker)).collect()).await;
+        for reports in reports.chunk_by(|a, b| a.broker.name == b.broker.name) {
+            health.add_brokers(reports, None);
+            health.add_findings_of_name(&reports[0].broker.name, rules::check_brokers(reports));
+        }
+        health.add_findings(reports.iter().flat_map(store::check_store));
+        health.add_findings(rules::check_processes(&reports, self.now()));
+        health
+    }
+
+    /// Returns the registered replicas of a broker name, with an error if it is known to have more.
+    #[doc(hidden)]
+    pub async fn replicas_of(&self, name: &str) -> Result<Partial<Vec<Broker>>, Error> {
+        let group = self.replica_group(name).await?;
+        let replicas: Vec<Broker> = group.members().cloned().collect();
+        let registered = replicas.len();
+        let primary = self.fetch_report(&group.primary).await;
+        let expected = primary.required_replicas().max(primary.known_replicas()).unwrap_or(0);
+        let error = if expected > registered {
+            Some(Error::Unavailable(format!("only {registered} of the {expected} replicas of {name} are registered")))
+        } else {
+            group.master().err().or(primary.runtime.err())
+        };
+        Ok(Partial { value: replicas, errors: Vec::from_iter(error) })
+    }
+
+    /// Returns the brokers that one NameServer knows.
+    async fn fetch_membership(&self, namesrv: &str) -> Result<Membership, Error> {
+        let response = self.call_namesrv(namesrv, membership::query(None)).await?;
+        decode_body::<ExtendedClusterInfo>(&namesrv, &response).map(Membership::from)
+    }
+
+    /// Queries one broker. If it does not respond to one of the queries, the report's `runtime` holds that error.
+    async fn fetch_report(&self, broker: &Broker) -> Report {
+        let runtime = self.runtime_info(broker).await;
+        let mut report = Report {
+            broker: broker.clone(),
+            runtime,
+            replication: None,
+            config: BTreeMap::new(),
+            process: None,
+            container: ContainerFields::default(),
+            usage: UsageFields::default(),
+            pending_changes: None,
+            cluster_host: None,
+            maintenance: MaintenanceFields::default(),
+        };
+        let Ok(runtime) = &report.runtime else { return report };
+        let replication = async { if broker.is_master() { Some(self.ha_status(broker).await) } else { None } };
+        let process = async { if runtime.has_own_keys() { self.process_status(broker).await.ok() } else { None } };
+        // The process is asked first, so that the other two queries do not count as the broker's request memory.
+        let (process, replication, config) = tokio::join!(process, replication, self.broker_config(broker));
+        let replication = replication.transpose();
+        // An error response is not a problem, because a Java DLedger broker has no replication status, and a user may
+        // lack the right to see the configuration.
+        for error in [replication.as_ref().err(), config.as_ref().err()].into_iter().flatten() {
+            if error.response_code().is_none() {
+                report.runtime = Err(error.clone());
+            }
+        }
+        report.replication = replication.unwrap_or_default();
+        report.config = config.unwrap_or_default();
+        if let Some(process) = process {
+            report.process = Some(process.status);
+            report.pending_changes = process.pending_changes;
+            report.cluster_host = process.cluster_host;
+            report.maintenance = process.maintenance;
+            report.container = process.container;
+            report.usage = process.usage;
+        }
+        report
+    }
+
+    /// Queries the Controllers at `addresses` about the broker names of `users`.
+    async fn fetch_controllers_report(&self, addresses: &[String], users: &[&Report]) -> ControllersReport {
+        let views = concurrently(addresses.iter().map(|address| self.leader_known_to(address)).collect()).await;
+        let errors = addresses
+            .iter()
+            .cloned()
+            .zip(&views)
+            .filter_map(|(address, view)| Some((address, view.as_ref().err()?.clone())));
+        let unreachable = errors.filter(|(_, error)| error.response_code().is_none()).collect();
+        let names: BTreeSet<&str> = users.iter().map(|report| report.broker.name.as_str()).collect();
+        let replicas = match self.choose_leader(addresses, views) {
+            Ok(leader) => match leader.replicas(&[]).await {
+                Ok(all) if !all.is_empty() => Ok(all),
+                // Java and 0.1.0 Controllers describe only the names for which they are asked.
+                _ => leader.replicas(&Vec::from_iter(names)).await,
+            },
+            Err(error) => Err(error),
+        };
+        ControllersReport { count: addresses.len(), unreachable, replicas }
+    }
+}
+
+/// Groups the reports of Controller-mode brokers by the sorted addresses of their Controllers.
+fn reports_by_controllers(reports: &[Report]) -> BTreeMap<Vec<String>, Vec<&Report>> {
+    let mut by_controllers: BTreeMap<_, Vec<&Report>> = BTreeMap::new();
+    for report in reports {
+        let mut addresses = configured_controllers(&report.config);
+        addresses.sort();
+        if !addresses.is_empty() {
+            by_controllers.entry(addresses).or_default().push(report);
+        }
+    }
+    by_controllers
+}
+
+/// Summarizes one broker. `replicas` are the reports of its broker name, sorted by id.
+fn broker_health(report: &Report, replicas: &[Report], is_drained: Option<bool>) -> BrokerHealth {
+    let runtime = report.runtime.as_ref().ok();
+    let log_end = |report: &Report| report.runtime.as_ref().ok()?.commit_log_max_offset();
+    let reference_end = match replicas {
+        [master, ..] if master.broker.is_master() => log_end(master),
+        [_only_slave] => None,
+        // A slave that does not report its log may have the longest.
+        slaves => slaves.iter().map(log_end).collect::<Option<Vec<_>>>().and_then(|ends| ends.into_iter().max()),
+    };
+    let log_ends = reference_end.zip(log_end(report)).filter(|_| !report.broker.is_master());
+    BrokerHealth {
+        broker: report.broker.clone(),
+        is_reachable: runtime.is_some(),
+        is_denied: report.runtime.as_ref().is_err_and(Error::is_denial),
+        version: runtime.and_then(|runtime| runtime.get("brokerVersionDesc")),
+        put_rate: runtime.and_then(RuntimeInfo::put_rate),
+        get_rate: runtime.and_then(RuntimeInfo::get_rate),
+        cpu_cores: report.usage.cpu_permille.map(|permille| f64::from(permille) / 1_000.0),
+        request_bytes: report.usage.request_bytes.and_then(|bytes| bytes.try_into().ok()),
+        disk_used_ratio: runtime.and_then(RuntimeInfo::disk_used_ratio),
+        store_used_bytes: runtime.and_then(|runtime| runtime.get(runtime_key::STORE_USED_BYTES)),
+        store_share_bytes: runtime.and_then(|runtime| runtime.get(runtime_key::STORE_SHARE_BYTES)),
+        replication_lag_bytes: log_ends.map(|(reference, own)| reference.saturating_sub(own).max(0)),
+        pending: runtime.map(RuntimeInfo::pending_work).unwrap_or_default(),
+        container: report.container.admin_port.map(|port| format!("{}:{port}", report.broker.host())),
+        host_name: report.cluster_host.as_ref().map(|host| host.name.clone()),
+        process_incarnation: report.container.incarnation,
+        is_loopback_only: report.process.as_ref().is_some_and(|process| process.is_loopback_only),
+        is_drained: is_drained.filter(|_| report.broker.is_master()),
+    }
+}

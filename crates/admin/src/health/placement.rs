@@ -1,0 +1,152 @@
+//! Where the masters are and where they could be, according to the brokers' reports.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use mqcontainer_config::parse_member_number;
+use mqcontainer_protocol::headers::operations::runtime_key;
+use mqcontainer_protocol::headers::placement::ReplicaFields;
+use mqcontainer_protocol::ids::millis;
+
+use super::{Finding, Report, Subject};
+use crate::client::concurrently;
+use crate::placement::{Group, Mode, Replica, spread};
+use crate::{AdminClient, Error, ReplicaGroup};
+
+/// How long after an election the former master may be missing from the NameServers. It exceeds the registration's
+/// `DEMOTION_DELAY`.
+const REGISTRATION_WAIT: Duration = Duration::from_secs(4);
+
+const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+impl AdminClient {
+    /// Queries the registered replicas of the broker names that `is_wanted` selects.
+    ///
+    /// # Errors
+    /// No NameServer responds, or a broker refuses the caller.
+    #[doc(hidden)]
+    pub async fn survey(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Group>, Error> {
+        let reports = self.fetch_settled_reports(is_wanted).await?;
+        match reports.iter().filter_map(|report| report.runtime.as_ref().err()).find(|error| error.is_denial()) {
+            Some(denial) => Err(denial.clone()),
+            None => Ok(groups(&reports)),
+        }
+    }
+
+    /// Returns the reports of the broker names that `is_wanted` selects. Right after a handover, it waits for the former
+    /// master to register as a slave, so that it does not count as down.
+    pub(super) async fn fetch_settled_reports(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Report>, Error> {
+        let deadline = self.clock.monotonic() + REGISTRATION_WAIT;
+        loop {
+            let mut registered = self.replica_groups().await?;
+            registered.retain(|group| is_wanted(&group.primary.name));
+            let queries =
+                Vec::from_iter(registered.iter().flat_map(ReplicaGroup::members).map(|it| self.fetch_report(it)));
+            let reports = concurrently(queries).await;
+            let is_settled = !reports.chunk_by(|a, b| a.broker.name == b.broker.name).any(may_lack_former_master);
+            if is_settled || self.clock.monotonic() >= deadline {
+                return Ok(reports);
+            }
+            tokio::time::sleep(REGISTRATION_POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Returns whether a broker name has just elected a master, and lacks a replica.
+fn may_lack_former_master(reports: &[Report]) -> bool {
+    let mut ages = reports.iter().filter_map(|report| report.replica_fields().millis_since_promotion);
+    ages.any(|age| age < millis(REGISTRATION_WAIT))
+        && reports.iter().filter_map(Report::required_replicas).any(|required| required > reports.len())
+}
+
+impl Report {
+    pub(super) fn replica_fields(&self) -> ReplicaFields {
+        let runtime = self.runtime.as_ref().ok();
+        runtime.and_then(|runtime| ReplicaFields::decode(&runtime.fields()).ok()).unwrap_or_default()
+    }
+
+    /// Returns the numbers of the DLedger members that a key lists.
+    fn members(&self, key: &str) -> Vec<u32> {
+        self.config.get(key).into_iter().flat_map(|list| list.split(';')).filter_map(parse_member_number).collect()
+    }
+
+    /// `preferred` is the `preferredLeaderId` of the group.
+    pub(super) fn replica(&self, mode: Mode, preferred: &[u32]) -> Replica {
+        let fields = self.replica_fields();
+        let member = self.members("dLegerSelfId").first().copied();
+        let is_learner = match mode {
+            Mode::Dledger if fields.replicas_needed.is_some() => fields.id.is_none(),
+            Mode::Dledger => member.is_some_and(|member| self.members("raft.learners").contains(&member)),
+            Mode::Controller | Mode::MasterSlave => self.setting("asyncLearner") == Some(true),
+        };
+        let priority = match mode {
+            Mode::Dledger => (0..).zip(preferred).find(|(_, it)| Some(**it) == member).map(|(rank, _)| rank),
+            Mode::Controller | Mode::MasterSlave => self.setting("brokerElectionPriority"),
+        };
+        Replica {
+            broker: self.broker.clone(),
+            id: fields.id,
+            container: self.container.incarnation,
+            is_in_sync: self.runtime.is_ok()
+                && !is_learner
+                && self.statistic(runtime_key::IS_CATCHING_UP) != Some(true)
+                && (self.broker.is_master() || self.statistic::<String>(runtime_key::WAITS_FOR).is_none()),
+            is_unfit: fields.is_unfit,
+            is_in_maintenance: self.maintenance.is_on,
+            priority: priority.unwrap_or(i32::MAX),
+        }
+    }
+}
+
+/// `reports` is sorted by broker name and id, so the master's values take precedence.
+fn groups(reports: &[Report]) -> Vec<Group> {
+    let group = |reports: &[Report]| {
+        let is_enabled = |key| reports.iter().any(|report| report.setting(key) == Some(true));
+        let mode = if is_enabled("enableDLegerCommitLog") {
+            Mode::Dledger
+        } else if is_enabled("enableControllerMode") {
+            Mode::Controller
+        } else {
+            Mode::MasterSlave
+        };
+        let lists = reports.iter().map(|report| report.members("preferredLeaderId"));
+        let mut lists: BTreeSet<_> = lists.filter(|list| mode == Mode::Dledger && !list.is_empty()).collect();
+        let preferred = lists.pop_first().unwrap_or_default();
+        let needed = reports.iter().find_map(|report| report.replica_fields().replicas_needed);
+        Group {
+            name: reports[0].broker.name.clone(),
+            mode,
+            replicas: reports.iter().map(|report| report.replica(mode, &preferred)).collect(),
+            size: reports.iter().filter_map(Report::required_replicas).fold(reports.len(), usize::max),
+            replicas_needed: needed.and_then(|needed| needed.try_into().ok()).unwrap_or(1),
+            has_conflicting_preferences: !lists.is_empty(),
+        }
+    };
+    reports.chunk_by(|a, b| a.broker.name == b.broker.name).map(group).collect()
+}
+
+/// Warns of containers in maintenance, of conflicting preferences and of an uneven spread of the masters.
+pub(super) fn check_placement(reports: &[Report]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut seen = BTreeSet::new();
+    for report in reports.iter().filter(|it| it.maintenance.is_on && seen.insert(it.container.incarnation)) {
+        let port = report.container.admin_port.map(|port| format!(":{port}")).unwrap_or_default();
+        let end =
+            if report.maintenance.ends_at_restart { "it restarts" } else { "you run \"mqcontainer maintenance off\"" };
+        let description = format!("container {}{port} is in maintenance until {end}", report.broker.host());
+        findings.push(Finding::warning(Subject::Cluster, description));
+    }
+    let groups = groups(reports);
+    for Group { name, .. } in groups.iter().filter(|group| group.has_conflicting_preferences) {
+        let description = format!("the members of {name} disagree on preferredLeaderId; give them all the same value");
+        findings.push(Finding::suggestion(Subject::BrokerName(name.clone()), description));
+    }
+    if let Some(counts) = spread::uneven_counts(&groups) {
+        let counts = Vec::from_iter(counts.iter().map(usize::to_string)).join(", ");
+        let description = format!(
+            "the masters are spread unevenly over the containers ({counts}); run \"mqcontainer broker rebalance\""
+        );
+        findings.push(Finding::suggestion(Subject::Cluster, description));
+    }
+    findings
+}

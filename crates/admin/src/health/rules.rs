@@ -1,0 +1,276 @@
+//! The rules that turn the reports of a cluster's servers into findings.
+
+use std::str::FromStr;
+
+use chrono::DateTime;
+use mqcontainer_protocol::body::controller::{ReplicaIdentity, ReplicasInfo};
+use mqcontainer_protocol::headers::operations::runtime_key;
+use mqcontainer_protocol::ids::Millis;
+
+use super::archive::check_archive;
+use super::clock::check_held_expiry;
+use super::{ControllersReport, Finding, Report, Subject, cluster_files};
+use crate::brokers::host_of;
+use crate::membership::Membership;
+use crate::{Broker, Error, RuntimeInfo, WritePermissions};
+
+/// The disk usage at which a broker rejects sends, unless it is configured with `diskSpaceWarningLevelRatio`.
+const DISK_FULL_PERCENT: f64 = 90.0;
+/// A process is reported once it uses this share of its connection limit.
+const CONNECTIONS_PERCENT_MAX: i64 = 90;
+/// A certificate is reported this long before it expires, as by the alert `CertificateExpiring`.
+const CERTIFICATE_DAYS_MIN: i64 = 30;
+
+impl Report {
+    pub(super) fn setting<T: FromStr>(&self, key: &str) -> Option<T> {
+        self.config.get(key)?.parse().ok()
+    }
+
+    pub(super) fn statistic<T: FromStr>(&self, key: &str) -> Option<T> {
+        self.runtime.as_ref().ok()?.get(key)
+    }
+
+    /// Returns why a master says that it rejects sends.
+    fn send_refusal(&self) -> Option<&String> {
+        let reason = self.runtime.as_ref().ok()?.0.get(runtime_key::SEND_REFUSAL)?;
+        (self.broker.is_master() && !reason.is_empty()).then_some(reason)
+    }
+
+    /// Returns the number of replicas, including the master, that the configuration or the Controller requires.
+    pub(super) fn required_replicas(&self) -> Option<usize> {
+        if self.setting("enableDLegerCommitLog") == Some(true) {
+            return Some(self.config.get("dLegerPeers")?.split(';').filter(|peer| !peer.is_empty()).count());
+        }
+        let known = self.known_replicas().filter(|_| self.setting("enableControllerMode") == Some(true));
+        known.max(self.setting("totalReplicas"))
+    }
+
+    /// Returns the number of replicas, including itself, that a master knows of.
+    pub(super) fn known_replicas(&self) -> Option<usize> {
+        self.statistic(runtime_key::SLAVES_EXPECTED).map(|slaves: usize| slaves.saturating_add(1))
+    }
+}
+
+/// Checks what one NameServer has reported against the `reference` view of the cluster.
+pub(super) fn check_namesrv(
+    address: &str,
+    view: &Result<Membership, Error>,
+    reference: &Membership,
+) -> Option<Finding> {
+    match view {
+        Err(error) => Some(server_failure(address, error)),
+        Ok(view) if view.groups != reference.groups => {
+            let description = format!("NameServer {address} lists other brokers than the other NameServers");
+            Some(Finding::problem(Subject::Cluster, description))
+        }
+        Ok(_) => None,
+    }
+}
+
+/// Reports a failed query to the NameServer or Controller at `address`.
+fn server_failure(address: &str, error: &Error) -> Finding {
+    let failed_host = matches!(error, Error::Unreachable { .. }).then(|| host_of(address).to_owned());
+    Finding { is_outage: failed_host.is_some(), failed_host, ..Finding::problem(Subject::Cluster, error.to_string()) }
+}
+
+/// Checks one broker name. `reports` is sorted by broker id, and `controlled` is what its Controller knows.
+pub(super) fn check_group(
+    reports: &[Report],
+    controlled: Option<&ReplicasInfo>,
+    permissions: &WritePermissions,
+) -> Vec<Finding> {
+    let Some(primary) = reports.first() else { return Vec::new() };
+    let mut findings = check_brokers(reports);
+    findings.extend(check_writability(&primary.broker, permissions));
+    findings.extend(check_replicas_exist(primary, reports.len(), controlled));
+    findings.extend(check_replication(primary, &reports[1..]).or_else(|| check_catch_up(reports)));
+    findings
+}
+
+/// Checks each broker of one name by itself.
+pub(super) fn check_brokers(reports: &[Report]) -> Vec<Finding> {
+    let Some(primary) = reports.first() else { return Vec::new() };
+    let disk_full_percent = primary.setting("diskSpaceWarningLevelRatio").unwrap_or(DISK_FULL_PERCENT);
+    reports.iter().flat_map(|report| check_broker(report, disk_full_percent)).collect()
+}
+
+fn check_broker(report: &Report, disk_full_percent: f64) -> Vec<Finding> {
+    let broker = &report.broker;
+    let mut findings = Vec::from_iter(match &report.runtime {
+        Err(error) if error.is_denial() => Some(Finding::not_checked(broker, error.to_string())),
+        Err(error @ Error::Unreachable { .. }) => Some(Finding::outage(broker, error.to_string())),
+        Err(error) => Some(Finding::problem(broker, error.to_string())),
+        Ok(_) if report.config.is_empty() => Some(Finding::not_checked(
+            broker,
+            format!("{broker} does not show its configuration, which names its replicas"),
+        )),
+        Ok(_) => None,
+    });
+    let disk_percent = 100.0 * report.runtime.as_ref().ok().and_then(RuntimeInfo::disk_used_ratio).unwrap_or(0.0);
+    let is_disk_full = disk_percent >= disk_full_percent;
+    if is_disk_full && report.statistic(runtime_key::IS_WITHIN_DISK_SHARE) != Some(true) {
+        let description = format!("the disk of {broker} is {disk_percent:.0}% full, so it accepts no messages");
+        findings.push(Finding::problem(broker, description));
+    } else if let Some(reason) = report.send_refusal() {
+        findings.push(Finding::problem(broker, format!("{broker} accepts no messages, because {reason}")));
+    } else if is_disk_full {
+        let description =
+            format!("the disk of {broker} is {disk_percent:.0}% full, although this broker is within its share");
+        findings.push(Finding::warning(broker, description));
+    }
+    if let Ok(runtime) = &report.runtime {
+        let waits_for = runtime.0.get(runtime_key::WAITS_FOR);
+        findings.extend(waits_for.map(|reason| Finding::problem(broker, format!("{broker} {reason}"))));
+        findings.extend(check_held_expiry(broker, runtime));
+        findings.extend(check_archive(broker, runtime));
+    }
+    findings
+}
+
+/// Checks that producers send to the broker name of `primary`, which is its master if it has one.
+fn check_writability(primary: &Broker, permissions: &WritePermissions) -> Option<Finding> {
+    let name = &primary.name;
+    if !primary.is_master() {
+        return Some(Finding::outage(primary, format!("{name} has no master, so it accepts no messages")));
+    }
+    let description = if permissions.is_disputed(name) {
+        format!(
+            "{name} is writable on only some NameServers; repeat \"mqcontainer broker drain\" or \"resume\" with \
+             all of them"
+        )
+    } else if !permissions.is_writable(name) {
+        format!(
+            "{name} has no write permission, so producers avoid it; \"mqcontainer broker resume {name}\" restores it"
+        )
+    } else {
+        return None;
+    };
+    Some(Finding::warning(primary, description))
+}
+
+fn check_replicas_exist(primary: &Report, registered: usize, controlled: Option<&ReplicasInfo>) -> Vec<Finding> {
+    let broker = &primary.broker;
+    let name = &broker.name;
+    let dead: Vec<_> = controlled.into_iter().flat_map(all_replicas).filter(|replica| !replica.alive).collect();
+    let is_more_than_registered = |count: &usize| *count > registered;
+    if !dead.is_empty() {
+        let describe = |ReplicaIdentity { broker_id: id, broker_address: address, .. }: &ReplicaIdentity| {
+            format!(
+                "replica {id} of {name} ({address}) is down; if it will not return, run \"mqcontainer broker forget \
+                 {name} --id {id}\""
+            )
+        };
+        dead.into_iter().map(|replica| Finding::outage(broker, describe(replica))).collect()
+    } else if let Some(required) = primary.required_replicas().filter(is_more_than_registered) {
+        vec![Finding::outage(broker, format!("only {registered} of the {required} replicas of {name} are registered"))]
+    } else if let Some(known) = primary.known_replicas().filter(is_more_than_registered) {
+        // The slave may have been removed on purpose.
+        let description = format!(
+            "{name} has had {known} replicas since its master started, but has {registered} now; set totalReplicas to \
+             the number that it needs, and run \"mqcontainer broker forget {name} --id ID\" for a slave that will not \
+             return"
+        );
+        vec![Finding { is_outage: true, ..Finding::warning(broker, description) }]
+    } else {
+        Vec::new()
+    }
+}
+
+/// Returns the replicas of a broker name that its Controller knows.
+pub(super) fn all_replicas(controlled: &ReplicasInfo) -> impl Iterator<Item = &ReplicaIdentity> {
+    controlled.in_sync_replicas.iter().chain(&controlled.not_in_sync_replicas)
+}
+
+/// Checks that a master replicates to all its registered `slaves`.
+fn check_replication(Report { broker, replication, .. }: &Report, slaves: &[Report]) -> Option<Finding> {
+    let replication = replication.as_ref()?;
+    let in_sync = replication.ha_connection_info.iter().filter(|slave| slave.in_sync).count();
+    if !replication.master {
+        Some(Finding::problem(broker, format!("{broker} is registered as a master but acts as a slave")))
+    } else if in_sync < slaves.len() {
+        let description = format!("only {in_sync} of the {} slaves of {} are in sync", slaves.len(), broker.name);
+        let responding = slaves.iter().filter(|slave| slave.runtime.is_ok()).count();
+        Some(Finding { is_outage: in_sync >= responding, ..Finding::problem(broker, description) })
+    } else {
+        None
+    }
+}
+
+/// Checks that the slaves have copied their master's log. The master itself counts a slave as in sync that lacks up to
+/// `haMaxGapNotInSync`, which may be the whole log.
+fn check_catch_up(reports: &[Report]) -> Option<Finding> {
+    let (_master, slaves) = reports.split_first().filter(|(primary, _)| primary.broker.is_master())?;
+    let Report { broker, .. } =
+        slaves.iter().find(|slave| slave.statistic(runtime_key::IS_CATCHING_UP) == Some(true))?;
+    Some(Finding::problem(broker, format!("{broker} has not caught up with its master")))
+}
+
+/// Checks one group of Controllers. `users` are the reports of the brokers that use them.
+pub(super) fn check_controllers(controllers: &ControllersReport, users: &[&Report]) -> Vec<Finding> {
+    // Only mqcontainer brokers say whether they reach the leader.
+    let views: Vec<bool> = users.iter().filter_map(|user| user.statistic(runtime_key::REACHES_CONTROLLER)).collect();
+    let is_any_reachable = controllers.unreachable.len() < controllers.count;
+    let mut findings = Vec::new();
+    if is_any_reachable {
+        findings.extend(controllers.unreachable.iter().map(|(address, error)| server_failure(address, error)));
+    }
+    findings.extend(match &controllers.replicas {
+        _ if !views.is_empty() && !views.contains(&true) => Some(Finding::problem(
+            Subject::Cluster,
+            "no broker reaches a Controller that leads, so no failover is possible; /readyz of each running Controller \
+             says what it waits for and how to go on",
+        )),
+        Ok(_) => None,
+        // A refusal shows that the Controller is running, and the brokers have reported the rest.
+        Err(error) if error.is_denial() && !views.is_empty() => None,
+        // The Controllers' port is often closed to clients.
+        Err(error) if error.is_denial() || !is_any_reachable => Some(Finding::not_checked(
+            Subject::Cluster,
+            format!("the Controllers cannot be queried from here: {error}"),
+        )),
+        // The others may still name a leader that has failed.
+        Err(error) => Some(match controllers.unreachable.iter().find(|(_, failure)| failure == error) {
+            Some((address, _)) => server_failure(address, error),
+            None => Finding::problem(Subject::Cluster, error.to_string()),
+        }),
+    });
+    findings
+}
+
+/// Describes what reloads have left pending. All brokers of a container report the same, so it is described once.
+fn describe_pending_changes(reports: &[Report]) -> Vec<String> {
+    let mut seen = std::collections::BTreeSet::new();
+    let describe = |Report { broker, pending_changes, cluster_host, .. }: &Report| {
+        let changes = pending_changes.as_ref()?;
+        let owner = cluster_host.as_ref().map_or_else(|| broker.to_string(), |host| format!("host {}", host.name));
+        seen.insert((host_of(&broker.address).to_owned(), changes.clone()))
+            .then(|| format!("the container of {owner} has pending changes; {changes}"))
+    };
+    reports.iter().filter_map(describe).collect()
+}
+
+/// Checks the processes that host the brokers.
+pub(super) fn check_processes(reports: &[Report], now: Millis) -> Vec<Finding> {
+    let mut warnings = describe_pending_changes(reports);
+    warnings.extend(cluster_files::describe_differences(reports));
+    for Report { broker, process, .. } in reports {
+        let Some(process) = process else { continue };
+        if process.connections.saturating_mul(100) >= process.connection_limit.saturating_mul(CONNECTIONS_PERCENT_MAX) {
+            warnings.push(format!(
+                "the process of {broker} uses {} of its {} connections, and refuses new clients at the limit; raise \
+                 limits.connections and the limit of open files",
+                process.connections, process.connection_limit
+            ));
+        }
+        let Some(expiry) = process.certificate_expires_at.and_then(DateTime::from_timestamp_secs) else { continue };
+        let state = match Millis(expiry.timestamp_millis()).since(now) {
+            ..0 => "has expired".to_owned(),
+            millis if millis < CERTIFICATE_DAYS_MIN * 86_400_000 => {
+                format!("expires within {CERTIFICATE_DAYS_MIN} days")
+            }
+            _ => continue,
+        };
+        warnings.push(format!("a TLS certificate of the process of {broker} {state} ({expiry}); replace its file"));
+    }
+    warnings.into_iter().map(|warning| Finding::warning(Subject::Cluster, warning)).collect()
+}

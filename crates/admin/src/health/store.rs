@@ -1,0 +1,143 @@
+//! The rules for damaged and lost data. Only new damage that is not repaired is a problem.
+
+use std::fmt::Display;
+
+use mqcontainer_protocol::body::findings::StoreFindings;
+use mqcontainer_protocol::headers::operations::runtime_key;
+
+use super::archive::count;
+use super::{Finding, FindingKind, Report, Subject};
+
+/// Maximum number of quarantine directories that a finding names.
+const NAMED_DIRS_MAX: usize = 3;
+
+/// Checks the store of one master or slave. Java brokers and older releases report no findings.
+pub(super) fn check_store(Report { broker, runtime, .. }: &Report) -> Vec<Finding> {
+    let json = runtime.as_ref().ok().and_then(|runtime| runtime.0.get(runtime_key::STORE_FINDINGS));
+    match json.map(|json| serde_json::from_str(json)) {
+        None => Vec::new(),
+        Some(Ok(store)) => describe_store_findings(&store, broker, &broker.name),
+        Some(Err(error)) => {
+            vec![Finding::not_checked(broker, format!("cannot decode what {broker} reports about its store: {error}"))]
+        }
+    }
+}
+
+/// Describes the findings of `replica`, whose broker name is `name`, the most urgent one first.
+pub fn describe_store_findings(store: &StoreFindings, replica: &dyn Display, name: &str) -> Vec<Finding> {
+    let verify = format!("\"mqcontainer broker verify {name}\"");
+    let clear = format!("\"mqcontainer broker clear-findings {name}\"");
+    let repair_or_accept =
+        format!("Check its disk, start any absent replica and run {verify}. To accept the loss, run {clear}.");
+    let place = store.first_damaged_offset.map(|offset| format!(" (the first damage is at offset {offset})"));
+    let damaged = |ranges| {
+        format!("has {} in its commit log{}", count(ranges, "damaged range"), place.as_deref().unwrap_or_default())
+    };
+    let mut findings = Vec::new();
+    let mut add = |kind, predicate: String, next_step: String| {
+        let finding = Finding::new(kind, Subject::BrokerName(name.to_owned()), format!("{replica} {predicate}"));
+        findings.push(Finding { next_step: Some(next_step), ..finding });
+    };
+    if store.unrepaired_ranges > 0 {
+        add(
+            FindingKind::Problem,
+            format!(
+                "{}, which consumers skip because no replica has supplied a copy",
+                damaged(store.unrepaired_ranges)
+            ),
+            repair_or_accept.clone(),
+        );
+    }
+    if store.ranges_awaiting_repair > 0 {
+        add(
+            FindingKind::Problem,
+            format!("{}, where consumers wait for another replica's copy", damaged(store.ranges_awaiting_repair)),
+            "Start any absent replica. The repair is automatic.".to_owned(),
+        );
+    }
+    if store.conflicting_ranges > 0 {
+        let ranges = count(store.conflicting_ranges, "range");
+        add(
+            FindingKind::Problem,
+            format!(
+                "differs from another replica in {ranges} of its commit log{}, and cannot tell which copy is damaged",
+                place.as_deref().unwrap_or_default()
+            ),
+            format!(
+                "Check the disks, and choose a copy (docs/operations/damaged-records.md). To keep both, run {clear}."
+            ),
+        );
+    }
+    if store.inherited_ranges > 0 {
+        let predicate =
+            format!("{}, which an earlier release or another replica has given up", damaged(store.inherited_ranges));
+        add(FindingKind::Warning, predicate, repair_or_accept);
+    }
+    if store.quarantined_messages > 0 {
+        add(
+            FindingKind::Warning,
+            format!(
+                "has quarantined {} that may have been acknowledged and that its master lacks, in {}",
+                count(store.quarantined_messages, "message"),
+                describe_dirs(&store.quarantine_dirs)
+            ),
+            format!(
+                "Read the messages there and send the missing ones again (docs/operations/diverged-replicas.md), then \
+                 run {clear}."
+            ),
+        );
+    }
+    if store.unexpired_files_deleted > 0 {
+        let files = count(store.unexpired_files_deleted, "unexpired commit log file");
+        add(
+            FindingKind::Warning,
+            format!("has deleted {files} because its disk was nearly full, so consumers may have missed messages"),
+            format!("Add disk space, lower fileReservedTime or set limits.max_store_size, then run {clear}."),
+        );
+    }
+    if store.repaired_records > 0 {
+        add(
+            FindingKind::Warning,
+            format!("has repaired {}, so its disk may be failing", count(store.repaired_records, "damaged record")),
+            format!("Check the disk, look for more damage with {verify}, then run {clear}."),
+        );
+    }
+    findings
+}
+
+/// Names the newest of the quarantine directories.
+fn describe_dirs(names: &[String]) -> String {
+    let (older, newest) = names.split_at(names.len().saturating_sub(NAMED_DIRS_MAX));
+    let paths = format!("set-aside/{}", newest.join(", set-aside/"));
+    if older.is_empty() { paths } else { format!("{paths} and {} more that its file \"losses\" lists", older.len()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::FindingKind::{Problem, Warning};
+    use super::*;
+
+    #[test]
+    fn only_new_unrepaired_damage_is_a_problem() {
+        let none = StoreFindings::default;
+        for (store, expected) in [
+            (StoreFindings { cleared_ranges: 1, repaired_since_start: 1, ..none() }, vec![]),
+            (StoreFindings { ranges_awaiting_repair: 1, ..none() }, vec![Problem]),
+            (StoreFindings { conflicting_ranges: 1, ..none() }, vec![Problem]),
+            (StoreFindings { unrepaired_ranges: 1, repaired_records: 1, ..none() }, vec![Problem, Warning]),
+            (StoreFindings { cleared_ranges: 1, inherited_ranges: 1, ..none() }, vec![Warning]),
+            (StoreFindings { quarantined_messages: 1, ..none() }, vec![Warning]),
+            (StoreFindings { unexpired_files_deleted: 1, ..none() }, vec![Warning]),
+        ] {
+            let findings = describe_store_findings(&store, &"a", "a");
+            assert_eq!(Vec::from_iter(findings.iter().map(|finding| finding.kind)), expected, "{store:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_newest_directories_are_named() {
+        let names = ["1", "2", "3", "4"].map(str::to_owned);
+        assert_eq!(describe_dirs(&names[..1]), "set-aside/1");
+        assert!(describe_dirs(&names).starts_with("set-aside/2, set-aside/3, set-aside/4 and 1 more"));
+    }
+}

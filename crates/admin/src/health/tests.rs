@@ -1,0 +1,327 @@
+//! Tests of the rules, and of how their findings are attributed to broker names and machines.
+
+use mqcontainer_protocol::body::controller::ReplicaIdentity;
+use mqcontainer_protocol::body::stats::HaConnectionRuntimeInfo;
+use mqcontainer_protocol::codes::response;
+use mqcontainer_protocol::command::ExtFields;
+use mqcontainer_protocol::headers::operations::{HeldExpiryFields, runtime_key};
+use mqcontainer_protocol::ids::Millis;
+use mqcontainer_remoting::CallError;
+
+use super::FindingKind::{NotChecked, Problem, Warning};
+use super::*;
+use crate::WritePermissions;
+
+fn table(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+}
+
+/// Builds the report of the broker with id `id` in replica group `a`.
+fn report(id: i64, disk_used_ratio: &str) -> Report {
+    let broker = Broker { cluster: "c".into(), name: "a".into(), id, address: format!("host:{id}") };
+    let runtime = Ok(RuntimeInfo(table(&[("commitLogDiskRatio", disk_used_ratio)])));
+    Report {
+        broker,
+        runtime,
+        replication: None,
+        config: table(&[("brokerPermission", "6")]),
+        process: None,
+        container: ContainerFields::default(),
+        usage: UsageFields::default(),
+        pending_changes: None,
+        cluster_host: None,
+        maintenance: Default::default(),
+    }
+}
+
+/// Builds a master's report. `in_sync` has one flag for each connected slave.
+fn master_report(in_sync: &[bool], config: &[(&str, &str)]) -> Report {
+    let slave = |in_sync: &bool| HaConnectionRuntimeInfo { in_sync: *in_sync, ..Default::default() };
+    let ha_connection_info = in_sync.iter().map(slave).collect();
+    let replication = Some(HaRuntimeInfo { master: true, ha_connection_info, ..Default::default() });
+    Report { replication, config: table(&[&[("brokerPermission", "6")], config].concat()), ..report(0, "0.5") }
+}
+
+fn reporting(key: &str, value: &str, report: Report) -> Report {
+    Report { runtime: Ok(RuntimeInfo(table(&[(key, value)]))), ..report }
+}
+
+fn health_of_group(reports: &[Report], replicas: Option<&ReplicasInfo>) -> Health {
+    let mut health = Health::default();
+    health.add_findings(rules::check_group(reports, replicas, &WritePermissions::default()));
+    health
+}
+
+fn problems_of_group(reports: &[Report]) -> Vec<String> {
+    health_of_group(reports, None).problems
+}
+
+#[test]
+fn a_master_with_its_slave_in_sync_is_healthy() {
+    assert!(problems_of_group(&[master_report(&[true], &[("totalReplicas", "2")]), report(1, "0.89")]).is_empty());
+}
+
+#[test]
+fn a_disk_that_neighbors_have_filled_is_a_warning_while_the_broker_accepts_sends() {
+    let health = |refusal| {
+        let keys = [
+            ("commitLogDiskRatio", "0.92"),
+            (runtime_key::IS_WITHIN_DISK_SHARE, "true"),
+            (runtime_key::SEND_REFUSAL, refusal),
+        ];
+        health_of_group(&[Report { runtime: Ok(RuntimeInfo(table(&keys))), ..report(0, "0") }], None)
+    };
+    assert!(health("").problems.is_empty());
+    assert_eq!(health("").warnings, ["the disk of a (host:0) is 92% full, although this broker is within its share"]);
+    assert_eq!(health("its disk is full").problems, ["a (host:0) accepts no messages, because its disk is full"]);
+}
+
+#[test]
+fn each_fault_is_reported_as_exactly_one_problem() {
+    let dledger = [("enableDLegerCommitLog", "true"), ("dLegerPeers", "n0-a:1;n1-a:2;n2-a:3")];
+    for (reports, problem) in [
+        (vec![report(1, "0.5")], "a has no master, so it accepts no messages"),
+        (vec![report(0, "0.95")], "the disk of a (host:0) is 95% full, so it accepts no messages"),
+        (vec![master_report(&[false], &[]), report(1, "0.5")], "only 0 of the 1 slaves of a are in sync"),
+        (vec![master_report(&[], &[]), report(1, "0.5")], "only 0 of the 1 slaves of a are in sync"),
+        (vec![master_report(&[], &[("totalReplicas", "2")])], "only 1 of the 2 replicas of a are registered"),
+        (vec![master_report(&[true], &dledger), report(2, "0.5")], "only 2 of the 3 replicas of a are registered"),
+        (
+            vec![reporting(runtime_key::SEND_REFUSAL, "its store has failed", report(0, "0"))],
+            "a (host:0) accepts no messages, because its store has failed",
+        ),
+        (
+            vec![reporting(runtime_key::SLAVES_EXPECTED, "2", master_report(&[], &[("enableControllerMode", "true")]))],
+            "only 1 of the 3 replicas of a are registered",
+        ),
+    ] {
+        assert_eq!(problems_of_group(&reports), [problem]);
+    }
+}
+
+#[test]
+fn a_slave_that_is_catching_up_is_a_problem_although_its_master_counts_it_as_in_sync() {
+    let problems = |is_catching_up| {
+        let slave = reporting(runtime_key::IS_CATCHING_UP, is_catching_up, report(1, "0"));
+        problems_of_group(&[master_report(&[true], &[]), slave])
+    };
+    assert_eq!(problems("true"), ["a (host:1) has not caught up with its master"]);
+    assert!(problems("false").is_empty());
+}
+
+#[test]
+fn without_a_master_a_slave_is_compared_with_the_longest_log() {
+    let lags = |log_ends: &[(i64, &str)]| {
+        let reports = log_ends.iter().map(|(id, end)| reporting("commitLogMaxOffset", end, report(*id, "0")));
+        let mut health = Health::default();
+        health.add_brokers(&Vec::from_iter(reports), None);
+        Vec::from_iter(health.brokers.iter().map(|state| state.replication_lag_bytes))
+    };
+    assert_eq!(lags(&[(0, "90"), (1, "70"), (2, "95")]), [None, Some(20), Some(0)]);
+    assert_eq!(lags(&[(1, "70"), (2, "95")]), [Some(25), Some(0)]);
+    assert_eq!(lags(&[(1, "70"), (2, "unknown")]), [None, None]);
+    assert_eq!(lags(&[(1, "70")]), [None]);
+}
+
+#[test]
+fn a_replica_that_the_controller_misses_is_named() {
+    let dead = ReplicaIdentity { broker_id: 2, broker_address: "host:2".into(), ..Default::default() };
+    let replicas = ReplicasInfo { not_in_sync_replicas: vec![dead], ..Default::default() };
+    let [problem] = health_of_group(&[master_report(&[], &[])], Some(&replicas)).problems.try_into().unwrap();
+    assert!(problem.starts_with("replica 2 of a (host:2) is down") && problem.contains("forget a --id 2"));
+}
+
+#[test]
+fn a_slave_that_no_setting_requires_is_missed_with_a_warning() {
+    let health = health_of_group(&[reporting(runtime_key::SLAVES_EXPECTED, "1", master_report(&[], &[]))], None);
+    assert_eq!((health.problems.len(), health.warnings.len()), (0, 1));
+}
+
+#[test]
+fn a_refused_query_is_a_check_that_was_not_made() {
+    let refusal =
+        Error::Rejected { server: "a".into(), request: 0, code: response::NO_PERMISSION, remark: "no".into() };
+    let health = health_of_group(&[Report { runtime: Err(refusal), ..report(0, "0") }], None);
+    assert_eq!((health.problems.len(), health.not_checked.len()), (0, 1));
+}
+
+#[test]
+fn controllers_count_as_down_unless_only_this_machine_cannot_reach_them() {
+    let counts = |unreachable: usize, reaches_controller| {
+        let error = Error::invalid("no response");
+        let replicas = if unreachable == 1 { Ok(BTreeMap::new()) } else { Err(error.clone()) };
+        let broker = reporting(runtime_key::REACHES_CONTROLLER, reaches_controller, report(0, "0"));
+        let mut health = Health::default();
+        let unreachable = vec![("host:1".to_owned(), error); unreachable];
+        health
+            .add_findings(rules::check_controllers(&ControllersReport { count: 3, unreachable, replicas }, &[&broker]));
+        (health.problems.len(), health.not_checked.len())
+    };
+    assert_eq!(counts(1, "true"), (1, 0));
+    assert_eq!(counts(2, "false"), (3, 0));
+    assert_eq!(counts(3, "false"), (1, 0));
+    assert_eq!(counts(3, "true"), (0, 1));
+}
+
+#[test]
+fn connections_near_the_limit_and_an_expiring_certificate_are_warnings() {
+    let warnings = |connections, days_left: i64| {
+        let certificate_expires_at = Some(days_left * 86_400);
+        let process =
+            ProcessStatus { connections, connection_limit: 100, certificate_expires_at, ..Default::default() };
+        let mut health = Health::default();
+        health.add_findings(rules::check_processes(&[Report { process: Some(process), ..report(0, "0") }], Millis(0)));
+        health.warnings.concat()
+    };
+    assert_eq!(warnings(89, 31), "");
+    assert!(warnings(90, 31).contains("90 of its 100 connections"));
+    assert!(warnings(0, 29).contains("expires within 30 days"));
+    assert!(warnings(0, -1).contains("has expired"));
+}
+
+fn unreachable(address: &str) -> Error {
+    let source = CallError::Connect { address: address.into(), reason: "refused".into() };
+    Error::Unreachable { server: address.into(), source }
+}
+
+fn name_a() -> Subject {
+    Subject::BrokerName("a".into())
+}
+
+/// Returns what a Controller knows about a name with this many live replicas.
+fn controlled(replicas: usize, master_broker_id: Option<i64>) -> ReplicasInfo {
+    let in_sync_replicas = vec![ReplicaIdentity { alive: true, ..Default::default() }; replicas];
+    ReplicasInfo { in_sync_replicas, master_broker_id, ..Default::default() }
+}
+
+#[test]
+fn each_rule_of_a_broker_name_gives_a_finding_its_kind_and_that_name() {
+    let mut held = ExtFields::default();
+    HeldExpiryFields { is_held_back: true, remaining_millis: Some(3_600_001) }.encode(&mut held);
+    let held = RuntimeInfo(held.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect());
+    let acting_as_slave = Some(HaRuntimeInfo { master: false, ..Default::default() });
+    for (report, kind, part) in [
+        (Report { runtime: Err(unreachable("host:0")), ..report(0, "0") }, Problem, "cannot connect to host:0"),
+        (Report { config: BTreeMap::new(), ..report(0, "0") }, NotChecked, "does not show its configuration"),
+        (report(0, "0.9"), Problem, "is 90% full"),
+        (master_report(&[], &[("diskSpaceWarningLevelRatio", "50")]), Problem, "is 50% full"),
+        (reporting(runtime_key::WAITS_FOR, "waits for a slave", report(0, "0")), Problem, "(host:0) waits for a slave"),
+        (Report { runtime: Ok(held), ..report(0, "0") }, Warning, "expiry resumes within 2h"),
+        (report(1, "0"), Problem, "has no master"),
+        (reporting(runtime_key::SLAVES_EXPECTED, "1", report(0, "0")), Warning, "has had 2 replicas"),
+        (Report { replication: acting_as_slave, ..report(0, "0") }, Problem, "acts as a slave"),
+    ] {
+        let [finding] = rules::check_group(&[report], None, &WritePermissions::default()).try_into().unwrap();
+        assert!(finding.description.contains(part), "{finding}");
+        assert_eq!((finding.kind, finding.subject), (kind, name_a()), "{part}");
+    }
+}
+
+#[test]
+fn findings_with_the_same_sentence_keep_their_own_subjects() {
+    let findings = [
+        Finding::problem(name_a(), "same"),
+        Finding::problem(Subject::Cluster, "same"),
+        Finding::warning(name_a(), "warning"),
+        Finding::not_checked(name_a(), "unknown"),
+    ];
+    let mut health = Health::default();
+    health.add_findings(findings.clone());
+    assert_eq!(health.findings(), findings);
+    let expected = concat!(
+        r#"{"problems":["same","same"],"warnings":["warning"],"not_checked":["unknown"],"#,
+        r#""namesrvs":[],"brokers":[],"missing_brokers":[]}"#
+    );
+    assert_eq!(serde_json::to_string(&health).unwrap(), expected);
+}
+
+#[test]
+fn only_a_server_that_does_not_respond_points_to_its_machine() {
+    let reference = Membership::from(ExtendedClusterInfo::default());
+    for (error, host) in [(unreachable("one:9876"), Some("one")), (Error::invalid("garbled"), None)] {
+        let finding = rules::check_namesrv("one:9876", &Err(error), &reference).unwrap();
+        assert_eq!((finding.kind, finding.failed_host.as_deref()), (Problem, host));
+    }
+    for (leader, host) in [("one:9878", Some("one")), ("internal:9878", None)] {
+        let failed = vec![("one:9878".to_owned(), unreachable("one:9878"))];
+        let controllers = ControllersReport { count: 3, unreachable: failed, replicas: Err(unreachable(leader)) };
+        let findings = rules::check_controllers(&controllers, &[]);
+        assert_eq!(Vec::from_iter(findings.iter().map(|finding| finding.failed_host.as_deref())), [Some("one"), host]);
+    }
+}
+
+#[test]
+fn a_missing_name_points_to_a_machine_only_if_all_its_replicas_were_there() {
+    for (addresses, host) in [(["one:1", "one:2"], Some("one")), (["one:1", "two:1"], None)] {
+        let missing = addresses.map(|address| Broker { address: address.into(), ..report(0, "0").broker });
+        let mut health = Health::default();
+        health.add_missing_name("a", &missing, None);
+        let [finding] = health.findings() else { panic!("{health:?}") };
+        assert_eq!((&finding.subject, finding.failed_host.as_deref()), (&name_a(), host));
+    }
+}
+
+/// Returns the merged problems after a NameServer, `b` and the slave of `a` have failed on `host`. The master of `a` has
+/// a full disk.
+fn problems_after_failures_on(host: &str) -> Vec<String> {
+    let address = format!("{host}:1");
+    let broker = Broker { address: address.clone(), ..report(1, "0").broker };
+    let master = reporting("commitLogDiskRatio", "0.95", master_report(&[], &[]));
+    let reports = [master, Report { broker: broker.clone(), runtime: Err(unreachable(&address)), ..report(1, "0") }];
+    let mut health = Health::default();
+    let reference = Membership::from(ExtendedClusterInfo::default());
+    health.add_findings(rules::check_namesrv(&address, &Err(unreachable(&address)), &reference));
+    health.add_brokers(&reports, None);
+    health.add_findings_of_name("a", rules::check_group(&reports, None, &WritePermissions::default()));
+    health.add_missing_name("b", &[Broker { name: "b".into(), ..broker }], None);
+    health.merge_dead_hosts();
+    health.problems
+}
+
+#[test]
+fn the_advice_for_an_outage_names_the_missing_replica() {
+    let health = Health { missing_brokers: vec![report(1, "0").broker], ..Health::default() };
+    assert!(health.advice_for_outage(&Finding::outage(name_a(), "down")).unwrap().contains("a at host:1,"));
+    assert_eq!(health.advice_for_outage(&Finding::problem(name_a(), "full")), None);
+}
+
+#[test]
+fn a_dead_host_is_one_problem_that_hides_no_other() {
+    let dead_host = "the servers on host dead are down or unreachable; messages are unavailable on b; one or more \
+                     replicas are missing from a. Start or replace the host. \"mqcontainer doctor\" lists each of \
+                     its servers.";
+    let full_disk = "the disk of a (host:0) is 95% full, so it accepts no messages";
+    assert_eq!(problems_after_failures_on("dead"), [dead_host, full_disk]);
+    assert_eq!(problems_after_failures_on("host").len(), 5, "the master responds on this host");
+}
+
+#[test]
+fn a_name_that_only_a_controller_knows_is_a_problem_if_it_has_no_master() {
+    for (master, kind, missing_replicas) in [(None, Problem, 2), (Some(1), Warning, 0)] {
+        let mut health = Health::default();
+        health.add_unregistered_name("a", &controlled(2, master));
+        let [finding] = health.findings() else { panic!("{health:?}") };
+        assert_eq!(
+            (finding.kind, &finding.subject, health.missing_replicas),
+            (kind, &Subject::Cluster, missing_replicas)
+        );
+    }
+}
+
+#[test]
+fn remembered_replicas_are_listed_only_as_far_as_their_name_lacks_them() {
+    let remembered = [report(2, "0").broker, report(3, "0").broker];
+    // The only registered replica, what its Controller knows, and how many replicas are counted and listed.
+    for (primary, controlled, counted, listed) in [
+        (master_report(&[], &[]), None, 0, 0),
+        (master_report(&[], &[("totalReplicas", "2")]), None, 1, 1),
+        (master_report(&[], &[("totalReplicas", "4")]), None, 3, 2),
+        (master_report(&[], &[]), Some(controlled(2, Some(1))), 1, 1),
+        (reporting(runtime_key::SLAVES_EXPECTED, "3", report(0, "0")), None, 2, 2),
+        (report(1, "0"), None, 2, 2),
+    ] {
+        let mut health = Health::default();
+        health.add_missing_replicas(&[primary], &remembered, controlled.as_ref());
+        assert_eq!((health.missing_replicas, health.missing_brokers.len()), (counted, listed));
+    }
+}

@@ -1,0 +1,368 @@
+//! The progress of consumer groups: their lag in messages and in time, and the consumer to which each queue is
+//! assigned.
+
+mod other_brokers;
+mod queues;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+
+use super::client::{command, concurrently, malformed_response_error, try_concurrently};
+use super::error::{none_if_rejected_with, split_off_errors, successes_or_error};
+use super::{AdminClient, Broker, ClientConnection, Error, Partial, groups};
+use mqcontainer_protocol::body::MessageQueue;
+use mqcontainer_protocol::body::connection::ConsumerConnection;
+use mqcontainer_protocol::body::group::SubscriptionGroupConfig;
+use mqcontainer_protocol::body::heartbeat::{MessageModel, SubscriptionData};
+use mqcontainer_protocol::body::progress::ConsumeStats;
+use mqcontainer_protocol::body::topic::TopicList;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::delivery_limit::DeliveryLimit;
+use mqcontainer_protocol::headers::client::ConsumerRunningInfoRequest;
+use mqcontainer_protocol::headers::group_admin::{ConsumeStatsRequest, GroupRequest};
+use mqcontainer_protocol::headers::offset::{OffsetResponse, QueryConsumerOffsetRequest};
+use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_protocol::json::object_keys;
+use mqcontainer_protocol::lite;
+pub(super) use other_brokers::BrokerTopics;
+use queues::reported_lag;
+
+/// The group attribute that names the topic whose lite topics the group consumes.
+const LITE_BIND_TOPIC: &str = "lite.bind.topic";
+
+/// A consumer group with its progress on all brokers.
+#[derive(Clone, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Group {
+    /// The group name.
+    pub name: String,
+    /// The number of messages that the group has not consumed, including retries that are due.
+    pub lag: i64,
+    /// The age of the oldest of these messages in milliseconds, or `None` if it is unknown.
+    pub lag_millis: Option<i64>,
+    /// Messages delivered per second during the last minute.
+    pub get_rate: f64,
+    /// The number of retries before a message becomes a dead letter.
+    pub max_retries: i32,
+    /// Whether the group is paused on any broker.
+    pub is_paused: bool,
+    /// The messages per second that each broker delivers at most. If the brokers differ, it is their lowest limit.
+    pub max_rate: Option<u32>,
+    /// The names of the brokers that do not enforce the pause or, without one, `max_rate` as given here.
+    pub limit_exceptions: Vec<String>,
+    /// Whether the connected consumers each receive all messages. Brokers do not know the progress of such consumers.
+    pub is_broadcasting: bool,
+    /// The filter expression for each topic to which the connected consumers subscribe.
+    pub subscriptions: BTreeMap<String, String>,
+    /// The connected consumers, sorted by client id.
+    pub consumers: Vec<ClientConnection>,
+    /// The queues of the group's topics and retry topics, sorted by topic, broker and id.
+    pub queues: Vec<QueueLag>,
+    /// Whether the caller lacks the rights of an administrator, so that all fields cover only the topics that it may read.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_limited_by_rights: bool,
+    /// The limit that each broker with the group enforces.
+    #[serde(skip)]
+    pub(crate) enforced_limits: BTreeMap<String, DeliveryLimit>,
+}
+
+/// The progress of a group in one queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct QueueLag {
+    /// The topic.
+    pub topic: String,
+    /// The broker name.
+    pub broker: String,
+    /// The queue id, or -1 for the sum of all lite topics of `topic`.
+    pub queue: i32,
+    /// The queue offset of the next message to consume.
+    pub consumer_offset: i64,
+    /// The queue offset that the next stored message will get.
+    pub max_offset: i64,
+    /// The number of stored messages that the group has not consumed. For a tag filter, it is an estimate.
+    pub lag: i64,
+    /// The age of the oldest of these messages in milliseconds, or `None` if it is unknown.
+    pub lag_millis: Option<i64>,
+    /// The number of messages that retention deleted before the group consumed them.
+    pub expired: i64,
+    /// The consumer to which rebalancing has assigned the queue. Only [`AdminClient::group`] sets it. It is `None` for
+    /// POP consumers, which share all queues.
+    pub client_id: Option<String>,
+    /// The part of the lag that the broker has already delivered.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub in_flight: i64,
+    /// The number of stored messages that no committed offset covers, whether or not the group would receive them.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub uncovered: i64,
+}
+
+/// What a consumer reports about itself (Java: `ConsumerRunningInfo`).
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct RunningInfo {
+    #[serde(with = "object_keys")]
+    mq_table: BTreeMap<MessageQueue, IgnoredAny>,
+    subscription_set: Vec<SubscriptionData>,
+}
+
+/// A group's state on one broker.
+pub(super) struct GroupOnBroker<'a> {
+    broker: &'a Broker,
+    config: SubscriptionGroupConfig,
+    /// The limit in `config`, unless the broker ignores it.
+    enforced_limit: DeliveryLimit,
+    /// The connected consumers and their subscriptions, or `None` if there are none.
+    connected_consumers: Option<ConsumerConnection>,
+    get_rate: f64,
+    pub(super) queues: Vec<QueueLag>,
+    is_limited_by_rights: bool,
+}
+
+impl GroupOnBroker<'_> {
+    pub(super) fn queue_and_consumer_count(&self) -> usize {
+        self.queues.len() + self.connected_consumers.as_ref().map_or(0, |connected| connected.connection_set.len())
+    }
+}
+
+/// Combines a group's state on the individual brokers into one `Group`.
+pub(super) fn merge(name: String, parts: Vec<GroupOnBroker<'_>>) -> Group {
+    let mut group = Group { name, ..Group::default() };
+    for part in parts {
+        group.get_rate += part.get_rate;
+        group.max_retries = group.max_retries.max(part.config.retry_max_times);
+        let limit = group.limit().strictest(part.enforced_limit).strictest(DeliveryLimit::of(&part.config.attributes));
+        group.is_paused = limit.paused;
+        group.max_rate = limit.max_rate;
+        group.enforced_limits.insert(part.broker.name.clone(), part.enforced_limit);
+        group.queues.extend(part.queues);
+        group.is_limited_by_rights |= part.is_limited_by_rights;
+        let Some(connected) = part.connected_consumers else { continue };
+        group.is_broadcasting |= connected.message_model == MessageModel::Broadcasting;
+        group
+            .subscriptions
+            .extend(connected.subscription_table.into_iter().map(|(topic, data)| (topic, data.sub_string)));
+        group.consumers.extend(
+            connected.connection_set.into_iter().map(|connection| ClientConnection::new(&group.name, connection)),
+        );
+    }
+    group.consumers.sort();
+    group.consumers.dedup_by(|a, b| a.client_id == b.client_id);
+    group.summarize();
+    group
+}
+
+impl Group {
+    #[doc(hidden)]
+    pub fn limit(&self) -> DeliveryLimit {
+        DeliveryLimit { paused: self.is_paused, max_rate: self.max_rate }
+    }
+
+    /// Derives the fields that depend on the queues of all brokers.
+    fn summarize(&mut self) {
+        let brokers: BTreeSet<&String> =
+            self.enforced_limits.keys().chain(self.queues.iter().map(|queue| &queue.broker)).collect();
+        // Different maximum rates do not matter while the group is paused everywhere.
+        let is_exception = |broker: &&String| {
+            self.enforced_limits.get(*broker).copied().unwrap_or_default().current_rate() != self.limit().current_rate()
+        };
+        self.limit_exceptions = brokers.into_iter().filter(is_exception).cloned().collect();
+        self.queues.sort_by(|a, b| (&a.topic, &a.broker, a.queue).cmp(&(&b.topic, &b.broker, b.queue)));
+        self.lag = self.queues.iter().map(|queue| queue.lag).sum();
+        self.lag_millis = self.queues.iter().try_fold(0, |oldest, queue| Some(queue.lag_millis?.max(oldest)));
+    }
+}
+
+/// Returns whether a broker has refused a request because the caller lacks a right on this group.
+fn is_refusal_of_group(error: &Error, group: &str) -> bool {
+    matches!(error, Error::Rejected { remark, .. } if remark.contains(&format!(" Group:{group} ")))
+}
+
+impl AdminClient {
+    /// Returns all groups, sorted by name. Built-in groups are included only with `include_system`.
+    ///
+    /// # Errors
+    /// No NameServer responds, no broker is registered, or the query fails on every broker.
+    pub async fn groups(&self, include_system: bool) -> Result<Partial<Vec<Group>>, Error> {
+        let Partial { value: brokers, mut errors } = self.brokers_to_query().await?;
+        let has_several_brokers = brokers.len() > 1;
+        let query_broker = |broker| async move {
+            let mut configs = self.group_configs(broker).await?;
+            configs.retain(|name, _| include_system || !groups::is_system(name));
+            let queries = configs.into_values().map(|config| self.fetch_group_on_broker(broker, config));
+            let parts = try_concurrently(queries.collect()).await?;
+            // The names only spare requests, so a caller without the right to list them can do without.
+            let topics = if has_several_brokers { self.topic_configs(broker).await.ok() } else { None };
+            Ok((BrokerTopics { broker, names: topics.map(|topics| topics.into_keys().collect()) }, parts))
+        };
+        let results = concurrently(brokers.iter().map(query_broker).collect()).await;
+        let (reached, parts): (Vec<_>, Vec<_>) = successes_or_error(results, &mut errors)?.into_iter().unzip();
+        let mut groups: BTreeMap<String, Vec<GroupOnBroker<'_>>> = BTreeMap::new();
+        for part in parts.into_iter().flatten() {
+            groups.entry(part.config.group_name.clone()).or_default().push(part);
+        }
+        let mut groups: Vec<Group> = groups.into_iter().map(|(name, parts)| merge(name, parts)).collect();
+        errors.extend(self.add_queues_of_other_brokers(groups.iter_mut().collect(), &reached).await);
+        Ok(Partial { value: groups, errors })
+    }
+
+    /// Returns one group, and asks its consumers which queues they hold. A caller with only the rights of a consumer
+    /// gets a [limited view](Group::is_limited_by_rights).
+    ///
+    /// # Errors
+    /// No NameServer responds, or no reachable broker has the group.
+    pub async fn group(&self, name: &str) -> Result<Partial<Group>, Error> {
+        let Partial { value: brokers, mut errors } = self.brokers_to_query().await?;
+        let query_broker = |broker| async move {
+            match self.fetch_whole_group(broker, name).await {
+                Err(denial) if denial.is_denial() => match self.fetch_own_group(broker, name).await {
+                    // Java and 0.1.0 brokers lack that request, so only the first refusal names a right that helps.
+                    Err(error) if error.response_code().is_some() && !is_refusal_of_group(&error, name) => Err(denial),
+                    result => result,
+                },
+                result => result,
+            }
+        };
+        let results = concurrently(brokers.iter().map(query_broker).collect()).await;
+        let reached = brokers.iter().zip(&results).filter(|(_, result)| result.is_ok());
+        let reached: Vec<_> = reached.map(|(broker, _)| BrokerTopics { broker, names: None }).collect();
+        let parts: Vec<GroupOnBroker<'_>> = split_off_errors(results, &mut errors).into_iter().flatten().collect();
+        if parts.is_empty() {
+            return Err(errors.pop().unwrap_or_else(|| Error::not_found("group", name)));
+        }
+        let holders = self.queue_holders(name, &parts).await;
+        let mut group = merge(name.to_owned(), parts);
+        errors.extend(self.add_queues_of_other_brokers(vec![&mut group], &reached).await);
+        for lag in &mut group.queues {
+            let queue = MessageQueue { broker_name: lag.broker.clone(), queue_id: lag.queue, topic: lag.topic.clone() };
+            lag.client_id = holders.get(&queue).cloned();
+        }
+        Ok(Partial { value: group, errors })
+    }
+
+    /// Queries one consumer, through `broker`, for its own subscriptions. The broker itself keeps only one set of
+    /// subscriptions for the whole group.
+    ///
+    /// # Errors
+    /// The consumer is not connected to this broker, or does not respond.
+    pub async fn subscriptions_of_consumer(
+        &self,
+        broker: &Broker,
+        group: &str,
+        client_id: &str,
+    ) -> Result<Vec<SubscriptionData>, Error> {
+        Ok(self.running_info(broker, group, client_id).await?.subscription_set)
+    }
+
+    async fn running_info(&self, broker: &Broker, group: &str, client_id: &str) -> Result<RunningInfo, Error> {
+        let header = ConsumerRunningInfoRequest { consumer_group: group, client_id, jstack_enable: false };
+        self.call_json(broker, command(request::GET_CONSUMER_RUNNING_INFO, |ext| header.encode(ext))).await
+    }
+
+    /// Asks each consumer which queues it holds (GET_CONSUMER_RUNNING_INFO), and returns the client id for each queue.
+    /// Not every client library supports that request, so failures are not reported.
+    async fn queue_holders(&self, group: &str, parts: &[GroupOnBroker<'_>]) -> BTreeMap<MessageQueue, String> {
+        let mut consumers = BTreeMap::new();
+        for part in parts.iter().filter(|part| !part.is_limited_by_rights) {
+            let connections = part.connected_consumers.iter().flat_map(|connected| &connected.connection_set);
+            consumers.extend(connections.map(|connection| (connection.client_id.as_str(), part.broker)));
+        }
+        let infos = concurrently(consumers.iter().map(|(id, broker)| self.running_info(broker, group, id)).collect());
+        let mut holders = BTreeMap::new();
+        for (info, id) in infos.await.into_iter().zip(consumers.keys()) {
+            holders.extend(info.unwrap_or_default().mq_table.into_keys().map(|queue| (queue, (*id).to_owned())));
+        }
+        holders
+    }
+
+    async fn fetch_whole_group<'a>(&self, broker: &'a Broker, name: &str) -> Result<Option<GroupOnBroker<'a>>, Error> {
+        let Some(config) = self.group_config(broker, name).await? else { return Ok(None) };
+        self.fetch_group_on_broker(broker, config).await.map(Some)
+    }
+
+    /// Fetches what the rights of a consumer reveal of a group.
+    async fn fetch_own_group<'a>(&self, broker: &'a Broker, group: &str) -> Result<Option<GroupOnBroker<'a>>, Error> {
+        let result = self.group_progress(broker, group, &BTreeSet::new()).await;
+        Ok(none_if_rejected_with(response::SUBSCRIPTION_GROUP_NOT_EXIST, result)?.map(|progress| GroupOnBroker {
+            broker,
+            config: SubscriptionGroupConfig { retry_max_times: progress.retry_max_times, ..Default::default() },
+            enforced_limit: progress.limit,
+            connected_consumers: progress.consumers,
+            get_rate: progress.consume_tps,
+            queues: progress.queues.iter().map(reported_lag).collect(),
+            is_limited_by_rights: true,
+        }))
+    }
+
+    pub(super) async fn fetch_group_on_broker<'a>(
+        &self,
+        broker: &'a Broker,
+        config: SubscriptionGroupConfig,
+    ) -> Result<GroupOnBroker<'a>, Error> {
+        let group = config.group_name.as_str();
+        let (connected_consumers, consumed) =
+            tokio::try_join!(self.consumers(broker, group), self.consumed_topics(broker, group))?;
+        let mut topics: BTreeSet<String> =
+            consumed.iter().map(|topic| lite::parent_or_self(topic).to_owned()).collect();
+        match &connected_consumers {
+            // Report no queues for broadcasting consumers. The broker may have offsets for them, stored by an offset
+            // reset, but these consumers never advance those offsets.
+            Some(connected) if connected.message_model == MessageModel::Broadcasting => topics.clear(),
+            Some(connected) => topics.extend(connected.subscription_table.keys().cloned()),
+            None => {}
+        }
+        let mut queues = self.queue_lags(broker, group, &topics).await?;
+        if queues.is_estimated {
+            // The offsets in a parent topic say nothing about its lite topics.
+            queues.lags.retain(|queue| config.attributes.get(LITE_BIND_TOPIC) != Some(&queue.topic));
+        }
+        let limit = DeliveryLimit::of(&config.attributes);
+        let is_enforced = limit.is_set() && self.limits_groups(broker).await?;
+        Ok(GroupOnBroker {
+            broker,
+            config,
+            enforced_limit: if is_enforced { limit } else { DeliveryLimit::default() },
+            connected_consumers,
+            get_rate: queues.get_rate,
+            queues: queues.lags,
+            is_limited_by_rights: false,
+        })
+    }
+
+    /// Returns the topics in which a group has consumer offsets.
+    pub(super) async fn consumed_topics(&self, broker: &Broker, group: &str) -> Result<BTreeSet<String>, Error> {
+        let query = command(request::QUERY_TOPICS_BY_CONSUMER, |ext| GroupRequest { group }.encode(ext));
+        Ok(self.call_json::<TopicList>(broker, query).await?.topic_list)
+    }
+
+    /// Returns a group's offsets as one broker reports them: in `topic` if it is given, otherwise in all topics that
+    /// the group consumes.
+    ///
+    /// # Errors
+    /// The request fails.
+    pub async fn group_stats(&self, broker: &Broker, group: &str, topic: Option<&str>) -> Result<ConsumeStats, Error> {
+        let header = ConsumeStatsRequest { consumer_group: group, topic, topic_list: None };
+        self.call_json(broker, command(request::GET_CONSUME_STATS, |ext| header.encode(ext))).await
+    }
+
+    /// Returns a group's consumer offset in a queue, or `None` if it has committed none.
+    pub(super) async fn committed_offset(
+        &self,
+        broker: &Broker,
+        group: &str,
+        topic: &str,
+        queue: i32,
+    ) -> Result<Option<i64>, Error> {
+        let (queue_id, set_zero_if_not_found) = (QueueId(queue), Some(false));
+        let header = QueryConsumerOffsetRequest { consumer_group: group, topic, queue_id, set_zero_if_not_found };
+        let query = command(request::QUERY_CONSUMER_OFFSET, |ext| header.encode(ext));
+        let Some(found) = none_if_rejected_with(response::QUERY_NOT_FOUND, self.call(broker, query).await)? else {
+            return Ok(None);
+        };
+        Ok(Some(OffsetResponse::decode(&found.ext).map_err(|error| malformed_response_error(broker, error))?.offset.0))
+    }
+}

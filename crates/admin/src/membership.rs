@@ -1,0 +1,153 @@
+//! The brokers that the NameServers know: those that are registered, and those that an mqcontainer NameServer misses.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mqcontainer_protocol::body::route::ExtendedClusterInfo;
+use mqcontainer_protocol::codes::{own, request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::namesrv::{BrokerNameRequest, MissingBrokersRequest};
+
+use super::brokers::replica_groups;
+use super::client::{command, concurrently};
+use super::error::none_if_rejected_with;
+use super::{AdminClient, Broker, Error, ReplicaGroup, Scope};
+
+/// The brokers according to one or more NameServers.
+#[derive(Clone, Debug, Default)]
+pub struct Membership {
+    /// The registered brokers, sorted by name.
+    pub groups: Vec<ReplicaGroup>,
+    /// The replicas that are no longer registered, by name. No list is empty, and each starts with the replica that
+    /// left last.
+    pub(super) missing_replicas: BTreeMap<String, Vec<Broker>>,
+}
+
+impl From<ExtendedClusterInfo> for Membership {
+    fn from(info: ExtendedClusterInfo) -> Membership {
+        let mut missing_replicas: BTreeMap<String, Vec<Broker>> = BTreeMap::new();
+        for missing in info.missing_brokers {
+            let name = missing.broker_name;
+            let broker = Broker {
+                cluster: missing.cluster,
+                name: name.clone(),
+                id: missing.broker_id,
+                address: missing.broker_addr,
+            };
+            missing_replicas.entry(name).or_default().push(broker);
+        }
+        Membership { groups: replica_groups(info.broker_addr_table), missing_replicas }
+    }
+}
+
+impl Membership {
+    /// Combines the views of several NameServers. The registered brokers are those of the view that has the most. A
+    /// broker is missing if any view says so, because a NameServer that has restarted remembers none.
+    pub(super) fn merge<'a>(views: impl Iterator<Item = &'a Membership> + Clone) -> Option<Membership> {
+        let mut merged = views.clone().max_by_key(|view| view.registered().count())?.clone();
+        for (name, replicas) in views.flat_map(|view| &view.missing_replicas) {
+            let known = merged.missing_replicas.entry(name.clone()).or_default();
+            if known.len() < replicas.len() {
+                known.clone_from(replicas);
+            }
+        }
+        let registered: BTreeSet<_> = merged
+            .groups
+            .iter()
+            .flat_map(ReplicaGroup::members)
+            .map(|broker| (&broker.name, &broker.address))
+            .collect();
+        merged.missing_replicas.retain(|_, replicas| {
+            replicas.retain(|replica| !registered.contains(&(&replica.name, &replica.address)));
+            !replicas.is_empty()
+        });
+        Some(merged)
+    }
+
+    /// Iterates over the registered masters and slaves.
+    pub(super) fn registered(&self) -> impl Iterator<Item = &Broker> {
+        self.groups.iter().flat_map(ReplicaGroup::members)
+    }
+
+    /// Iterates over the broker names that have no registered replica. Each is represented by the replica that left
+    /// last.
+    pub(crate) fn missing_names(&self) -> impl Iterator<Item = &Broker> {
+        let is_registered = |name: &String| self.groups.binary_search_by(|group| group.primary.name.cmp(name)).is_ok();
+        let last_replicas = self.missing_replicas.values().filter_map(|replicas| replicas.first());
+        last_replicas.filter(move |replica| !is_registered(&replica.name))
+    }
+
+    /// Returns an error for each broker name that has no registered replica.
+    pub fn errors(&self) -> Vec<Error> {
+        self.missing_names().map(|broker| Error::BrokerMissing { broker: broker.name.clone() }).collect()
+    }
+
+    /// Returns the error for the first missing broker name, or else `fallback`.
+    pub(super) fn missing_or(&self, fallback: Error) -> Error {
+        self.errors().into_iter().next().unwrap_or(fallback)
+    }
+
+    fn retain(&mut self, is_selected: impl Fn(&Broker) -> bool) {
+        // A registered name is judged by its registration, so that its missing replicas do not outlast it here.
+        for group in self.groups.extract_if(.., |group| !is_selected(&group.primary)) {
+            self.missing_replicas.remove(&group.primary.name);
+        }
+        self.missing_replicas.retain(|_, replicas| replicas.iter().any(&is_selected));
+    }
+
+    fn has_name(&self, name: &str) -> bool {
+        self.missing_replicas.contains_key(name) || self.groups.iter().any(|group| group.primary.name == name)
+    }
+}
+
+/// Builds the query for a [`Membership`]. With `topic`, only the missing broker names that had this topic are listed.
+pub(super) fn query(topic: Option<&str>) -> Command {
+    let header = MissingBrokersRequest { includes_missing: Some(true), topic };
+    command(request::GET_BROKER_CLUSTER_INFO, |ext| header.encode(ext))
+}
+
+impl AdminClient {
+    /// Returns all brokers. With `topic`, the missing ones are limited to those that had this topic.
+    #[doc(hidden)]
+    pub async fn membership(&self, topic: Option<&str>) -> Result<Membership, Error> {
+        let views = self.query_each_namesrv::<ExtendedClusterInfo>(&query(topic)).await?;
+        let views: Vec<Membership> = views.into_iter().map(Membership::from).collect();
+        Ok(Membership::merge(views.iter()).unwrap_or_default())
+    }
+
+    /// Like [`AdminClient::membership`], for the brokers in `scope`. Fails if none of them is registered, or if the
+    /// scope names an unknown cluster or broker.
+    #[doc(hidden)]
+    pub async fn membership_in(&self, scope: &Scope, topic: Option<&str>) -> Result<Membership, Error> {
+        let mut membership = self.membership(topic).await?;
+        if membership.groups.is_empty() {
+            let addresses = self.namesrvs().join(";");
+            return Err(membership.missing_or(Error::Unavailable(format!("no broker is registered at {addresses}"))));
+        }
+        if let Some(cluster) = &scope.cluster {
+            membership.retain(|broker| broker.cluster == *cluster);
+            if membership.groups.is_empty() {
+                return Err(membership.missing_or(Error::not_found("cluster", cluster)));
+            }
+        }
+        if let Some(name) = scope.brokers.iter().find(|name| !membership.has_name(name)) {
+            return Err(Error::not_found("broker", name));
+        }
+        membership.retain(|broker| scope.brokers.is_empty() || scope.brokers.contains(&broker.name));
+        if membership.groups.is_empty() {
+            return Err(
+                membership.missing_or(Error::Unavailable("none of the selected brokers is registered".to_owned()))
+            );
+        }
+        Ok(membership)
+    }
+
+    /// Makes the NameServers forget a broker name, unless a replica of it is registered. Returns the errors of those
+    /// that may still remember it. Java and older NameServers reject the request, but remember no broker either.
+    #[doc(hidden)]
+    pub async fn forget_missing_broker(&self, name: &str) -> Vec<Error> {
+        let forget = command(own::FORGET_BROKER, |ext| BrokerNameRequest { broker_name: name }.encode(ext));
+        let calls = self.namesrvs().iter().map(|address| self.call_namesrv(address, forget.clone()));
+        let results = concurrently(calls.collect()).await.into_iter();
+        results.filter_map(|result| none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, result).err()).collect()
+    }
+}

@@ -1,0 +1,79 @@
+//! Decides whether the broker names of a container can do without it.
+
+use mqcontainer_protocol::body::maintenance::Assessment;
+
+use super::{Group, Mode, Replica};
+
+/// Assesses the stop of the process with the incarnation `container`. `names` are those of its ready brokers.
+pub fn assess<'a>(groups: &[Group], container: i64, names: impl IntoIterator<Item = &'a String>) -> Assessment {
+    let mut assessment = Assessment::default();
+    for name in names {
+        let is_here = |replica: &Replica| replica.container == Some(container);
+        match groups.iter().find(|group| group.name == *name && group.replicas.iter().any(is_here)) {
+            Some(group) => assess_group(group, container, &mut assessment),
+            None => assessment.obstacles.push(format!(
+                "{name} cannot be checked, because this replica is not registered or does not respond at its address"
+            )),
+        }
+    }
+    assessment
+}
+
+/// Assesses the broker names whose elected replica in `container` is starting, joining or stalled. Such a replica may
+/// be missing from `groups`, although its group waits for its vote or its log.
+pub fn assess_unready<'a>(
+    groups: &[Group],
+    container: i64,
+    names: impl IntoIterator<Item = &'a String>,
+    assessment: &mut Assessment,
+) {
+    for name in names {
+        match groups.iter().find(|group| group.name == *name && group.master().is_some_and(|it| it.is_in_sync)) {
+            Some(group) => assess_group(group, container, assessment),
+            None => assessment.obstacles.push(format!("{name} has no working master, and may need this replica")),
+        }
+    }
+}
+
+fn assess_group(group: &Group, container: i64, assessment: &mut Assessment) {
+    let Group { name, replicas_needed, .. } = group;
+    let (here, others): (Vec<&Replica>, Vec<&Replica>) =
+        group.replicas.iter().partition(|replica| replica.container == Some(container));
+    let Some(master) = group.master() else {
+        if group.mode != Mode::MasterSlave {
+            assessment.obstacles.push(format!("{name} has no master"));
+        }
+        return;
+    };
+    let is_master_here = master.container == Some(container);
+    // A slave whose store is full or stalled stops confirming messages.
+    let available = others.iter().filter(|it| it.can_lead() || it.broker.is_master() && it.is_available()).count();
+    // A configured master needs no particular slave unless its sends wait for one.
+    let is_needed = available < *replicas_needed && (group.mode != Mode::MasterSlave || *replicas_needed > 1);
+    let reason = if is_master_here && group.mode == Mode::MasterSlave {
+        "it is in neither DLedger nor Controller mode"
+    } else if here.len() >= group.size {
+        "it has no replica in another container"
+    } else if is_needed {
+        if let Some(absent) = others.iter().find(|it| it.is_in_maintenance) {
+            // The cause is the same for all groups of that container, so it is reported once.
+            let obstacle =
+                format!("sends need this container while the one on {} is in maintenance", absent.broker.host());
+            if !assessment.obstacles.contains(&obstacle) {
+                assessment.obstacles.push(obstacle);
+            }
+            return;
+        }
+        return assessment.obstacles.push(format!(
+            "{name} needs {replicas_needed} of its replicas for sends, and has {available} elsewhere that are in sync \
+             and have a healthy store"
+        ));
+    } else if !is_master_here {
+        return;
+    } else if master.id.is_none() {
+        "a Java Controller replaces a master only when it stops"
+    } else {
+        return assessment.movable.push(name.clone());
+    };
+    assessment.immovable.insert(name.clone(), reason.to_owned());
+}

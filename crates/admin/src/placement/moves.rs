@@ -1,0 +1,74 @@
+//! Carries out the moves of masters. Each is a handover, in which the master lets its successor catch up first.
+
+use std::time::Duration;
+
+use mqcontainer_protocol::body::maintenance::MasterMove;
+use mqcontainer_protocol::codes::own;
+use mqcontainer_protocol::headers::placement::TransferLeadershipRequest;
+
+use super::Mode;
+use super::spread::Move;
+use crate::client::{command, concurrently};
+use crate::{AdminClient, Error, ReplicaGroup};
+
+/// How long a successor may take to register as the master.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(15);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often a rebalance tries a move. A refusal may be outdated by the next heartbeat, as after a maintenance.
+const ATTEMPTS_MAX: u32 = 3;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+impl AdminClient {
+    /// Carries out `moves` concurrently, and returns the result of each.
+    #[doc(hidden)]
+    pub async fn move_masters(&self, moves: &[Move<'_>]) -> Vec<MasterMove> {
+        let attempts = Vec::from_iter(moves.iter().map(|planned| self.move_with_retries(*planned)));
+        concurrently(attempts).await
+    }
+
+    async fn move_with_retries(&self, planned: Move<'_>) -> MasterMove {
+        let mut result = self.move_master(planned).await;
+        for _ in 1..ATTEMPTS_MAX {
+            if result.as_ref().err().is_none_or(Error::is_denial) {
+                break;
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            // A configured preference may have caused the same move.
+            result = if self.has_moved(planned).await { Ok(()) } else { self.move_master(planned).await };
+        }
+        MasterMove { error: result.err().map(|error| error.to_string()), ..planned.describe() }
+    }
+
+    /// Requests a handover, and waits until the successor is registered as the master.
+    #[doc(hidden)]
+    pub async fn move_master(&self, planned: Move<'_>) -> Result<(), Error> {
+        let Move { group, from, to } = planned;
+        let id = to.id.ok_or_else(|| Error::Invalid(format!("{} cannot be elected", to.broker)))?;
+        if group.mode == Mode::Dledger {
+            let header = TransferLeadershipRequest { member: id };
+            self.call(&from.broker, command(own::TRANSFER_LEADERSHIP, |ext| header.encode(ext))).await?;
+        } else {
+            let replicas = ReplicaGroup { primary: from.broker.clone(), others: Vec::new() };
+            self.controller_of(&replicas).await?.elect(&from.broker.cluster, &group.name, id).await?;
+        }
+        let deadline = self.clock.monotonic() + MOVE_TIMEOUT;
+        while !self.has_moved(planned).await {
+            if self.clock.monotonic() >= deadline {
+                return Err(Error::Unavailable(format!(
+                    "{} has not become the master; check that all other replicas can connect to it",
+                    to.broker
+                )));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    async fn has_moved(&self, planned: Move<'_>) -> bool {
+        let group = self.replica_group(&planned.group.name).await;
+        group.is_ok_and(|group| group.master().is_ok_and(|master| master.address == planned.to.broker.address))
+    }
+}

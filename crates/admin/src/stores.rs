@@ -1,0 +1,27 @@
+//! Requests about the store of one replica: verifying it, and clearing its findings.
+
+use mqcontainer_protocol::body::findings::StoreFindings;
+use mqcontainer_protocol::body::verify::{VerifyProgress, VerifyRequest};
+use mqcontainer_protocol::codes::{own, response};
+
+use super::client::command;
+use super::error::none_if_rejected_with;
+use super::{AdminClient, Broker, Error};
+
+impl AdminClient {
+    /// Starts, queries or stops the verification of a replica's commit log.
+    #[doc(hidden)]
+    pub async fn verify_store(&self, replica: &Broker, request: &VerifyRequest) -> Result<VerifyProgress, Error> {
+        let mut verify = command(own::VERIFY_STORE, |_| ());
+        verify.body = serde_json::to_vec(request).map_err(Error::invalid)?.into();
+        none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, self.call_json(replica, verify).await)?
+            .ok_or_else(|| Error::invalid("it is a Java broker or older than mqcontainer 0.1.3"))
+    }
+
+    /// Clears a replica's findings, and returns them. Java brokers and older releases have none.
+    #[doc(hidden)]
+    pub async fn clear_findings(&self, replica: &Broker) -> Result<StoreFindings, Error> {
+        let cleared = self.call_json(replica, command(own::CLEAR_FINDINGS, |_| ())).await;
+        Ok(none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, cleared)?.unwrap_or_default())
+    }
+}

@@ -1,0 +1,225 @@
+//! The part of a caller's rights that travels with a request, so that the broker can apply it to stored messages.
+//!
+//! Access control judges a request before any message is read, so it sees only the names that the request claims. If
+//! those names do not determine whose messages the request reaches, it writes the caller's rules for topics and groups
+//! into a header field. A field works for the guard of a broker and for a Proxy in another process alike. It can only
+//! restrict a request, and access control overwrites it, so a client gains nothing by sending its own.
+
+use std::net::IpAddr;
+
+use mqcontainer_protocol::codes::{own, request};
+use mqcontainer_protocol::command::Command;
+
+use super::scope::holds_messages_of_others;
+use super::{Action, Actions, Effect, ResourceKind, ResourcePattern, User};
+
+/// The header field. Java and 0.1.0 ignore it.
+pub const RECORD_RIGHTS_FIELD: &str = "recordRights";
+
+/// The maximum number of rules that a broker reads from the field. The policies of an ACL 2.0 user always fit. Names
+/// that only later rules would allow are refused.
+const RULES_MAX: usize = 16_384;
+
+/// Separates the rules in the field. No topic or group name contains a control character.
+const SEPARATOR: char = '\t';
+
+/// The actions that a request needs on the owners of each stored message that it reaches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordActions {
+    pub(super) on_topic: Actions,
+    /// Applies only to retries.
+    pub(super) on_group: Actions,
+}
+
+impl RecordActions {
+    /// Returns the actions of a request that consumes messages.
+    #[must_use]
+    pub fn to_consume() -> RecordActions {
+        RecordActions { on_topic: Action::Sub.into(), on_group: Action::Sub.into() }
+    }
+
+    /// Returns the actions for a request, or `None` if the names in the request determine whose messages it reaches.
+    #[must_use]
+    pub fn for_request(command: &Command) -> Option<RecordActions> {
+        use request::*;
+        // The compact header of a send has its topic in `b`.
+        let names_shared_topic =
+            || ["topic", "b"].iter().filter_map(|field| command.ext.get(field)).any(holds_messages_of_others);
+        let consume = Actions::from(Action::Sub);
+        let query = Action::Sub | Action::Get;
+        let (on_topic, on_group) = match command.code {
+            END_TRANSACTION => (Action::Pub.into(), consume),
+            RESUME_CHECK_HALF_MESSAGE => (Action::Update.into(), consume),
+            VIEW_MESSAGE_BY_ID | own::TRACE_MESSAGE => (Action::Get.into(), query),
+            CONSUMER_SEND_MSG_BACK | CONSUME_MESSAGE_DIRECTLY => (consume, consume),
+            UPDATE_AND_CREATE_TOPIC if names_shared_topic() => (Action::Create.into(), Action::Create.into()),
+            UPDATE_AND_CREATE_TOPIC_LIST => (Action::Create.into(), Action::Create.into()),
+            DELETE_TOPIC_IN_BROKER if names_shared_topic() => (Action::Delete.into(), Action::Delete.into()),
+            own::GET_GROUP_PROGRESS => (query, query),
+            DELETE_TOPIC_IN_BROKER_LIST => (Action::Delete.into(), Action::Delete.into()),
+            QUERY_MESSAGE if names_shared_topic() => (query, query),
+            PULL_MESSAGE
+            | LITE_PULL_MESSAGE
+            | POP_MESSAGE
+            | PEEK_MESSAGE
+            | NOTIFICATION
+            | SEND_MESSAGE
+            | SEND_MESSAGE_V2
+            | SEND_BATCH_MESSAGE
+            | SEND_REPLY_MESSAGE
+            | SEND_REPLY_MESSAGE_V2
+                if names_shared_topic() =>
+            {
+                (consume, consume)
+            }
+            _ => return None,
+        };
+        Some(RecordActions { on_topic, on_group })
+    }
+
+    pub(super) fn by_kind(self) -> [(ResourceKind, Actions); 2] {
+        [(ResourceKind::Topic, self.on_topic), (ResourceKind::Group, self.on_group)]
+    }
+}
+
+/// A decision about the topics or groups with one name or one prefix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Rule {
+    is_allowed: bool,
+    kind: ResourceKind,
+    is_prefix: bool,
+    name: Box<str>,
+}
+
+impl Rule {
+    /// Parses the form that [`RecordRights::attach_to`] writes.
+    fn parse(text: &str) -> Option<Rule> {
+        let (flags, name) = text.split_at_checked(3)?;
+        let &[effect, kind, form] = flags.as_bytes() else { return None };
+        let kind = if kind == b'T' { ResourceKind::Topic } else { ResourceKind::Group };
+        Some(Rule { is_allowed: effect == b'+', kind, is_prefix: form == b'^', name: name.into() })
+    }
+
+    fn matches(&self, kind: ResourceKind, name: &str) -> bool {
+        self.kind == kind && if self.is_prefix { name.starts_with(&*self.name) } else { name == &*self.name }
+    }
+}
+
+/// The topics and groups on which a caller has the [`RecordActions`] of one request. The first rule that matches a name
+/// decides. The default has no rules and allows nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RecordRights(Vec<Rule>);
+
+impl RecordRights {
+    /// Returns the rights of an ACL 2.0 user at the address `source`, or `None` for a super user.
+    #[must_use]
+    pub fn of_user(user: &User, actions: RecordActions, source: IpAddr) -> Option<RecordRights> {
+        if user.is_super {
+            return None;
+        }
+        let mut rights = RecordRights::default();
+        for (kind, actions) in actions.by_kind() {
+            let entries = user.entries.iter();
+            let mut entries: Vec<_> =
+                entries.filter(|entry| entry.resource.applies_to(kind) && entry.covers(actions, source)).collect();
+            entries.sort_by_key(|entry| std::cmp::Reverse(entry.precedence()));
+            for entry in entries {
+                let is_allowed = entry.effect == Effect::Allow;
+                match &entry.resource {
+                    ResourcePattern::Everything | ResourcePattern::Kind(_) => rights.add_prefix(kind, "", is_allowed),
+                    ResourcePattern::Prefix(_, prefix) => rights.add_prefix(kind, prefix, is_allowed),
+                    ResourcePattern::Literal(_, name) => rights.add_name(kind, name, is_allowed),
+                }
+            }
+        }
+        Some(rights)
+    }
+
+    pub(super) fn add_name(&mut self, kind: ResourceKind, name: &str, is_allowed: bool) {
+        self.0.push(Rule { is_allowed, kind, is_prefix: false, name: name.into() });
+    }
+
+    pub(super) fn add_prefix(&mut self, kind: ResourceKind, prefix: &str, is_allowed: bool) {
+        self.0.push(Rule { is_allowed, kind, is_prefix: true, name: prefix.into() });
+    }
+
+    /// Writes the rules into the request's header, for example `+T=orders` (allow this topic) and `-G^test` (deny the
+    /// groups with this prefix). The request's signature must have been verified before.
+    pub fn attach_to(&self, command: &mut Command) {
+        // The leading separator keeps the field from being empty, which some encodings would drop.
+        let mut text = String::from(SEPARATOR);
+        // A pattern that contains the separator matches no valid name.
+        for rule in self.0.iter().filter(|rule| !rule.name.contains(SEPARATOR)) {
+            text.push(if rule.is_allowed { '+' } else { '-' });
+            text.push(if rule.kind == ResourceKind::Topic { 'T' } else { 'G' });
+            text.push(if rule.is_prefix { '^' } else { '=' });
+            text.push_str(&rule.name);
+            text.push(SEPARATOR);
+        }
+        command.ext.set_text(RECORD_RIGHTS_FIELD, &text);
+    }
+
+    /// Returns the rights that are attached to a request, or `None` if it is unrestricted.
+    pub(super) fn attached_to(command: &Command) -> Option<RecordRights> {
+        let rules = command.ext.get(RECORD_RIGHTS_FIELD)?.split(SEPARATOR);
+        Some(RecordRights(rules.take(1 + RULES_MAX).filter_map(Rule::parse).collect()))
+    }
+
+    pub(super) fn allows(&self, kind: ResourceKind, name: &str) -> bool {
+        self.0.iter().find(|rule| rule.matches(kind, name)).is_some_and(|rule| rule.is_allowed)
+    }
+
+    /// Returns whether a topic is allowed by a rule with its exact name, or because every topic is allowed.
+    pub(super) fn allows_without_exception(&self, topic: &str) -> bool {
+        let mut has_exception = false;
+        for rule in self.0.iter().filter(|rule| rule.kind == ResourceKind::Topic) {
+            if rule.matches(ResourceKind::Topic, topic) {
+                return rule.is_allowed && (!rule.is_prefix || rule.name.is_empty() && !has_exception);
+            }
+            has_exception |= !rule.is_allowed;
+        }
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::{AddressList, PolicyEntry, PolicyType, Resource, Secret};
+
+    fn entry() -> impl Strategy<Value = PolicyEntry> {
+        let pattern = "\\*|(Topic|Group|Cluster):(\\*|[ab\t]{1,2}\\*?)";
+        let action = prop::sample::select(Action::VALUES);
+        (pattern, action, prop::sample::select(PolicyType::VALUES), prop::sample::select(Effect::VALUES)).prop_map(
+            |(pattern, action, policy, effect)| PolicyEntry {
+                policy,
+                resource: pattern.parse().unwrap(),
+                actions: vec![action],
+                sources: AddressList::default(),
+                effect,
+            },
+        )
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+        #[test]
+        fn the_attached_rules_decide_like_the_policies(entries in prop::collection::vec(entry(), 0..24)) {
+            let secret = Secret::from("secret");
+            let user = User { name: "u".into(), secret, old_password: None, is_super: false, is_enabled: true, entries };
+            let source = IpAddr::from([10, 0, 0, 1]);
+            let mut command = Command { code: request::VIEW_MESSAGE_BY_ID, ..Command::default() };
+            let actions = RecordActions::for_request(&command).unwrap();
+            RecordRights::of_user(&user, actions, source).unwrap().attach_to(&mut command);
+            let rights = RecordRights::attached_to(&command).unwrap();
+            for (kind, actions) in actions.by_kind() {
+                for name in ["a", "b", "aa", "ab", "ba", "abb"] {
+                    let verdict = user.decide(&Resource { kind, name: Some(name.into()) }, actions, source);
+                    prop_assert_eq!(rights.allows(kind, name), verdict.is_allowed(), "{}:{}", kind, name);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+use mqcontainer_protocol::body::log_copy::Digest;
+use mqcontainer_protocol::body::verify::{VerifyAction, VerifyRequest, VerifyState};
+use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
+use mqcontainer_store::{DamageKind, DamageStatus, DamagedRange};
+
+use super::scans::InspectedWindow;
+use super::schedule::{Fetched, Schedule, Situation, Step};
+
+const WAIT_MILLIS: i64 = 30_000;
+
+fn situation(now: Moment, findings: &[DamagedRange]) -> Situation<'_> {
+    Situation {
+        now,
+        findings,
+        log_start: PhysicalOffset(0),
+        segment_bytes: 1 << 20,
+        expected_replicas: 2,
+        wait_millis: WAIT_MILLIS,
+    }
+}
+
+/// Returns after how many seconds readers pass a damaged record. A replica's name says how it responds.
+fn seconds_until_skipped(replicas: &[&str]) -> i64 {
+    let findings = [DamagedRange::new(DamageKind::Corrupt, PhysicalOffset(100)..PhysicalOffset(200))];
+    let mut schedule = Schedule::default();
+    let mut now = Moment(0);
+    while now.0 < 10 * WAIT_MILLIS {
+        for step in schedule.next_steps(&situation(now, &findings)) {
+            match step {
+                Step::FindReplicas => schedule.on_replicas_found(now, replicas.iter().map(|name| name.to_string())),
+                Step::Fetch { replica, .. } if replica.starts_with("hung") => {
+                    now = now.plus(3_000);
+                    schedule.on_fetched(now, &Fetched::Failed);
+                }
+                Step::Fetch { replica, .. } if replica == "java" => schedule.on_fetched(now, &Fetched::Unsupported),
+                Step::Fetch { .. } => schedule.on_fetched(now, &Fetched::NothingToCompare),
+                Step::Skip(_) => return now.0 / 1_000,
+                step => panic!("{step:?}"),
+            }
+        }
+        now = schedule.deadline().unwrap().max(now.plus(1));
+    }
+    panic!("readers wait forever");
+}
+
+#[test]
+fn readers_wait_only_for_replicas_that_have_not_answered() {
+    assert_eq!(seconds_until_skipped(&["empty", "java"]), 0);
+    for replicas in [&["empty"][..], &[], &["empty", "hung"], &["hung", "hung too"]] {
+        assert!((30..40).contains(&seconds_until_skipped(replicas)), "{replicas:?}");
+    }
+}
+
+#[test]
+fn a_verification_keeps_to_its_rate_and_names_the_replicas_that_it_left_out() {
+    let mut schedule = Schedule::default();
+    let mut now = Moment(0);
+    let request = |schedule: &mut Schedule, now, action| {
+        let log = PhysicalOffset(0)..PhysicalOffset(10_000);
+        schedule.verify(now, VerifyRequest { action, bytes_per_second: 1_000 }, log, &DamageStatus::default())
+    };
+    request(&mut schedule, now, VerifyAction::Start);
+    let mut last_window_at = now;
+    while let Some(deadline) = schedule.deadline().filter(|deadline| deadline.0 < 60_000) {
+        now = deadline;
+        for step in schedule.next_steps(&situation(now, &[])) {
+            match step {
+                Step::FindReplicas => schedule.on_replicas_found(now, ["a", "java"].map(String::from).into_iter()),
+                Step::Inspect(range) => {
+                    last_window_at = now;
+                    let window =
+                        InspectedWindow { range: range.start..range.start + 1_000, digest: Digest::of(&[0; 1_000]) };
+                    schedule.on_inspected(now, Ok(window));
+                }
+                Step::Fetch { replica, .. } if replica == "java" => schedule.on_fetched(now, &Fetched::Unsupported),
+                _ => schedule.on_fetched(now, &Fetched::NothingToCompare),
+            }
+        }
+    }
+    let progress = request(&mut schedule, now, VerifyAction::Status);
+    assert_eq!(last_window_at, Moment(9_000));
+    assert_eq!((progress.state, progress.checked_bytes), (VerifyState::Finished, 10_000));
+    assert_eq!(progress.unreached, ["java"]);
+}

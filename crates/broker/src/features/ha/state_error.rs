@@ -1,0 +1,27 @@
+//! The error for an unusable state file of a DLedger member or of a replica in Controller mode.
+
+use std::path::PathBuf;
+
+use mqcontainer_raft::HardStateFileError;
+
+/// The reason why a broker cannot load or save its election state or replica identity.
+#[derive(Debug, thiserror::Error)]
+pub enum StateFileError {
+    /// The file cannot be read or written, or a replica's identity file is malformed or belongs to another broker.
+    #[error("{}: {reason}", path.display())]
+    Io {
+        /// The path of the file.
+        path: PathBuf,
+        /// The text of the error.
+        reason: String,
+    },
+    /// The file with a DLedger member's Raft term and vote is corrupt.
+    #[error("{}: {reason}; without it this member could vote twice in a term: take it out of the group, empty its \
+         store, and add it again", path.display())]
+    Corrupt {
+        /// The path of the file.
+        path: PathBuf,
+        /// The reason why the content is invalid.
+        reason: HardStateFileError,
+    },
+}

@@ -1,0 +1,42 @@
+//! Consumer state: consumer offsets, suspended pulls, filters and the credit of limited groups.
+//!
+//! The types in `ConsumerState` must not refer to other parts of the broker's state, such as connected clients, topics,
+//! delay levels or the broker's role. The only waiting requests that they may hold are suspended pulls.
+
+use mqcontainer_protocol::ids::QueueOffset;
+
+use super::long_poll::{PendingPulls, Pull};
+use crate::tables::filter::sql::FilterCache;
+use crate::tables::offsets::ConsumerOffsets;
+use crate::tables::offsets::added_queues::AddedQueues;
+use crate::tables::offsets::broadcast_resets::BroadcastResets;
+use crate::tables::offsets::reset_order::RecentOffsetChanges;
+use crate::tables::rate::Throttles;
+
+/// Consumer offsets, suspended pulls, filters and the credit of limited groups.
+#[derive(Debug, Default)]
+pub struct ConsumerState {
+    /// The consumer offsets, saved in `consumerOffset.json`.
+    pub offsets: ConsumerOffsets,
+    /// Recent resets, clones and deletions of offsets. A reset first looks up its offsets in the store, which can be
+    /// slow. This list keeps a slow reset from overwriting a change that was requested later but finished first.
+    pub recent_changes: RecentOffsetChanges,
+    /// New queues in which the groups of other brokers have no offset yet.
+    pub added_queues: AddedQueues,
+    /// The resets that single members of broadcasting groups have yet to receive.
+    pub broadcast_resets: BroadcastResets,
+    /// Pulls that wait for a message or for credit.
+    pub pending_pulls: PendingPulls,
+    /// The parsed SQL92 expressions of subscriptions.
+    pub filters: FilterCache,
+    /// The credit of the groups that are paused or have a maximum rate.
+    pub throttles: Throttles,
+}
+
+impl ConsumerState {
+    /// Removes and returns the offset reset that `pull` has to deliver to its consumer, if there is one.
+    pub(crate) fn take_reset(&mut self, pull: &Pull) -> Option<QueueOffset> {
+        let own = self.broadcast_resets.take(pull.connection, &pull.topic, &pull.group, pull.queue);
+        self.offsets.take_reset(&pull.topic, &pull.group, pull.queue).or(own)
+    }
+}

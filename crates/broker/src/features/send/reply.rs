@@ -1,0 +1,21 @@
+//! A reply message of request-reply messaging that is being handled.
+
+use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_store::NewMessage;
+
+use crate::basics::request::RequestId;
+use crate::tables::metrics::stats::MessageKind;
+
+/// A reply that is being pushed to the requester, or is being stored after the push.
+#[derive(Debug)]
+pub struct PendingReply {
+    /// The replier's request, which waits for the response.
+    pub(crate) request_id: RequestId,
+    /// The queue id reported to the replier.
+    pub(crate) queue: QueueId,
+    pub(crate) kind: MessageKind,
+    /// The message's `WAIT` property: whether the response waits for the configured flush and replication.
+    pub(crate) waits_for_store: bool,
+    /// The reply in the form in which it will be stored.
+    pub(crate) message: NewMessage,
+}

@@ -1,0 +1,154 @@
+//! The table of open half messages, that is, those whose transaction has not ended. Each check-back (a query to the
+//! producer for the transaction's state) replaces a half message with a copy at the end of the commit log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mqcontainer_protocol::ids::{Moment, PhysicalOffset, QueueOffset};
+
+use super::records::{Fingerprint, ParsedHalf};
+use crate::tables::metrics::transactions::TransactionMetrics;
+
+/// The cache size for new half messages. Most are committed within milliseconds, and caching saves reading them back.
+const CACHE_BYTES_MAX: usize = 4 << 20;
+/// The size limit for a cached message. Larger ones are always read from the store.
+const CACHED_MESSAGE_BYTES_MAX: usize = 64 << 10;
+
+/// The half message of a transaction that has not ended.
+#[derive(Debug)]
+pub(super) struct OpenHalf {
+    /// The topic to which the message goes on commit (its `REAL_TOPIC` property).
+    pub(super) topic: Arc<str>,
+    /// The half message's queue offset.
+    pub(super) offset: QueueOffset,
+    /// The half message's commit log offset.
+    pub(super) physical: PhysicalOffset,
+    /// The offset in the op queue (RMQ_SYS_TRANS_OP_HALF_TOPIC) at which to start searching for the op record that
+    /// marks this half message as finished. No op record below this offset refers to this half message or a later one.
+    pub(super) op_search_start: QueueOffset,
+    /// The earliest time for a check-back. The periodic transaction check skips the half message until then.
+    pub(super) check_back_due: Moment,
+    /// The hash that all copies of the half message share. It is set for a copy and for a half message that was
+    /// recovered from the commit log, and may be `None` for one that a producer has just sent.
+    pub(super) fingerprint: Option<Fingerprint>,
+    /// Whether the broker wrote this half message as a copy of an earlier one.
+    pub(super) is_copy: bool,
+    /// Whether the half message was recovered from the commit log when this broker started or changed its role.
+    pub(super) is_replayed: bool,
+    /// The message to store on commit, if it is still in memory.
+    pub(super) cached: Option<Box<ParsedHalf>>,
+}
+
+impl OpenHalf {
+    pub(super) fn new(
+        topic: Arc<str>,
+        (offset, physical): (QueueOffset, PhysicalOffset),
+        op_search_start: QueueOffset,
+        check_back_due: Moment,
+    ) -> OpenHalf {
+        OpenHalf {
+            topic,
+            offset,
+            physical,
+            op_search_start,
+            check_back_due,
+            fingerprint: None,
+            is_copy: false,
+            is_replayed: false,
+            cached: None,
+        }
+    }
+
+    fn cached_bytes(&self) -> usize {
+        self.cached.as_deref().map_or(0, memory_size)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct OpenHalfTable {
+    open: BTreeMap<QueueOffset, OpenHalf>,
+    by_fingerprint: BTreeSet<(Fingerprint, QueueOffset)>,
+    cached_bytes: usize,
+    pub(super) metrics: TransactionMetrics,
+}
+
+impl OpenHalfTable {
+    pub(super) fn len(&self) -> usize {
+        self.open.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    pub(super) fn get(&self, offset: QueueOffset) -> Option<&OpenHalf> {
+        self.open.get(&offset)
+    }
+
+    /// Iterates over the half messages after `offset`, oldest first.
+    pub(super) fn iter_after(&self, offset: Option<QueueOffset>) -> impl Iterator<Item = &OpenHalf> {
+        self.open.range((offset.map_or(Unbounded, Excluded), Unbounded)).map(|(_, half)| half)
+    }
+
+    /// Iterates over the half messages with this fingerprint, oldest first. There is at most one, unless a producer
+    /// sent an identical message twice within a millisecond.
+    pub(super) fn with_fingerprint(&self, fingerprint: Fingerprint) -> impl Iterator<Item = &OpenHalf> {
+        let keys = self.by_fingerprint.range((fingerprint, QueueOffset(0))..);
+        keys.take_while(move |(other, _)| *other == fingerprint).filter_map(|(_, offset)| self.get(*offset))
+    }
+
+    /// Returns the open half message with this fingerprint that is a broker's copy, not the producer's original.
+    pub(super) fn open_copy_of(&self, fingerprint: Fingerprint) -> Option<&OpenHalf> {
+        self.with_fingerprint(fingerprint).find(|half| half.is_copy)
+    }
+
+    /// Prepares a message for caching, or returns `None` if it is too large or the cache is full. The body is copied,
+    /// because a request body keeps its whole network read buffer alive.
+    pub(super) fn prepare_for_cache(&self, mut parsed: Box<ParsedHalf>) -> Option<Box<ParsedHalf>> {
+        let fits = memory_size(&parsed) <= CACHED_MESSAGE_BYTES_MAX && self.cached_bytes < CACHE_BYTES_MAX;
+        fits.then(|| {
+            parsed.message.body = Bytes::copy_from_slice(&parsed.message.body);
+            parsed
+        })
+    }
+
+    /// Removes and returns the cached message. Later requests must read it from the store.
+    pub(super) fn take_cached(&mut self, offset: QueueOffset) -> Option<Box<ParsedHalf>> {
+        let cached = self.open.get_mut(&offset)?.cached.take()?;
+        self.cached_bytes -= memory_size(&cached);
+        Some(cached)
+    }
+
+    /// Adds a half message. Its cached message is dropped if the cache is full.
+    pub(super) fn insert(&mut self, mut half: OpenHalf) {
+        half.cached.take_if(|_| self.cached_bytes >= CACHE_BYTES_MAX);
+        self.cached_bytes += half.cached_bytes();
+        self.metrics.counts_mut(&half.topic).open += 1;
+        if let Some(fingerprint) = half.fingerprint {
+            self.by_fingerprint.insert((fingerprint, half.offset));
+        }
+        self.open.insert(half.offset, half);
+    }
+
+    pub(super) fn remove(&mut self, offset: QueueOffset) -> Option<OpenHalf> {
+        let half = self.open.remove(&offset)?;
+        self.cached_bytes -= half.cached_bytes();
+        self.metrics.counts_mut(&half.topic).open -= 1;
+        if let Some(fingerprint) = half.fingerprint {
+            self.by_fingerprint.remove(&(fingerprint, offset));
+        }
+        Some(half)
+    }
+
+    /// Removes all open half messages but keeps the cumulative counters in `metrics`.
+    pub(super) fn clear(&mut self) {
+        self.metrics.clear_open_counts();
+        *self = OpenHalfTable { metrics: std::mem::take(&mut self.metrics), ..OpenHalfTable::default() };
+    }
+}
+
+fn memory_size(ParsedHalf { message, .. }: &ParsedHalf) -> usize {
+    size_of::<ParsedHalf>() + message.body.len() + message.properties.len()
+}

@@ -1,0 +1,225 @@
+//! Statistics requests about topics, groups and clients (Java: `AdminBrokerProcessor`).
+//!
+//! A request that needs data from the store has two steps. Its handler fills in the values that the broker has in
+//! memory and returns a `StatsQuery`. A reader task then runs that query, which usually reads the store times of
+//! messages from the commit log. Handlers that need nothing from the store return their response directly.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use mqcontainer_protocol::body::connection::{
+    Connection, ConsumerConnection, ProducerConnection, ProducerInfo, ProducerTable,
+};
+use mqcontainer_protocol::body::progress::WITH_LAG_FIELD;
+use mqcontainer_protocol::body::topic::{TopicOffset, TopicStatsTable};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::client::ConsumerGroupRequest;
+use mqcontainer_protocol::headers::group_admin::{ConsumeStatsRequest, ProducerGroupRequest};
+use mqcontainer_protocol::headers::operations::ArchivedRetentionFields;
+use mqcontainer_protocol::headers::stats_admin::{BrokerConsumeStatsRequest, BrokerStatsRequest};
+use mqcontainer_protocol::headers::topic_admin::{ConsumeTimeSpanRequest, TopicRequest};
+use mqcontainer_protocol::ids::{QueueId, QueueOffset};
+
+use super::pending_work::PendingWork;
+use super::retention_info;
+use crate::basics::context::{BrokerContext, message_queue};
+use crate::basics::error::Error;
+use crate::basics::request::ok_json;
+use crate::features::admin::consume_progress::{ConsumeStatsReader, GroupTopics, ReportedTopic};
+use crate::features::admin::group_progress::GroupProgressQuery;
+use crate::features::admin::query_message::Query;
+use crate::features::admin::stats::{StatsQuery, TopicStatsQuery};
+use crate::features::pull::consumer_state::ConsumerState;
+use crate::handlers::metadata::groups::is_subscribed_or_offline;
+use crate::handlers::offsets::progress::ConsumerView;
+use crate::handlers::retention::archived_retention_millis;
+use crate::tables::clients::Clients;
+use crate::tables::clients::registry::{ClientsByConnection, Member};
+use crate::tables::metadata::Metadata;
+use crate::tables::metrics::stats::{Stats, name};
+use crate::tables::offsets::{ConsumerOffsets, TopicGroup};
+
+/// Handles GET_TOPIC_STATS_INFO.
+pub(crate) fn topic_stats(
+    metadata: &Metadata,
+    stats: &Stats,
+    pending_work: &PendingWork<'_>,
+    context: &BrokerContext,
+    command: &Command,
+) -> Result<Query, Error> {
+    let topic = TopicRequest::decode(&command.ext)?.topic;
+    let (_, config) = metadata.topic_or_lmq(context, topic)?;
+    let queues = config.write_queue_nums.max(config.read_queue_nums);
+    let body = TopicStatsTable {
+        offset_table: (0..queues)
+            .map(|queue_id| (message_queue(context, topic, queue_id), offset_range(context, topic, queue_id)))
+            .collect(),
+        topic_put_tps: tps_over_last_minute(stats, name::TOPIC_PUT_NUMS, topic),
+    };
+    Ok(Query::Stats(StatsQuery::Topic(Box::new(TopicStatsQuery {
+        topic: topic.to_owned(),
+        body,
+        pending_work: pending_work.count(Some(topic)),
+        retention: retention_info::topic_settings(metadata, context, topic),
+        archived_retention: archived_retention_millis(metadata, context, topic)
+            .map(|millis| ArchivedRetentionFields { millis }),
+    }))))
+}
+
+/// Handles GET_CONSUME_STATS. Reports the requested topics or, by default, all topics for which the group has offsets.
+/// Without an explicit topic list, an online group is reported only for topics that it subscribes to.
+pub(crate) fn consume_stats(consumer_view: ConsumerView<'_>, stats: &Stats, command: &Command) -> Result<Query, Error> {
+    let ConsumerView { metadata, clients, offsets, context, .. } = consumer_view;
+    let header = ConsumeStatsRequest::decode(&command.ext)?;
+    let group = header.consumer_group;
+    let names = topics_to_report(clients, offsets, &header);
+    if command.ext.get(WITH_LAG_FIELD).is_some() {
+        let query = GroupProgressQuery::new(consumer_view, stats, group, &names);
+        return Ok(Query::Stats(StatsQuery::GroupProgress(Box::new(query))));
+    }
+    let topics = names.into_iter().filter_map(|topic| {
+        let (topic, config) = metadata.topic_or_lmq(context, &topic).ok()?;
+        Some(reported_topic(consumer_view, stats, TopicGroup { topic, group: group.into() }, config.read_queue_nums))
+    });
+    let group = GroupTopics { group: group.into(), topics: topics.collect() };
+    Ok(Query::Stats(StatsQuery::Group(ConsumeStatsReader::new(offsets, context), group)))
+}
+
+/// Splits the field `topicList`.
+pub(super) fn listed_topics(list: Option<&str>) -> BTreeSet<String> {
+    list.unwrap_or_default().split(';').map(str::trim).filter(|topic| !topic.is_empty()).map(str::to_owned).collect()
+}
+
+fn topics_to_report(
+    clients: &Clients,
+    offsets: &ConsumerOffsets,
+    header: &ConsumeStatsRequest<'_>,
+) -> BTreeSet<String> {
+    let group = header.consumer_group;
+    let listed = listed_topics(header.topic_list);
+    if !listed.is_empty() {
+        return listed;
+    }
+    let candidates: BTreeSet<String> = match header.topic.filter(|topic| !topic.trim().is_empty()) {
+        Some(topic) => [topic.to_owned()].into_iter().collect(),
+        None => offsets.topics_of(group).map(ToString::to_string).collect(),
+    };
+    candidates.into_iter().filter(|topic| is_subscribed_or_offline(clients, group, topic)).collect()
+}
+
+/// Handles GET_BROKER_CONSUME_STATS: reports every group's progress on all topics, or only on ordered topics.
+///
+/// This visits every topic-group pair in the broker's turn, because subscriptions and consume rates cannot be read from
+/// another thread. The returned query does the work for each queue outside the turn.
+pub(crate) fn broker_consume_stats(
+    consumer_view: ConsumerView<'_>,
+    stats: &Stats,
+    command: &Command,
+) -> Result<Query, Error> {
+    let ConsumerView { metadata, clients, offsets, context, .. } = consumer_view;
+    let header = BrokerConsumeStatsRequest::decode(&command.ext)?;
+    let groups = metadata.groups.iter().map(|(group, _)| {
+        let topics = offsets.topics_of(group).filter_map(|topic| {
+            let (topic, config) = metadata.topic_or_lmq(context, topic).ok()?;
+            let is_reported = (config.order || !header.is_order) && is_subscribed_or_offline(clients, group, &topic);
+            let pair = TopicGroup { topic, group: Arc::clone(group) };
+            is_reported.then(|| reported_topic(consumer_view, stats, pair, config.write_queue_nums))
+        });
+        GroupTopics { group: Arc::clone(group), topics: topics.collect() }
+    });
+    Ok(Query::Stats(StatsQuery::AllGroups(ConsumeStatsReader::new(offsets, context), groups.collect())))
+}
+
+fn reported_topic(consumer_view: ConsumerView<'_>, stats: &Stats, pair: TopicGroup, queue_count: i32) -> ReportedTopic {
+    let consume_tps = consume_tps(stats, &pair.group, &pair.topic);
+    ReportedTopic { tracking: consumer_view.tracking(&pair), topic: pair.topic, queue_count, consume_tps }
+}
+
+pub(super) fn consume_tps(stats: &Stats, group: &str, topic: &str) -> f64 {
+    tps_over_last_minute(stats, name::GROUP_GET_NUMS, &format!("{topic}@{group}"))
+}
+
+/// Handles QUERY_CONSUME_TIME_SPAN.
+pub(crate) fn consume_time_span(
+    metadata: &Metadata,
+    consumer_state: &ConsumerState,
+    context: &BrokerContext,
+    command: &Command,
+) -> Result<Query, Error> {
+    let header = ConsumeTimeSpanRequest::decode(&command.ext)?;
+    let topic = header.topic;
+    let (_, config) = metadata.topic_or_lmq(context, topic)?;
+    let queues = (0..config.write_queue_nums).map(|queue_id| {
+        let committed = consumer_state.offsets.get(topic, header.group, QueueId(queue_id)).unwrap_or(QueueOffset(-1));
+        (message_queue(context, topic, queue_id), offset_range(context, topic, queue_id), committed)
+    });
+    Ok(Query::Stats(StatsQuery::TimeSpan { now: context.time.wall, queues: queues.collect() }))
+}
+
+/// Handles VIEW_BROKER_STATS_DATA: returns one counter's values for the last minute, hour and day.
+pub(crate) fn broker_stats(stats: &Stats, command: &Command) -> Result<Command, Error> {
+    let header = BrokerStatsRequest::decode(&command.ext)?;
+    let (series, key) = (header.stats_name, header.stats_key);
+    let found = stats.find(series, key);
+    let found = found.ok_or_else(|| Error::Failed { reason: format!("The stats <{series}> <{key}> not exist") })?;
+    Ok(ok_json(&found.read()))
+}
+
+/// Handles GET_CONSUMER_CONNECTION_LIST.
+pub(crate) fn consumer_connection(clients: &Clients, command: &Command) -> Result<Command, Error> {
+    let name = ConsumerGroupRequest::decode(&command.ext)?.consumer_group;
+    let consumers = connected_consumers(clients, name)
+        .ok_or_else(|| Error::ConsumerNotOnline { reason: format!("the consumer group[{name}] not online") })?;
+    Ok(ok_json(&consumers))
+}
+
+pub(super) fn connected_consumers(clients: &Clients, group: &str) -> Option<ConsumerConnection> {
+    clients.consumers.get(group).map(|group| ConsumerConnection {
+        connection_set: connections(&group.members),
+        consume_from_where: group.consume_from_where,
+        consume_type: group.consume_type,
+        message_model: group.message_model,
+        subscription_table: group.subscriptions.clone(),
+    })
+}
+
+/// Handles GET_PRODUCER_CONNECTION_LIST.
+pub(crate) fn producer_connection(clients: &Clients, command: &Command) -> Result<Command, Error> {
+    let name = ProducerGroupRequest::decode(&command.ext)?.producer_group;
+    let members = clients.producers.members(name);
+    let members = members.ok_or_else(|| Error::Failed { reason: format!("the producer group[{name}] not exist") })?;
+    Ok(ok_json(&ProducerConnection { connection_set: connections(members) }))
+}
+
+/// Handles GET_ALL_PRODUCER_INFO.
+pub(crate) fn producer_table(clients: &Clients) -> Command {
+    let info = |member: &Member| ProducerInfo {
+        client_id: member.client_id.to_string(),
+        language: member.language,
+        last_update_timestamp: member.last_heartbeat.wall.0,
+        remote_ip: member.remote.to_string(),
+        version: member.version,
+    };
+    let groups = clients.producers.iter();
+    let data = groups.map(|(group, members)| (group.to_owned(), members.values().map(info).collect()));
+    ok_json(&ProducerTable { data: data.collect() })
+}
+
+fn offset_range(context: &BrokerContext, topic: &str, queue: i32) -> TopicOffset {
+    let range = context.view.queue_range(topic, QueueId(queue));
+    TopicOffset { last_update_timestamp: 0, max_offset: range.max.0, min_offset: range.min.0 }
+}
+
+fn tps_over_last_minute(stats: &Stats, series: &str, key: &str) -> f64 {
+    stats.find(series, key).map_or(0.0, |series| series.read().stats_minute.tps)
+}
+
+fn connections(members: &ClientsByConnection) -> Vec<Connection> {
+    let connection = |member: &Member| Connection {
+        client_addr: member.remote.to_string(),
+        client_id: member.client_id.to_string(),
+        language: member.language,
+        version: member.version,
+    };
+    members.values().map(connection).collect()
+}

@@ -1,0 +1,65 @@
+//! A broker's part in the planned moves of masters, in DLedger and Controller mode.
+
+use mqcontainer_config::{Broker, Role};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::placement::{ReplicaFields, TransferLeadershipRequest};
+use mqcontainer_protocol::raft::MemberId;
+use mqcontainer_raft::Placement;
+
+use crate::basics::context::BrokerContext;
+use crate::basics::error::Error;
+use crate::basics::request::ok;
+use crate::features::ha::HaState;
+
+impl HaState {
+    pub(crate) fn set_placement(&mut self, placement: Placement) {
+        if let Some(member) = &mut self.log.raft_member {
+            member.set_placement(placement);
+        }
+        if let Some(replica) = &mut self.controller_replica {
+            replica.set_maintenance(placement.is_in_maintenance);
+        }
+    }
+
+    /// Handles TRANSFER_LEADERSHIP. The response precedes the handover.
+    pub(crate) fn transfer_leadership(&mut self, context: &BrokerContext, command: &Command) -> Result<Command, Error> {
+        let number = TransferLeadershipRequest::decode(&command.ext)?.member;
+        let refusal = |reason: &str| Error::Failed { reason: format!("cannot hand over to n{number}: {reason}") };
+        let member = self.log.raft_member.as_mut().ok_or_else(|| refusal("this broker is not in DLedger mode"))?;
+        let to = u32::try_from(number).map_err(|_| refusal("there is no such member"))?;
+        member.request_transfer(context.view.log_range().1, MemberId(to)).map_err(|reason| refusal(&reason))?;
+        Ok(ok())
+    }
+
+    pub(crate) fn replica_fields(&self, context: &BrokerContext) -> ReplicaFields {
+        let millis_since_promotion = self.term_state.promoted_at.map(|at| context.time.steady.since(at));
+        if let Some(member) = self.dledger_member() {
+            return ReplicaFields {
+                id: member.raft().is_voter().then_some(member.me().0.into()),
+                is_unfit: !member.is_fit_to_lead(),
+                replicas_needed: (member.raft().membership().voters.len() / 2 + 1).try_into().ok(),
+                millis_since_promotion,
+            };
+        }
+        let replica = self.controller_replica();
+        ReplicaFields {
+            id: replica.and_then(|replica| Some(replica.id_for_handover()?.0)),
+            is_unfit: replica.is_some_and(|replica| replica.is_unfit_to_lead()),
+            replicas_needed: replicas_needed(&context.config).try_into().ok(),
+            millis_since_promotion,
+        }
+    }
+}
+
+/// Returns the fewest replicas, including itself, with which a master outside DLedger mode acknowledges a send.
+pub fn replicas_needed(master: &Broker) -> usize {
+    let replication = &master.replication;
+    let needed = match &master.controller_mode {
+        Some(mode) if mode.all_ack => replication.min_in_sync,
+        Some(_) => replication.in_sync.max(replication.min_in_sync),
+        None if master.role == Role::AsyncMaster => 1,
+        None if master.group.acting_master && replication.auto_in_sync => replication.min_in_sync,
+        None => replication.in_sync,
+    };
+    needed as usize
+}

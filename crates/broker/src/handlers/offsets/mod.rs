@@ -1,0 +1,149 @@
+//! Requests that query and update consumer offsets, and that query the min and max offsets of a queue.
+
+pub(crate) mod added_queues;
+pub(crate) mod deferred_queries;
+pub(crate) mod progress;
+pub(crate) mod reset;
+
+use mqcontainer_env::Computation;
+use mqcontainer_protocol::body::queue_ends::{AFTER_TOPIC_FIELD, PAGE_BYTES_FIELD, PAGE_BYTES_MAX};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::offset::{
+    MaxOffsetRequest, OffsetResponse, QueryConsumerOffsetRequest, QueueRequest, UpdateConsumerOffsetRequest,
+};
+use mqcontainer_protocol::ids::{QueueId, QueueOffset};
+
+use crate::basics::context::BrokerContext;
+use crate::basics::error::Error;
+use crate::basics::request::{ok, ok_json};
+use crate::features::pull::consumer_state::ConsumerState;
+use crate::tables::metadata::Metadata;
+use crate::tables::offsets::start::QueueHistory;
+use crate::tables::offsets::{ConsumerOffsets, TOPIC_GROUPS_MAX};
+
+/// Handles QUERY_CONSUMER_OFFSET by returning the committed offset, or else the one that the broker offers. Without an
+/// offer, or if the request sets `setZeroIfNotFound` to false, the group gets QUERY_NOT_FOUND (22), and the client
+/// follows its `consumeFromWhere`.
+///
+/// A queue that has never held a message yields 0 here, whereas Java returns QUERY_NOT_FOUND. With Java's response, a
+/// client with CONSUME_FROM_LAST_OFFSET goes on to query the max offset, and skips any message that arrives between its
+/// two requests.
+pub(crate) fn query_consumer_offset(
+    metadata: &Metadata,
+    consumer_state: &ConsumerState,
+    context: &BrokerContext,
+    command: &Command,
+) -> Result<Command, Error> {
+    let header = QueryConsumerOffsetRequest::decode(&command.ext)?;
+    if let Some(offset) = consumer_state.offsets.get(header.topic, header.consumer_group, header.queue_id) {
+        return Ok(offset_response(offset));
+    }
+    if header.set_zero_if_not_found == Some(false) {
+        return Err(not_found("Not found, do not set to zero, maybe this group boot first"));
+    }
+    let exists = context.view.queue_range(header.topic, header.queue_id).max.0 > 0
+        || is_readable_queue(metadata, header.topic, header.queue_id);
+    let offer = QueueHistory::of(&context.view, header.topic, header.queue_id).offer().filter(|_| exists);
+    offer
+        .map(offset_response)
+        .ok_or_else(|| not_found("Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first"))
+}
+
+/// Returns whether the queue is one of the topic's read queues, even if it has never held a message.
+fn is_readable_queue(metadata: &Metadata, topic: &str, queue: QueueId) -> bool {
+    metadata.topics.get(topic).is_some_and(|(_, topic)| (0..topic.read_queue_nums).contains(&queue.0))
+}
+
+/// Handles UPDATE_CONSUMER_OFFSET.
+pub(crate) fn update_consumer_offset(
+    metadata: &mut Metadata,
+    consumer_state: &mut ConsumerState,
+    context: &BrokerContext,
+    command: &Command,
+) -> Result<Command, Error> {
+    let header = UpdateConsumerOffsetRequest::decode(&command.ext)?;
+    let group = header.consumer_group;
+    metadata.get_or_create_group(context, group)?;
+    metadata.topic_or_lmq(context, header.topic)?;
+    let accepted =
+        consumer_state.offsets.commit(context.time.wall, header.topic, group, header.queue_id, header.commit_offset);
+    if accepted {
+        Ok(ok())
+    } else {
+        ignored_commit_response(&consumer_state.offsets, header.topic, group, header.queue_id)
+    }
+}
+
+/// Returns the response to a commit that the offset table ignored, either because an offset reset is pending or because
+/// the table is full. A full table refuses only new topic-group pairs, so if the group already has an offset for the
+/// queue, the cause is a reset.
+fn ignored_commit_response(
+    offsets: &ConsumerOffsets,
+    topic: &str,
+    group: &str,
+    queue: QueueId,
+) -> Result<Command, Error> {
+    match offsets.get(topic, group, queue) {
+        Some(_) => Ok(Command { remark: Some("Offset has been previously reset".to_owned()), ..ok() }),
+        None => Err(Error::TableFull { what: "consumer offsets", limit: TOPIC_GROUPS_MAX }),
+    }
+}
+
+/// Handles GET_MAX_OFFSET: returns the offset after the queue's last readable message. Messages that are written but
+/// not yet dispatched do not count.
+pub(crate) fn max_offset(context: &BrokerContext, command: &Command) -> Result<Command, Error> {
+    let header = MaxOffsetRequest::decode(&command.ext)?;
+    Ok(offset_response(context.view.queue_range(header.topic, header.queue_id).max))
+}
+
+/// Handles GET_MIN_OFFSET: returns the offset of the oldest retained message.
+pub(crate) fn min_offset(context: &BrokerContext, command: &Command) -> Result<Command, Error> {
+    let header = QueueRequest::decode(&command.ext)?;
+    Ok(offset_response(context.view.queue_range(header.topic, header.queue_id).min))
+}
+
+/// Handles QUEUE_ENDS, an mqcontainer request: returns the max offsets of all queues, or one page of them if the
+/// request sets a page size.
+pub(crate) fn queue_ends(
+    metadata: &Metadata,
+    consumer_state: &ConsumerState,
+    context: &BrokerContext,
+    command: &Command,
+) -> Computation<Command> {
+    let page_bytes = command.ext.get(PAGE_BYTES_FIELD).and_then(|text| text.parse::<usize>().ok());
+    let (view, after_topic) = (context.view.clone(), command.ext.get(AFTER_TOPIC_FIELD).unwrap_or_default().to_owned());
+    // The first argument of `Computation::new` estimates the amount of work. Light message queues are not in the topic
+    // table, so their number is approximated by the number of topic-group pairs that have consumer offsets.
+    Computation::new(metadata.topics.len() + consumer_state.offsets.topic_group_count(), move || {
+        let Some(page_bytes) = page_bytes else { return ok_json(&view.queue_ends()) };
+        let (page, next_after_topic) = view.queue_ends_page(&after_topic, page_bytes.min(PAGE_BYTES_MAX));
+        let mut response = ok_json(&page);
+        response.ext.set_some(AFTER_TOPIC_FIELD, next_after_topic);
+        response
+    })
+}
+
+fn offset_response(offset: QueueOffset) -> Command {
+    let mut response = ok();
+    OffsetResponse { offset }.encode(&mut response.ext);
+    response
+}
+
+fn not_found(reason: &str) -> Error {
+    Error::NotFound { reason: reason.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mqcontainer_protocol::ids::Millis;
+
+    #[test]
+    fn an_ignored_commit_reports_a_full_table_unless_a_reset_is_pending() {
+        let mut offsets = ConsumerOffsets::default();
+        offsets.reset(Millis(1), "t", "reset", QueueId(0), QueueOffset(3));
+        let respond = |group: &str| ignored_commit_response(&offsets, "t", group, QueueId(0));
+        assert_eq!(respond("reset").unwrap().remark.as_deref(), Some("Offset has been previously reset"));
+        assert!(matches!(respond("new"), Err(Error::TableFull { limit: TOPIC_GROUPS_MAX, .. })));
+    }
+}

@@ -1,0 +1,139 @@
+//! Asks the other brokers of a topic which groups consume it (`broker/tables/offsets/added_queues.rs`). Java brokers
+//! answer the same requests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mqcontainer_env::TaskKind;
+use mqcontainer_protocol::body::group::GroupList;
+use mqcontainer_protocol::body::route::{BrokerData, ExtendedClusterInfo, TopicRouteData};
+use mqcontainer_protocol::body::topic::TopicList;
+use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::group_admin::GroupRequest;
+use mqcontainer_protocol::headers::namesrv::{MissingBrokersRequest, route_query};
+use mqcontainer_protocol::headers::topic_admin::TopicRequest;
+use mqcontainer_protocol::json;
+use mqcontainer_remoting::Client;
+use serde::de::DeserializeOwned;
+
+use super::{ActorHost, TaskResult};
+use crate::messages::event::Event;
+use crate::tables::offsets::added_queues::ConsumersElsewhere;
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+
+struct Search {
+    namesrv_client: Client,
+    broker_client: Client,
+    name_servers: Vec<String>,
+    own_name: String,
+    /// The servers that have not responded. They are not asked again, so that each costs one timeout at most.
+    silent: BTreeSet<String>,
+}
+
+impl ActorHost {
+    /// Always ends in an `Event::ConsumersFound` with one result for each topic.
+    pub(super) fn find_consumers_elsewhere(&self, own_name: String, topics: Vec<Arc<str>>) {
+        let peers = &self.resources.peers;
+        let mut search = Search {
+            namesrv_client: peers.namesrv_and_controller_client.clone(),
+            broker_client: peers.client.clone(),
+            name_servers: (peers.name_servers)().to_vec(),
+            own_name,
+            silent: BTreeSet::new(),
+        };
+        let task_result_sender = self.resources.task_result_sender.clone();
+        let task = async move {
+            let mut results = Vec::new();
+            for topic in topics {
+                results.push(search.consumers_of(topic).await);
+            }
+            // The send fails only if the actor has ended and no longer needs the result.
+            let _send_result = task_result_sender.send(TaskResult::Event(Event::ConsumersFound(results))).await;
+        };
+        drop(self.resources.env.tasks.spawn(TaskKind::RemoteCall, &self.resources.broker_label, task));
+    }
+}
+
+impl Search {
+    async fn consumers_of(&mut self, topic: Arc<str>) -> ConsumersElsewhere {
+        // A broker that returns between the two queries is then in the route.
+        let lacks_broker = self.lacks_broker_of(&topic).await;
+        let routes: Vec<TopicRouteData> = self.ask_each_namesrv(&route_query(&topic)).await;
+        let mut is_complete = !routes.is_empty() && !lacks_broker || self.name_servers.is_empty();
+        let mut replicas_by_broker: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut brokers: Vec<BrokerData> = routes.into_iter().flat_map(|route| route.broker_datas).collect();
+        // A master is asked before its slaves, whose offsets can be older.
+        brokers.sort_by_key(|broker| broker.broker_addrs.keys().next().copied());
+        for broker in brokers.into_iter().filter(|broker| broker.broker_name != self.own_name) {
+            replicas_by_broker.entry(broker.broker_name).or_default().extend(broker.broker_addrs.into_values());
+        }
+        let mut groups = BTreeSet::new();
+        for replicas in replicas_by_broker.values() {
+            let found = self.groups_with_offsets(replicas, &topic).await;
+            is_complete &= found.is_some();
+            groups.extend(found.unwrap_or_default());
+        }
+        ConsumersElsewhere { topic, groups, is_complete }
+    }
+
+    /// Returns whether a broker that had the topic is not registered now. A Java NameServer does not remember that.
+    async fn lacks_broker_of(&mut self, topic: &str) -> bool {
+        let mut query = Command { code: request::GET_BROKER_CLUSTER_INFO, ..Command::default() };
+        MissingBrokersRequest { includes_missing: Some(true), topic: Some(topic) }.encode(&mut query.ext);
+        let answers: Vec<ExtendedClusterInfo> = self.ask_each_namesrv(&query).await;
+        let mut missing = answers.iter().flat_map(|info| &info.missing_brokers);
+        answers.is_empty() || missing.any(|broker| broker.broker_name != self.own_name)
+    }
+
+    /// Returns the answers of all NameServers that respond, because one that has restarted may not know every broker.
+    async fn ask_each_namesrv<T: DeserializeOwned + Default>(&mut self, query: &Command) -> Vec<T> {
+        let mut answers = Vec::new();
+        for server in &self.name_servers {
+            answers.extend(ask_any::<T>(&self.namesrv_client, slice::from_ref(server), &mut self.silent, query).await);
+        }
+        answers
+    }
+
+    /// Returns `None` if none of a broker's replicas responds.
+    async fn groups_with_offsets(&mut self, replicas: &[String], topic: &str) -> Option<Vec<String>> {
+        let mut query = Command { code: request::QUERY_TOPIC_CONSUME_BY_WHO, ..Command::default() };
+        TopicRequest { topic }.encode(&mut query.ext);
+        let candidates: GroupList = ask_any(&self.broker_client, replicas, &mut self.silent, &query).await?;
+        let mut groups = Vec::new();
+        // The list includes broadcasting groups, which would never advance an offset.
+        for group in candidates.group_list {
+            let mut query = Command { code: request::QUERY_TOPICS_BY_CONSUMER, ..Command::default() };
+            GroupRequest { group: &group }.encode(&mut query.ext);
+            let consumed: TopicList = ask_any(&self.broker_client, replicas, &mut self.silent, &query).await?;
+            groups.extend(consumed.topic_list.contains(topic).then_some(group));
+        }
+        Some(groups)
+    }
+}
+
+/// Returns the first answer of one of `servers`. A server that does not know the topic, or denies the request, answers
+/// with an empty value, because asking it again would not help.
+async fn ask_any<T: DeserializeOwned + Default>(
+    client: &Client,
+    servers: &[String],
+    silent: &mut BTreeSet<String>,
+    query: &Command,
+) -> Option<T> {
+    for server in servers {
+        if silent.contains(server) {
+            continue;
+        }
+        match client.call(server, query.clone(), CALL_TIMEOUT).await {
+            Ok(answer) if answer.code == response::SUCCESS => return json::from_java(&answer.body.to_bytes()).ok(),
+            Ok(answer) if [response::TOPIC_NOT_EXIST, response::NO_PERMISSION].contains(&answer.code) => {
+                return Some(T::default());
+            }
+            _ => drop(silent.insert(server.clone())),
+        }
+    }
+    None
+}

@@ -1,0 +1,173 @@
+//! Decides where the requests that need a master go, from the broker's role and the time. This module does no I/O.
+
+use std::sync::Arc;
+
+use mqcontainer_protocol::ids::Moment;
+
+use crate::handlers::ha::requirements::Mastership;
+
+/// How long a former master relays. A client fetches its route within 30 s, and sends its first heartbeat to the
+/// successor within another 30 s. The rest is for clients that miss a round.
+const RELAY_MILLIS: i64 = 120_000;
+
+/// How long the links have to register their clients with a new master before its consumer lists are used.
+const REGISTRATION_MILLIS: i64 = 1_000;
+
+/// The requests that a link carries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Scope {
+    /// The requests of producers and consumers, after a handover.
+    Messaging,
+    /// The creation of topics and groups, on any slave.
+    Creation,
+}
+
+impl Scope {
+    /// Returns how long requests wait for a master.
+    pub(super) fn hold_millis(self) -> i64 {
+        match self {
+            Scope::Messaging => 5_000,
+            // A slave that has just started asks for its master every second, and Java's admin tools wait 5 s.
+            Scope::Creation => 2_000,
+        }
+    }
+}
+
+/// The broker that handles a request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Target {
+    /// This broker, which serves or refuses it as its role requires.
+    #[default]
+    Here,
+    /// A master that is not known yet.
+    Unknown,
+    Master(Arc<str>),
+}
+
+/// The period from the start of a handover until clients have followed it.
+#[derive(Debug, Default)]
+pub(super) struct Period {
+    ends_at: Option<Moment>,
+    master: Target,
+    master_since: Moment,
+    /// Whether `master` does not know OPEN_RELAY.
+    is_unsupported: bool,
+    /// Whether `master` has refused a link. Only the first refusal is logged.
+    is_refused: bool,
+    is_stopped: bool,
+}
+
+impl Period {
+    /// Records the broker's role and the address of its master. Returns whether a target has changed.
+    pub(super) fn observe(&mut self, now: Moment, mastership: Mastership, upstream: Option<&str>) -> bool {
+        let was_active = self.is_active();
+        self.ends_at = match mastership {
+            _ if self.is_stopped => None,
+            Mastership::Serving => None,
+            Mastership::HandingOver => Some(now.plus(RELAY_MILLIS)),
+            Mastership::Waiting | Mastership::Slave => self.ends_at.filter(|end| now < *end),
+        };
+        let master = match (mastership, upstream) {
+            _ if self.is_stopped => Target::Here,
+            (Mastership::Serving, _) => Target::Here,
+            (Mastership::Slave, Some(address)) => Target::Master(address.into()),
+            _ => Target::Unknown,
+        };
+        let has_moved = master != self.master;
+        if has_moved {
+            self.master = master;
+            self.master_since = now;
+            self.is_unsupported = false;
+            self.is_refused = false;
+        }
+        has_moved || was_active != self.is_active()
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        self.ends_at.is_some()
+    }
+
+    pub(super) fn target(&self, scope: Scope) -> Target {
+        match scope {
+            Scope::Messaging if !self.is_active() || self.is_unsupported => Target::Here,
+            _ => self.master.clone(),
+        }
+    }
+
+    /// Returns whether the master has had time to learn of this broker's consumers. A consumer that got an incomplete
+    /// list would take the queues of the others.
+    pub(super) fn master_knows_consumers(&self, now: Moment) -> bool {
+        matches!(self.master, Target::Master(_)) && now.since(self.master_since) >= REGISTRATION_MILLIS
+    }
+
+    /// Records that the current master accepts no relayed messaging.
+    pub(super) fn on_unsupported(&mut self) {
+        self.is_unsupported = true;
+    }
+
+    /// Records that the current master has refused a link. Returns whether that is its first refusal.
+    pub(super) fn on_refused(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_refused, true)
+    }
+
+    /// Ends relaying for good, from the next call of `observe` on.
+    pub(super) fn stop(&mut self) {
+        self.is_stopped = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Mastership::{HandingOver, Serving, Slave, Waiting};
+    use super::*;
+
+    fn observe(period: &mut Period, millis: i64, mastership: Mastership, upstream: Option<&str>) -> Target {
+        period.observe(Moment(millis), mastership, upstream);
+        period.target(Scope::Messaging)
+    }
+
+    fn relaying_to_b() -> Period {
+        let mut period = Period::default();
+        assert_eq!(observe(&mut period, 0, HandingOver, None), Target::Unknown);
+        assert_eq!(observe(&mut period, 1, Slave, None), Target::Unknown);
+        assert_eq!(observe(&mut period, 2, Slave, Some("b")), Target::Master("b".into()));
+        period
+    }
+
+    #[test]
+    fn messaging_follows_the_master_until_the_period_ends() {
+        let period = &mut relaying_to_b();
+        assert!(!period.master_knows_consumers(Moment(3)));
+        assert!(period.master_knows_consumers(Moment(2 + REGISTRATION_MILLIS)));
+        assert_eq!(observe(period, RELAY_MILLIS - 1, Slave, Some("c")), Target::Master("c".into()));
+        assert_eq!(observe(period, RELAY_MILLIS, Slave, Some("c")), Target::Here);
+        assert_eq!(period.target(Scope::Creation), Target::Master("c".into()));
+    }
+
+    #[test]
+    fn a_master_that_returns_and_then_fails_does_not_relay() {
+        let period = &mut relaying_to_b();
+        assert_eq!(observe(period, 3, Waiting, None), Target::Unknown);
+        assert_eq!(observe(period, 4, Serving, None), Target::Here);
+        assert_eq!(observe(period, 5, Waiting, None), Target::Here);
+        assert_eq!(observe(period, 6, Slave, Some("b")), Target::Here);
+    }
+
+    #[test]
+    fn only_a_master_that_does_not_know_the_relay_stops_it() {
+        let period = &mut relaying_to_b();
+        assert_eq!([period.on_refused(), period.on_refused()], [true, false]);
+        assert_eq!(observe(period, 3, Slave, Some("b")), Target::Master("b".into()));
+        period.on_unsupported();
+        assert_eq!(observe(period, 3, Slave, Some("b")), Target::Here);
+        assert_eq!(observe(period, 4, Slave, Some("c")), Target::Master("c".into()));
+    }
+
+    #[test]
+    fn a_stopping_broker_holds_nothing() {
+        let period = &mut relaying_to_b();
+        period.stop();
+        assert_eq!(observe(period, 3, HandingOver, None), Target::Here);
+        assert_eq!(period.target(Scope::Creation), Target::Here);
+    }
+}

@@ -1,0 +1,456 @@
+//! Registry of connected producers and consumers, by group (Java: `ProducerManager`, `ConsumerManager`,
+//! `ConsumerGroupInfo`).
+//!
+//! Members are identified by connection, so two connections with the same client id are two members, as in Java. A
+//! member is removed when it unregisters, when its connection closes, or after 120 s without a heartbeat.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::sync::Arc;
+
+use mqcontainer_protocol::body::heartbeat::{
+    ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel, SubscriptionData,
+};
+use mqcontainer_protocol::ids::{Moment, Now};
+use mqcontainer_remoting::ConnectionId;
+
+use super::client_ids::ClientIds;
+
+/// A member is removed after this long without a heartbeat (Java: `CHANNEL_EXPIRED_TIMEOUT`).
+pub(crate) const HEARTBEAT_TIMEOUT_MILLIS: i64 = 120_000;
+
+/// Maximum number of registered groups. The limit applies separately to producer groups and consumer groups.
+pub(crate) const GROUPS_MAX: usize = 100_000;
+
+/// One client in one group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// The client id, `ip@instance`.
+    pub client_id: Arc<str>,
+    /// The user who signed the heartbeat, or `None` if no signature was verified.
+    pub user: Option<Arc<str>>,
+    /// The client's `LanguageCode`.
+    pub language: u8,
+    /// The client's `MQVersion` ordinal.
+    pub version: i32,
+    /// The remote address of the connection.
+    pub remote: SocketAddr,
+    /// The time of the last heartbeat.
+    pub last_heartbeat: Now,
+}
+
+/// The members of a producer or consumer group.
+pub type ClientsByConnection = BTreeMap<ConnectionId, Member>;
+
+/// Subscriptions by topic.
+pub type Subscriptions = BTreeMap<String, SubscriptionData>;
+
+/// The groups of each connection, so that closing a connection does not visit all groups.
+#[derive(Debug, Default)]
+struct Memberships(BTreeSet<(ConnectionId, Arc<str>)>);
+
+impl Memberships {
+    fn groups_of(&self, connection: ConnectionId) -> Vec<Arc<str>> {
+        let memberships = self.0.range((connection, Arc::default())..).take_while(|(other, _)| *other == connection);
+        memberships.map(|(_, group)| Arc::clone(group)).collect()
+    }
+}
+
+/// Returns the connection and group of each member whose heartbeat has timed out.
+fn expired_members<'a>(
+    groups: impl Iterator<Item = (&'a str, &'a ClientsByConnection)>,
+    now: Moment,
+) -> Vec<(ConnectionId, Arc<str>)> {
+    let is_expired = |member: &Member| now.since(member.last_heartbeat.steady) > HEARTBEAT_TIMEOUT_MILLIS;
+    let members = groups.flat_map(|(group, members)| members.iter().map(move |(id, member)| (*id, group, member)));
+    members.filter(|(.., member)| is_expired(member)).map(|(id, group, _)| (id, group.into())).collect()
+}
+
+/// Producer groups.
+#[derive(Debug, Default)]
+pub struct Producers {
+    groups: BTreeMap<String, ClientsByConnection>,
+    /// Index of all members as (client id, connection, group). In request-reply messaging, it finds the connection of
+    /// the producer to which a reply is addressed.
+    by_client: BTreeSet<(Arc<str>, ConnectionId, String)>,
+    memberships: Memberships,
+}
+
+impl Producers {
+    /// Adds or refreshes a producer on its heartbeat. A new group is ignored once `GROUPS_MAX` is reached.
+    pub fn register(&mut self, group: &str, connection: ConnectionId, member: Member) {
+        let client = Arc::clone(&member.client_id);
+        let previous_member = if let Some(members) = self.groups.get_mut(group) {
+            members.insert(connection, member)
+        } else if self.groups.len() < GROUPS_MAX {
+            self.groups.insert(group.to_owned(), ClientsByConnection::from([(connection, member)]));
+            None
+        } else {
+            return;
+        };
+        if previous_member.as_ref().is_some_and(|previous_member| previous_member.client_id == client) {
+            return;
+        }
+        if let Some(previous_member) = previous_member {
+            self.by_client.remove(&(previous_member.client_id, connection, group.to_owned()));
+        }
+        self.memberships.0.insert((connection, group.into()));
+        self.by_client.insert((client, connection, group.to_owned()));
+    }
+
+    /// Returns the newest connection on which this client is registered as a producer (Java: `findChannel`).
+    #[must_use]
+    pub(crate) fn connection_of(&self, client_id: &str) -> Option<ConnectionId> {
+        self.registrations(client_id).last().map(|(connection, _)| connection)
+    }
+
+    /// Returns whether different users have registered this client id. Clients choose their ids freely, so the broker
+    /// cannot tell which of these users owns it.
+    #[must_use]
+    pub(crate) fn is_claimed_by_several_users(&self, client_id: &str) -> bool {
+        let mut users = self
+            .registrations(client_id)
+            .filter_map(|(connection, group)| Some(&self.groups.get(group)?.get(&connection)?.user));
+        let first = users.next();
+        users.any(|user| Some(user) != first)
+    }
+
+    /// Iterates over the connections and groups of a client id, oldest connection first.
+    fn registrations<'a>(&'a self, client_id: &'a str) -> impl Iterator<Item = (ConnectionId, &'a str)> {
+        let members = self.by_client.range((Arc::from(client_id), ConnectionId(0), String::new())..);
+        members.take_while(move |member| *member.0 == *client_id).map(|member| (member.1, member.2.as_str()))
+    }
+
+    /// Removes a connection from one producer group.
+    pub fn unregister(&mut self, group: &str, connection: ConnectionId) {
+        let Some(members) = self.groups.get_mut(group) else { return };
+        let Some(member) = members.remove(&connection) else { return };
+        if members.is_empty() {
+            self.groups.remove(group);
+        }
+        self.by_client.remove(&(member.client_id, connection, group.to_owned()));
+        self.memberships.0.remove(&(connection, group.into()));
+    }
+
+    /// Removes a closed connection from all producer groups.
+    pub(crate) fn on_connection_closed(&mut self, connection: ConnectionId) {
+        self.memberships.groups_of(connection).iter().for_each(|group| self.unregister(group, connection));
+    }
+
+    /// Removes producers whose heartbeats have timed out and returns their connections.
+    pub(crate) fn expire(&mut self, now: Moment) -> Vec<ConnectionId> {
+        let expired = expired_members(self.iter(), now);
+        expired.iter().for_each(|(connection, group)| self.unregister(group, *connection));
+        expired.into_iter().map(|(connection, _)| connection).collect()
+    }
+
+    /// Returns the members of a group.
+    #[must_use]
+    pub fn members(&self, group: &str) -> Option<&ClientsByConnection> {
+        self.groups.get(group)
+    }
+
+    /// Iterates over all groups and their members.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &ClientsByConnection)> {
+        self.groups.iter().map(|(group, members)| (group.as_str(), members))
+    }
+
+    /// Iterates in name order over the groups from `first` on, and their members.
+    pub(crate) fn members_from(&self, first: &str) -> impl Iterator<Item = (&str, &ClientsByConnection)> + use<'_> {
+        self.groups.range::<str, _>((Included(first), Unbounded)).map(|(group, members)| (group.as_str(), members))
+    }
+}
+
+/// One group of consumers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumerGroup {
+    /// Whether the group uses pull, push or POP consumption.
+    pub consume_type: ConsumeType,
+    /// Clustering (members share the messages) or broadcasting (each member receives all of them).
+    pub message_model: MessageModel,
+    /// Where the group starts in a queue for which it has no consumer offset.
+    pub consume_from_where: ConsumeFromWhere,
+    /// The group's subscriptions by topic.
+    pub subscriptions: Subscriptions,
+    /// The connected members.
+    pub members: ClientsByConnection,
+    /// The client ids of `members`.
+    pub client_ids: ClientIds,
+}
+
+impl ConsumerGroup {
+    /// Returns whether members are notified when the group changes. Broadcasting consumers and POP consumers (such as
+    /// clients of a Proxy) do not need to know the other members.
+    #[must_use]
+    pub(crate) fn needs_change_notifications(&self) -> bool {
+        self.message_model != MessageModel::Broadcasting && self.consume_type != ConsumeType::ConsumePop
+    }
+}
+
+/// Consumer groups.
+#[derive(Debug, Default)]
+pub struct Consumers {
+    groups: BTreeMap<Arc<str>, ConsumerGroup>,
+    /// The last state of groups whose members have all left. It is kept so that the metrics can go on reporting the lag
+    /// in the topics to which they subscribed.
+    offline: BTreeMap<Arc<str>, ConsumerGroup>,
+    /// The connections over which a former master relays for a client, which may also have a connection of its own.
+    relayed: BTreeSet<ConnectionId>,
+    memberships: Memberships,
+}
+
+/// The data that a heartbeat carries for one consumer group.
+#[derive(Clone, Debug)]
+pub struct GroupHeartbeat {
+    /// The group's name and settings. Its own list of subscriptions is ignored in favour of `subscriptions`.
+    pub data: ConsumerData,
+    /// `None` if the client omits its unchanged subscriptions, as RocketMQ's heartbeat V2 allows. The broker then keeps
+    /// the ones that it already has.
+    pub subscriptions: Option<Subscriptions>,
+}
+
+impl Consumers {
+    /// Adds or refreshes a consumer on its heartbeat. A new group is ignored once `GROUPS_MAX` is reached. Returns
+    /// whether the group must rebalance, because it has a new member or client id, or subscribes to different topics.
+    pub fn register(
+        &mut self,
+        group: &Arc<str>,
+        heartbeat: GroupHeartbeat,
+        connection: ConnectionId,
+        member: Member,
+    ) -> bool {
+        if !self.groups.contains_key(group) && self.groups.len() >= GROUPS_MAX {
+            return false;
+        }
+        self.offline.remove(group);
+        let data = heartbeat.data;
+        let consumer_group = self.groups.entry(Arc::clone(group)).or_insert_with(|| ConsumerGroup {
+            consume_type: data.consume_type,
+            message_model: data.message_model,
+            consume_from_where: data.consume_from_where,
+            subscriptions: BTreeMap::new(),
+            members: ClientsByConnection::new(),
+            client_ids: ClientIds::default(),
+        });
+        consumer_group.consume_type = data.consume_type;
+        consumer_group.message_model = data.message_model;
+        consumer_group.consume_from_where = data.consume_from_where;
+        let client_id = Arc::clone(&member.client_id);
+        let previous_id = consumer_group.members.insert(connection, member).map(|previous| previous.client_id);
+        let joined = previous_id.as_ref() != Some(&client_id);
+        if joined {
+            let is_relayed = self.relayed.contains(&connection);
+            if let Some(previous_id) = previous_id {
+                consumer_group.client_ids.remove_member(&previous_id, is_relayed);
+            }
+            consumer_group.client_ids.add_member(&client_id, is_relayed);
+            self.memberships.0.insert((connection, Arc::clone(group)));
+        }
+        let topics_changed = heartbeat
+            .subscriptions
+            .is_some_and(|listed| update_subscriptions(&mut consumer_group.subscriptions, listed));
+        joined || topics_changed
+    }
+
+    /// Removes a connection from one consumer group. Returns the group's name if the connection was a member.
+    pub fn unregister(&mut self, name: &str, connection: ConnectionId) -> Option<Arc<str>> {
+        let group = self.groups.get_mut(name)?;
+        let member = group.members.remove(&connection)?;
+        group.client_ids.remove_member(&member.client_id, self.relayed.contains(&connection));
+        if group.members.is_empty() {
+            let emptied = self.groups.remove_entry(name);
+            self.offline.extend(emptied.filter(|_| self.offline.len() < GROUPS_MAX));
+        }
+        self.memberships.0.take(&(connection, name.into())).map(|(_, name)| name)
+    }
+
+    /// Removes a closed connection from all consumer groups and returns those groups.
+    pub(crate) fn on_connection_closed(&mut self, connection: ConnectionId) -> Vec<Arc<str>> {
+        let groups = self.memberships.groups_of(connection);
+        let changed = groups.iter().filter_map(|group| self.unregister(group, connection)).collect();
+        self.relayed.remove(&connection);
+        changed
+    }
+
+    /// Records that a former master relays over this connection. It has no effect once the connection is in a group.
+    pub(crate) fn mark_as_relayed(&mut self, connection: ConnectionId) {
+        if self.memberships.groups_of(connection).is_empty() {
+            self.relayed.insert(connection);
+        }
+    }
+
+    pub(crate) fn is_relayed(&self, connection: ConnectionId) -> bool {
+        self.relayed.contains(&connection)
+    }
+
+    /// Removes consumers whose heartbeats have timed out. Returns their groups and their connections.
+    pub(crate) fn expire(&mut self, now: Moment) -> (Vec<Arc<str>>, Vec<ConnectionId>) {
+        let expired = expired_members(self.members_from(""), now).into_iter();
+        expired.filter_map(|(connection, group)| Some((self.unregister(&group, connection)?, connection))).unzip()
+    }
+
+    /// Returns the client ids of a group if it is online.
+    pub(crate) fn client_ids_mut(&mut self, group: &str) -> Option<&mut ClientIds> {
+        self.groups.get_mut(group).map(|group| &mut group.client_ids)
+    }
+
+    /// Returns a group if it is online.
+    #[must_use]
+    pub fn get(&self, group: &str) -> Option<&ConsumerGroup> {
+        self.groups.get(group)
+    }
+
+    /// Iterates over all online groups.
+    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &ConsumerGroup)> {
+        self.groups.iter()
+    }
+
+    /// Iterates in name order over the online groups from `first` on, and their members.
+    pub(crate) fn members_from(&self, first: &str) -> impl Iterator<Item = (&str, &ClientsByConnection)> + use<'_> {
+        self.groups.range::<str, _>((Included(first), Unbounded)).map(|(name, group)| (&**name, &group.members))
+    }
+
+    /// Returns a group's current state or, if it is offline, its state when the last member left.
+    #[must_use]
+    pub(crate) fn last_known(&self, group: &str) -> Option<&ConsumerGroup> {
+        self.groups.get(group).or_else(|| self.offline.get(group))
+    }
+
+    /// Iterates in name order over the online and offline groups that sort after `name`.
+    pub(crate) fn last_known_after(
+        &self,
+        name: Option<&Arc<str>>,
+    ) -> impl Iterator<Item = (&Arc<str>, &ConsumerGroup)> {
+        let later = (name.map_or(Unbounded, Excluded), Unbounded);
+        let (mut online, mut offline) =
+            (self.groups.range::<Arc<str>, _>(later), self.offline.range::<Arc<str>, _>(later));
+        let (mut next_online, mut next_offline) = (online.next(), offline.next());
+        std::iter::from_fn(move || match (next_online, next_offline) {
+            (Some((name, _)), Some((other, _))) if name > other => std::mem::replace(&mut next_offline, offline.next()),
+            (None, _) => std::mem::replace(&mut next_offline, offline.next()),
+            _ => std::mem::replace(&mut next_online, online.next()),
+        })
+    }
+
+    /// Drops the offline state of a deleted group. If the group is used again, its next heartbeat registers it.
+    pub(crate) fn remove_offline_group(&mut self, group: &str) {
+        self.offline.remove(group);
+    }
+
+    /// Returns the online groups that subscribe to a topic.
+    pub(crate) fn groups_subscribed_to<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
+        self.groups.iter().filter(move |(_, group)| group.subscriptions.contains_key(topic)).map(|(name, _)| name)
+    }
+}
+
+/// Replaces a group's subscriptions with those that a heartbeat lists. An existing subscription to a listed topic is
+/// kept if its version is the same or newer. Returns whether a topic was added or removed (Java:
+/// `ConsumerGroupInfo.updateSubscription`).
+///
+/// Both maps are sorted by topic, so one pass over each is enough.
+fn update_subscriptions(subscriptions: &mut Subscriptions, listed: Subscriptions) -> bool {
+    let previous = std::mem::replace(subscriptions, listed);
+    let (previous_count, mut common_topics) = (previous.len(), 0);
+    let mut previous = previous.into_iter().peekable();
+    for (topic, subscription) in subscriptions.iter_mut() {
+        while previous.next_if(|(other, _)| other < topic).is_some() {}
+        if let Some((_, existing)) = previous.next_if(|(other, _)| other == topic) {
+            common_topics += 1;
+            if existing.sub_version >= subscription.sub_version {
+                *subscription = existing;
+            }
+        }
+    }
+    common_topics != previous_count || common_topics != subscriptions.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(last_heartbeat_millis: i64) -> Member {
+        Member {
+            client_id: "c".into(),
+            user: None,
+            language: 0,
+            version: 0,
+            remote: SocketAddr::from(([127, 0, 0, 1], 1)),
+            last_heartbeat: Now::default().plus(last_heartbeat_millis),
+        }
+    }
+
+    /// Registers a heartbeat for group `g` that lists these topics and versions. Returns whether the group needs a
+    /// rebalance.
+    fn heartbeat(consumers: &mut Consumers, connection: u64, member: Member, topics: &[(&str, i64)]) -> bool {
+        let subscription = |(topic, version): &(&str, i64)| {
+            ((*topic).to_owned(), SubscriptionData { sub_version: *version, ..SubscriptionData::default() })
+        };
+        let subscriptions = Some(topics.iter().map(subscription).collect());
+        let heartbeat = GroupHeartbeat { data: ConsumerData::default(), subscriptions };
+        consumers.register(&"g".into(), heartbeat, ConnectionId(connection), member)
+    }
+
+    #[test]
+    fn a_group_reports_changes_of_its_members_and_subscribed_topics() {
+        let mut consumers = Consumers::default();
+        assert!(heartbeat(&mut consumers, 1, member(0), &[("t", 1)]));
+        assert!(!heartbeat(&mut consumers, 1, member(1), &[("t", 2)]));
+        assert!(heartbeat(&mut consumers, 2, member(1), &[("t", 1)]));
+        assert!(heartbeat(&mut consumers, 2, member(2), &[("t", 1), ("u", 1)]));
+        assert_eq!(consumers.groups_subscribed_to("u").count(), 1);
+        assert!(heartbeat(&mut consumers, 2, member(2), &[("u", 1), ("v", 1)]));
+        assert!(heartbeat(&mut consumers, 2, member(2), &[("u", 1)]));
+        assert!(heartbeat(&mut consumers, 2, Member { client_id: "d".into(), ..member(2) }, &[("u", 1)]));
+        assert_eq!(consumers.client_ids_mut("g").unwrap().json_body(), r#"{"consumerIdList":["c","d"]}"#);
+        assert_eq!(consumers.unregister("g", ConnectionId(1)).as_deref(), Some("g"));
+        assert_eq!(consumers.unregister("g", ConnectionId(1)), None);
+        assert_eq!(consumers.on_connection_closed(ConnectionId(2)), [Arc::from("g")]);
+        assert!(consumers.get("g").is_none() && consumers.last_known("g").is_some());
+        assert!(consumers.memberships.0.is_empty());
+    }
+
+    #[test]
+    fn a_producer_is_found_by_client_id_while_registered_in_any_group() {
+        let mut producers = Producers::default();
+        let member_with_id = |client_id: &str| Member { client_id: client_id.into(), ..member(0) };
+        for (group, connection, client) in [("g", 1, "a"), ("h", 1, "a"), ("g", 2, "ab"), ("g", 3, "a"), ("g", 3, "a")]
+        {
+            producers.register(group, ConnectionId(connection), member_with_id(client));
+        }
+        let connection_of = |producers: &Producers, client: &str| producers.connection_of(client).map(|id| id.0);
+        assert_eq!(
+            ["a", "ab", "b", ""].map(|client| connection_of(&producers, client)),
+            [Some(3), Some(2), None, None]
+        );
+        producers.on_connection_closed(ConnectionId(3));
+        producers.unregister("g", ConnectionId(1));
+        assert_eq!(connection_of(&producers, "a"), Some(1));
+        producers.register("h", ConnectionId(1), member_with_id("c"));
+        assert_eq!(["a", "c"].map(|client| connection_of(&producers, client)), [None, Some(1)]);
+        producers.expire(Moment(HEARTBEAT_TIMEOUT_MILLIS + 1));
+        assert_eq!(
+            (connection_of(&producers, "c"), producers.by_client.len(), producers.memberships.0.len()),
+            (None, 0, 0)
+        );
+    }
+
+    #[test]
+    fn a_member_without_heartbeats_expires() {
+        let mut consumers = Consumers::default();
+        heartbeat(&mut consumers, 1, member(0), &[("t", 1)]);
+        heartbeat(&mut consumers, 2, member(1), &[("t", 1)]);
+        let expired = consumers.expire(Moment(HEARTBEAT_TIMEOUT_MILLIS + 1));
+        assert_eq!(expired, (vec!["g".into()], vec![ConnectionId(1)]));
+    }
+
+    #[test]
+    fn an_older_subscription_does_not_replace_a_newer() {
+        let mut consumers = Consumers::default();
+        heartbeat(&mut consumers, 1, member(0), &[("a", 5), ("b", 5), ("d", 5), ("e", 5)]);
+        heartbeat(&mut consumers, 2, member(0), &[("b", 4), ("c", 4), ("d", 6)]);
+        let subscriptions = consumers.get("g").unwrap().subscriptions.iter();
+        let versions: Vec<_> = subscriptions.map(|(topic, data)| (&**topic, data.sub_version)).collect();
+        assert_eq!(versions, [("b", 5), ("c", 4), ("d", 6)]);
+    }
+}

@@ -1,0 +1,163 @@
+//! Topic and group lookups for request handlers. If an entry is missing, they return the error to send to the client.
+
+use std::sync::Arc;
+
+use mqcontainer_protocol::body::group::SubscriptionGroupConfig;
+use mqcontainer_protocol::body::topic::TopicConfig;
+use mqcontainer_protocol::sys_flag::perm;
+use mqcontainer_protocol::topic_name;
+
+use super::Metadata;
+use super::topics::TOPICS_MAX;
+use crate::basics::context::BrokerContext;
+use crate::basics::error::Error;
+
+/// The error for a topic table that has reached its limit.
+pub const TOPICS_FULL: Error = Error::TableFull { what: "topics", limit: TOPICS_MAX };
+
+impl Metadata {
+    /// Returns a topic with its interned name.
+    ///
+    /// # Errors
+    /// The topic does not exist.
+    pub fn topic(&self, name: &str) -> Result<(&Arc<str>, &Arc<TopicConfig>), Error> {
+        self.topics.get(name).ok_or_else(|| Error::TopicNotExist { topic: name.to_owned() })
+    }
+
+    /// Returns a topic from the table, or a light message queue as a topic with one queue (Java:
+    /// `LmqTopicConfigManager`).
+    ///
+    /// # Errors
+    /// The name is neither a known topic nor a light message queue.
+    pub(crate) fn topic_or_lmq(
+        &self,
+        context: &BrokerContext,
+        name: &str,
+    ) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
+        if context.serves_lmq(name) && self.topics.get(name).is_none() {
+            let config = TopicConfig {
+                topic_name: name.to_owned(),
+                read_queue_nums: 1,
+                write_queue_nums: 1,
+                perm: perm::READ | perm::WRITE,
+                ..TopicConfig::default()
+            };
+            return Ok((name.into(), Arc::new(config)));
+        }
+        self.topic(name).map(|(name, config)| (Arc::clone(name), Arc::clone(config)))
+    }
+
+    /// Returns a group from the table, or a `%LMQ%` group with default settings (Java: `LmqSubscriptionGroupManager`).
+    /// Never adds a group to the table.
+    ///
+    /// # Errors
+    /// The name is neither a known group nor a `%LMQ%` group.
+    pub(crate) fn group_or_lmq_group(
+        &self,
+        context: &BrokerContext,
+        name: &str,
+    ) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
+        if context.serves_lmq_group(name) && self.groups.get(name).is_none() {
+            let config = SubscriptionGroupConfig { group_name: name.to_owned(), ..SubscriptionGroupConfig::default() };
+            return Ok((name.into(), Arc::new(config)));
+        }
+        self.group(name).map(|(name, config)| (Arc::clone(name), Arc::clone(config)))
+    }
+
+    /// Returns a group with its interned name. Never creates the group.
+    ///
+    /// # Errors
+    /// The group does not exist.
+    pub fn group(&self, name: &str) -> Result<(&Arc<str>, &Arc<SubscriptionGroupConfig>), Error> {
+        self.groups.get(name).ok_or_else(|| Error::GroupNotExist { group: name.to_owned() })
+    }
+
+    /// Returns a client's group, creating it if automatic creation is allowed.
+    ///
+    /// # Errors
+    /// The group does not exist and may not be created, or the process has too little memory for it.
+    pub(crate) fn get_or_create_group(
+        &mut self,
+        context: &BrokerContext,
+        name: &str,
+    ) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
+        // During a memory shortage, fail if this call would add a group to the table.
+        context.check_memory_for_new_entry(|| {
+            // A slave adds no groups, and no broker adds `%LMQ%` groups. System groups are created despite the
+            // shortage, because other servers depend on them.
+            let is_exempt = context.is_slave()
+                || context.serves_lmq_group(name)
+                || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
+            !is_exempt && context.config.topics.auto_create_group && self.groups.get(name).is_none()
+        })?;
+        self.get_or_create_group_despite_low_memory(context, name)
+    }
+
+    /// Like [`Metadata::get_or_create_group`], but ignores a memory shortage, for callers that must move an already
+    /// stored message to the group's retry or dead letter topic.
+    ///
+    /// # Errors
+    /// The group does not exist and may not be created.
+    pub(crate) fn get_or_create_group_despite_low_memory(
+        &mut self,
+        context: &BrokerContext,
+        name: &str,
+    ) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
+        self.find_or_create_group(context, name).ok_or_else(|| Error::GroupNotExist { group: name.to_owned() })
+    }
+
+    /// Returns a group, creating it if automatic creation is allowed. In two cases, a missing group is returned with
+    /// default settings but not added to the table:
+    ///
+    /// - The broker is a slave, or a DLedger leader with too many uncommitted metadata changes.
+    /// - The name is that of a `%LMQ%` group and `enableLmq` is set. This applies even if automatic creation is off.
+    fn find_or_create_group(
+        &mut self,
+        context: &BrokerContext,
+        name: &str,
+    ) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
+        if context.serves_lmq_group(name) {
+            return self.group_or_lmq_group(context, name).ok();
+        }
+        let auto_create = context.config.topics.auto_create_group;
+        match context.is_slave() || self.uncommitted.is_full() {
+            true => self.groups.find_or_default(name, auto_create),
+            false => self.groups.find_or_create(context.time.wall, name, auto_create),
+        }
+    }
+
+    /// Returns the dead letter topic of a group, creating it if it is missing.
+    ///
+    /// # Errors
+    /// The topic is being deleted, or the topic table is full.
+    pub(crate) fn ensure_dead_letter_topic(&mut self, context: &BrokerContext, group: &str) -> Result<Arc<str>, Error> {
+        self.check_not_being_deleted(context, &topic_name::dlq_topic(group))?;
+        self.topics.get_or_create_dead_letter(context.time.wall, group).map(|(name, _)| name).ok_or(TOPICS_FULL)
+    }
+
+    /// Checks that no deletion of the topic is in progress.
+    ///
+    /// # Errors
+    /// [`Error::Busy`] if the topic is being deleted.
+    pub(crate) fn check_not_being_deleted(&self, context: &BrokerContext, topic: &str) -> Result<(), Error> {
+        match self.is_being_deleted(context, topic) {
+            true => Err(Error::Busy { reason: format!("topic {topic} is being deleted, try again") }),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns whether a deletion of the topic is in progress. In DLedger and Controller mode, a deletion is in
+    /// progress until its commit log record has been dispatched.
+    #[must_use]
+    pub(crate) fn is_being_deleted(&self, context: &BrokerContext, topic: &str) -> bool {
+        let being_deleted = &self.uncommitted.being_deleted;
+        being_deleted.get(topic).is_some_and(|record_end| context.view.dispatched() < *record_end)
+            || self.has_unconfirmed_tombstone(context, topic)
+    }
+
+    /// Returns whether the topic is a system topic of the broker or its cluster (`TopicValidator.isSystemTopic`).
+    #[must_use]
+    pub(crate) fn is_system_topic(&self, topic: &str) -> bool {
+        topic_name::is_system(topic) || self.topics.system_topic_names().iter().any(|system| **system == *topic)
+    }
+}

@@ -1,0 +1,149 @@
+//! Request modes, which say whether a group pops or pulls a topic (Java: `MessageRequestModeManager`).
+//!
+//! The modes are settings of their groups, so they are saved, replicated and deleted with them. Java and mqcontainer
+//! 0.1.0 keep them in a table of their own, which this module converts from and to: `messageRequestMode.json` and the
+//! response to GET_ALL_MESSAGE_REQUEST_MODE.
+
+use std::collections::BTreeMap;
+
+use mqcontainer_env::Computation;
+use mqcontainer_protocol::body::assignment::{
+    MessageRequestMode, MessageRequestModeTable, ParsedRequestModes, SetMessageRequestMode,
+};
+use mqcontainer_protocol::json;
+use rpds::RedBlackTreeMapSync;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::change_records::as_json_object;
+
+/// Maximum number of topic and group pairs with a configured mode.
+pub const MODES_MAX: usize = 100_000;
+
+/// How a group consumes one topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestMode {
+    /// Pull or POP.
+    pub mode: MessageRequestMode,
+    /// `popShareQueueNum`.
+    pub share: i32,
+}
+
+/// The modes of one group, by topic.
+pub type GroupModes = BTreeMap<String, RequestMode>;
+
+/// The request modes that operators have configured. A clone shares them with the original.
+#[derive(Clone, Debug, Default)]
+pub struct RequestModes {
+    by_group: RedBlackTreeMapSync<String, GroupModes>,
+    count: usize,
+    /// The hash of the JSON in Java's format that the modes were parsed from, unless a mode has been set since.
+    pub(super) source_hash: Option<u64>,
+}
+
+impl RequestModes {
+    /// Parses a table in Java's format.
+    ///
+    /// # Errors
+    /// The content is not JSON of the expected form.
+    pub(crate) fn from_java_table(content: &[u8]) -> Result<RequestModes, json::JsonError> {
+        let parsed = ParsedRequestModes::parse(content)?;
+        let mut modes = RequestModes::default();
+        for (topic, groups) in parsed.table.message_request_mode_map {
+            for (group, setting) in groups {
+                modes.set(&group, &topic, RequestMode { mode: setting.mode, share: setting.pop_share_queue_num });
+            }
+        }
+        modes.source_hash = Some(parsed.content_hash);
+        Ok(modes)
+    }
+
+    /// Returns the computation that serializes the modes, as they are now, in Java's format.
+    #[must_use]
+    pub(crate) fn to_java_table(&self) -> Computation<Vec<u8>> {
+        let by_group = self.by_group.clone();
+        Computation::new(self.count, move || {
+            let mut table = MessageRequestModeTable::default();
+            for (group, modes) in &by_group {
+                for (topic, mode) in modes {
+                    let setting = SetMessageRequestMode {
+                        consumer_group: group.clone(),
+                        mode: mode.mode,
+                        pop_share_queue_num: mode.share,
+                        topic: topic.clone(),
+                    };
+                    table.message_request_mode_map.entry(topic.clone()).or_default().insert(group.clone(), setting);
+                }
+            }
+            json::to_java(&table)
+        })
+    }
+
+    /// Returns the number of topic and group pairs with a mode.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// Returns the mode configured for a group and topic.
+    #[must_use]
+    pub fn get(&self, group: &str, topic: &str) -> Option<RequestMode> {
+        self.by_group.get(group)?.get(topic).copied()
+    }
+
+    /// Iterates over the groups that have modes.
+    pub fn iter(&self) -> impl Iterator<Item = (&String, &GroupModes)> {
+        self.by_group.iter()
+    }
+
+    pub(super) fn of_group(&self, group: &str) -> GroupModes {
+        self.by_group.get(group).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn set(&mut self, group: &str, topic: &str, mode: RequestMode) {
+        self.count += usize::from(self.get(group, topic).is_none());
+        self.source_hash = None;
+        match self.by_group.get_mut(group) {
+            Some(modes) => _ = modes.insert(topic.to_owned(), mode),
+            None => self.by_group.insert_mut(group.to_owned(), [(topic.to_owned(), mode)].into()),
+        }
+    }
+
+    /// Replaces all modes of a group. Returns whether any has changed.
+    pub(super) fn replace_group(&mut self, group: &str, modes: GroupModes) -> bool {
+        let previous = self.of_group(group);
+        if previous == modes {
+            return false;
+        }
+        self.count = self.count - previous.len() + modes.len();
+        match modes.is_empty() {
+            true => _ = self.by_group.remove_mut(group),
+            false => self.by_group.insert_mut(group.to_owned(), modes),
+        }
+        true
+    }
+
+    /// Adds the modes of the groups in `other` that `is_wanted` accepts.
+    pub(super) fn add_groups(&mut self, other: &RequestModes, is_wanted: impl Fn(&str) -> bool) {
+        for (group, modes) in other.iter().filter(|(group, _)| is_wanted(group)) {
+            self.replace_group(group, modes.clone());
+        }
+    }
+
+    pub(super) fn has_same_modes(&self, other: &RequestModes) -> bool {
+        self.by_group == other.by_group
+    }
+}
+
+impl Serialize for RequestModes {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        as_json_object::serialize(&self.by_group, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for RequestModes {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<RequestModes, D::Error> {
+        let by_group: RedBlackTreeMapSync<String, GroupModes> = as_json_object::deserialize(deserializer)?;
+        let count = by_group.values().map(BTreeMap::len).sum();
+        Ok(RequestModes { by_group, count, source_hash: None })
+    }
+}

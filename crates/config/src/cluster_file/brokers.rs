@@ -1,0 +1,217 @@
+//! The replicas that one `[[broker]]` table stands for, with the derived keys of their HA mode.
+
+use std::collections::BTreeSet;
+
+use super::servers::{Member, peer_list};
+use super::tables::{HOSTS_KEY, Placed, for_host};
+use crate::data_dirs::STORE_DIR;
+use crate::error::{Errors, SourceLocation};
+use crate::host_env::HostEnv;
+use crate::keys::{Kind, Section};
+use crate::load::{INCLUDE, read_conf, resolve_relative_to};
+use crate::raw::{RawEntry, RawTable, RawValue};
+use crate::values::Value;
+
+/// The default of a broker's `listenPort`.
+const BROKER_PORT: u16 = 6888;
+
+/// The keys of `[[broker]]` and `[defaults]` that only a cluster file has.
+pub(super) struct PlacementKeys {
+    pub hosts: Option<RawEntry>,
+    pub master: Option<RawEntry>,
+}
+
+impl PlacementKeys {
+    pub(super) fn take(table: &mut RawTable) -> PlacementKeys {
+        PlacementKeys { hosts: table.take(HOSTS_KEY), master: table.take("master") }
+    }
+}
+
+pub(super) struct Context<'a> {
+    pub defaults: &'a RawTable,
+    /// The addresses of the file's Controllers.
+    pub controller_addresses: Option<String>,
+    pub host_env: &'a HostEnv,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    MasterSlave,
+    Controller,
+    Dledger,
+}
+
+/// The replicas of one broker name.
+pub(super) struct Group {
+    pub name: String,
+    pub mode: Mode,
+    /// The host of the master, if the file chooses it.
+    pub master: Option<String>,
+    pub replicas: Vec<Placed>,
+    location: SourceLocation,
+}
+
+struct Replica {
+    placed: Placed,
+    /// The explicit keys from `[defaults]`, the included file and the broker's table.
+    explicit: RawTable,
+}
+
+impl Replica {
+    fn new(placed: Placed, context: &Context<'_>, errors: &mut Errors) -> Option<Replica> {
+        let mut explicit = for_host(context.defaults, &placed.host);
+        if let Some(RawEntry { value: RawValue::Text(path), location, .. }) = placed.table.get(INCLUDE) {
+            let path = resolve_relative_to(location, path);
+            explicit.entries.extend(read_conf(&path, Some(location), context.host_env, errors)?.entries);
+        }
+        explicit.entries.extend(placed.table.entries.iter().cloned());
+        Some(Replica { placed, explicit })
+    }
+
+    fn value(&self, key: &str, errors: &mut Errors) -> Option<Value> {
+        self.explicit.value(Section::Broker, key, errors)
+    }
+
+    /// Returns `brokerName` as it is written. A missing name is reported when the broker is built.
+    fn name(&self) -> String {
+        let name = self.explicit.get("brokerName").and_then(|entry| Kind::Text.read(&entry.value));
+        name.map(|name| name.to_string()).unwrap_or_default()
+    }
+
+    fn mode(&self, errors: &mut Errors) -> Mode {
+        if self.value("enableControllerMode", errors) == Some(Value::Bool(true)) {
+            Mode::Controller
+        } else if self.value("enableDLegerCommitLog", errors) == Some(Value::Bool(true)) {
+            Mode::Dledger
+        } else {
+            Mode::MasterSlave
+        }
+    }
+
+    fn derive(&mut self, key: &str, value: RawValue) {
+        if self.explicit.get(key).is_none() {
+            self.placed.table.set(key, value);
+        }
+    }
+
+    /// Gives the replica a directory of its own, unless that could leave the store of an ordinary file behind.
+    fn derive_store(&mut self, host_env: &HostEnv, errors: &mut Errors) {
+        const KEY: &str = "storePathRootDir";
+        if self.explicit.get(KEY).is_some() {
+            return;
+        }
+        let Placed { host, table } = &mut self.placed;
+        let parent = host_env.home().join(STORE_DIR);
+        if !host.is_loopback() && (host_env.read)(&parent.join("checkpoint")).is_ok() {
+            let what =
+                format!("{} holds a store, which a cluster file does not use by default; set {KEY}", parent.display());
+            errors.report(&table.location, what);
+        }
+        table.set_default(KEY, parent.join(&host.name).join("${brokerName}").display().to_string());
+    }
+}
+
+impl Group {
+    /// Returns `None` if there is no replica, or after an error.
+    pub(super) fn new(
+        placed: Vec<Placed>,
+        master: Option<&RawEntry>,
+        context: &Context<'_>,
+        errors: &mut Errors,
+    ) -> Option<Group> {
+        let mut replicas =
+            placed.into_iter().map(|placed| Replica::new(placed, context, errors)).collect::<Option<Vec<_>>>()?;
+        let first = replicas.first()?;
+        let location = first.placed.table.location.clone();
+        let name = first.name();
+        let mode = first.mode(errors);
+        if replicas.iter().any(|other| other.name() != name || other.mode(errors) != mode) {
+            errors.report(&location, "a broker needs the same brokerName and HA mode on all its hosts".to_owned());
+            return None;
+        }
+        let count = i64::try_from(replicas.len()).unwrap_or(i64::MAX);
+        for replica in &mut replicas {
+            replica.derive_store(context.host_env, errors);
+            if mode != Mode::Dledger && count > 1 {
+                replica.derive("totalReplicas", RawValue::Int(count));
+            }
+            if let Some(addresses) = context.controller_addresses.as_ref().filter(|_| mode == Mode::Controller) {
+                replica.derive("controllerAddr", RawValue::Text(addresses.clone()));
+            }
+        }
+        if mode == Mode::Dledger {
+            connect_members(&mut replicas, errors);
+        }
+        let master = match (mode, master) {
+            (Mode::MasterSlave, Some(master)) => Some(assign_roles(&mut replicas, master, errors)?),
+            (Mode::MasterSlave, None) if count > 1 => {
+                let what =
+                    "a broker on several hosts needs master = \"HOST\", enableControllerMode or enableDLegerCommitLog";
+                errors.report(&location, what.to_owned());
+                return None;
+            }
+            _ => None,
+        };
+        let replicas = replicas.into_iter().map(|replica| replica.placed).collect();
+        Some(Group { name, mode, master, replicas, location })
+    }
+
+    pub(super) fn is_elected(&self) -> bool {
+        self.mode != Mode::MasterSlave
+    }
+}
+
+/// Gives each DLedger member its id and its peers.
+fn connect_members(replicas: &mut [Replica], errors: &mut Errors) {
+    let mut members = Vec::new();
+    for replica in replicas.iter_mut() {
+        let mut port = |key: &str| replica.explicit.port(Section::Broker, key, errors);
+        let port = port("haListenPort").unwrap_or_else(|| port("listenPort").unwrap_or(BROKER_PORT).saturating_add(1));
+        // The member takes this port from its peers, and would warn that the key is ignored.
+        replica.placed.table.take("haListenPort");
+        let id =
+            replica.value("dLegerSelfId", errors).map_or_else(|| replica.placed.host.member_id(), |id| id.to_string());
+        replica.derive("dLegerSelfId", RawValue::Text(id.clone()));
+        members.push(Member { id, endpoint: replica.placed.host.endpoint(port) });
+    }
+    let Some(first) = replicas.first() else { return };
+    let peers = peer_list(members, &first.placed.table, errors);
+    for replica in replicas {
+        replica.derive("dLegerPeers", RawValue::Text(peers.clone()));
+    }
+}
+
+/// Makes slaves of all replicas but the one on the host `master`, and returns that host's name. The shared `brokerRole`
+/// and a `brokerId` of 0 describe the master.
+fn assign_roles(replicas: &mut [Replica], master: &RawEntry, errors: &mut Errors) -> Option<String> {
+    let name = master.parse(Kind::Text, errors)?.to_string();
+    if replicas.iter().all(|replica| replica.placed.host.name != name) {
+        let what = format!("master = {} is not among the hosts of {}", master.value, replicas.first()?.name());
+        errors.report(&master.location, what);
+        return None;
+    }
+    let mut ids = BTreeSet::new();
+    for slave in replicas.iter_mut().filter(|replica| replica.placed.host.name != name) {
+        let id = match slave.value("brokerId", errors) {
+            Some(Value::Int(id)) if id != 0 => id,
+            _ => slave.placed.host.id + 1,
+        };
+        let table = &mut slave.placed.table;
+        if !ids.insert(id) {
+            errors.report(&table.location, format!("two slaves have the brokerId {id}; set on.HOST.brokerId for one"));
+        }
+        table.set("brokerId", RawValue::Int(id));
+        table.set("brokerRole", RawValue::Text("SLAVE".to_owned()));
+    }
+    Some(name)
+}
+
+/// Reports tables with the same name. On different hosts, they would run as two masters that displace each other.
+pub(super) fn check_names(groups: &[Group], errors: &mut Errors) {
+    for (index, Group { name, location, .. }) in groups.iter().enumerate() {
+        if let Some(first) = groups[..index].iter().find(|other| other.name == *name && !name.is_empty()) {
+            let what = format!("{name} is already defined at {}; list all its hosts in one table", first.location);
+            errors.report(location, what);
+        }
+    }
+}

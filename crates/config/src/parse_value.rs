@@ -1,0 +1,188 @@
+//! Parsing of raw values, with type and range checks. A raw value is a value as written in a file, and a `Kind` is a
+//! key's type and range.
+
+use std::path::PathBuf;
+
+use mqcontainer_auth::{AddressList, Secret};
+use mqcontainer_protocol::host_port::HostPort;
+
+use super::checked::{DelayLevels, Peer, parse_member_number};
+use super::keys::Kind;
+use super::quotas::parse_rate;
+use super::raw::RawValue;
+use super::units::{TimeUnit, parse_bytes, parse_delay, parse_time};
+use super::values::Value;
+use std::time::Duration;
+
+/// Maximum length of a cluster or broker name. It is Java's limit for topic names, because a broker creates system
+/// topics named after itself and its cluster.
+const NAME_LENGTH_MAX: usize = 127;
+
+impl Kind {
+    /// Parses `raw` as this kind. Returns `None` if it has the wrong type or is out of range.
+    #[must_use]
+    pub fn read(&self, raw: &RawValue) -> Option<Value> {
+        match *self {
+            Kind::Bool => match raw {
+                RawValue::Bool(value) => Some(Value::Bool(*value)),
+                RawValue::Text(text) if text.eq_ignore_ascii_case("true") => Some(Value::Bool(true)),
+                RawValue::Text(text) if text.eq_ignore_ascii_case("false") => Some(Value::Bool(false)),
+                _ => None,
+            },
+            Kind::Int { .. } | Kind::Bytes { .. } | Kind::Time { .. } => {
+                let (min, max, number) = self.bounds_and_number(raw)?;
+                (min..=max).contains(&number).then_some(Value::Int(number))
+            }
+            Kind::List(separator) => parse_list(raw, separator),
+            // Commas are accepted too: users often write them instead of Java's semicolons, and no address contains a
+            // comma.
+            Kind::Addresses => match raw {
+                RawValue::Text(text) => parse_validated_list(&RawValue::Text(text.replace(',', ";")), is_host_and_port),
+                other => parse_validated_list(other, is_host_and_port),
+            },
+            Kind::Peers => parse_validated_list(raw, |text| Peer::parse(text).is_some()),
+            // A list of DLedger member ids such as `n0`.
+            Kind::Members => parse_validated_list(raw, |text| parse_member_number(text).is_some()),
+            // A range of two durations, written as `shorter;longer` or as a list.
+            Kind::Span { min, max } => parse_time_range(min, max, raw),
+            Kind::HoursOfDay => match raw {
+                RawValue::Int(hour) => parse_hours(&hour.to_string()),
+                other => parse_hours(as_text(other)?),
+            },
+            Kind::Networks => parse_validated_list(raw, |text| AddressList::parse([text]).is_ok()),
+            Kind::Rates => match raw {
+                RawValue::Int(rate) => self.read(&RawValue::Text(rate.to_string())),
+                other => parse_validated_list(other, |text| parse_rate(text).is_some()),
+            },
+            _ => self.parse_text(as_text(raw)?),
+        }
+    }
+
+    /// Returns the nearest bound if `raw` is an out-of-range number, otherwise `None`.
+    #[must_use]
+    pub fn clamped(&self, raw: &RawValue) -> Option<Value> {
+        let (min, max, number) = self.bounds_and_number(raw)?;
+        (!(min..=max).contains(&number)).then(|| Value::Int(number.clamp(min, max)))
+    }
+
+    /// Returns the minimum, the maximum and the parsed number, without checking the range.
+    fn bounds_and_number(&self, raw: &RawValue) -> Option<(i64, i64, i64)> {
+        let (min, max, parsed) = match *self {
+            Kind::Int { min, max } => (min, max, parse_number(raw, |text| text.parse().ok())),
+            Kind::Bytes { min, max } => (min, max, parse_number(raw, parse_bytes)),
+            Kind::Time { unit, min, max } => (min, max, parse_number(raw, |text| parse_time(text, unit))),
+            _ => return None,
+        };
+        Some((min, max, parsed?))
+    }
+
+    fn parse_text(&self, text: &str) -> Option<Value> {
+        match *self {
+            // The value must be exactly one of the allowed words.
+            Kind::Words(words) => words.contains(&text).then(|| Value::Text(text.to_owned())),
+            Kind::Name => is_name(text).then(|| Value::Text(text.to_owned())),
+            Kind::Text => Some(Value::Text(text.to_owned())),
+            Kind::Path => (!text.is_empty()).then(|| Value::Path(PathBuf::from(text))),
+            Kind::Ip => text.parse().ok().map(Value::Ip),
+            Kind::Host => parse_host(text),
+            // An `Address` is `host:port` and may use a host name. An `Endpoint` must be `ip:port`.
+            Kind::Address => (text.is_empty() || is_host_and_port(text)).then(|| Value::Text(text.to_owned())),
+            Kind::Member => {
+                (text.is_empty() || parse_member_number(text).is_some()).then(|| Value::Text(text.to_owned()))
+            }
+            Kind::Endpoint => text.parse().ok().map(Value::SocketAddr),
+            Kind::Delays => parse_delay_levels(text),
+            Kind::Secret => Some(Value::Secret(Secret::new(text))),
+            _ => None,
+        }
+    }
+}
+
+fn as_text(raw: &RawValue) -> Option<&str> {
+    match raw {
+        RawValue::Text(text) => Some(text),
+        _ => None,
+    }
+}
+
+fn parse_number(raw: &RawValue, parse: impl Fn(&str) -> Option<i64>) -> Option<i64> {
+    match raw {
+        RawValue::Int(number) => Some(*number),
+        RawValue::Text(text) => parse(text),
+        _ => None,
+    }
+}
+
+fn parse_list(raw: &RawValue, separator: char) -> Option<Value> {
+    let texts: Vec<&str> = match raw {
+        RawValue::Text(text) => text.split(separator).collect(),
+        RawValue::List(texts) => texts.iter().map(String::as_str).collect(),
+        _ => return None,
+    };
+    let texts = texts.into_iter().map(str::trim);
+    let texts = texts.filter(|text| !text.is_empty()).map(str::to_owned);
+    Some(Value::List(texts.collect(), separator))
+}
+
+/// Parses a list separated by `;`. Returns `None` unless every element satisfies `is_valid`.
+fn parse_validated_list(raw: &RawValue, is_valid: impl Fn(&str) -> bool) -> Option<Value> {
+    parse_list(raw, ';').filter(|value| match value {
+        Value::List(texts, _) => texts.iter().all(|text| is_valid(text)),
+        _ => false,
+    })
+}
+
+fn parse_time_range(min: i64, max: i64, raw: &RawValue) -> Option<Value> {
+    let Value::List(texts, separator) = parse_list(raw, ';')? else { return None };
+    let times: Option<Vec<i64>> = texts.iter().map(|text| parse_time(text, TimeUnit::Millis)).collect();
+    match *times? {
+        [shorter, longer] if min <= shorter && shorter <= longer && longer <= max => {
+            Some(Value::List(vec![shorter.to_string(), longer.to_string()], separator))
+        }
+        _ => None,
+    }
+}
+
+fn is_host_and_port(text: &str) -> bool {
+    HostPort::split(text).is_complete()
+}
+
+fn parse_host(text: &str) -> Option<Value> {
+    if let Ok(ip) = text.parse() {
+        return Some(Value::Ip(ip));
+    }
+    // DNS limits a label to 63 bytes and a whole name to 253.
+    let is_label = |label: &str| {
+        let allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+        (1..=63).contains(&label.len()) && label.chars().all(allowed)
+    };
+    // A name whose last label is a number is rejected as a mistyped IP address.
+    let is_host = text.len() <= 253
+        && text.strip_suffix('.').unwrap_or(text).split('.').all(is_label)
+        && text.rsplit('.').find(|label| !label.is_empty()).is_some_and(|last| last.parse::<u64>().is_err());
+    is_host.then(|| Value::Text(text.to_owned()))
+}
+
+/// Returns whether `text` is valid as a `Kind::Name`, such as a cluster or broker name.
+fn is_name(text: &str) -> bool {
+    let allowed = |c: char| c.is_ascii_alphanumeric() || "_-.|%@".contains(c);
+    !text.is_empty() && text.len() <= NAME_LENGTH_MAX && text.chars().all(allowed)
+}
+
+fn parse_hours(text: &str) -> Option<Value> {
+    let hours = text
+        .split(';')
+        .map(str::trim)
+        .filter(|hour| !hour.is_empty())
+        .map(|hour| hour.parse().ok().filter(|hour: &u8| *hour < 24))
+        .collect::<Option<Vec<u8>>>()?;
+    (!hours.is_empty()).then_some(Value::Hours(hours))
+}
+
+fn parse_delay_levels(text: &str) -> Option<Value> {
+    let delays = text
+        .split_ascii_whitespace()
+        .map(|word| parse_delay(word).map(|millis| Duration::from_millis(millis.unsigned_abs())))
+        .collect::<Option<Vec<_>>>()?;
+    (!delays.is_empty()).then(|| Value::Delays(DelayLevels(delays), text.to_owned()))
+}

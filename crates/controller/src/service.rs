@@ -1,0 +1,374 @@
+//! The Controller's I/O layer: one task runs the state machine and carries out its outputs. The task works in turns,
+//! each of which handles one batch of inputs.
+//!
+//! A probe is a connection attempt that checks whether a disconnected process has ended.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use mqcontainer_env::mailbox::{self, Receiver, Sender};
+use mqcontainer_env::{Disk, Env, LockGuard, PoolShare, TaskKind};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::namesrv::BrokerHeartbeatRequest;
+use mqcontainer_protocol::ids::Moment;
+use mqcontainer_remoting::{Client, Connection, ReplySlot, Request, Service, Transport};
+use parking_lot::Mutex;
+
+use super::error::{Error, OpenError};
+use super::first_start;
+use super::machine::{Input, Machine, Output};
+use super::outbound::{self, PeerLink, ReachableBrokers};
+use super::peer_access::PeerAccess;
+use super::status::Status;
+use super::storage::{self, LockedDir};
+
+/// Maximum number of inputs waiting for a turn. Further requests are rejected with SYSTEM_BUSY.
+const WAITING_INPUTS_MAX: usize = 16_384;
+/// Maximum number of inputs in one turn.
+const BATCH_MAX: usize = 256;
+/// Maximum number of messages queued for one other Controller. Further ones are dropped, which is safe because Raft
+/// retransmits.
+const PEER_QUEUE_MAX: usize = 32;
+/// Maximum number of configuration changes waiting to be written to disk.
+const PENDING_CONFIG_CHANGES_MAX: usize = 16;
+/// Delay between a panic and the restart of the state machine.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+
+/// A handle to a running Controller. It receives requests as a `Service`, which several ports may share.
+#[derive(Clone)]
+pub struct Handle {
+    /// The state machine. Only the Controller's task modifies it.
+    machine: Arc<Mutex<Machine<ReplySlot>>>,
+    mailbox: Sender<Input<ReplySlot>>,
+    /// True from a panic until the state machine has restarted.
+    has_failed: Arc<AtomicBool>,
+    peer_access: Arc<PeerAccess>,
+    env: Env,
+}
+
+/// Reads the Controller's state file and starts its task. The caller binds the port.
+///
+/// # Errors
+/// Returns an [`OpenError`] if the stored state cannot be opened, or if the Controller would form a second group.
+pub async fn start(
+    config: &mqcontainer_config::Controller,
+    security: &mqcontainer_config::Security,
+    env: &Env,
+    transport: &Arc<Transport>,
+) -> Result<Handle, OpenError> {
+    let env = Env { tasks: env.tasks.child(), ..env.clone() };
+    let (weight, unfinished_jobs_max) = (1, 2);
+    let share = env.pool.create_share(weight, unfinished_jobs_max);
+    let (disk, config_copy) = (Arc::clone(&env.disk), config.clone());
+    let pool_error =
+        |pool_full| OpenError::Directory { path: config.store.clone(), source: io::Error::other(pool_full) };
+    let LockedDir { lock, state_file_content } =
+        share.run(move || storage::open(&*disk, &config_copy)).await.map_err(pool_error)??;
+    let owner = "controller".into();
+    let client = Client::new(&owner, transport, Arc::clone(&env.clock), &env.tasks, None);
+    let peer_client = client.with_credentials(security.credentials.clone());
+    if state_file_content.is_none() {
+        first_start::check(config, &peer_client).await?;
+    }
+    let machine = Machine::open(
+        config.clone(),
+        state_file_content.as_deref(),
+        env.clock.monotonic().into(),
+        env.entropy.next_u64(),
+    )?;
+    let (mailbox, inputs) = mailbox::bounded(WAITING_INPUTS_MAX);
+    let peer_access = Arc::new(PeerAccess::new(security, &env.entropy));
+    let handle =
+        Handle { machine: Arc::new(Mutex::new(machine)), mailbox, has_failed: Arc::default(), peer_access, env };
+    let (changes, pending_changes) = mailbox::bounded(PENDING_CONFIG_CHANGES_MAX);
+    let mut task = ControllerTask {
+        handle: handle.clone(),
+        owner: Arc::clone(&owner),
+        client: client.with_credentials(security.credentials_for_registered_brokers(&security.controller)),
+        peer_client,
+        peers: BTreeMap::new(),
+        reachable_brokers: ReachableBrokers::default(),
+        pool_share: share,
+        state_file: config.file(),
+        dir_lock: lock,
+        is_saving: false,
+        config_changes: changes,
+    };
+    task.spawn(Box::pin(run_config_writer(task.pool_share.clone(), Arc::clone(&handle.env.disk), pending_changes)));
+    task.update_peer_links();
+    drop(handle.env.tasks.spawn(TaskKind::Controller, &owner, task.run(inputs)));
+    Ok(handle)
+}
+
+impl Handle {
+    /// Stops the Controller. The caller closes its port afterwards, so the other Controllers find their connections
+    /// refused and need not wait for a timeout to learn that it has stopped.
+    pub async fn stop(&self) {
+        self.env.tasks.cancel();
+        self.env.tasks.ended().await;
+    }
+
+    /// Returns false after [`Handle::stop`], and between a panic and the restart.
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        !self.mailbox.is_closed() && !self.has_failed.load(Ordering::Relaxed)
+    }
+
+    /// Returns the Controller's current status.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        self.machine.lock().status(self.now())
+    }
+
+    /// Returns the configuration in force.
+    pub fn config(&self) -> mqcontainer_config::Controller {
+        self.machine.lock().config().clone()
+    }
+
+    /// Applies the live values of `file`. Unlike UPDATE_CONTROLLER_CONFIG, it ignores `configBlackList` and writes no
+    /// file.
+    pub fn apply_live_values(&self, file: &mqcontainer_config::Controller) {
+        self.machine.lock().apply_live_values(file);
+    }
+
+    /// Sets whether this Controller leads only if no other can.
+    pub fn set_maintenance(&self, is_on: bool) {
+        self.machine.lock().set_maintenance(is_on);
+    }
+
+    fn now(&self) -> Moment {
+        self.env.clock.monotonic().into()
+    }
+}
+
+impl Service for Handle {
+    fn request(&self, Request { command, reply, connection }: Request) {
+        // `intercept` authenticates other Controllers, and refuses Raft messages on unauthenticated connections.
+        if let Some(response) = self.peer_access.intercept(&command, &connection) {
+            return reply.respond(response);
+        }
+        match self.mailbox.try_reserve() {
+            Ok(permit) => permit.send(Input::Request { connection: connection.id().0, command, reply }),
+            Err(_) => reply.respond(Error::Busy(WAITING_INPUTS_MAX).to_response()),
+        }
+    }
+
+    fn closed(&self, connection: &Connection) {
+        self.peer_access.on_closed(connection);
+        // The state machine uses this input only to speed up failover. If the mailbox is full and this input is
+        // dropped, a dead master is still replaced when its lease (its time-limited permission to write) expires.
+        let _send_result = self.mailbox.try_send(Input::Closed { connection: connection.id().0 });
+    }
+}
+
+struct ControllerTask {
+    handle: Handle,
+    /// The name under which tasks and connections are reported.
+    owner: Arc<str>,
+    client: Client,
+    /// Signs the messages to other Controllers.
+    peer_client: Client,
+    /// Send queues of the other Controllers, keyed by address.
+    peers: BTreeMap<String, Sender<Command>>,
+    reachable_brokers: ReachableBrokers,
+    /// The Controller's quota of the I/O pool.
+    pool_share: PoolShare,
+    state_file: PathBuf,
+    dir_lock: Arc<dyn LockGuard>,
+    /// Whether a write of the state file is in progress.
+    is_saving: bool,
+    /// The queue of `run_config_writer`. Each entry has the changes of one request and the slot for its response.
+    config_changes: Sender<(Vec<mqcontainer_config::Change>, ReplySlot)>,
+}
+
+impl ControllerTask {
+    async fn run(mut self, mut receiver: Receiver<Input<ReplySlot>>) {
+        let tasks = self.handle.env.tasks.clone();
+        tokio::select! {
+            biased;
+            () = tasks.cancelled() => {}
+            () = self.serve(&mut receiver) => {}
+        }
+        let mut outputs = Vec::new();
+        self.handle.machine.lock().reject_pending(&mut outputs);
+        outputs.into_iter().for_each(|output| self.execute(output));
+    }
+
+    /// Runs turns forever, and restarts the state machine whenever a turn panics.
+    async fn serve(&mut self, receiver: &mut Receiver<Input<ReplySlot>>) {
+        loop {
+            let mut inputs = Vec::new();
+            while let Ok(max_wait) = catch_unwind(AssertUnwindSafe(|| self.turn(std::mem::take(&mut inputs)))) {
+                let _wait_result = tokio::time::timeout(max_wait, receiver.recv_many(&mut inputs, BATCH_MAX)).await;
+            }
+            tracing::error!("the Controller panicked and restarts from its state file");
+            self.handle.has_failed.store(true, Ordering::Relaxed);
+            while let Err(reason) = self.restart(receiver).await {
+                tracing::error!(reason, "the Controller cannot restart, and keeps trying");
+            }
+            self.handle.has_failed.store(false, Ordering::Relaxed);
+        }
+    }
+
+    /// Runs one turn and returns the time until the next one is due.
+    fn turn(&mut self, inputs: Vec<Input<ReplySlot>>) -> Duration {
+        self.is_saving &= !inputs.iter().any(|input| matches!(input, Input::Saved(_)));
+        inputs.iter().for_each(|input| self.learn_broker_reachability(input));
+        let mut outputs = Vec::new();
+        self.handle.machine.lock().turn(self.handle.now(), inputs, &mut outputs);
+        outputs.into_iter().for_each(|output| self.execute(output));
+        Duration::from_millis(self.handle.machine.lock().next_deadline().since(self.handle.now()).max(1).unsigned_abs())
+    }
+
+    /// Restarts the state machine after a panic; other Controllers see this as a process restart. The state file is
+    /// read only after the old machine's last write has finished.
+    async fn restart(&mut self, receiver: &mut Receiver<Input<ReplySlot>>) -> Result<(), String> {
+        let mut delay = pin!(tokio::time::sleep(RESTART_DELAY));
+        loop {
+            tokio::select! {
+                () = &mut delay, if !self.is_saving => break,
+                input = receiver.recv() => match input {
+                    Some(Input::Request { reply, .. }) => reply.respond(Error::NoLeader.to_response()),
+                    Some(Input::Saved(_)) => self.is_saving = false,
+                    _ => {}
+                },
+            }
+        }
+        let (disk, file) = (Arc::clone(&self.handle.env.disk), self.state_file.clone());
+        let read = self.pool_share.run(move || storage::read(&*disk, &file)).await.map_err(io::Error::other).flatten();
+        let content = read.map_err(|error| format!("{}: {error}", self.state_file.display()))?;
+        let (now, seed) = (self.handle.now(), self.handle.env.entropy.next_u64());
+        self.handle.machine.lock().reopen(content.as_deref(), now, seed).map_err(|error| error.to_string())
+    }
+
+    /// On a registered broker's heartbeat, tries to connect to the broker unless that has succeeded before. This
+    /// prepares for later probes: a refused connection proves that the broker's process has ended only if the address
+    /// used to accept connections from here.
+    fn learn_broker_reachability(&self, input: &Input<ReplySlot>) {
+        if let Input::Request { command: Command { code: request::BROKER_HEARTBEAT, ext, .. }, .. } = input
+            && let Ok(heartbeat) = BrokerHeartbeatRequest::decode(ext)
+            && self.handle.machine.lock().has_replica_at(heartbeat.broker_name, heartbeat.broker_address)
+            && let Some(attempt) = self.reachable_brokers.connect_if_unknown(heartbeat.broker_address)
+        {
+            self.spawn(Box::pin(attempt));
+        }
+    }
+
+    /// Keeps one link to each other Controller, whose address a reload can change. A link ends with its queue.
+    fn update_peer_links(&mut self) {
+        let config = self.handle.config();
+        self.peers.retain(|address, _| config.peers.iter().any(|peer| peer.address == *address));
+        for peer in &config.peers {
+            if peer.member == config.me || self.peers.contains_key(&peer.address) {
+                continue;
+            }
+            let (sender, receiver) = mailbox::bounded(PEER_QUEUE_MAX);
+            self.peers.insert(peer.address.clone(), sender);
+            let link =
+                PeerLink::new(self.peer_client.clone(), peer.address.clone(), Arc::clone(&self.handle.peer_access));
+            self.spawn(Box::pin(link.run(receiver)));
+        }
+    }
+
+    fn execute(&mut self, output: Output<ReplySlot>) {
+        match output {
+            Output::Respond { reply, command } => reply.respond(command),
+            Output::SendToPeer { address, command } => {
+                if !self.peers.contains_key(&address) {
+                    self.update_peer_links();
+                }
+                if let Some(peer) = self.peers.get(&address) {
+                    let _send_result = peer.try_send(command);
+                }
+            }
+            Output::Notify { address, command } => {
+                self.spawn(Box::pin(outbound::notify_broker(self.client.clone(), address, command)))
+            }
+            Output::Probe { address, .. }
+                if !self.peers.contains_key(&address) && !self.reachable_brokers.was_ever_reachable(&address) =>
+            {
+                tracing::info!(
+                    address,
+                    "a broker that was never reachable from this Controller has disconnected; it counts as alive \
+                     until its heartbeat timeout"
+                );
+            }
+            Output::Probe { address, probe } => {
+                let mailbox = self.handle.mailbox.clone();
+                self.spawn(Box::pin(async move {
+                    if outbound::is_connection_refused(&address).await {
+                        let _send_result = mailbox.send(Input::ProbeRefused { probe }).await;
+                    }
+                }));
+            }
+            Output::Save { content } => self.save(content),
+            Output::SaveConfigChanges { reply, changes } => match self.config_changes.try_reserve() {
+                Ok(permit) => permit.send((changes, reply)),
+                Err(_) => reply.respond(
+                    Error::NotPersisted("earlier changes are still waiting for the disk".to_owned()).to_response(),
+                ),
+            },
+        }
+    }
+
+    /// Writes the state file in the background. Shutdown waits for the write, and the directory stays locked until it
+    /// finishes.
+    fn save(&mut self, content: Vec<u8>) {
+        self.is_saving = true;
+        let (Handle { mailbox, env, .. }, share) = (self.handle.clone(), self.pool_share.clone());
+        let (file, lock) = (self.state_file.clone(), Arc::clone(&self.dir_lock));
+        let write = move || {
+            let _lock = lock;
+            env.disk.replace(&file, &content, None).map_err(|error| format!("{}: {error}", file.display()))
+        };
+        drop(self.handle.env.tasks.spawn(TaskKind::Controller, &self.owner, async move {
+            let result = share.run(write).await.map_err(|pool_full| pool_full.to_string()).flatten();
+            let _send_result = mailbox.send(Input::Saved(result)).await;
+        }));
+    }
+
+    /// Spawns a task that is cancelled when the Controller stops.
+    fn spawn(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        let tasks = self.handle.env.tasks.clone();
+        drop(self.handle.env.tasks.spawn(TaskKind::Controller, &self.owner, async move {
+            tokio::select! {
+                () = tasks.cancelled() => {}
+                () = task => {}
+            }
+        }));
+    }
+}
+
+/// Writes configuration changes to disk one at a time, so that the last change of a key wins.
+async fn run_config_writer(
+    share: PoolShare,
+    disk: Arc<dyn Disk>,
+    mut receiver: Receiver<(Vec<mqcontainer_config::Change>, ReplySlot)>,
+) {
+    // Changes that could not be written are kept for the next write. If the operator repeats the failed command, the
+    // command yields no changes because the values are already in memory, but those values must still reach the file.
+    let mut unwritten: Vec<mqcontainer_config::Change> = Vec::new();
+    while let Some((changes, reply)) = receiver.recv().await {
+        unwritten.retain(|old| changes.iter().all(|new| new.key != old.key));
+        unwritten.extend(changes);
+        let (disk, changes) = (Arc::clone(&disk), unwritten.clone());
+        let result = share
+            .run(move || storage::persist_config_changes(&*disk, &changes))
+            .await
+            .map_err(io::Error::other)
+            .flatten();
+        if result.is_ok() {
+            unwritten.clear();
+        }
+        reply.respond(
+            result.map_or_else(|error| Error::NotPersisted(error.to_string()).to_response(), |()| Command::default()),
+        );
+    }
+}

@@ -1,0 +1,154 @@
+//! The NameServer's files: the key-value configuration, and next to it the list of "unwritable" broker names, which an
+//! operator has made read-only with `mqadmin wipeWritePerm`. `Files::read` and `Files::replace` block, so call them on
+//! the I/O pool.
+//!
+//! Java NameServers on one machine silently share `$HOME/namesrv/kvConfig.json`, and each write erases the others'
+//! keys. In mqcontainer, the first NameServer that finds or creates the directory locks the files. A second NameServer
+//! logs a warning and writes nothing. It may take the lock after the first has stopped, but only if the files are
+//! unchanged since it read them, because it would otherwise overwrite newer data.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use mqcontainer_env::{Disk, LockGuard};
+use mqcontainer_protocol::json;
+use parking_lot::Mutex;
+
+use super::StartError;
+use super::table::KvConfig;
+
+/// The error text while another NameServer holds the lock.
+const IN_USE_MESSAGE: &str =
+    "another NameServer of this machine uses this file: give this one its own with kvConfigPath";
+
+/// The error text when another NameServer changed the files before releasing the lock.
+const CHANGED_MESSAGE: &str = "another NameServer of this machine has changed this file since this one read it: start this one again, or give \
+     it its own with kvConfigPath";
+
+/// One of the NameServer's two files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum File {
+    /// `kvConfigPath`, in Java's format.
+    KeyValues,
+    /// The list of broker names made read-only by `mqadmin wipeWritePerm`. Java has no such file.
+    Unwritable,
+}
+
+impl File {
+    const ALL: [File; 2] = [File::KeyValues, File::Unwritable];
+}
+
+/// The content of each file, in the order of `File::ALL`. An entry is `None` if the file does not exist.
+type Contents = [Option<Vec<u8>>; File::ALL.len()];
+
+/// The NameServer's files and their lock.
+pub(super) struct Files {
+    /// The path of the key-value configuration (`kvConfigPath`). The other paths are derived from it.
+    kv_config_path: PathBuf,
+    disk: Arc<dyn Disk>,
+    state: Mutex<LockState>,
+}
+
+#[derive(Default)]
+struct LockState {
+    lock: Option<Box<dyn LockGuard>>,
+    /// The files' contents at startup. They are kept until the lock is acquired, to detect changes by another
+    /// NameServer.
+    contents_at_startup: Contents,
+}
+
+impl Files {
+    pub(super) fn new(kv_config_path: PathBuf, disk: Arc<dyn Disk>) -> Files {
+        Files { kv_config_path, disk, state: Mutex::default() }
+    }
+
+    pub(super) fn path(&self, file: File) -> PathBuf {
+        match file {
+            File::KeyValues => self.kv_config_path.clone(),
+            File::Unwritable => self.kv_config_path.with_added_extension("unwritable"),
+        }
+    }
+
+    /// Reads the key-value configuration and the unwritable broker names. A missing file counts as empty.
+    pub(super) fn read(&self) -> Result<(KvConfig, BTreeSet<String>), StartError> {
+        let mut state = self.state.lock();
+        // If the directory is missing, there is no data to protect yet. The first write creates it and takes the lock.
+        if self.kv_config_path.parent().is_none_or(|dir| self.disk.exists(dir)) {
+            match self.try_lock_files() {
+                Ok(lock) => state.lock = Some(lock),
+                Err(error) => {
+                    let path = self.kv_config_path.display();
+                    tracing::warn!(%path, %error, "changes of the key-value configuration will not be kept");
+                }
+            }
+        }
+        let read_error = |reason: String| StartError::KvConfig { path: self.kv_config_path.clone(), reason };
+        let kv_content = self.read_if_exists(File::KeyValues).map_err(|error| read_error(error.to_string()))?;
+        let kv_config = kv_content.as_deref().map_or_else(|| Ok(KvConfig::default()), json::from_java);
+        let kv_config = kv_config.map_err(|error| read_error(error.to_string()))?;
+        // Start even if this file is unreadable: a broker that becomes writable too early is better than no NameServer.
+        let unwritable_content = self.read_if_exists(File::Unwritable).unwrap_or_else(|error| {
+            self.warn_cannot_load_unwritable_brokers(&error);
+            None
+        });
+        let names = unwritable_content.as_deref().map_or_else(|| Ok(BTreeSet::new()), json::from_java);
+        let names = names.unwrap_or_else(|error| {
+            self.warn_cannot_load_unwritable_brokers(&error);
+            BTreeSet::new()
+        });
+        if state.lock.is_none() {
+            state.contents_at_startup = [kv_content, unwritable_content];
+        }
+        Ok((kv_config, names))
+    }
+
+    /// Replaces a file. The previous key-value configuration is kept as `.bak`, as Java's `MixAll.string2File` does.
+    pub(super) fn replace(&self, file: File, content: &[u8]) -> io::Result<()> {
+        if let Some(dir) = self.kv_config_path.parent() {
+            self.disk.create_dir(dir)?;
+        }
+        self.ensure_locked()?;
+        let path = self.path(file);
+        let backup = (file == File::KeyValues).then(|| path.with_added_extension("bak"));
+        self.disk.replace(&path, content, backup.as_deref())
+    }
+
+    /// Takes the lock if it is not held yet. Fails if the files have changed since they were read.
+    fn ensure_locked(&self) -> io::Result<()> {
+        let mut state = self.state.lock();
+        if state.lock.is_some() {
+            return Ok(());
+        }
+        let lock = self.try_lock_files()?;
+        for (file, at_startup) in File::ALL.into_iter().zip(&state.contents_at_startup) {
+            if self.read_if_exists(file)? != *at_startup {
+                return Err(io::Error::other(CHANGED_MESSAGE));
+            }
+        }
+        *state = LockState { lock: Some(lock), contents_at_startup: Contents::default() };
+        Ok(())
+    }
+
+    fn try_lock_files(&self) -> io::Result<Box<dyn LockGuard>> {
+        let lock = self.disk.lock_file_only(&self.kv_config_path.with_added_extension("lock"));
+        lock.map_err(|error| match error.kind() {
+            io::ErrorKind::WouldBlock => io::Error::new(error.kind(), IN_USE_MESSAGE),
+            _ => error,
+        })
+    }
+
+    fn read_if_exists(&self, file: File) -> io::Result<Option<Vec<u8>>> {
+        match self.disk.read(&self.path(file)) {
+            Ok(content) => Ok(Some(content)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn warn_cannot_load_unwritable_brokers(&self, error: &dyn std::fmt::Display) {
+        let path = self.path(File::Unwritable);
+        tracing::warn!(path = %path.display(), %error, "cannot read the list of brokers closed by mqadmin wipeWritePerm; they may become writable again");
+    }
+}

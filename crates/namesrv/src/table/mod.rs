@@ -1,0 +1,233 @@
+//! The route table of brokers and topics: Java's `RouteInfoManager` as a pure state machine.
+//!
+//! ```text
+//! register ---> groups: broker name -> {cluster, zone, members: id -> address, version, last seen, connection}
+//!     |                                                      |
+//!     v                                                      v  unregister, close, expire
+//! topics: topic -> broker name -> queues  <------------------+  (removing the last member removes the queues)
+//!     |
+//!     v
+//! route(topic), lists
+//! ```
+//!
+//! A group is the set of brokers that share a broker name, and a member is one of those brokers.
+//!
+//! Java keeps six maps that must agree. In this table, each member stores its own last heartbeat, clusters are derived
+//! from the groups, and a static topic's mapping is stored in the topic, so most inconsistencies cannot be represented.
+//!
+//! Invariants (`Table::check_invariants`): every group has members, every queue belongs to a group, every topic has
+//! queues, an address occurs once per group, and the counters match the contents. This module must not know about
+//! frames, JSON, sockets or the clock.
+
+mod brokers;
+mod kv;
+mod liveness;
+mod missing;
+mod networks;
+mod routes;
+mod topics;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mqcontainer_protocol::body::data_version::DataVersion;
+use mqcontainer_protocol::body::static_topic::TopicQueueMappingInfo;
+use mqcontainer_protocol::ids::BrokerId;
+use mqcontainer_protocol::networks::NetworkAddresses;
+use mqcontainer_remoting::ConnectionId;
+
+pub use brokers::TABLE_FULL;
+pub use brokers::{Registration, RegistrationError};
+pub use kv::{KvConfig, KvRefused};
+pub use liveness::{MinBrokerChanged, RemovedBrokers};
+pub(crate) use routes::filter_by_zone;
+pub use topics::{UnitTopicFilter, WritePermission};
+
+/// The options that affect responses (Java: `NamesrvConfig`). UPDATE_NAMESRV_CONFIG may change them at run time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rules {
+    /// `supportActingMaster`: show the slave with the lowest id as master when there is none. Default false.
+    pub support_acting_master: bool,
+    /// `notifyMinBrokerIdChanged`: notify the members of a group when its lowest id changes. Default false.
+    pub notify_min_broker_id_changed: bool,
+    /// `deleteTopicWithBrokerRegistration`: remove a topic from a broker name when its registration no longer lists the
+    /// topic. Default false.
+    pub delete_topic_with_registration: bool,
+    /// `orderMessageEnable`: a route carries its topic's order configuration. Default false.
+    pub order_message: bool,
+    /// `returnOrderTopicConfigToBroker`: include all order topic configurations in registration responses. Default
+    /// true.
+    pub return_order_topics: bool,
+}
+
+impl Default for Rules {
+    fn default() -> Self {
+        Rules {
+            support_acting_master: false,
+            notify_min_broker_id_changed: false,
+            delete_topic_with_registration: false,
+            order_message: false,
+            return_order_topics: true,
+        }
+    }
+}
+
+/// Size limits of the route table, so that a peer cannot exhaust memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// Maximum number of registered brokers.
+    pub members: usize,
+    /// Maximum number of queue entries (Java: `QueueData`). There is one for each pair of topic and broker name.
+    pub queues: usize,
+}
+
+impl Default for Limits {
+    /// 10,000 brokers and 4 million queue entries: about ten times the largest known cluster, and less than 1 GiB of
+    /// memory.
+    fn default() -> Self {
+        Limits { members: 10_000, queues: 4_000_000 }
+    }
+}
+
+/// Maximum length in bytes of a broker, cluster or topic name, address or zone
+/// (`TopicValidator.RETRY_OR_DLQ_TOPIC_MAX_LENGTH`).
+pub(crate) const NAME_BYTES_MAX: usize = 255;
+
+/// All brokers and topics a NameServer knows.
+#[derive(Clone, Debug, Default)]
+pub struct Table {
+    limits: Limits,
+    groups: BTreeMap<Arc<str>, Group>,
+    topics: BTreeMap<Arc<str>, Topic>,
+    /// The open connections over which a broker has registered. When a connection closes, the members are searched only
+    /// if it is in this set, which keeps client disconnects cheap.
+    broker_connections: BTreeSet<ConnectionId>,
+    /// The number of members of all groups.
+    member_count: usize,
+    /// The number of queue entries, one for each pair of topic and broker name.
+    queue_data_count: usize,
+    /// Broker names whose write permission an operator has removed with `mqadmin wipeWritePerm`; registrations do not
+    /// restore the permission.
+    unwritable: BTreeSet<Arc<str>>,
+    missing: missing::MissingBrokers,
+    /// Incremented whenever a route or another query result may have changed.
+    revision: u64,
+}
+
+/// The brokers of one name: a master and its slaves.
+#[derive(Clone, Debug)]
+struct Group {
+    cluster: String,
+    zone: Option<String>,
+    /// `enableActingMaster` of the member that registered last.
+    is_acting_master_enabled: bool,
+    members: BTreeMap<BrokerId, Member>,
+}
+
+#[derive(Clone, Debug)]
+struct Member {
+    address: String,
+    ha_address: String,
+    /// The broker's addresses for clients in other networks (see `networks.rs`).
+    network_addresses: NetworkAddresses,
+    /// The version of the topic table that the broker registered last.
+    version: DataVersion,
+    /// Monotonic time of the last registration or heartbeat.
+    last_seen: Duration,
+    /// The time without a heartbeat after which the broker is removed.
+    timeout: Duration,
+    /// The connection over which the broker registered last.
+    connection: ConnectionId,
+    filter_servers: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Topic {
+    /// The topic's queues, by broker name. Never empty.
+    queues: BTreeMap<Arc<str>, Queues>,
+    /// The queue mappings of a static topic, by broker name. Empty for other topics.
+    mappings: BTreeMap<Arc<str>, TopicQueueMappingInfo>,
+}
+
+/// A topic's queues on one broker name (Java: `QueueData`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Queues {
+    /// The number of read queues.
+    read_queue_count: i32,
+    /// The number of write queues.
+    write_queue_count: i32,
+    perm: i32,
+    sys_flag: i32,
+}
+
+impl Group {
+    /// Returns the lowest broker id, which is the master's or acting master's. Always `Some`, because a group is never
+    /// empty.
+    fn lowest_id(&self) -> Option<BrokerId> {
+        self.members.keys().next().copied()
+    }
+
+    fn has_master(&self) -> bool {
+        self.members.contains_key(&MASTER)
+    }
+}
+
+/// The broker id of a master (`MixAll.MASTER_ID`).
+const MASTER: BrokerId = BrokerId(0);
+
+impl Table {
+    /// An empty table.
+    #[must_use]
+    pub fn new(limits: Limits) -> Table {
+        Table { limits, ..Table::default() }
+    }
+
+    /// Marks these broker names as read-only (`mqadmin wipeWritePerm`) before their brokers register.
+    #[must_use]
+    pub(crate) fn with_unwritable(mut self, names: impl IntoIterator<Item = String>) -> Table {
+        self.unwritable.extend(names.into_iter().take(self.limits.members).map(Arc::from));
+        self
+    }
+
+    /// Returns a counter that increases whenever a route or another query result may have changed, so that a caller can
+    /// cache results until the counter changes.
+    #[must_use]
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Number of registered brokers.
+    #[must_use]
+    pub fn broker_count(&self) -> usize {
+        self.member_count
+    }
+
+    /// Number of known topics.
+    #[must_use]
+    pub fn topic_count(&self) -> usize {
+        self.topics.len()
+    }
+
+    /// Panics if the table is inconsistent; tests call it after every step.
+    #[cfg(test)]
+    fn check_invariants(&self) {
+        for (name, group) in &self.groups {
+            assert!(!group.members.is_empty(), "{name} has no member");
+            let addresses: std::collections::BTreeSet<_> =
+                group.members.values().map(|member| &member.address).collect();
+            assert_eq!(addresses.len(), group.members.len(), "{name}: two ids with one address");
+        }
+        for (topic, entry) in &self.topics {
+            assert!(!entry.queues.is_empty(), "{topic} has no queues");
+            for broker in entry.queues.keys() {
+                assert!(self.groups.contains_key(broker), "{topic} on {broker}, which is not registered");
+            }
+        }
+        assert_eq!(self.member_count, self.groups.values().map(|group| group.members.len()).sum::<usize>());
+        assert_eq!(self.queue_data_count, self.topics.values().map(|topic| topic.queues.len()).sum::<usize>());
+    }
+}

@@ -1,0 +1,245 @@
+//! Access control on the remoting ports: authentication, authorization, quotas and the audit log.
+//!
+//! ```text
+//! connection --> Guard --> admission control --> service
+//!                  |-- broker_policy, server_policy: who the caller is, and whether the request is allowed
+//!                  |-- session: the rights that a connection relies on, checked again when the rules change
+//!                  |-- quotas
+//!                  '-- audit_log
+//! ```
+//!
+//! A guard checks every request on its ports. It runs in the connection's task, so a refused request counts against no
+//! admission limit and never enters a broker's mailbox. A broker always has a guard, because a reload can give it
+//! quotas. Other ports have one only if they require credentials.
+//!
+//! Invariants:
+//! - An in-process connection is checked like a socket connection.
+//! - Behind a guard that authenticates, a request has an `AccessKey` field only if its signature was verified.
+//! - Once new rules are published, a client receives no data that the rules forbid. This includes responses to long
+//!   polls that began earlier, and requests that the broker sends to the client.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use mqcontainer_auth::{Credentials, SharedAccessTable};
+use mqcontainer_config::{LogFile, PortAccess, Security};
+use mqcontainer_env::{Env, RotatedFile, TaskKind, Tasks};
+use mqcontainer_protocol::ids::BrokerIdentity;
+use mqcontainer_protocol::requests::Port;
+use parking_lot::Mutex;
+
+mod acl_files;
+mod audit_log;
+mod broker_policy;
+mod decision;
+mod explain;
+mod guard;
+mod local_brokers;
+mod quotas;
+mod request_kind;
+mod server_policy;
+mod session;
+
+pub use acl_files::AclFiles;
+pub use audit_log::AuditLog;
+pub use broker_policy::BrokerPolicy;
+pub use broker_policy::Rules;
+pub use decision::verified_access_key;
+pub use explain::explain_without_access_control;
+pub use guard::Guard;
+pub(super) use guard::GuardedService;
+use guard::Policy;
+pub use local_brokers::LocalBrokerRegistration;
+pub use local_brokers::{LocalBroker, LocalBrokers};
+pub use quotas::{PendingCharge, Quotas};
+use server_policy::ServerPolicy;
+pub use session::WRONG_SIGNATURES_MAX;
+
+/// The credentials with which the container's Proxy signs for brokers in other processes, if it does.
+type ProxyRemoteCredentials = Arc<Mutex<Option<Arc<Credentials>>>>;
+
+/// The access control of one container: its audit log and its guards. Cloning is cheap.
+#[derive(Clone)]
+pub struct Access {
+    security: Arc<Security>,
+    audit: AuditLog,
+    guards: GuardRegistry,
+    local_brokers: LocalBrokers,
+    proxy_remote_credentials: ProxyRemoteCredentials,
+    env: Env,
+}
+
+/// The guards of the ports that are currently listening, oldest first.
+#[derive(Clone, Default)]
+struct GuardRegistry(Arc<Mutex<Vec<Arc<Guard>>>>);
+
+impl GuardRegistry {
+    fn snapshot(&self) -> Vec<Arc<Guard>> {
+        self.0.lock().clone()
+    }
+}
+
+/// A guard's entry in the registry. Dropping this value unregisters the guard and cancels the guard's tasks.
+#[must_use = "dropping it unregisters the guard"]
+pub struct RegisteredGuard {
+    guard: Arc<Guard>,
+    registry: GuardRegistry,
+    tasks: Tasks,
+}
+
+impl RegisteredGuard {
+    /// Returns the guard.
+    #[must_use]
+    pub(crate) fn guard(&self) -> &Arc<Guard> {
+        &self.guard
+    }
+}
+
+impl Drop for RegisteredGuard {
+    fn drop(&mut self) {
+        self.tasks.cancel();
+        self.registry.0.lock().retain(|guard| !Arc::ptr_eq(guard, &self.guard));
+    }
+}
+
+impl Access {
+    /// Creates the access control, without guards yet, and starts its audit log.
+    ///
+    /// # Errors
+    /// The audit log's file cannot be opened.
+    pub fn start(security: &Security, env: &Env) -> io::Result<Access> {
+        let file = security.audit.as_ref().map(|LogFile { path, size, files }| RotatedFile::new(path, *size, *files));
+        let audit = AuditLog::start(file, env)?;
+        Ok(Access {
+            security: Arc::new(security.clone()),
+            audit,
+            guards: GuardRegistry::default(),
+            local_brokers: LocalBrokers::default(),
+            proxy_remote_credentials: Arc::default(),
+            env: env.clone(),
+        })
+    }
+
+    /// Returns the container's credentials and trusted proxies.
+    #[must_use]
+    pub fn security(&self) -> &Arc<Security> {
+        &self.security
+    }
+
+    /// Returns the running brokers of this container.
+    #[must_use]
+    pub fn local_brokers(&self) -> &LocalBrokers {
+        &self.local_brokers
+    }
+
+    /// Records how the Proxy signs for brokers in other processes. A former master relays its requests in that form.
+    pub fn set_proxy_remote_credentials(&self, credentials: Option<Credentials>) {
+        *self.proxy_remote_credentials.lock() = credentials.map(Arc::new);
+    }
+
+    /// Returns the audit log.
+    #[must_use]
+    pub fn audit(&self) -> &AuditLog {
+        &self.audit
+    }
+
+    /// Writes the audit log's pending lines. Called at shutdown.
+    pub async fn flush_audit_log(&self) {
+        self.audit.flush(&self.env).await;
+    }
+
+    /// Returns the guards of all listening ports, oldest first.
+    #[must_use]
+    pub fn guards(&self) -> Vec<Arc<Guard>> {
+        self.guards.snapshot()
+    }
+
+    /// Returns the guard of a broker in this container, if it is running.
+    #[must_use]
+    pub fn broker_guard(&self, identity: &BrokerIdentity) -> Option<Arc<Guard>> {
+        let is_match = |guard: &&Arc<Guard>| guard.broker_policy().is_some_and(|broker| broker.identity() == identity);
+        self.guards.0.lock().iter().rfind(is_match).cloned()
+    }
+
+    /// Creates the guard of the NameServer, the Controller or the container's admin ports, if the port requires
+    /// credentials. `owner` is that service's name in logs.
+    pub fn create_server_guard(&self, port: Port, owner: &str, access: &PortAccess) -> Option<RegisteredGuard> {
+        access.requires_credentials.then(|| {
+            let policy = ServerPolicy::new(port, access, &self.security, &self.guards);
+            self.register(Guard::new(owner, Policy::Server(policy), &self.audit), &self.env.tasks)
+        })
+    }
+
+    /// Creates the guard of a broker. With ACL 2.0, the guard rejects the users in the broker's user table until
+    /// [`Access::set_users_loaded`] is called. `env` is the broker's environment.
+    ///
+    /// # Errors
+    /// The broker uses ACL 1.0, and its files cannot be loaded.
+    pub async fn create_broker_guard(
+        &self,
+        owner: &Arc<str>,
+        config: &mqcontainer_config::Broker,
+        users: &SharedAccessTable,
+        env: &Env,
+    ) -> Result<RegisteredGuard, String> {
+        let policy = BrokerPolicy::new(config, users, &self.security, &self.proxy_remote_credentials, env);
+        let acl_files = match config.access.uses_acl_v1 {
+            true => {
+                let loaded = acl_files::Watcher::load(owner, &config.access, &policy.acl_files, env).await;
+                Some(loaded.map_err(|reason| format!("aclEnable is set, but {reason}"))?)
+            }
+            false => None,
+        };
+        let registered = self.register(Guard::new(owner, Policy::Broker(Arc::clone(&policy)), &self.audit), &env.tasks);
+        let (guard, tasks) = (Arc::clone(&registered.guard), registered.tasks.clone());
+        let reload_acl_files = async move {
+            match acl_files {
+                Some(acl_files) => acl_files.run().await,
+                None => std::future::pending().await,
+            }
+        };
+        let mut rule_changes = policy.subscribe();
+        let close_revoked_connections = async move {
+            loop {
+                rule_changes.next().await;
+                guard.sessions().close_revoked().await;
+            }
+        };
+        drop(registered.tasks.spawn(TaskKind::Access, owner, async move {
+            tokio::select! {
+                () = tasks.cancelled() => {}
+                () = reload_acl_files => {}
+                () = close_revoked_connections => {}
+            }
+        }));
+        Ok(registered)
+    }
+
+    /// Makes a starting broker and its users known to the container's Proxy. `guard` is the result of
+    /// `Access::create_broker_guard`.
+    pub fn register_broker(
+        &self,
+        config: &mqcontainer_config::Broker,
+        users: &SharedAccessTable,
+        guard: &RegisteredGuard,
+    ) -> LocalBrokerRegistration {
+        let policy = guard.guard.broker_policy().filter(|_| config.access.is_enabled()).cloned();
+        let (name, address) = (config.identity.name.to_string(), config.client_endpoint());
+        let changed_address = Mutex::default();
+        self.local_brokers.register(LocalBroker { name, address, changed_address, users: users.clone(), policy })
+    }
+
+    /// Records that a broker has loaded its users into its `SharedAccessTable`, so that its guard can admit them.
+    pub fn set_users_loaded(&self, identity: &BrokerIdentity) {
+        if let Some(broker) = self.broker_guard(identity).as_deref().and_then(Guard::broker_policy) {
+            broker.has_loaded_users.store(true, Ordering::Release);
+        }
+    }
+
+    fn register(&self, guard: Guard, tasks: &Tasks) -> RegisteredGuard {
+        let guard = Arc::new(guard);
+        self.guards.0.lock().push(Arc::clone(&guard));
+        RegisteredGuard { guard, registry: self.guards.clone(), tasks: tasks.child() }
+    }
+}

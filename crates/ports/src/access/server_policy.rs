@@ -1,0 +1,89 @@
+//! Access to the ports that belong to no broker: the NameServer, the Controller and the container's admin ports.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use mqcontainer_auth::{AddressList, AuthenticationError, Permission, Secret, Signature};
+use mqcontainer_config::{PortAccess, Security};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::requests::Port;
+
+use super::GuardRegistry;
+use super::decision::{Caller, Denial, verify_container_signature};
+
+/// The policy of a port that requires the container's credentials, the access keys in `[security]`.
+pub(super) struct ServerPolicy {
+    pub(super) port: Port,
+    /// The addresses from which requests need no signature.
+    unsigned_addresses: AddressList,
+    security: Arc<Security>,
+    /// The access control guards of this container's components, through which the brokers' users are looked up.
+    guards: GuardRegistry,
+}
+
+impl ServerPolicy {
+    pub(super) fn new(
+        port: Port,
+        access: &PortAccess,
+        security: &Arc<Security>,
+        guards: &GuardRegistry,
+    ) -> ServerPolicy {
+        let unsigned_addresses = access.unsigned_addresses.clone();
+        ServerPolicy { port, unsigned_addresses, security: Arc::clone(security), guards: guards.clone() }
+    }
+
+    /// Decides whether to allow a request from the address `source`, and returns its sender or the denial.
+    pub(super) fn decide(&self, command: &Command, source: IpAddr) -> Result<Caller, Box<Denial>> {
+        let is_route_query = self.port.policy(command.code).is_some_and(|it| it.permission == Permission::Route);
+        // Route queries need no credentials unless the configuration sets `namesrv.close_routes`.
+        if is_route_query && !self.security.routes_require_credentials {
+            return Ok(Caller::Anonymous);
+        }
+        let authenticated = Signature::from_command(command).and_then(|signature| {
+            match verify_container_signature(&self.security, &signature) {
+                Some(verified) => verified.map(|()| Caller::Container),
+                // The access key is not the container's, but a broker's user may also query routes. Require an empty
+                // body, as in every real route query: the body is hashed once for each broker's secret for this user,
+                // so a large one would waste CPU time.
+                None if is_route_query && command.body.is_empty() => self.authenticate_user(&signature),
+                // Verifying without a secret always fails, but takes as long as a real check. The response time
+                // therefore does not show which users exist.
+                None => signature.verify(None).and(Err(AuthenticationError::UnknownUser)),
+            }
+        });
+        match authenticated {
+            Err(_) if self.unsigned_addresses.contains(source) => Ok(Caller::WhitelistedAddress { account: None }),
+            authenticated => Ok(authenticated?),
+        }
+    }
+
+    /// Returns whether `name` is an access key of the container or a user of one of its brokers.
+    pub(super) fn knows_user(&self, name: &str) -> bool {
+        self.security.accepted_credentials().any(|credentials| credentials.access_key == name)
+            || self
+                .guards
+                .snapshot()
+                .iter()
+                .filter_map(|guard| guard.broker_policy())
+                .any(|broker| broker.knows_user(name))
+    }
+
+    /// Accepts an enabled user of any broker in this container. The same user name may have a different secret on each
+    /// broker, so each secret is tried.
+    fn authenticate_user(&self, signature: &Signature<'_>) -> Result<Caller, AuthenticationError> {
+        let name = signature.access_key();
+        let guards = self.guards.snapshot();
+        let brokers = guards.iter().filter_map(|guard| guard.broker_policy());
+        let mut secrets_by_broker: Vec<_> =
+            brokers.map(|broker| broker.rules().secrets(name)).filter(|it| !it.is_empty()).collect();
+        secrets_by_broker.dedup();
+        let secrets: Vec<Secret> = secrets_by_broker.concat();
+        if secrets.is_empty() {
+            // Fails after as much time as a real check, to hide that the user does not exist.
+            signature.verify(None)?;
+        }
+        let secret = secrets.into_iter().find(|secret| signature.verify(Some(secret)).is_ok());
+        let secret = secret.ok_or(AuthenticationError::WrongSignature)?;
+        Ok(Caller::User { name: name.into(), secret, is_super: false })
+    }
+}

@@ -1,0 +1,32 @@
+//! What a replica reports about damaged and lost data.
+
+use serde::{Deserialize, Serialize};
+
+/// The findings of one store. They are the value of `storeFindings` in the table of 28 GET_BROKER_RUNTIME_INFO, and the
+/// response to 990461 CLEAR_FINDINGS. Unless stated otherwise, a number counts from the last clearing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct StoreFindings {
+    /// Damaged ranges of the commit log at which readers wait for another replica's copy.
+    pub ranges_awaiting_repair: u64,
+    /// Damaged ranges that readers skip, because no replica has supplied a copy.
+    pub unrepaired_ranges: u64,
+    /// Ranges that differ between replicas, with no way to tell which copy is right.
+    pub conflicting_ranges: u64,
+    /// Ranges that are still damaged, but were cleared or were found by an older release.
+    pub cleared_ranges: u64,
+    /// Those of `cleared_ranges` that no operator has cleared: an earlier release or another replica has given them up.
+    pub inherited_ranges: u64,
+    /// The commit log offset of the first damaged range.
+    pub first_damaged_offset: Option<i64>,
+    /// Records that were repaired.
+    pub repaired_records: u64,
+    /// Records that were repaired since the broker started.
+    pub repaired_since_start: u64,
+    /// Quarantined messages that may have been acknowledged.
+    pub quarantined_messages: u64,
+    /// The names of the directories in `set-aside` that received those messages, oldest first.
+    pub quarantine_dirs: Vec<String>,
+    /// Unexpired commit log files that were deleted because a disk was nearly full.
+    pub unexpired_files_deleted: u64,
+}

@@ -1,0 +1,110 @@
+//! The Proxy for remoting clients. Its single address acts as their NameServer and as all of their brokers.
+//!
+//! ```text
+//!  remotingListenPort -> PROXY protocol header, TLS -> HTTP/2 preface -> gRPC
+//!                                   |
+//!                                 frames -> relay (one for each client) -> link (one for each broker) <==> broker
+//!                                             '- destination: selects the broker for a request
+//! ```
+//!
+//! Each client has a dedicated connection (a link) to each broker that it uses, so brokers see the client as if it had
+//! connected directly. Rebalancing, transaction check-backs, reply messages and `mqadmin consumerConnection` therefore
+//! need no support from the Proxy, and Proxies need no coordination.
+//!
+//! Invariants:
+//! - Requests that name a broker, except pulls, are forwarded in arrival order, even if the client has disconnected in
+//!   the meantime. The broker receives the client's latest heartbeat before these requests.
+//! - A client's heartbeats and unregistrations take effect at each broker in the order in which the client sent them.
+//! - A slow or unavailable broker delays only the requests that are meant for it.
+//! - Requests that change topics, groups or configuration are never forwarded.
+
+mod access;
+mod destination;
+mod heartbeat;
+mod link;
+mod relay;
+
+use std::collections::HashMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use mqcontainer_env::AcceptedConnection;
+use mqcontainer_ports::{Admission, AdmissionLimits, OpenPort, PortTable};
+use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::requests;
+use mqcontainer_remoting::{Client, Connection, ConnectionId, Greeter, Request, Service, handshake};
+use parking_lot::Mutex;
+
+use super::{Shared, grpc};
+use relay::Relay;
+
+/// The first bytes of the HTTP/2 preface. No remoting frame starts with them: read as a frame length, they exceed
+/// 1 GiB.
+const HTTP2_PREFACE_START: &[u8] = b"PRI ";
+
+/// Opens the Proxy's remoting port.
+pub(super) fn open(
+    shared: &Arc<Shared>,
+    link_client: Client,
+    port_table: &PortTable,
+) -> Result<OpenPort, mqcontainer_ports::Error> {
+    let address = SocketAddr::new(shared.options.bind, shared.options.remoting_port);
+    let service = Arc::new(RemotingService { shared: Arc::clone(shared), link_client, relays: Mutex::default() });
+    let admission = Admission::new(requests::Port::Broker, AdmissionLimits::default(), Arc::clone(&shared.env.clock));
+    port_table.with_greeter(service.clone()).open(&shared.proxy_name, address, Some(&admission), service)
+}
+
+struct RemotingService {
+    shared: Arc<Shared>,
+    /// The remoting client that opens the connections of all links, and expires their timed-out calls.
+    link_client: Client,
+    /// The Proxy's state for each connected client.
+    relays: Mutex<HashMap<ConnectionId, Arc<Relay>>>,
+}
+
+impl Service for RemotingService {
+    fn request(&self, Request { command, reply, connection }: Request) {
+        let mut relays = self.relays.lock();
+        let relay = relays.entry(connection.id());
+        let relay = Arc::clone(relay.or_insert_with(|| Relay::new(&self.shared, &self.link_client, connection)));
+        drop(relays);
+        relay.handle_request(command, reply);
+    }
+
+    fn closed(&self, connection: &Connection) {
+        let relay = self.relays.lock().remove(&connection.id());
+        if let Some(relay) = relay {
+            relay.close();
+        }
+    }
+}
+
+/// Runs before a new connection's first frame is read. It negotiates TLS, and hands an HTTP/2 connection over to the
+/// gRPC server if `grpc_on_remoting_port` is set.
+impl Greeter for RemotingService {
+    fn greet(
+        &self,
+        AcceptedConnection { stream, permit }: AcceptedConnection,
+    ) -> Pin<Box<dyn Future<Output = Option<AcceptedConnection>> + Send + '_>> {
+        let shared = &self.shared;
+        Box::pin(async move {
+            let mut stream =
+                handshake(stream, (shared.options.tls_mode, &shared.tls.remoting), &shared.transport).await?;
+            let first_bytes =
+                tokio::time::timeout(shared.transport.limits().idle, stream.look_ahead(HTTP2_PREFACE_START.len()));
+            if !(first_bytes.await.ok()?.ok()?.starts_with(HTTP2_PREFACE_START) && shared.options.grpc_on_remoting_port)
+            {
+                return Some(AcceptedConnection { stream, permit });
+            }
+            grpc::spawn_connection(shared, AcceptedConnection { stream, permit });
+            None
+        })
+    }
+}
+
+/// Builds an error response that comes from the Proxy itself.
+fn error_response(code: i32, remark: impl fmt::Display) -> Command {
+    Command { code, remark: Some(remark.to_string()), ..Command::default() }
+}

@@ -1,0 +1,186 @@
+//! A listening port of the remoting server: binding it, accepting connections and draining them at shutdown.
+//!
+//! If the port has a `Greeter`, it inspects each new connection first, for example to perform the TLS handshake. A
+//! `Driver` is the task of one connection. The sweep is the periodic check of all connections for timeouts. `owner` is
+//! the name of the broker or other component to which the port belongs.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mqcontainer_env::{AcceptError, AcceptedConnection, Acceptor, ListeningSocket, TaskKind, Tasks};
+
+use super::Counters;
+use super::counters::add;
+use super::driver::Driver;
+use super::greeting::Greeter;
+use super::inbound::Stage;
+use super::local_ports::PortRegistration;
+use super::open_set::OpenConnections;
+use super::request::Service;
+use super::transport::Transport;
+
+/// The listen backlog: how many connections the kernel queues until they are accepted (Java: `SO_BACKLOG`).
+pub const BACKLOG: i32 = 1024;
+
+/// Above the connection limit, a few reserved slots remain for other servers, such as brokers. A connection in such a
+/// slot is on probation: within this time, it must send a request that identifies its peer as a server.
+const PROBATION_TIME: Duration = Duration::from_secs(3);
+
+/// A port that is bound but does not accept connections yet.
+#[derive(Debug)]
+pub struct Listener {
+    socket: ListeningSocket,
+    local: SocketAddr,
+    counters: Arc<Counters>,
+    greeter: Option<Arc<dyn Greeter>>,
+}
+
+/// Binds a port; port 0 selects a free one. Must be called inside the runtime.
+///
+/// # Errors
+/// Returns the operating system's error if the port is in use, the address is not local, or permission is denied.
+pub fn bind(address: SocketAddr, backlog: i32) -> io::Result<Listener> {
+    let socket = mqcontainer_env::listen(address, backlog)?;
+    let local = socket.local_addr()?;
+    Ok(Listener { socket, local, counters: Arc::default(), greeter: None })
+}
+
+impl Listener {
+    /// Returns the bound address. If port 0 was requested, it has the port that was selected.
+    #[must_use]
+    pub fn local_addr(&self) -> SocketAddr {
+        self.local
+    }
+
+    /// Returns the bound socket, for serving a protocol other than remoting.
+    #[must_use]
+    pub fn into_socket(self) -> ListeningSocket {
+        self.socket
+    }
+
+    /// Returns the counters of this port.
+    #[must_use]
+    pub fn counters(&self) -> &Arc<Counters> {
+        &self.counters
+    }
+
+    /// Sets a `greeter` that inspects each connection first.
+    #[must_use]
+    pub fn greeted_by(self, greeter: Option<Arc<dyn Greeter>>) -> Listener {
+        Listener { greeter, ..self }
+    }
+
+    /// Serves until `tasks` is cancelled. The port then stops accepting and reading, writes outstanding responses for
+    /// at most [`Limits::drain`](super::Limits::drain), and closes. All its tasks belong to `tasks`, so `tasks.ended()`
+    /// waits until the port and its connections are closed.
+    pub fn serve(self, owner: &Arc<str>, service: Arc<dyn Service>, transport: &Arc<Transport>, tasks: &Tasks) {
+        let port = Port {
+            local: self.local,
+            counters: self.counters,
+            owner: Arc::clone(owner),
+            service,
+            transport: Arc::clone(transport),
+            tasks: tasks.clone(),
+            open_connections: Arc::default(),
+        };
+        let registration = PortRegistration::new(&port);
+        tasks.spawn(TaskKind::Listener, owner, port.run(self.socket, self.greeter, registration));
+    }
+}
+
+/// The state of a serving port, shared by the listener's task and by in-process clients.
+#[derive(Clone)]
+pub(super) struct Port {
+    pub(super) local: SocketAddr,
+    pub(super) counters: Arc<Counters>,
+    pub(super) owner: Arc<str>,
+    pub(super) service: Arc<dyn Service>,
+    pub(super) transport: Arc<Transport>,
+    pub(super) tasks: Tasks,
+    pub(super) open_connections: Arc<OpenConnections>,
+}
+
+impl Port {
+    async fn run(self, socket: ListeningSocket, greeter: Option<Arc<dyn Greeter>>, registration: PortRegistration) {
+        let mut acceptor = Acceptor::new(socket, &self.owner, self.transport.connection_limit());
+        // Only the Proxy's ports have a greeter. They serve only clients, so they need no reserved slots for servers.
+        if greeter.is_none() {
+            acceptor = acceptor.with_fallback_limit(self.transport.server_reserve());
+        }
+        let mut sweep = OpenConnections::sweep_timer(self.transport.limits());
+        let cancelled = self.tasks.cancelled();
+        tokio::pin!(cancelled);
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut cancelled => break,
+                _ = sweep.tick() => self.open_connections.sweep(&self.transport),
+                accept_result = acceptor.next() => match accept_result {
+                    Ok(accepted) => match &greeter {
+                        Some(greeter) => self.greet(accepted, Arc::clone(greeter)),
+                        None => self.spawn_driver(accepted, Stage::first(self.transport.limits())),
+                    },
+                    Err(AcceptError::Refused) => add(&self.counters.refused, 1),
+                    Err(AcceptError::Failed) => add(&self.counters.accept_errors, 1),
+                },
+            }
+        }
+        // Close the port before draining (finishing the responses of open connections), so that new clients go
+        // elsewhere and the port is free for its next owner.
+        drop((registration, acceptor));
+        self.open_connections.drain(self.transport.limits().drain).await;
+    }
+
+    /// Runs the greeter in its own task, so that a slow peer does not delay other connections.
+    fn greet(&self, accepted: AcceptedConnection, greeter: Arc<dyn Greeter>) {
+        let port = self.clone();
+        self.tasks.spawn(TaskKind::Connection, &self.owner, async move {
+            let greeted = tokio::select! {
+                greeted = greeter.greet(accepted) => greeted,
+                () = port.tasks.cancelled() => None,
+            };
+            let Some(accepted) = greeted else { return };
+            port.spawn_driver(accepted, Stage::Frames);
+            if port.tasks.is_cancelled() {
+                // The listener may already have drained its connections for the shutdown, so this late one must be
+                // drained here.
+                port.open_connections.drain(port.transport.limits().drain).await;
+            }
+        });
+    }
+
+    /// Spawns the connection's task. `stage` says what may arrive first: a PROXY protocol header, a TLS handshake or
+    /// frames.
+    fn spawn_driver(&self, AcceptedConnection { stream, permit }: AcceptedConnection, stage: Stage) {
+        let remote = stream.remote();
+        let (service, transport) = (Arc::clone(&self.service), &self.transport);
+        let is_from_reserve = permit.is_from(transport.server_reserve());
+        match Driver::new((stream, stage), service, &self.open_connections, &self.counters, (transport, permit)) {
+            Ok(driver) if is_from_reserve => {
+                drop(self.tasks.spawn(TaskKind::Connection, &self.owner, run_on_probation(driver)));
+            }
+            Ok(driver) => drop(self.tasks.spawn(TaskKind::Connection, &self.owner, driver.run())),
+            Err(error) => {
+                add(&self.counters.accept_errors, 1);
+                tracing::debug!(%remote, local = %self.local, %error, "connection closed before it could be served");
+            }
+        }
+    }
+}
+
+/// Serves a connection that was accepted above the connection limit. It is closed and counted as refused unless the
+/// port's `Service` recognizes the peer as a server within `PROBATION_TIME`.
+async fn run_on_probation(driver: Driver) {
+    let connection = driver.connection().clone();
+    connection.set_on_probation(true);
+    let mut running = std::pin::pin!(driver.run());
+    if tokio::time::timeout(PROBATION_TIME, &mut running).await.is_err() {
+        connection.close_if_on_probation();
+        running.await;
+    }
+    if connection.is_on_probation() {
+        add(&connection.counters().refused, 1);
+    }
+}

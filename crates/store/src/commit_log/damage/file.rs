@@ -1,0 +1,69 @@
+//! The file that holds the list of damaged ranges (`<storePathRootDir>/lostMessages`).
+//!
+//! Its first line is the list as JSON. Each further line is the position of a record that recovery has given up.
+//! Releases before 0.1.3 read and write only those lines.
+
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use mqcontainer_env::Disk;
+use mqcontainer_protocol::ids::PhysicalOffset;
+use serde::{Deserialize, Serialize};
+
+use super::{DamageKind, DamageList, DamagedRange, FINDINGS_MAX, State};
+use crate::error::Error;
+
+#[derive(Default, Serialize, Deserialize)]
+struct Saved {
+    findings: Vec<DamagedRange>,
+    repaired: u64,
+}
+
+impl DamageList {
+    pub(crate) fn load(&self, disk: &dyn Disk, path: &Path) -> Result<(), Error> {
+        let content = if disk.exists(path) { disk.read(path).map_err(Error::io("read", path))? } else { Vec::new() };
+        self.update(|state| {
+            state.parse(&String::from_utf8_lossy(&content));
+            state.findings.iter_mut().for_each(|finding| finding.is_from_earlier_run = true);
+            if !self.has_replicas.load(Ordering::Relaxed) {
+                state.findings.retain(|finding| finding.kind != DamageKind::Suspect);
+                state.findings.iter_mut().for_each(|finding| finding.is_skipped = true);
+            }
+        });
+        Ok(())
+    }
+
+    /// Saves the list if it has changed. Only recovery and maintenance jobs may call this, which never overlap.
+    pub(crate) fn save(&self, disk: &dyn Disk, path: &Path) -> Result<(), Error> {
+        let changed = self.update(|state| std::mem::take(&mut state.is_dirty).then(|| state.to_text()));
+        let Some(text) = changed else { return Ok(()) };
+        disk.replace(path, text.as_bytes(), None).map_err(|error| {
+            self.update(|state| state.is_dirty = true);
+            Error::io("write", path)(error)
+        })
+    }
+}
+
+impl State {
+    /// Ignores what it cannot parse. The damage is then listed again when it is next read.
+    pub(super) fn parse(&mut self, text: &str) {
+        let saved: Saved = text.lines().next().and_then(|line| serde_json::from_str(line).ok()).unwrap_or_default();
+        self.repaired = saved.repaired;
+        saved.findings.into_iter().take(FINDINGS_MAX).for_each(|finding| self.push(finding));
+        for position in text.lines().filter_map(|line| line.parse().ok().map(PhysicalOffset)) {
+            if let Some(finding) = self.findings.iter_mut().find(|finding| finding.concerns(position)) {
+                finding.is_lost_in_recovery = true;
+            } else if self.findings.len() < FINDINGS_MAX {
+                let old = DamagedRange::new(DamageKind::Unidentified, position..position + 1).acknowledged();
+                self.push(DamagedRange { is_lost_in_recovery: true, ..old });
+            }
+        }
+    }
+
+    pub(super) fn to_text(&self) -> String {
+        let saved = Saved { findings: [&self.findings[..], &self.resolved].concat(), repaired: self.repaired };
+        let lost = self.findings.iter().filter(|finding| finding.is_lost_in_recovery);
+        let lines = serde_json::to_string(&saved).into_iter().chain(lost.map(|it| it.range.start.to_string()));
+        lines.map(|line| line + "\n").collect()
+    }
+}

@@ -1,0 +1,145 @@
+//! The table in which the stores of one container tell each other what they use of each pool of space, which
+//! usually is a file system (`env/space_pool.rs`).
+//!
+//! A store stays in the table when it is closed, because its files stay on the disk. Otherwise each restart of a large
+//! broker would make its neighbors delete their messages. A store never inspects another file system than its own, which
+//! might hang.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use mqcontainer_env::{Disk, PoolId};
+use parking_lot::Mutex;
+
+use super::shares::Occupant;
+
+/// The number of closed stores that the table keeps. The files of further ones count as those of another program.
+const CLOSED_STORES_MAX: usize = 256;
+
+/// What one store has on each of its pools.
+#[derive(Clone, Debug)]
+pub(crate) struct Footprint {
+    pub(crate) log_pool: PoolId,
+    /// `limits.disk_pool`, the operator's name for `log_pool`.
+    pub(crate) log_pool_name: Option<Arc<str>>,
+    pub(crate) by_pool: BTreeMap<PoolId, Occupant>,
+}
+
+impl Footprint {
+    fn name_of(&self, pool: PoolId) -> Option<&str> {
+        self.log_pool_name.as_deref().filter(|_| pool == self.log_pool)
+    }
+
+    /// Returns whether this store's `pool` is the `other` store's `other_pool`. The names decide if both have one.
+    fn is_same_pool(&self, pool: PoolId, other: &Footprint, other_pool: PoolId) -> bool {
+        match (self.name_of(pool), other.name_of(other_pool)) {
+            (Some(name), Some(other_name)) => name == other_name,
+            _ => pool == other_pool,
+        }
+    }
+}
+
+#[derive(Clone, Default)]
+struct Entry {
+    /// `None` until the store's first disk usage check.
+    footprint: Option<Arc<Footprint>>,
+    is_closed: bool,
+}
+
+/// The stores of a container, by the directories of their commit logs. Clones refer to the same table.
+#[derive(Clone, Default)]
+pub struct DiskShares(Arc<Mutex<BTreeMap<PathBuf, Entry>>>);
+
+impl DiskShares {
+    /// Creates a table that expects the stores with these commit log directories. The first one to open then knows that
+    /// the space in use may be that of a neighbor that is still starting.
+    pub fn expecting(log_dirs: impl IntoIterator<Item = PathBuf>) -> DiskShares {
+        DiskShares(Arc::new(Mutex::new(log_dirs.into_iter().map(|dir| (dir, Entry::default())).collect())))
+    }
+
+    /// Like [`DiskShares::neighbors`], without looking at the disk.
+    pub(super) fn listed_neighbors(&self, own_log_dir: &Path) -> Neighbors {
+        let entries = self.0.lock();
+        let others = entries.iter().filter(|(dir, _)| dir.as_path() != own_log_dir);
+        Neighbors(others.map(|(_, entry)| entry.footprint.clone()).collect())
+    }
+
+    /// Returns all stores but the one in `own_log_dir`, after forgetting the closed ones whose commit log has been
+    /// removed from `log_pool`. Blocks on disk I/O.
+    pub(crate) fn neighbors(&self, disk: &dyn Disk, own_log_dir: &Path, log_pool: PoolId) -> Neighbors {
+        let has_closed_stores = self.0.lock().values().any(|entry| entry.is_closed);
+        if !has_closed_stores {
+            return self.listed_neighbors(own_log_dir);
+        }
+        let mut entries = self.0.lock().clone();
+        let own = entries.remove(own_log_dir).and_then(|entry| entry.footprint);
+        entries.retain(|dir, entry| {
+            let is_here = entry.footprint.as_ref().is_some_and(|other| {
+                other.log_pool == log_pool
+                    || own.as_ref().is_some_and(|own| own.is_same_pool(log_pool, other, other.log_pool))
+            });
+            let is_gone = entry.is_closed && is_here && !disk.exists(dir);
+            if is_gone {
+                self.0.lock().retain(|other_dir, other| other_dir != dir || !other.is_closed);
+            }
+            !is_gone
+        });
+        Neighbors(entries.into_values().map(|entry| entry.footprint).collect())
+    }
+}
+
+/// The other stores of the container at one moment.
+pub(crate) struct Neighbors(Vec<Option<Arc<Footprint>>>);
+
+impl Neighbors {
+    /// Returns what the other stores have in one `pool` of the store `own`.
+    pub(crate) fn on(&self, own: &Footprint, pool: PoolId) -> Vec<Occupant> {
+        let occupant = |other: &Arc<Footprint>| {
+            other.by_pool.iter().find_map(|(id, occupant)| own.is_same_pool(pool, other, *id).then_some(*occupant))
+        };
+        self.0.iter().flatten().filter_map(occupant).collect()
+    }
+
+    pub(crate) fn unmeasured_count(&self) -> u64 {
+        self.0.iter().filter(|footprint| footprint.is_none()).count() as u64
+    }
+}
+
+/// An open store's entry in a table. Dropping it marks the store as closed.
+pub(crate) struct Membership {
+    pub(crate) table: DiskShares,
+    log_dir: PathBuf,
+}
+
+impl Membership {
+    pub(crate) fn new(table: DiskShares, log_dir: PathBuf) -> Membership {
+        table.0.lock().entry(log_dir.clone()).or_default().is_closed = false;
+        Membership { table, log_dir }
+    }
+
+    pub(crate) fn publish(&self, footprint: Footprint) {
+        self.table
+            .0
+            .lock()
+            .insert(self.log_dir.clone(), Entry { footprint: Some(Arc::new(footprint)), is_closed: false });
+    }
+}
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        let mut entries = self.table.0.lock();
+        if entries.values().filter(|entry| entry.is_closed).count() >= CLOSED_STORES_MAX {
+            entries.remove(&self.log_dir);
+        } else if let Some(entry) = entries.get_mut(&self.log_dir) {
+            entry.is_closed = true;
+            for occupant in
+                entry.footprint.iter_mut().flat_map(|footprint| Arc::make_mut(footprint).by_pool.values_mut())
+            {
+                occupant.reclaimable = 0;
+                // No further check would end the wait for this space.
+                occupant.used += std::mem::take(&mut occupant.being_freed);
+            }
+        }
+    }
+}

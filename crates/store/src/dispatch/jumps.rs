@@ -1,0 +1,140 @@
+//! Carries out a queue's decision on a record that is out of sequence (`consume_queue/sequence.rs`), and lists the
+//! damage that the record points to.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use mqcontainer_protocol::ids::{PhysicalOffset, QueueOffset};
+use mqcontainer_protocol::record::RecordView;
+use mqcontainer_protocol::topic_name;
+
+use crate::commit_log::damage::{DamageKind, DamagedRange};
+use crate::commit_log::segments::CommitLog;
+use crate::consume_queue::queue::{ConsumeQueueEntry, OffsetSource, PushOutcome, Queue, is_valid_offset};
+use crate::consume_queue::sequence::{Evidence, Jump, Sequence, Step};
+use crate::consume_queue::table::QueueTable;
+use crate::record::checksum::{self, Checksum};
+use crate::record::corruption::is_lost_message_placeholder;
+use crate::record::range_of;
+
+/// What the store's owner must know about a change of a queue.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct QueueChange {
+    /// Change in the number of entries in memory.
+    pub(crate) tail_growth: isize,
+    /// Whether entries were dropped, which must then be erased from the files.
+    pub(crate) has_dropped_entries: bool,
+}
+
+/// Describes a record as a jump that is held back.
+pub(crate) fn jump_of(sequence: &Sequence, found: QueueOffset, entry: ConsumeQueueEntry) -> Jump {
+    let ConsumeQueueEntry { physical_offset: position, size, tags_code } = entry;
+    Jump { expected: sequence.expected, found: found.0, is_enqueued: false, position, size, tags_code }
+}
+
+/// Decides on a record whose offset in a queue is `found`, and lists the record if the queue does not take it.
+pub(super) fn decide(log: &CommitLog, sequence: &Sequence, record: &RecordView<'_>, found: QueueOffset) -> Step {
+    if found.0 == sequence.expected {
+        return Step::Follow;
+    }
+    let position = record.physical_offset;
+    let evidence = Evidence {
+        is_trusted: found.0 == 0 && log.may_be_from_java(position) && !is_lost_message_placeholder(record)
+            || checksum::verify(record.bytes) == Checksum::Valid,
+        awaits_repair: log.damage.at(position).is_some_and(|it| it.kind == DamageKind::Unidentified && !it.is_skipped),
+        missing_entries_max: log.damage.missing_entries_max(&since_last_entry(log, sequence, position)),
+    };
+    let step = if is_valid_offset(found) { sequence.step(found.0, evidence) } else { Step::Hold };
+    let refused = match step {
+        Step::Hold => range_of(record),
+        Step::Undo(jump) => jump.position..jump.position + i64::from(jump.size),
+        Step::Follow | Step::FollowForNow | Step::Confirm(_) => return step,
+    };
+    log.damage.add(DamagedRange::new(DamageKind::OutOfSequence, refused));
+    // The previous record may be the damaged one, if it has the same offset or its own jump was never confirmed.
+    let is_disputed = found.0 == sequence.expected - 1 || sequence.jump.is_some_and(|jump| jump.is_enqueued);
+    if let Some(last) = sequence.last_position.filter(|_| is_disputed) {
+        log.damage.add(DamagedRange::new(DamageKind::Suspect, last..last + 1));
+    }
+    step
+}
+
+/// Prepares a queue for `record`, which `step` adds to it.
+pub(super) fn prepare(
+    log: &CommitLog,
+    queues: &QueueTable,
+    queue: &Arc<Queue>,
+    step: Step,
+    record: Jump,
+    source: OffsetSource,
+) -> QueueChange {
+    let mut change = QueueChange::default();
+    match step {
+        Step::Confirm(held) => {
+            list_gap(log, queue, held);
+            let change = accept(queues, queue, held, source);
+            log.damage.confirm(&(held.position..held.position + 1));
+            return change;
+        }
+        Step::Undo(jump) => {
+            change = QueueChange { tail_growth: -queue.drop_entries_from(jump.expected), has_dropped_entries: true };
+        }
+        Step::Follow | Step::FollowForNow | Step::Hold => {}
+    }
+    let missing = list_gap(log, queue, record);
+    // An empty queue would start at the record, and consumers would move past the messages that a repair restores.
+    if missing > 0 && queue.sequence().is_empty && log.damage.awaited_by_blanks().is_some() {
+        let blanks = push(queues, queue, record.found - missing, ConsumeQueueEntry::BLANK, source);
+        change.tail_growth += blanks.tail_growth;
+        change.has_dropped_entries |= blanks.has_dropped_entries;
+    }
+    change
+}
+
+/// Adds a held record to its queue.
+pub(crate) fn accept(queues: &QueueTable, queue: &Arc<Queue>, held: Jump, source: OffsetSource) -> QueueChange {
+    let entry = ConsumeQueueEntry { physical_offset: held.position, size: held.size, tags_code: held.tags_code };
+    push(queues, queue, held.found, entry, source)
+}
+
+fn push(
+    queues: &QueueTable,
+    queue: &Arc<Queue>,
+    offset: i64,
+    entry: ConsumeQueueEntry,
+    source: OffsetSource,
+) -> QueueChange {
+    let pushed = queue.push(QueueOffset(offset), entry, source, &queues.slabs);
+    queues.add_to_write_lists(queue, pushed.write_lists);
+    QueueChange { tail_growth: pushed.tail_growth, has_dropped_entries: pushed.outcome == PushOutcome::Restarted }
+}
+
+/// Lists the offsets that `record` skips, unless something explains them. Returns how many of them damage may hold.
+fn list_gap(log: &CommitLog, queue: &Queue, record: Jump) -> i64 {
+    let sequence = queue.sequence();
+    let skipped = record.found - sequence.expected;
+    let range = since_last_entry(log, &sequence, record.position);
+    let explained = log.damage.missing_entries_max(&range);
+    if skipped <= 0 || explained > 0 {
+        return skipped.min(explained);
+    }
+    let is_from_java = log.may_be_from_java(record.position);
+    if sequence.is_empty {
+        // The earlier messages may have expired, or may have been deleted with their topic.
+        if is_from_java || topic_name::is_lmq(&queue.topic) || sequence.expected == 0 && log.start().0 > 0 {
+            return 0;
+        }
+        log.damage
+            .add(DamagedRange::new(DamageKind::Suspect, record.position..record.position + i64::from(record.size)));
+        if skipped > 1 {
+            return 0;
+        }
+    }
+    let gap = DamagedRange::new(DamageKind::Gap, range);
+    log.damage.add(if is_from_java { gap.acknowledged() } else { gap });
+    skipped
+}
+
+fn since_last_entry(log: &CommitLog, sequence: &Sequence, position: PhysicalOffset) -> Range<PhysicalOffset> {
+    sequence.last_position.unwrap_or_default().max(log.start())..position
+}

@@ -1,0 +1,101 @@
+//! The messages that the store has given up although they were intact: by quarantine, and by forced cleaning. The file
+//! `losses` keeps the counts until an operator clears them.
+//!
+//! A loss is saved before the data is removed, so a crash can count it twice but does not hide it. A failed save holds
+//! nothing up, because only the removal may free the space for it. Every disk usage check retries it.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use mqcontainer_env::Disk;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::error::Error;
+use super::files::file_names;
+
+/// Maximum number of quarantine directories that are remembered. The oldest is forgotten, but its messages stay counted.
+const QUARANTINE_DIRS_MAX: usize = 32;
+
+/// The losses since the last clearing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct LossCounts {
+    /// Quarantined messages that may have been acknowledged.
+    pub(super) quarantined_messages: u64,
+    /// The names of their directories, oldest first.
+    pub(super) quarantine_dirs: Vec<String>,
+    pub(super) unexpired_files_deleted: u64,
+}
+
+/// The counts and their file.
+pub(super) struct Losses {
+    path: PathBuf,
+    current: Mutex<LossCounts>,
+    /// The content of the file. Only jobs lock it, and they hold the lock while they write.
+    saved: Mutex<LossCounts>,
+}
+
+impl Losses {
+    /// Reads the file. An unreadable one does not keep the store from opening.
+    pub(super) fn load(disk: &dyn Disk, root: &Path) -> Losses {
+        let path = root.join(file_names::LOSSES);
+        let counts: LossCounts = match disk.read(&path).and_then(|json| Ok(serde_json::from_slice(&json)?)) {
+            Ok(counts) => counts,
+            Err(error) if error.kind() == ErrorKind::NotFound => LossCounts::default(),
+            Err(error) => {
+                tracing::warn!(path = %path.display(), %error,
+                    "cannot read the list of earlier losses, so they are not reported; look for quarantined messages \
+                     in set-aside, and delete the file");
+                LossCounts::default()
+            }
+        };
+        Losses { path, current: Mutex::new(counts.clone()), saved: Mutex::new(counts) }
+    }
+
+    pub(super) fn counts(&self) -> LossCounts {
+        self.current.lock().clone()
+    }
+
+    /// Resets the counts, and returns what they were.
+    pub(super) fn clear(&self) -> LossCounts {
+        std::mem::take(&mut *self.current.lock())
+    }
+
+    pub(super) fn add_quarantined(&self, dir_name: String, messages: u64) {
+        let mut counts = self.current.lock();
+        counts.quarantined_messages = counts.quarantined_messages.saturating_add(messages);
+        if counts.quarantine_dirs.len() >= QUARANTINE_DIRS_MAX {
+            counts.quarantine_dirs.remove(0);
+        }
+        counts.quarantine_dirs.push(dir_name);
+    }
+
+    /// Stops naming a directory that was deleted. Its messages stay counted.
+    pub(super) fn forget_quarantine_dir(&self, dir_name: &str) {
+        self.current.lock().quarantine_dirs.retain(|name| name != dir_name);
+    }
+
+    pub(super) fn add_unexpired_files(&self, files: usize) {
+        let mut counts = self.current.lock();
+        counts.unexpired_files_deleted = counts.unexpired_files_deleted.saturating_add(files as u64);
+    }
+
+    /// Writes the file if the counts have changed. Blocks on I/O.
+    pub(super) fn save_if_changed(&self, disk: &dyn Disk) {
+        let mut saved = self.saved.lock();
+        let counts = self.counts();
+        if counts == *saved {
+            return;
+        }
+        let json = serde_json::to_vec(&counts).map_err(io::Error::from);
+        match json.and_then(|json| disk.replace(&self.path, &json, None)).map_err(Error::io("write", &self.path)) {
+            Ok(()) => *saved = counts,
+            // The store reports a full disk elsewhere.
+            Err(error) if error.is_disk_full() => {}
+            Err(error) => {
+                tracing::warn!(%error, "cannot save the list of losses; the next disk usage check will retry")
+            }
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Repair of damaged ranges from another replica's log. Where two replicas share their history, a record has the same
+//! position and bytes on both. The broker proves that history and carries the bytes (`broker/features/ha/repair`).
+//!
+//! ```text
+//! other replica                 this replica
+//! inspect --LogCopy--> compare: choose for each record, keep the old bytes, overwrite
+//!                      recheck: add the records to their queues, resolve the finding
+//! ```
+//!
+//! Invariants:
+//!
+//! - A range is in the saved list of damage before it is overwritten, and until its queue entries are durable. A repair
+//!   can therefore be repeated after a crash.
+//! - A readable record is replaced only if a checksum or its queue shows that the other copy is right.
+//! - Comparing and rechecking are maintenance jobs, so no other job writes or deletes files meanwhile.
+
+mod choice;
+pub(super) mod compare;
+pub(super) mod inspect;
+mod places;
+pub(super) mod recheck;
+mod set_aside;
+
+use std::cell::OnceCell;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use mqcontainer_protocol::ids::PhysicalOffset;
+
+use super::consume_queue::deleted_topics::DeletedTopics;
+use super::consume_queue::queue::Queue;
+use super::consume_queue::table::QueueFile;
+use super::consume_queue::tombstones::Tombstones;
+use super::dispatch::dispatcher::Arrival;
+use super::options::Options;
+use super::read::LogReader;
+
+/// The parts of the store that one step of a repair uses.
+pub(super) struct RepairTarget<'a> {
+    pub(super) options: &'a Options,
+    pub(super) reader: LogReader<'a>,
+    pub(super) tombstones: &'a Tombstones,
+    pub(super) deleted_topics: &'a DeletedTopics,
+    /// The position of the newest deletion of each lite topic or parent topic. It is read when it is first needed.
+    pub(super) lite_deletions: OnceCell<HashMap<String, PhysicalOffset>>,
+}
+
+/// The changes of a repair job that the store's owner must account for, even if the job has failed.
+#[derive(Default)]
+pub(super) struct RepairEffects {
+    pub(super) has_rewritten_log: bool,
+    pub(super) has_resolved_findings: bool,
+    /// Whether the log can no longer be fsynced, so that only a restart lets the repair continue.
+    pub(super) has_sync_failed: bool,
+    /// Change in the number of queue entries in memory.
+    pub(super) tail_growth: isize,
+    pub(super) unsynced_files: Vec<QueueFile>,
+    pub(super) queues_to_trim: Vec<Arc<Queue>>,
+    /// The messages that were added at the end of their queues.
+    pub(super) arrivals: Vec<Arrival>,
+    pub(super) confirmed_jumps: Vec<ConfirmedJump>,
+}
+
+/// A record that a queue holds back, although the master has it in the same queue.
+pub(super) struct ConfirmedJump {
+    pub(super) queue: Arc<Queue>,
+    pub(super) arrival: Arrival,
+}

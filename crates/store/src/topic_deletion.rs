@@ -1,0 +1,47 @@
+//! The blocking part of a topic's deletion: saving it, and deleting the files of the topic's queues.
+
+use mqcontainer_config::StoreOptions;
+use mqcontainer_env::Disk;
+
+use super::checkpoint::Checkpoint;
+use super::commit_log::segments::CommitLog;
+use super::consume_queue::deleted_topics::DeletedTopics;
+use super::consume_queue::table::QueueTable;
+use super::error::Error;
+
+/// Makes all topic deletions so far durable, so that the topics stay deleted after a crash. If such a topic is
+/// recreated, its queues start at offset 0.
+pub(super) fn persist_deletions(
+    log: &CommitLog,
+    queues: &QueueTable,
+    deleted_topics: &DeletedTopics,
+    disk: &dyn Disk,
+) -> Result<(), Error> {
+    deleted_topics.save(disk, log.start())?;
+    queues.ends_file.save(disk, queues)
+}
+
+/// Deletes the queue files of topics.
+///
+/// To be safe against a crash, this function first saves which topics are deleted, so that recovery does not restore
+/// their queues. It also clears the checkpoint's sum of max offsets. Recovery compares that sum with the queues on
+/// disk, and would otherwise mistake the missing queues for data loss and rebuild all queues.
+pub(super) fn delete_topics(
+    store: &StoreOptions,
+    log: &CommitLog,
+    queues: &QueueTable,
+    deleted_topics: &DeletedTopics,
+    disk: &dyn Disk,
+    topics: &[String],
+    checkpoint: &mut Checkpoint,
+) -> Result<(), Error> {
+    let dir = &store.consume_queue();
+    let save_result = persist_deletions(log, queues, deleted_topics, disk);
+    let save_result = save_result.and_then(|()| checkpoint.clear_max_offset_sum(disk, &store.checkpoint()));
+    // Process every topic even after a failure. A skipped topic would stay marked as pending deletion, which excludes
+    // its queues from checkpoints.
+    let delete_result = topics.iter().map(|topic| queues.delete_files(disk, topic)).fold(Ok(()), Result::and);
+    queues.close_removed_files();
+    save_result.and(delete_result)?;
+    disk.sync_dir(dir).map_err(Error::io("sync", dir))
+}

@@ -1,0 +1,98 @@
+//! The command lines of `backup` and `restore`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use mqcontainer_config::Broker;
+
+use super::error::Error;
+use crate::connection::ConnectionOptions;
+use crate::durations::parse_duration;
+
+const BACKUP_EXAMPLES: &str = "\
+Examples:
+  mqcontainer backup /backup/monday -c container.toml
+  mqcontainer backup /backup/monday --verify";
+
+const RESTORE_EXAMPLES: &str = "\
+Examples:
+  mqcontainer restore /backup/monday -c container.toml --dry-run
+  mqcontainer restore /backup/monday --broker broker-a
+  mqcontainer restore --in-place --broker broker-a";
+
+/// Back up the stores of the configured brokers, which may be running
+#[derive(Args)]
+#[command(after_help = BACKUP_EXAMPLES)]
+pub struct BackupArguments {
+    /// The directory to create
+    pub(super) dir: PathBuf,
+    /// Only this broker; may be repeated. ID is the configured brokerId, or 1 for the DLedger member n1
+    #[arg(long, value_name = "NAME[/ID]")]
+    pub(super) broker: Vec<String>,
+    /// Read the broker's store from this directory, such as one in set-aside; implies --local
+    #[arg(long, value_name = "DIR")]
+    pub(super) store: Option<PathBuf>,
+    /// Do not ask the masters whether the replicas here have every acknowledged message
+    #[arg(long)]
+    pub(super) local: bool,
+    /// How long to wait for a master to respond, and for its replica here to catch up
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "30s")]
+    pub(super) wait: Duration,
+    /// Check the checksums of the existing backup in the directory instead
+    #[arg(long, conflicts_with_all = ["broker", "store", "local", "wait"])]
+    pub(super) verify: bool,
+    /// Print JSON instead of text
+    #[arg(long)]
+    pub(super) json: bool,
+    #[command(flatten)]
+    pub(super) connection: ConnectionOptions,
+}
+
+/// Restore the stores of the configured brokers, which must be stopped
+#[derive(Args)]
+#[command(after_help = RESTORE_EXAMPLES)]
+pub struct RestoreArguments {
+    /// The backup
+    #[arg(required_unless_present = "in_place", conflicts_with_all = ["in_place", "rename"])]
+    pub(super) dir: Option<PathBuf>,
+    /// Only this broker; may be repeated. ID is the configured brokerId, or 1 for the DLedger member n1
+    #[arg(long, value_name = "NAME[/ID]")]
+    pub(super) broker: Vec<String>,
+    /// Forget the DLedger group's membership and votes, and the id from the Controllers; use it on every replica
+    #[arg(long)]
+    pub(super) new_group: bool,
+    /// Keep the files that are in the store, such as a volume snapshot, and mark them as restored
+    #[arg(long)]
+    pub(super) in_place: bool,
+    /// With --in-place, give a store of another broker or cluster name to the configured broker
+    #[arg(long, requires = "in_place")]
+    pub(super) rename: bool,
+    /// Verify the backup and show what would be restored, without changing anything
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub(super) yes: bool,
+    /// Print JSON instead of text
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+/// Returns the name by which `--broker` selects exactly this broker.
+pub(crate) fn label(broker: &Broker) -> String {
+    format!("{}/{}", broker.identity.name, broker.identity.id)
+}
+
+/// Returns the brokers that the values of `--broker` select, or all brokers if there are no values.
+pub(crate) fn select<'a>(brokers: &'a [Broker], names: &[String]) -> Result<Vec<&'a Broker>, Error> {
+    if brokers.is_empty() {
+        return Err(Error::Refused("the configuration has no broker; name the right file with -c".to_owned()));
+    }
+    let is_named = |broker: &Broker, name: &String| *name == broker.identity.name || *name == label(broker);
+    if let Some(unknown) = names.iter().find(|name| !brokers.iter().any(|broker| is_named(broker, name))) {
+        let known: Vec<String> = brokers.iter().map(label).collect();
+        return Err(Error::Refused(format!("the configuration has no broker {unknown}, only {}", known.join(", "))));
+    }
+    Ok(brokers.iter().filter(|broker| names.is_empty() || names.iter().any(|name| is_named(broker, name))).collect())
+}

@@ -1,0 +1,92 @@
+//! Chart of CPU, p99 latency and memory over increasing loads and broker counts, with one line per deployment (a way of
+//! distributing brokers over processes).
+
+use super::brokers::DeploymentKind;
+use super::results::{BenchMetric, Report, Scenario};
+use crate::bench::chart::{BLUE, Chart, LIGHT_BLUE, LegendEntry, LinePanel, ORANGE};
+
+/// Renders the chart. The first panels vary the number of brokers, and the last three vary the load.
+pub(super) fn svg(report: &Report) -> String {
+    let kinds = report.deployment_kinds();
+    let counts = report.broker_counts();
+    let loads = report.scenarios(|scenario| matches!(scenario, Scenario::Rate(_) | Scenario::Saturated));
+    let neighbours =
+        report.scenarios(|scenario| matches!(scenario, Scenario::IdleNeighbour | Scenario::NoisyNeighbour));
+    let panel = |scenarios: &[Scenario], metric, title: &str, unit| {
+        let line = |kind| scenarios.iter().map(|scenario| report.spread(kind, *scenario, metric)).collect();
+        LinePanel {
+            title: title.to_owned(),
+            unit,
+            x_labels: scenarios.iter().copied().map(x_label).collect(),
+            lines: kinds.iter().copied().map(line).collect(),
+        }
+    };
+    let cpu_usage = match report.replication {
+        Some(_) => panel(&counts, BenchMetric::IdleCorePercent, "idle CPU by number of brokers", "% of a core"),
+        None => panel(&counts, BenchMetric::Cores, "CPU by number of brokers", "cores"),
+    };
+    let panels = vec![
+        panel(&counts, BenchMetric::CpuUsPerMessage, "CPU per message by number of brokers", "us"),
+        panel(&counts, BenchMetric::P99Ms, "p99 by number of brokers", "ms"),
+        panel(&counts, BenchMetric::MemoryMib, "memory by number of brokers", "MiB (PSS)"),
+        cpu_usage,
+        panel(&counts, BenchMetric::BrokersDown, "a crash by number of brokers", "brokers that stop"),
+        panel(&counts, BenchMetric::DowntimeSeconds, "downtime by number of brokers", "s after a crash"),
+        panel(&loads, BenchMetric::CpuUsPerMessage, "CPU per message by messages/s", "us"),
+        panel(&loads, BenchMetric::P99Ms, "p99 by messages/s", "ms"),
+        panel(&neighbours, BenchMetric::P99Ms, "p99 beside a saturated broker", "ms"),
+    ];
+    let legend_entry = |kind: &DeploymentKind| LegendEntry {
+        name: kind.name().to_owned(),
+        colour: match kind {
+            DeploymentKind::OneProcess => BLUE,
+            DeploymentKind::ProcessPerBroker => LIGHT_BLUE,
+            DeploymentKind::JavaContainer => ORANGE,
+        },
+    };
+    let machine = &report.machine;
+    let debug = if report.is_debug_build { "debug build, " } else { "" };
+    let subject = if report.replication.is_some() { "A host's replicas" } else { "Brokers" };
+    let chart = Chart {
+        title: format!(
+            "{subject} in one process and in a process each; less is better, bars show the range over all rounds"
+        ),
+        legend: kinds.iter().map(legend_entry).collect(),
+        panels,
+        source: format!(
+            "{debug}{}, {} cores, revision {}, {}",
+            machine.cpu, machine.cores, report.revision, report.date
+        ),
+    };
+    chart.svg()
+}
+
+fn x_label(scenario: Scenario) -> String {
+    match scenario {
+        Scenario::Rate(number) | Scenario::BrokerCount(number) => number.to_string(),
+        Scenario::Saturated => "full".to_owned(),
+        Scenario::IdleNeighbour => "alone".to_owned(),
+        Scenario::NoisyNeighbour => "beside".to_owned(),
+        Scenario::ProcessKill => "dies".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::results::tests::{report, samples};
+    use super::*;
+
+    #[test]
+    fn each_deployment_has_its_curve() {
+        let rates = [(Scenario::Rate(500), [1.0, 2.0, 3.0]), (Scenario::Saturated, [4.0, 5.0, 6.0])];
+        let samples_of = |kind| {
+            rates.iter().flat_map(move |(scenario, values)| samples(kind, *scenario, BenchMetric::P99Ms, values))
+        };
+        let svg = svg(&report(
+            samples_of(DeploymentKind::OneProcess).chain(samples_of(DeploymentKind::ProcessPerBroker)).collect(),
+        ));
+        assert_eq!(svg.matches("<circle ").count(), 4, "two deployments must have two points each: {svg}");
+        assert_eq!(svg.matches(">500</text>").count(), 2, "the label appears in both load panels");
+        assert!(svg.contains("one process") && svg.ends_with("</svg>\n"));
+    }
+}

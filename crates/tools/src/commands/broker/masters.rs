@@ -1,0 +1,97 @@
+//! `mqcontainer broker rebalance`, and `mqcontainer broker elect` in DLedger mode.
+
+use mqcontainer_admin::AdminClient;
+use mqcontainer_admin::placement::Mode;
+use mqcontainer_admin::placement::spread::{self, Move};
+use mqcontainer_protocol::body::maintenance::MasterMove;
+use serde_json::json;
+
+use super::Confirmation;
+use crate::commands::output::Table;
+use crate::commands::{Error, Output};
+
+const NOTHING_TO_MOVE: &str = "The masters are spread as evenly as the replicas and their preferences allow.";
+
+pub(super) async fn rebalance(is_dry_run: bool, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let groups = admin.survey(|_| true).await?;
+    let moves = spread::plan(&groups);
+    for group in groups.iter().filter(|group| group.mode != Mode::MasterSlave) {
+        let has_working_master = group.master().is_some_and(|master| master.is_in_sync);
+        if !has_working_master && !moves.iter().any(|planned| planned.group.name == group.name) {
+            out.warn_incomplete(format_args!("{} is left out, because it has no working master", group.name));
+        }
+    }
+    if is_dry_run {
+        return report_plan(&Vec::from_iter(moves.iter().map(Move::describe)), out);
+    }
+    report_moves(&admin.move_masters(&moves).await, out)
+}
+
+pub(in crate::commands) fn report_plan(moves: &[MasterMove], out: &mut Output) -> Result<(), Error> {
+    print_moves(moves, "Would move", out)
+}
+
+pub(in crate::commands) fn report_moves(moves: &[MasterMove], out: &mut Output) -> Result<(), Error> {
+    for attempt in moves {
+        if let Some(error) = &attempt.error {
+            out.warn_incomplete(format_args!("cannot move {attempt}: {error}"));
+        }
+    }
+    print_moves(moves, "Moved", out)
+}
+
+fn print_moves(moves: &[MasterMove], verb: &str, out: &mut Output) -> Result<(), Error> {
+    out.show(moves, |out| match moves {
+        [] => out.line(NOTHING_TO_MOVE),
+        _ => moves.iter().filter(|it| it.error.is_none()).try_for_each(|it| out.line(format!("{verb} {it}."))),
+    })
+}
+
+/// Lists the running voters of a DLedger group under the ids that `broker elect` takes, which differ from their broker
+/// ids. The table is empty in other modes, or if the brokers cannot be queried.
+pub(super) async fn member_table(name: &str, admin: &AdminClient) -> Table {
+    let groups = admin.survey(|other| other == name).await.unwrap_or_default();
+    let mut table = Table::new(&[">REPLICA", "MEMBER", "ADDRESS"]);
+    for replica in groups.iter().filter(|group| group.mode == Mode::Dledger).flat_map(|group| &group.replicas) {
+        if let Some(id) = replica.id {
+            table.row(&[&id, &format!("n{id}"), &replica.broker.address]);
+        }
+    }
+    table
+}
+
+/// Makes the member with the number `id` the leader of a broker name that has no Controller.
+pub(super) async fn elect_member(
+    name: &str,
+    id: i64,
+    confirmation: &Confirmation,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
+    let groups = admin.survey(|other| other == name).await?;
+    let Some(group) = groups.first().filter(|group| group.mode == Mode::Dledger) else {
+        return Err(Error::Failed(format!("{name} is not in Controller mode or DLedger mode")));
+    };
+    let Some(from) = group.master() else {
+        return Err(Error::Failed(format!("{name} has no leader; it elects one when a majority of its members runs")));
+    };
+    if from.id.is_none() {
+        return Err(Error::Failed(format!(
+            "the leader of {name} does not respond, or runs Java or a release before 0.1.3; use preferredLeaderId"
+        )));
+    }
+    let Some(to) = group.replicas.iter().find(|replica| replica.id == Some(id)) else {
+        let known = group.replicas.iter().filter_map(|it| Some(format!("{} ({})", it.id?, it.broker.address)));
+        let known = Vec::from_iter(known).join(", ");
+        return Err(Error::Failed(format!("{name} has no running voter n{id}; choose one of {known}")));
+    };
+    let address = &to.broker.address;
+    if !to.broker.is_master() {
+        if !confirmation.allows(&format!("make n{id} ({address}) the leader of {name}"), out)? {
+            return Ok(());
+        }
+        admin.move_master(Move { group, from, to }).await?;
+    }
+    let leader = json!({ "id": id, "address": address, "is_master": true, "is_in_sync": true, "is_alive": true });
+    out.show(&leader, |out| out.line(format!("Member n{id} ({address}) is the leader of {name}.")))
+}

@@ -1,0 +1,176 @@
+//! `mqcontainer broker`: shows and verifies brokers, and changes which of them run, lead and accept sends.
+
+mod container;
+mod drain;
+mod findings;
+mod lost_host;
+pub(super) mod masters;
+mod replicas;
+mod verify;
+
+use clap::{Args, Subcommand};
+use mqcontainer_admin::{AdminClient, BrokerHealth, Remaining};
+use serde::Serialize;
+
+use self::replicas::Replica;
+use super::{Error, Output, status};
+
+#[derive(Args)]
+pub struct Arguments {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// List the registered masters and slaves
+    List,
+    /// Show the replicas of a broker name, and the messages that remain on it
+    Show {
+        /// The broker name
+        name: String,
+        /// Any of the Controllers [default: those that a registered replica uses]
+        #[arg(long, value_name = "HOST:PORT")]
+        controller: Option<String>,
+    },
+    /// Start a broker in a running container
+    Add(container::Add),
+    /// Stop a broker of a running container, and keep its store
+    Remove(container::Remove),
+    /// Make a replica the master, in Controller or DLedger mode
+    Elect(replicas::Elect),
+    /// Spread the masters evenly over the containers, in Controller and DLedger mode
+    Rebalance {
+        /// Show the moves without changing anything
+        #[arg(long)]
+        dry_run: bool,
+        /// Accepted as by the other commands; a rebalance needs no confirmation
+        #[arg(short = 'y', long = "yes", hide = true)]
+        _yes: bool,
+    },
+    /// Stop reporting a broker name or a replica that is lost for good
+    Forget(replicas::Forget),
+    /// Stop reporting the replicas of all broker names on a lost host, in Controller mode
+    ForgetHost(lost_host::ForgetHost),
+    /// Stop new sends to a broker name, and show what remains on it
+    Drain(drain::Drain),
+    /// Let producers send to a drained broker name again
+    Resume {
+        /// The broker name
+        name: String,
+    },
+    /// Check the commit logs of all replicas of a running broker, and repair them from each other
+    Verify(verify::Verify),
+    /// Stop reporting the damage and losses that the replicas of a broker name have found so far; deletes no data
+    ClearFindings {
+        /// The broker name
+        name: String,
+    },
+}
+
+// The options of an action that asks before it changes something.
+#[derive(Args)]
+struct Confirmation {
+    /// Say what would happen, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+impl Confirmation {
+    /// Returns whether to carry out `action`, a phrase such as "stop broker-a".
+    fn allows(&self, action: &str, out: &mut Output) -> Result<bool, Error> {
+        if self.dry_run {
+            out.note(format_args!("This would {action}. Nothing was changed."));
+            return Ok(false);
+        }
+        out.confirm(self.yes, action).map(|()| true)
+    }
+}
+
+#[derive(Serialize)]
+struct Details {
+    name: String,
+    is_writable: bool,
+    brokers: Vec<BrokerHealth>,
+    /// The replicas that the Controller knows. The list is empty outside Controller mode.
+    replicas: Vec<Replica>,
+    remaining: Option<Remaining>,
+}
+
+pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    match arguments.action {
+        Action::List => {
+            let brokers = brokers(None, admin, out).await?;
+            out.show(&brokers, |out| out.table(&status::broker_table(&brokers)))
+        }
+        Action::Show { name, controller } => show(name, controller.as_deref(), admin, out).await,
+        Action::Add(arguments) => container::add(arguments, admin, out).await,
+        Action::Remove(arguments) => container::remove(arguments, admin, out).await,
+        Action::Elect(arguments) => replicas::elect(arguments, admin, out).await,
+        Action::Rebalance { dry_run, .. } => masters::rebalance(dry_run, admin, out).await,
+        Action::Forget(arguments) => replicas::forget(arguments, admin, out).await,
+        Action::ForgetHost(arguments) => lost_host::forget(arguments, admin, out).await,
+        Action::Drain(arguments) => drain::drain(arguments, admin, out).await,
+        Action::Resume { name } => drain::resume(&name, admin, out).await,
+        Action::Verify(arguments) => verify::verify(arguments, admin, out).await,
+        Action::ClearFindings { name } => findings::clear(&name, admin, out).await,
+    }
+}
+
+/// Returns the state of all brokers or of those with one name, and warns about those that did not report it.
+async fn brokers(name: Option<&str>, admin: &AdminClient, out: &mut Output) -> Result<Vec<BrokerHealth>, Error> {
+    let health = admin.health().await?;
+    for missing in health.missing_names().into_iter().filter(|missing| name.is_none_or(|name| name == *missing)) {
+        out.warn_incomplete(mqcontainer_admin::Error::BrokerMissing { broker: missing.to_owned() });
+    }
+    let mut brokers = health.brokers;
+    brokers.retain(|state| name.is_none_or(|name| state.broker.name == name));
+    for state in brokers.iter().filter(|state| !state.is_reachable) {
+        out.warn_incomplete(format_args!("{} did not report its state; \"mqcontainer status\" says why", state.broker));
+    }
+    Ok(brokers)
+}
+
+async fn show(name: String, controller: Option<&str>, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let group = admin.replica_group(&name).await;
+    let controller = match (controller, &group) {
+        (Some(address), _) => admin.controller(address).await,
+        (None, Ok(group)) => admin.controller_of(group).await,
+        (None, Err(error @ mqcontainer_admin::Error::BrokerMissing { .. })) => {
+            out.note("In Controller mode, name a --controller to list the replicas.");
+            return Err(error.clone().into());
+        }
+        (None, Err(error)) => return Err(replicas::unregistered(error)),
+    };
+    let replicas = match controller {
+        Ok(controller) => replicas::known_to(&controller, &name).await,
+        Err(mqcontainer_admin::Error::NoController { .. }) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    };
+    let master = group.and_then(|group| group.master().cloned());
+    let remaining = match &master {
+        Ok(master) => admin.remaining_on(master).await,
+        Err(error) => Err(error.clone()),
+    };
+    let details = Details {
+        is_writable: master.is_ok() && admin.write_permissions().await.value.is_writable(&name),
+        brokers: brokers(Some(&name), admin, out).await?,
+        replicas: replicas.map_err(|error| out.warn_incomplete(error)).unwrap_or_default(),
+        remaining: remaining.map_err(|error| out.warn_incomplete(error)).ok(),
+        name,
+    };
+    let replica_table = match details.replicas.is_empty() {
+        true => masters::member_table(&details.name, admin).await,
+        false => replicas::table(&details.replicas),
+    };
+    out.show(&details, |out| {
+        out.line(format!("Broker:    {}", details.name))?;
+        out.line(format!("Writable:  {}", if details.is_writable { "yes" } else { "no" }))?;
+        out.section(&status::broker_table(&details.brokers))?;
+        out.section(&replica_table)?;
+        details.remaining.iter().try_for_each(|remaining| out.section(&drain::table(remaining)))
+    })
+}

@@ -1,0 +1,294 @@
+//! `mqcontainer broker elect` and `mqcontainer broker forget`, which ask the Controller. `forget` also makes the
+//! NameServers forget a missing broker name, and a master forget a slave.
+
+use clap::{Args, value_parser};
+use mqcontainer_admin::{AdminClient, Controller, ReplicaGroup};
+use mqcontainer_protocol::body::controller::ReplicaIdentity;
+use mqcontainer_protocol::codes::response;
+use serde::Serialize;
+use serde_json::json;
+
+use super::{Confirmation, masters};
+use crate::commands::output::Table;
+use crate::commands::{Error, Output};
+
+/// The cluster of a broker that has no `brokerClusterName`.
+const DEFAULT_CLUSTER: &str = "DefaultCluster";
+
+// A broker name and the way to its Controller.
+#[derive(Args)]
+struct Target {
+    /// The broker name
+    name: String,
+    /// Any of the Controllers [default: those that a registered replica uses]
+    #[arg(long, value_name = "HOST:PORT")]
+    controller: Option<String>,
+    /// The broker's cluster, which only a Java Controller needs [default: the one in which it is registered]
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+}
+
+#[derive(Args)]
+pub(super) struct Elect {
+    #[command(flatten)]
+    target: Target,
+    /// The replica's id, as "broker show" lists it under REPLICA, or the number in a DLedger member's name
+    #[arg(long)]
+    id: i64,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+#[derive(Args)]
+pub(super) struct Forget {
+    #[command(flatten)]
+    target: Target,
+    /// Forget this replica: a slave's brokerId or, in Controller mode, the id that "broker show" lists under REPLICA;
+    /// can be repeated
+    #[arg(long = "id", value_name = "ID", value_parser = value_parser!(i64).range(0..))]
+    ids: Vec<i64>,
+    /// Remove the whole broker name from the Controller too
+    #[arg(long, conflicts_with = "ids")]
+    all: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+/// A replica as the Controller knows it.
+#[derive(Clone, Serialize)]
+pub(super) struct Replica {
+    id: i64,
+    address: String,
+    is_master: bool,
+    is_in_sync: bool,
+    is_alive: bool,
+}
+
+/// Returns the replicas of a broker name, sorted by id.
+pub(super) async fn known_to(controller: &Controller, name: &str) -> Result<Vec<Replica>, mqcontainer_admin::Error> {
+    let Some(info) = controller.replicas(&[name]).await?.remove(name) else {
+        return Err(mqcontainer_admin::Error::Invalid(format!("the Controller does not know a broker named {name}")));
+    };
+    let replica = |known: &ReplicaIdentity| Replica {
+        id: known.broker_id,
+        address: known.broker_address.clone(),
+        is_master: info.master_broker_id == Some(known.broker_id),
+        is_in_sync: info.in_sync_replicas.contains(known),
+        is_alive: known.alive,
+    };
+    let mut replicas: Vec<Replica> =
+        info.in_sync_replicas.iter().chain(&info.not_in_sync_replicas).map(replica).collect();
+    replicas.sort_by_key(|replica| replica.id);
+    Ok(replicas)
+}
+
+/// Explains that the Controllers cannot be found through a replica.
+pub(super) fn unregistered(error: &mqcontainer_admin::Error) -> Error {
+    Error::Failed(format!("{error}; if it has no master in Controller mode, name a --controller"))
+}
+
+pub(super) fn table(replicas: &[Replica]) -> Table {
+    let yes_or_no = |value| if value { "yes" } else { "no" };
+    let mut table = Table::new(&[">REPLICA", "ROLE", "ADDRESS", "IN SYNC", "ALIVE"]);
+    for replica in replicas {
+        let role = if replica.is_master { "master" } else { "slave" };
+        table.row(&[
+            &replica.id,
+            &role,
+            &replica.address,
+            &yes_or_no(replica.is_in_sync),
+            &yes_or_no(replica.is_alive),
+        ]);
+    }
+    table
+}
+
+/// A broker name with its Controller and its replicas.
+struct ControlledGroup {
+    name: String,
+    cluster: String,
+    controller: Controller,
+    replicas: Vec<Replica>,
+}
+
+impl ControlledGroup {
+    async fn find(Target { name, controller, cluster }: Target, admin: &AdminClient) -> Result<ControlledGroup, Error> {
+        let registered = admin.replica_group(&name).await;
+        let controller = match (controller, &registered) {
+            (Some(address), _) => admin.controller(&address).await?,
+            (None, Ok(group)) => admin.controller_of(group).await?,
+            (None, Err(error)) => return Err(unregistered(error)),
+        };
+        let cluster = cluster.or(registered.ok().map(|group| group.primary.cluster));
+        let replicas = known_to(&controller, &name).await?;
+        Ok(ControlledGroup {
+            name,
+            cluster: cluster.unwrap_or_else(|| DEFAULT_CLUSTER.to_owned()),
+            controller,
+            replicas,
+        })
+    }
+
+    fn replica(&self, id: i64) -> Result<&Replica, Error> {
+        self.replicas.iter().find(|replica| replica.id == id).ok_or_else(|| {
+            let known: Vec<_> = self.replicas.iter().map(|it| format!("{} ({})", it.id, it.address)).collect();
+            Error::Failed(format!("{} has no replica {id}; its replicas are {}", self.name, known.join(", ")))
+        })
+    }
+}
+
+pub(super) async fn elect(
+    Elect { target, id, confirmation }: Elect,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
+    if target.controller.is_none()
+        && let Ok(group) = admin.replica_group(&target.name).await
+        && matches!(admin.controller_of(&group).await, Err(mqcontainer_admin::Error::NoController { .. }))
+    {
+        return masters::elect_member(&target.name, id, &confirmation, admin, out).await;
+    }
+    let group = ControlledGroup::find(target, admin).await?;
+    let name = &group.name;
+    let replica = group.replica(id)?;
+    let has_master = group.replicas.iter().any(|replica| replica.is_master);
+    if !replica.is_alive || has_master && !replica.is_in_sync {
+        return Err(Error::Failed(format!("replica {id} of {name} cannot be elected until it runs and is in sync")));
+    }
+    if !replica.is_master {
+        let consequence = match has_master {
+            true => "which pauses its sends briefly",
+            false => "which gives up any messages that only the other replicas have",
+        };
+        let action = format!("make replica {id} ({}) the master of {name}, {consequence}", replica.address);
+        if !confirmation.allows(&action, out)? {
+            return Ok(());
+        }
+        group.controller.elect(&group.cluster, name, id).await?;
+    }
+    let master = Replica { is_master: true, ..replica.clone() };
+    out.show(&master, |out| out.line(format!("Replica {id} ({}) is the master of {name}.", master.address)))
+}
+
+pub(super) async fn forget(arguments: Forget, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let Forget { target, ids, all, confirmation } = arguments;
+    let registered = admin.replica_group(&target.name).await;
+    let is_missing = matches!(registered, Err(mqcontainer_admin::Error::BrokerMissing { .. }));
+    if ids.is_empty() && !all {
+        return match registered {
+            _ if target.controller.is_some() => Err(Error::Failed("--controller needs --id or --all".to_owned())),
+            Ok(group) => Err(Error::Failed(format!(
+                "{} is still registered; stop it first, or name a lost replica with --id",
+                group.primary
+            ))),
+            Err(_) if is_missing => forget_missing(&target.name, &confirmation, admin, out).await,
+            Err(error) => Err(error.into()),
+        };
+    }
+    if all && is_missing && !is_known_to_controller(&target, admin).await? {
+        return forget_missing(&target.name, &confirmation, admin, out).await;
+    }
+    if let Ok(group) = &registered
+        && !all
+        && target.controller.is_none()
+        && matches!(admin.controller_of(group).await, Err(mqcontainer_admin::Error::NoController { .. }))
+    {
+        return forget_slaves(group, &ids, &confirmation, admin, out).await;
+    }
+    let group = ControlledGroup::find(target, admin).await?;
+    let name = &group.name;
+    let selected: Vec<&Replica> = match all {
+        true => group.replicas.iter().collect(),
+        false => ids.iter().map(|id| group.replica(*id)).collect::<Result<_, _>>()?,
+    };
+    if let Some(alive) = selected.iter().find(|replica| replica.is_alive) {
+        return Err(Error::Failed(format!(
+            "replica {} of {name} is still running at {}; stop it first",
+            alive.id, alive.address
+        )));
+    }
+    let list: Vec<String> =
+        selected.iter().map(|replica| format!("replica {} ({})", replica.id, replica.address)).collect();
+    let list = list.join(" and ");
+    let mut action = format!("forget {list} of {name}");
+    if selected.iter().any(|replica| replica.is_in_sync) {
+        action += ", and give up the acknowledged messages that no other replica has";
+    }
+    if !confirmation.allows(&action, out)? {
+        return Ok(());
+    }
+    // The master comes first, because the command cannot be repeated once the Controller has forgotten the replicas.
+    if let Some(master) = registered.as_ref().ok().and_then(|group| group.master().ok()) {
+        for id in &ids {
+            match admin.forget_slave(master, *id).await {
+                Ok(()) | Err(mqcontainer_admin::Error::Rejected { code: response::REQUEST_CODE_NOT_SUPPORTED, .. }) => {
+                }
+                Err(error) => out.note(format_args!("The master's metrics may still list replica {id}: {error}")),
+            }
+        }
+    }
+    let includes_living = false;
+    group.controller.forget(&group.cluster, name, &ids, includes_living).await?;
+    if is_missing && selected.len() == group.replicas.len() {
+        forget_at_namesrvs(name, admin, out).await?;
+    }
+    out.show(&selected, |out| out.line(format!("The Controller has forgotten {list} of {name}.")))
+}
+
+/// Makes the master of a broker name without a Controller stop expecting the slaves `ids`.
+async fn forget_slaves(
+    group: &ReplicaGroup,
+    ids: &[i64],
+    confirmation: &Confirmation,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
+    let master = group.master()?;
+    let name = &master.name;
+    if let Some(running) = group.members().find(|member| ids.contains(&member.id)) {
+        return Err(Error::Failed(format!(
+            "replica {} of {name} is still running at {}; stop it first",
+            running.id, running.address
+        )));
+    }
+    let list = Vec::from_iter(ids.iter().map(|id| format!("slave {id}"))).join(" and ");
+    if !confirmation.allows(&format!("make the master of {name} stop expecting {list}"), out)? {
+        return Ok(());
+    }
+    for id in ids {
+        admin.forget_slave(master, *id).await?;
+    }
+    out.show(&json!({ "name": name, "ids": ids }), |out| {
+        out.line(format!("The master of {name} no longer expects {list}."))
+    })
+}
+
+/// Returns whether `target` names a Controller that knows the broker name.
+async fn is_known_to_controller(target: &Target, admin: &AdminClient) -> Result<bool, mqcontainer_admin::Error> {
+    let Some(address) = &target.controller else { return Ok(false) };
+    Ok(admin.controller(address).await?.replicas(&[&target.name]).await?.contains_key(&target.name))
+}
+
+/// Forgets a broker name that has no registered replica, without asking a Controller.
+async fn forget_missing(
+    name: &str,
+    confirmation: &Confirmation,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
+    if !confirmation.allows(&format!("forget {name}, so that no command reports it as missing any more"), out)? {
+        return Ok(());
+    }
+    forget_at_namesrvs(name, admin, out).await?;
+    out.show(&json!({ "name": name }), |out| out.line(format!("The NameServers have forgotten {name}.")))
+}
+
+/// Warns about each NameServer that may still remember the broker name, and fails if all may.
+async fn forget_at_namesrvs(name: &str, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let mut errors = admin.forget_missing_broker(name).await;
+    let failure = if errors.len() == admin.namesrvs().len() { errors.pop() } else { None };
+    for error in errors {
+        out.warn_incomplete(format_args!("a NameServer may still miss {name}; repeat the command later: {error}"));
+    }
+    failure.map_or(Ok(()), |error| Err(error.into()))
+}

@@ -1,0 +1,22 @@
+//! The check `definitions`: topics, groups, request modes, users and policies that differ between brokers.
+
+use mqcontainer_admin::definitions::Kind;
+use mqcontainer_admin::{AdminClient, Finding, Subject};
+
+use super::facts::Facts;
+use super::{Check, Report};
+
+/// Adds the findings to `report`. Brokers that did not respond are left out, because `health` reports them.
+pub(super) async fn check(facts: &Facts, admin: &AdminClient, report: &mut Report) {
+    let responding = facts.brokers.iter().filter(|facts| facts.error.is_none()).map(|facts| &facts.broker);
+    let drift = admin.definition_drift(&responding.collect::<Vec<_>>(), &Kind::ALL.into()).await;
+    for found in drift.value {
+        let next_step = "Run mqcontainer definitions apply with your file, or definitions copy --to the wrong broker.";
+        report.add(Check::Definitions, Finding::problem(Subject::Cluster, found.to_string()), next_step);
+    }
+    for error in drift.errors {
+        let next_step = "Connect as a user with List on topics and groups, and Get on the cluster.";
+        let reason = format!("the definitions were not compared: {error}");
+        report.add(Check::Definitions, Finding::not_checked(Subject::Cluster, reason), next_step);
+    }
+}

@@ -1,0 +1,118 @@
+//! `mqcontainer doctor`: finds conditions that lead to outages or lost messages, and names the next step for each.
+//!
+//! `facts` queries the cluster and this machine. `rules`, `placement` and `replicas` judge the facts without any I/O.
+
+mod bucket;
+mod dead_letters;
+mod definitions;
+pub(super) mod facts;
+mod placement;
+mod replicas;
+mod rules;
+
+use clap::{Args, ValueEnum};
+use serde::{Serialize, Serializer};
+
+pub(super) use self::rules::diagnose;
+use super::{CommandContext, Error, Output, format};
+use mqcontainer_admin::{AdminClient, Finding, FindingKind};
+
+#[derive(Args)]
+pub struct Arguments {
+    /// Leave out these checks, separated by commas
+    #[arg(long, value_name = "CHECK", value_delimiter = ',')]
+    skip: Vec<Check>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Check {
+    Health,
+    Warnings,
+    FileLimit,
+    Disk,
+    Inodes,
+    Clock,
+    Address,
+    Subscriptions,
+    Retention,
+    Authentication,
+    DeadLetters,
+    Definitions,
+    Bucket,
+    Placement,
+    Replicas,
+}
+
+impl Check {
+    fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+}
+
+/// A finding, the check that made it, and what the operator should do about it.
+#[derive(Debug, Serialize)]
+struct Advice {
+    check: Check,
+    #[serde(rename = "problem", serialize_with = "serialize_description")]
+    finding: Finding,
+    next_step: String,
+}
+
+fn serialize_description<S: Serializer>(finding: &Finding, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&finding.description)
+}
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Report {
+    /// The problems and warnings. `doctor` fails on both.
+    findings: Vec<Advice>,
+    /// The checks that could not be made for some server or client.
+    not_checked: Vec<Advice>,
+}
+
+impl Report {
+    fn add(&mut self, check: Check, finding: Finding, next_step: impl Into<String>) {
+        let list = if finding.kind == FindingKind::NotChecked { &mut self.not_checked } else { &mut self.findings };
+        list.push(Advice { check, finding, next_step: next_step.into() });
+    }
+}
+
+pub(super) async fn run(
+    arguments: Arguments,
+    context: &CommandContext<'_>,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
+    let facts = facts::collect(admin, &arguments.skip, out).await?;
+    let mut report = diagnose(&facts);
+    if !arguments.skip.contains(&Check::DeadLetters) {
+        dead_letters::check(&facts.health, admin, &mut report).await;
+    }
+    if !arguments.skip.contains(&Check::Definitions) {
+        definitions::check(&facts, admin, &mut report).await;
+    }
+    if !arguments.skip.contains(&Check::Bucket) {
+        bucket::check(context, &mut report);
+    }
+    for list in [&mut report.findings, &mut report.not_checked] {
+        list.retain(|advice| !arguments.skip.contains(&advice.check));
+    }
+    let is_incomplete = out.is_incomplete() || facts.brokers.iter().any(|broker| broker.error.is_some());
+    if !report.findings.is_empty() {
+        out.set_failure_exit_code();
+    }
+    out.show(&report, |out| {
+        for (label, list) in [("PROBLEM", &report.findings), ("NOT CHECKED", &report.not_checked)] {
+            for Advice { check, finding, next_step } in list {
+                out.line(format!("{label} [{}] {finding}", check.name()))?;
+                out.line(format!("  Next step: {next_step}"))?;
+            }
+        }
+        if is_incomplete {
+            return out.line("The diagnosis is incomplete because requests failed. Problems may have been missed.");
+        }
+        let (problems, brokers) = (report.findings.len(), facts.brokers.len());
+        out.line(format!("Found {} on {}.", format::count(problems, "problem"), format::count(brokers, "broker")))
+    })
+}

@@ -1,0 +1,176 @@
+//! `mqcontainer reload`: shows, confirms and follows the plan by which a container comes to match its file.
+
+use std::time::Duration;
+
+use clap::Args;
+use mqcontainer_admin::AdminClient;
+use mqcontainer_config::HostEnv;
+use mqcontainer_protocol::body::reload::{Reload, State};
+
+use super::{Error, Outcome, Output, format, run_connected};
+use crate::conflicts::is_same_cluster;
+use crate::connection::{ConnectionOptions, LocalCluster};
+
+/// The interval at which the command asks for the progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Make a running container match its file: add, remove, update and restart brokers
+#[derive(Args)]
+pub struct Arguments {
+    /// Show the plan without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask before removing a broker, lowering a retention or size, opening access, or restarting a master that
+    /// cannot hand over
+    #[arg(short, long)]
+    yes: bool,
+    /// The container to reload, and how to connect to it.
+    #[command(flatten)]
+    pub target: ContainerOptions,
+}
+
+/// The options of a command that addresses one container.
+#[derive(Args)]
+pub struct ContainerOptions {
+    /// The admin port of the container, such as 127.0.0.1:10811 [default: the one in the configuration]
+    #[arg(long, value_name = "HOST:PORT")]
+    container: Option<String>,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connection: ConnectionOptions,
+}
+
+/// How to reach the container of a local configuration file.
+pub struct LocalContainer {
+    /// The address of the admin port, if the container has one.
+    pub address: Option<String>,
+    /// The connection settings of the configuration, which are used unless the user gives others.
+    pub cluster: LocalCluster,
+}
+
+impl ContainerOptions {
+    /// Returns whether `--container` is given.
+    pub fn names_container(&self) -> bool {
+        self.container.is_some()
+    }
+
+    /// Runs `command` with the address of the container. `local` supplies the address, the credentials and the TLS
+    /// settings that the user has not given.
+    pub(super) fn run(
+        &self,
+        local: Option<LocalContainer>,
+        host_env: &HostEnv,
+        command: impl AsyncFnOnce(&str, &AdminClient, &mut Output) -> Result<(), Error>,
+    ) -> Result<Outcome, Error> {
+        const NO_PORT: &str = "this configuration is for a single server, which has no admin port; restart it instead";
+        let mut connection = self.connection.resolve(host_env)?;
+        if let Some(local) = &local {
+            if let Some(warning) = self.describe_conflict(local, connection.namesrv.as_deref()) {
+                connection.conflicts.warn(warning);
+            }
+            connection = connection.or_local(&local.cluster)?;
+        }
+        let address = self.container.clone().or_else(|| local?.address);
+        let address = address.ok_or_else(|| Error::Failed(NO_PORT.to_owned()))?;
+        run_connected(&connection, self.json, async |admin, out| {
+            out.set_target(format!("the container at {address}"));
+            command(&address, admin, out).await
+        })
+    }
+
+    /// Returns a warning if the user has named another container or cluster than that of the configuration.
+    fn describe_conflict(&self, local: &LocalContainer, namesrv: Option<&str>) -> Option<String> {
+        let configured = local.address.as_deref()?;
+        if let Some(given) = &self.container {
+            return (given != configured)
+                .then(|| format!("using the container at {given}, not the one at {configured} (from -c)"));
+        }
+        let namesrv = namesrv?;
+        (!is_same_cluster(namesrv, local.cluster.namesrv.as_deref()?)).then(|| {
+            format!(
+                "using the container at {configured} (from the configuration), which may not belong to the cluster at \
+                 {namesrv}; name another with --container"
+            )
+        })
+    }
+}
+
+/// Plans a reload and, unless it is a dry run, applies it. `local` supplies the default connection settings.
+pub fn run(arguments: &Arguments, local: Option<LocalContainer>, host_env: &HostEnv) -> Result<Outcome, Error> {
+    arguments.target.run(local, host_env, async |container, admin, out| reload(arguments, container, admin, out).await)
+}
+
+async fn reload(arguments: &Arguments, container: &str, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let plan = admin.plan_reload(container).await?;
+    plan.warnings.iter().for_each(|warning| out.note(format_args!("warning: {warning}")));
+    // An error is returned only at the end, so that a closed pipe cannot make the command succeed without changes.
+    let printed = if out.is_json() { Ok(()) } else { print_plan(&plan, out) };
+    if arguments.dry_run {
+        return printed.and_then(|()| out.show(&plan, |out| out.line(summary(&plan, "Would apply"))));
+    }
+    let risky: Vec<_> = plan.steps.iter().filter(|step| !step.risks.is_empty()).collect();
+    if let Some(first) = risky.first() {
+        let count = format::count(risky.len(), "risky change");
+        out.confirm(arguments.yes, format_args!("make {count}, starting with {first}"))?;
+    }
+    let started = admin.start_reload(container, &plan.plan_id, !risky.is_empty()).await?;
+    let finished = follow(started, container, admin, out).await?;
+    let printed = printed.and_then(|()| out.show(&finished, |out| out.line(summary(&finished, "Applied"))));
+    let mut undone = finished.steps.iter().filter(|step| step.state != State::Done);
+    let Some(failed) = undone.next() else { return printed };
+    let reason = failed.note.as_deref().unwrap_or("see the container's log");
+    let skipped = match undone.count() {
+        0 => String::new(),
+        count => format!("; skipped the remaining {}", format::count(count, "change")),
+    };
+    Err(Error::Failed(format!("cannot {}: {reason}{skipped}; fix the cause and reload again", failed.title())))
+}
+
+fn print_plan(plan: &Reload, out: &mut Output) -> Result<(), Error> {
+    plan.steps.iter().try_for_each(|step| out.line(step.to_string()))?;
+    plan.pending.iter().try_for_each(|change| out.line(format!("pending until the container restarts: {change}")))?;
+    out.flush()
+}
+
+/// Waits for the end of a reload, and reports each step that is done.
+async fn follow(mut reload: Reload, container: &str, admin: &AdminClient, out: &mut Output) -> Result<Reload, Error> {
+    let mut reported = 0;
+    let mut last_wait = None;
+    loop {
+        while let Some(step) = reload.steps.get(reported).filter(|step| step.state == State::Done) {
+            out.note(format_args!("done: {}", step.title()));
+            if let Some(note) = &step.note {
+                out.warn_incomplete(note);
+            }
+            reported += 1;
+        }
+        if reload.is_finished {
+            return Ok(reload);
+        }
+        let running = reload.steps.get(reported).filter(|step| step.state == State::Running);
+        let wait = running.and_then(|step| Some(format!("{}: {}", step.title(), step.note.as_ref()?)));
+        if let Some(text) = wait.as_ref().filter(|_| wait != last_wait) {
+            out.note(text);
+        }
+        last_wait = wait;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        reload = admin.reload_progress(container, reload.number).await.map_err(|error| {
+            Error::Failed(format!("{error}; the reload goes on unless the container has stopped, see its log"))
+        })?;
+    }
+}
+
+fn summary(reload: &Reload, verb: &str) -> String {
+    let Reload { file, steps, pending, .. } = reload;
+    if steps.is_empty() && pending.is_empty() {
+        return format!("The container matches {file}.");
+    }
+    let changes = format::count(steps.len(), "change");
+    match steps.iter().filter(|step| step.state == State::Done).count() {
+        done if reload.is_finished && done < steps.len() => format!("{verb} {done} of {changes} from {file}."),
+        _ if pending.is_empty() => format!("{verb} {changes} from {file}."),
+        _ => format!("{verb} {changes} from {file}, with {} pending.", pending.len()),
+    }
+}
