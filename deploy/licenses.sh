@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Prints the licence texts and notices of the crates that are linked into the program on this machine's platform.
-# Run it in the directory of Cargo.toml. It fails if a crate has no licence text.
+# Prints the licence texts and notices of the third-party crates that are linked into the program on this platform.
+# Run it in the root of the workspace. It fails if a crate has no licence text.
 #
 # It also runs inside `docker build`, so it uses only what the image `rust` contains.
 set -euo pipefail
@@ -11,9 +11,15 @@ fail() {
   exit 1
 }
 
-# Macros and the dependencies of build scripts and tests are not linked. The first line is the program itself.
-crates=$(cargo tree --locked --color never --edges normal,no-proc-macro --prefix none --format '{p} {l}' |
-  sed -e 1d -e 's/ (\*)$//' | sort -u)
+# Prints the name, version and licence of each linked crate. The arguments go to `cargo tree`.
+linked_crates() {
+  # Macros and the dependencies of build scripts and tests are not linked.
+  cargo tree --locked --package mqcontainer --edges normal,no-proc-macro --color never --prefix none \
+    --format '{p} {l}' "$@" | sed 's/ (\*)$//' | sort -u
+}
+
+own_crates=$(linked_crates --depth workspace)
+crates=$(linked_crates | comm -23 - <(echo "$own_crates"))
 manifests=$(cargo metadata --locked --format-version 1 --filter-platform host-tuple |
   sed 's/"manifest_path":/\n&/g' | sed -n 's/^"manifest_path":"\([^"]*\)".*/\1/p')
 

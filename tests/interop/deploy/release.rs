@@ -88,9 +88,13 @@ fn every_linked_crate_needs_a_licence_text() {
     let scratch = tempfile::tempdir().unwrap();
     let program = scratch.path().join("program");
     let linked = scratch.path().join("linked-1.0.0");
-    let dependencies = "[dependencies]\nlinked.path = '../linked-1.0.0'\n\
-                        [dev-dependencies]\nunlinked.path = '../unlinked-1.0.0'\n";
-    create_crate(&program, "program", dependencies);
+    // The workspace's own crates need no licence text. The program links `part`, but not `support`.
+    let workspace = "[dependencies]\npart.path = 'part'\n\
+                     [dev-dependencies]\nsupport.path = 'support'\n\
+                     [workspace]\ndefault-members = ['.', 'part', 'support']\n";
+    create_crate(&program, "mqcontainer", workspace);
+    create_crate(&program.join("part"), "part", "[dependencies]\nlinked.path = '../../linked-1.0.0'\n");
+    create_crate(&program.join("support"), "support", "[dependencies]\nunlinked.path = '../../unlinked-1.0.0'\n");
     create_crate(&linked, "linked", "");
     create_crate(&scratch.path().join("unlinked-1.0.0"), "unlinked", "");
     let line = r#"cargo generate-lockfile --offline; "$REPOSITORY/deploy/licenses.sh""#;
