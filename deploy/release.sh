@@ -7,8 +7,8 @@ usage() {
   cat <<TEXT
 Usage: $0 [--binary FILE] [--output DIRECTORY]
 
-Builds the Debian package, the tarball, the image, the Helm chart, the crate and SHA256SUMS from a clean work tree.
-The program is compiled once, inside \`docker build\`.
+Builds the Debian package, the tarball, the image, the Helm chart, the source archive and SHA256SUMS from a clean
+work tree. The program is compiled once, inside \`docker build\`.
 
   --binary FILE       Use this program instead of compiling one. It must run on Debian 12.
   --output DIRECTORY  Where to write the files. It must be new or empty. [default: target/artifacts]
@@ -64,10 +64,9 @@ check_binary() {
   echo "$0: $binary is $found, so the artifacts will not report the revision $revision" >&2
 }
 
-build_crate() {
-  # Verifying would compile the program again. `.ci/release installation` and `cargo publish` do that.
-  cargo package --locked --no-verify --target-dir "$staging/target"
-  mv "$staging/target/package/mqcontainer-$crate_version.crate" "$artifacts"
+build_source_archive() {
+  local name=mqcontainer-$package_version
+  git -c tar.umask=022 archive --prefix="$name/" --output "$artifacts/$name-source.tar.gz" HEAD
 }
 
 build_chart() {
@@ -122,7 +121,7 @@ mkdir "$artifacts"
 
 # The quick steps come first, so that they cannot fail after the compilation.
 {
-  build_crate
+  build_source_archive
   build_chart
   build_image
   build_package_and_tarball
