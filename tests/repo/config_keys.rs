@@ -123,12 +123,11 @@ fn every_config_key_is_read_or_marked_idle() {
     };
     let is_read = |parser: &str, key: &str| {
         let Some((before_key, _)) = parser.split_once(&format!("\"{key}\")")) else { return false };
-        // The compiler reports an unused method that is not public.
-        let is_accessor = before_key
-            .lines()
-            .nth_back(1)
-            .is_some_and(|line| line.contains("pub(crate) fn ") && line.contains("(&self)"));
-        is_accessor
+        let accessor = before_key.lines().nth_back(1).and_then(|line| line.split_once(" fn ")?.1.split_once("(&self)"));
+        let is_called = |name: &str| {
+            all_sources.iter().any(|source| !source.is_test() && source.code.contains(&format!(".{name}()")))
+        };
+        accessor.is_some_and(|(name, _)| is_called(name))
             || fields_for_key(parser, before_key).into_iter().any(|name| {
                 // Several structs can have a field of this name. The key belongs to the one that the parser has named last.
                 let candidates = fields.iter().filter(|field| field.name == name);

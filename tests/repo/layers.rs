@@ -124,7 +124,7 @@ fn the_check_detects_every_way_to_name_an_item() {
         "use crate::engine::Core;",
         "pub use super::{engine::{Core as C}};",
         "fn f(_: &super::engine::Core) {}",
-        "use crate::{error::Error, Broker};",
+        "use crate::{{Broker}};",
         "use crate as a; fn f(_: a::Broker) {}",
         r#"const A: (char, &str) = ('"', "\\"); type B = crate::Broker;"#,
     ] {
