@@ -63,6 +63,6 @@ pub fn assert_files_are_classified(root: &Path) {
         // A kill can interrupt the replacement of a file.
         let name = name.strip_suffix(".new").unwrap_or(&name);
         let is_known = ENTRIES.iter().any(|entry| entry.name == name);
-        assert!(is_known, "{} has {name}, which src/store/files/file_names.rs lacks", root.display());
+        assert!(is_known, "{} has {name}, which crates/store/src/files/file_names.rs lacks", root.display());
     }
 }

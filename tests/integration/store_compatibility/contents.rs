@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use mqcontainer::protocol::body::group::SubscriptionGroupConfig;
+use mqcontainer::protocol::body::lock::LockResponse;
 use mqcontainer::protocol::body::topic::TopicConfig;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
@@ -12,6 +13,7 @@ use mqcontainer::protocol::headers::topic_admin::{CreateTopicRequest, TopicReque
 use mqcontainer::protocol::ids::{Millis, QueueId, QueueOffset};
 use mqcontainer::protocol::json;
 
+use crate::support::requests::command_with_body;
 use crate::support::{TestClient, TestResult, send_command, until};
 
 const TOPIC: &str = "orders";
@@ -139,6 +141,14 @@ pub async fn check_next_offset(client: &TestClient, broker: &str) -> TestResult<
     let offset = client.send(broker, TOPIC, "the next one").await?;
     assert_eq!(offset, QueueOffset(i64::try_from(MESSAGES)?), "at {broker}");
     Ok(())
+}
+
+/// Returns whether the master of `controlled` grants a consumer the lock of queue 0.
+pub async fn try_lock(client: &TestClient, broker: &str, client_id: &str) -> TestResult<bool> {
+    let queue = serde_json::json!({ "topic": TOPIC, "brokerName": "controlled", "queueId": 0 });
+    let body = serde_json::json!({ "consumerGroup": GROUP, "clientId": client_id, "mqSet": [queue] });
+    let response = client.call(broker, command_with_body(request::LOCK_BATCH_MQ, &[], &body)).await?;
+    Ok(!json::from_java::<LockResponse>(&response.body.to_bytes())?.locked.is_empty())
 }
 
 /// Waits until the NameServer has a master for the broker name `name`, and returns its address.

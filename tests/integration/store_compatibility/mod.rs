@@ -4,6 +4,7 @@
 //! The tests set the broker's wall clock relative to the time of writing, so their results do not depend on the date.
 
 mod contents;
+mod damage;
 mod light_queues;
 mod pending;
 mod server;
@@ -119,6 +120,20 @@ async fn users_and_light_queues_are_intact() -> TestResult<()> {
         }
         let server = Server::open(StoreDirs::unpack(&version)?, &["slave"], AGE_NOTHING_DUE).await?;
         users::check(&server.addresses["slave"]).await?;
+        server.stop().await;
+    }
+    Ok(())
+}
+
+/// A master that stops gracefully writes a snapshot of its term state to the commit log.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopped_master_keeps_its_queue_locks() -> TestResult<()> {
+    for version in versions(6) {
+        let server = Server::open(StoreDirs::unpack(&version)?, &["controller", "replica"], Duration::ZERO).await?;
+        let client = TestClient::new();
+        let master = contents::leader(&client, server.namesrv(), "controlled").await?;
+        assert!(!contents::try_lock(&client, &master, "other").await?);
+        assert!(contents::try_lock(&client, &master, "holder").await?);
         server.stop().await;
     }
     Ok(())
@@ -245,6 +260,7 @@ async fn this_release_writes_the_same() -> TestResult<()> {
     for name in ["master", "n0", "n1", "n2"] {
         pending::wait_until_saved(&dir.path().join(name)).await;
     }
+    assert!(contents::try_lock(&client, &writer.addresses["replica"], "holder").await?);
     writer.stop_and_kill(&client).await?;
     for name in ["master", "slave", "n0", "n1", "n2", "replica"] {
         assert_files_are_classified(&dir.path().join(name));

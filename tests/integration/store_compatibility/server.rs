@@ -24,7 +24,7 @@ const STORES: [&str; 7] = ["master", "slave", "n0", "n1", "n2", "controller", "r
 
 /// Broker settings for all stores. Files are only a few kilobytes long, so that there are several of each kind.
 /// Messages never expire, and transactions are checked only in stores that are more than an hour old.
-const SETTINGS: &str = r#"
+pub const SETTINGS: &str = r#"
 mappedFileSizeCommitLog = 16384
 mappedFileSizeConsumeQueue = 400
 mappedFileSizeTimerLog = 4096
@@ -44,7 +44,8 @@ transactionCheckMax = 100000
 fn settings(version: u32) -> String {
     match version {
         ..3 => SETTINGS.to_owned(),
-        _ => [SETTINGS, light_queues::CONFIG_LINES, users::CONFIG_LINE].concat(),
+        3..6 => [SETTINGS, light_queues::CONFIG_LINES, users::CONFIG_LINE].concat(),
+        6.. => settings(5) + "enabledAppendPropCRC = true\n",
     }
 }
 
@@ -58,6 +59,7 @@ pub struct StoreDirs {
 
 impl StoreDirs {
     pub fn unpack(version: &Version) -> TestResult<StoreDirs> {
+        println!("format version {}", version.number);
         let dir = version.unpack()?;
         let log = fs::read(dir.path().join("master/commitlog/00000000000000000000"))?;
         let first = records(&log, BodyCrc::Check).next().ok_or("the master's log is empty")??;
@@ -97,13 +99,15 @@ type Addresses = BTreeMap<&'static str, String>;
 /// Builds the configuration tables for the stores `names`, on free ports.
 fn config_tables(dir: &Path, version: u32, names: &[&'static str]) -> (String, Addresses) {
     let settings = settings(version);
-    let ports: BTreeMap<&str, u16> = STORES.into_iter().map(|name| (name, free_port())).collect();
-    let members = ["n0", "n1", "n2"].map(|name| format!("{name}-127.0.0.1:{}", ports[name] + 1)).join(";");
-    let controller = format!("127.0.0.1:{}", ports["controller"]);
+    // A port stays reserved until the process exits, so only the stores that are opened get one.
+    let ports: BTreeMap<&str, u16> = names.iter().map(|name| (*name, free_port())).collect();
+    let members = || ["n0", "n1", "n2"].map(|name| format!("{name}-127.0.0.1:{}", ports[name] + 1)).join(";");
+    let controller = || format!("127.0.0.1:{}", ports["controller"]);
     let table = |name: &&str| {
         let (port, store) = (ports[*name], dir.join(name).display().to_string());
         let role = match *name {
             "controller" => {
+                let controller = controller();
                 return format!(
                     "[controller]\ncontrollerDLegerPeers = \"n0-{controller}\"\ncontrollerStorePath = \"{store}\"\n"
                 );
@@ -111,11 +115,13 @@ fn config_tables(dir: &Path, version: u32, names: &[&'static str]) -> (String, A
             "master" => "brokerName = \"pair\"\nbrokerRole = \"SYNC_MASTER\"\ninSyncReplicas = 1\n".to_owned(),
             "slave" => "brokerName = \"pair\"\nbrokerRole = \"SLAVE\"\nbrokerId = 1\n".to_owned(),
             "replica" => {
+                let controller = controller();
                 format!("brokerName = \"controlled\"\nenableControllerMode = true\ncontrollerAddr = \"{controller}\"\n")
             }
             _ => format!(
                 "brokerName = \"group\"\nenableDLegerCommitLog = true\ndLegerSelfId = \"{name}\"\n\
-                 dLegerPeers = \"{members}\"\nraft.election_timeout_millis = [2500, 3500]\n"
+                 dLegerPeers = \"{}\"\nraft.election_timeout_millis = [2500, 3500]\n",
+                members()
             ),
         };
         format!("[[broker]]\n{role}listenPort = {port}\nstorePathRootDir = \"{store}\"\n{settings}")

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::lite::{PopLiteRequest, PopLiteResponse};
-use mqcontainer::protocol::headers::pop::AckRequest;
+use mqcontainer::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest};
 use mqcontainer::protocol::ids::{QueueId, QueueOffset};
 use mqcontainer::protocol::pop::Handle;
 use mqcontainer::protocol::record::{BodyCrc, records};
@@ -64,7 +64,30 @@ pub async fn write(client: &TestClient, broker: &str, broker_name: &str) -> Test
     client.pull_all(broker, TOPIC, 5).await?;
     let popped = pop(client, broker, "read", 2).await?;
     assert_eq!(bodies(&popped), ["acknowledged", "in-flight"]);
-    ack(client, broker, broker_name, &popped, QueueOffset(0)).await
+    ack(client, broker, broker_name, &popped, QueueOffset(0)).await?;
+
+    // A stopped master saves this delivery. The tests open its store at another address, where the delivery keeps its
+    // remaining time whatever the date is, so that time must be short.
+    let mut command = Command { code: request::CHANGE_MESSAGE_INVISIBLETIME, ..Command::default() };
+    let header = ChangeInvisibleRequest {
+        consumer_group: GROUP,
+        topic: TOPIC,
+        extra_info: &handle(&popped, broker_name)?,
+        offset: QueueOffset(1),
+        invisible_time: 2_000,
+        lite_topic: Some("read"),
+        ..ChangeInvisibleRequest::default()
+    };
+    header.encode(&mut command.ext);
+    client.call(broker, command).await.map(drop)
+}
+
+fn handle(popped: &Command, broker_name: &str) -> TestResult<String> {
+    let header = PopLiteResponse::decode(&popped.ext)?;
+    let mut handle = Handle::default();
+    (handle.pop_time, handle.invisible_time) = (header.pop_time, header.invisible_time);
+    (handle.revive_queue, handle.broker_name) = (header.revive_qid, broker_name);
+    Ok(handle.to_string())
 }
 
 /// Acknowledges a message of the lite topic `read`.
@@ -75,16 +98,12 @@ async fn ack(
     popped: &Command,
     offset: QueueOffset,
 ) -> TestResult<()> {
-    let header = PopLiteResponse::decode(&popped.ext)?;
-    let mut handle = Handle::default();
-    (handle.pop_time, handle.invisible_time) = (header.pop_time, header.invisible_time);
-    (handle.revive_queue, handle.broker_name) = (header.revive_qid, broker_name);
     let mut command = Command { code: request::ACK_MESSAGE, ..Command::default() };
     let header = AckRequest {
         consumer_group: GROUP,
         topic: TOPIC,
         queue_id: QueueId(0),
-        extra_info: &handle.to_string(),
+        extra_info: &handle(popped, broker_name)?,
         offset,
         lite_topic: Some("read"),
     };
