@@ -28,7 +28,7 @@ pub async fn expire_logs(site: &Site) {
 /// Replaces each node's disk in turn, so that no replica that has ever had the first messages in its log remains.
 async fn history_survives_the_loss_of_every_disk(archive: &str) -> TestResult<()> {
     let mut site = Site::new()?;
-    site.add_settings(EXPIRING_LOG, archive)?;
+    site.add_settings(EXPIRING_LOG, archive);
     site.start();
     site.change("topic create t --queues 1 --retention 30d");
     site.change("topic create filler --queues 1");
@@ -44,7 +44,7 @@ async fn history_survives_the_loss_of_every_disk(archive: &str) -> TestResult<()
             std::fs::create_dir_all(site.disk(0).join("pair"))?;
             std::fs::write(site.disk(0).join("pair/give-way"), "")?;
         }
-        site.launch();
+        site.cluster.start();
         site.forget_lost_replica().await;
         site.await_health();
         site.assert_readable(&acknowledged);

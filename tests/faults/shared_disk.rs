@@ -257,10 +257,8 @@ fn an_archive_leaves_the_rest_of_a_shared_archive_disk_to_its_neighbor() -> Test
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_keep_to_their_size_and_stay_in_sync_in_every_ha_mode() -> TestResult<()> {
     let mut site = Site::new()?;
-    site.add_settings(&(LARGE.settings() + "limits.max_store_size = \"3MiB\"\n"), "")?;
-    for config in [0, 1, 2].map(|node| site.config(node)) {
-        std::fs::write(&config, std::fs::read_to_string(&config)?.replace("cleanFileForciblyEnable = false\n", ""))?;
-    }
+    site.cluster.remove("defaults.cleanFileForciblyEnable");
+    site.add_settings(&(LARGE.settings() + "limits.max_store_size = \"3MiB\"\n"), "");
     site.start();
     site.change("topic create t --queues 1");
     let client = site.client();

@@ -137,7 +137,7 @@ fn count_files(dir: &Path) -> u64 {
 }
 
 fn measure(site: &Site, node: usize) -> [u64; RESOURCES.len()] {
-    let process = format!("/proc/{}", site.pid(node));
+    let process = format!("/proc/{}", site.cluster.hosts[node].pid());
     let status = fs::read_to_string(format!("{process}/status")).unwrap();
     let field = |name| {
         let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
@@ -177,7 +177,7 @@ async fn run_round(site: &mut Site, round: usize, restarted_node: Option<usize>)
     let load = site.start_load(0, format!("round {round}").leak());
     load.advance().await;
     if let Some(node) = restarted_node {
-        site.restart(node)?;
+        site.restart(node);
         load.advance().await;
     }
     let mut expected: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
@@ -208,7 +208,7 @@ async fn run_round(site: &mut Site, round: usize, restarted_node: Option<usize>)
 async fn a_site_under_constant_change_loses_nothing_and_stops_growing() -> TestResult<()> {
     let duration = Duration::from_secs(std::env::var("SOAK_SECONDS").map_or(Ok(0), |seconds| seconds.parse())?);
     let mut site = Site::new()?;
-    site.add_settings(EXPIRING_LOG, "[archive]\ndelete_after = \"5s\"\n")?;
+    site.add_settings(EXPIRING_LOG, "[archive]\ndelete_after = \"5s\"\n");
     site.start();
     site.change("topic create t --queues 1 --retention 30d");
     site.change("topic create filler --queues 1");

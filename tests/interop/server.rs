@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::run::{KillOnDrop, jvm, tail};
+use crate::support::cluster::Cluster;
 use crate::support::{ports, skip};
 use crate::toolchain::Java;
 
@@ -105,8 +106,6 @@ pub struct Server {
     pub container: Option<String>,
     /// The gRPC address of the Proxy, if the server uses the built-in configuration.
     pub grpc: Option<String>,
-    /// The HTTP port that `await_http_ok` queries, if it is known.
-    http: Option<u16>,
     processes: Vec<KillOnDrop>,
     directory: PathBuf,
     /// The number of log files created so far.
@@ -167,18 +166,8 @@ impl Server {
         let mut command = Command::new(program);
         command.args(["run", "-c"]).arg(&file).current_dir(directory);
         server.spawn("container", command);
-        server.http = Some(http);
         server.await_ready("container", || http_ok(http, "/readyz"));
         server
-    }
-
-    /// Waits until an HTTP GET of `path` on the container returns 200.
-    pub fn await_http_ok(&self, path: &str) {
-        let deadline = Instant::now() + READY_TIMEOUT;
-        while !self.http.is_some_and(|port| http_ok(port, path)) {
-            assert!(Instant::now() < deadline, "{path} not 200 within {READY_TIMEOUT:?}\n{}", self.logs());
-            std::thread::sleep(Duration::from_millis(50));
-        }
     }
 
     /// Starts mqcontainer with the built-in configuration, with its ports replaced by free ones.
@@ -320,6 +309,11 @@ impl Server {
         self.spawn(name, command)
     }
 
+    /// Returns what client programs need of `cluster`: its NameServers, and a directory for their files.
+    pub fn for_clients_of(cluster: &Cluster) -> Server {
+        Server::empty(cluster.dir(), cluster.namesrvs(), Vec::new())
+    }
+
     /// Returns a `Server` that has no processes yet.
     pub fn empty(directory: &Path, namesrv: String, brokers: Vec<Broker>) -> Server {
         Server {
@@ -327,7 +321,6 @@ impl Server {
             brokers,
             container: None,
             grpc: None,
-            http: None,
             processes: Vec::new(),
             directory: directory.to_owned(),
             log_count: AtomicUsize::new(0),

@@ -8,11 +8,11 @@
 pub mod archive;
 pub mod child;
 pub mod clock;
+pub mod cluster;
 pub mod consumer;
 pub mod faulty_disk;
 pub mod grpc;
 pub mod host_disk;
-pub mod hosts;
 pub mod last_release;
 pub mod light_queues;
 pub mod load;
@@ -25,6 +25,7 @@ pub mod process;
 pub mod proxy_cluster;
 pub mod raw_connection;
 pub mod remoting;
+pub mod requests;
 pub mod rng;
 pub mod s3_mock;
 pub mod shell;
@@ -42,7 +43,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use mqcontainer::Credentials;
-use mqcontainer::config::Config;
+use mqcontainer::config::{Config, HostEnv};
 use mqcontainer::container::{self, Container};
 use mqcontainer::env::{Env, SystemClock, Tasks};
 use mqcontainer::protocol::body::route::TopicRouteData;
@@ -75,6 +76,13 @@ pub const LONG_DEADLINE: Duration = Duration::from_secs(20 * 60);
 /// Reserves the ports `p - 2` to `p + 1`, which is enough for one broker or one container, and returns `p`.
 pub fn free_port() -> u16 {
     ports::claim(&[-2, -1, 0, 1])
+}
+
+/// Returns the environment of this machine without `NAMESRV_ADDR`, which would register a test's brokers with the
+/// developer's own cluster.
+pub fn host_env() -> HostEnv {
+    let real = container::host_env();
+    HostEnv { var: Box::new(move |name| (real.var)(name).filter(|_| name != "NAMESRV_ADDR")), ..real }
 }
 
 /// Returns the `[[broker]]` table of one broker.
@@ -180,7 +188,7 @@ impl TestContainer {
         customize_env: impl FnOnce(Env) -> Env,
     ) -> TestResult<TestContainer> {
         let file = dir.path().join("container.toml");
-        let host_env = container::host_env();
+        let host_env = host_env();
         let (config, _warnings) = Config::load(&file, text.as_bytes(), &host_env)?;
         let env = customize_env(environment(&config)?);
         let container = Container::start(config, host_env, &env).await?;

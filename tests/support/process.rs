@@ -1,5 +1,6 @@
 //! Runs a container as a child process, so that a test can kill it.
 
+use std::ffi::OsStr;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
@@ -10,7 +11,7 @@ use super::watchdog::Watchdog;
 
 /// Returns a command whose environment is empty, so that the developer's variables cannot affect a test. Only the
 /// variable that tells an instrumented program where to write its coverage is passed on.
-pub fn isolated(program: &str) -> Command {
+pub fn isolated(program: impl AsRef<OsStr>) -> Command {
     const COVERAGE_FILE: &str = "LLVM_PROFILE_FILE";
     let mut command = Command::new(program);
     command.env_clear().envs(std::env::var_os(COVERAGE_FILE).map(|file| (COVERAGE_FILE, file)));

@@ -1,7 +1,7 @@
 //! Runs the admin subcommands of the `mqcontainer` binary, such as `topic show`, as a user would.
 
 use std::io::{BufRead, BufReader, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
@@ -17,6 +17,8 @@ use super::{DEADLINE, paths};
 #[derive(Clone)]
 pub struct Shell {
     pub namesrv: String,
+    /// A configuration file to pass instead, which also has the credentials.
+    pub(crate) config: Option<PathBuf>,
 }
 
 /// The result of a command that has exited.
@@ -75,12 +77,16 @@ pub fn check_config(file: &Path, text: &str) -> Exited {
 
 impl Shell {
     pub fn new(namesrv: &str) -> Shell {
-        Shell { namesrv: namesrv.to_owned() }
+        Shell { namesrv: namesrv.to_owned(), config: None }
     }
 
     pub fn command(&self, line: &str) -> Command {
         let mut command = isolated(paths::program());
-        command.args(line.split(' ')).env("NAMESRV_ADDR", &self.namesrv);
+        match &self.config {
+            Some(file) => command.arg("-c").arg(file).env("HOSTNAME", "operator"),
+            None => command.env("NAMESRV_ADDR", &self.namesrv),
+        };
+        command.args(line.split(' '));
         // The default timeout is too short for a machine that runs many tests at once.
         if !line.contains("--timeout") {
             command.arg(format!("--timeout={}s", DEADLINE.as_secs()));

@@ -1,13 +1,13 @@
 //! A move to a disk that has no room for the copy.
 
 use std::fs;
-use std::net::SocketAddr;
 
 use mqcontainer::protocol::codes::request;
 
-use super::cluster::Cluster;
+use super::nodes::{controller, nodes, peer, prepare_nodes, run_once, write_replica};
 use super::{LOOPBACK, slave};
 use crate::disk;
+use crate::support::cluster::Cluster;
 use crate::support::namespaces::{run_isolated, run_script};
 use crate::support::{TestClient, TestResult, broker_table, free_port, get, until};
 
@@ -41,28 +41,28 @@ fn run_in_namespace(test: impl Future<Output = TestResult<()>>) -> TestResult<()
 async fn check(mode: Mode, remedy: Remedy) -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     disk::mount(dir.path(), "16m")?;
-    let mut cluster = Cluster::new(&[LOOPBACK; 2], 1 << 30)?;
+    let mut cluster = prepare_nodes(&[LOOPBACK; 2], 1 << 30);
     let on_small_disk =
         |name: &str| format!("{SMALL_FILES}{FORCED_CLEANING}storePathRootDir = {:?}\n", dir.path().join(name));
     let port = free_port();
     let resident = format!("{LOOPBACK}:{port}");
     let resident_table = broker_table("resident", port) + &on_small_disk("resident");
-    cluster.nodes[0].write_replica(&(mode(&cluster, 0) + SMALL_FILES))?;
-    cluster.nodes[1].write_tables(&resident_table)?;
+    write_replica(&cluster.hosts[0], &(mode(&cluster, 0) + SMALL_FILES));
+    cluster.hosts[1].file.edit(&resident_table);
     cluster.start();
     let client = TestClient::new();
     let body = "x".repeat(BODY_BYTES);
-    for broker in [&cluster.nodes[0].broker, &resident] {
+    for broker in [&cluster.hosts[0].broker("a"), &resident] {
         until("the broker accepts messages", || async { client.send(broker, "t", "first").await.is_ok() }).await;
         for _ in 0..MESSAGES {
             client.send(broker, "t", &body).await?;
         }
     }
 
-    cluster.nodes[1].write_replica(&(mode(&cluster, 1) + &on_small_disk("a") + &resident_table))?;
-    cluster.nodes[1].run("reload").ok();
+    write_replica(&cluster.hosts[1], &(mode(&cluster, 1) + &on_small_disk("a") + &resident_table));
+    run_once(&cluster.hosts[1], "reload").ok();
     until_copy_waits(&cluster, 3).await;
-    cluster.crash(1)?;
+    cluster.hosts[1].kill_and_restart();
     until_copy_waits(&cluster, 3).await;
     assert_eq!(client.offset(&resident, request::GET_MIN_OFFSET, "t").await?.0, 0);
 
@@ -80,7 +80,7 @@ async fn check(mode: Mode, remedy: Remedy) -> TestResult<()> {
 
 async fn until_copy_waits(cluster: &Cluster, broker_count: usize) {
     until("status reports the missing space", || async {
-        let status = cluster.shell.run(&format!("status --brokers {broker_count}"));
+        let status = cluster.shell().run(&format!("status --brokers {broker_count}"));
         status.code != 0
             && status.stdout.contains("commit log does not fit")
             && !status.stdout.contains("expected brokers")
@@ -96,7 +96,7 @@ fn a_slave_waits_until_the_operator_accepts_forced_cleaning() -> TestResult<()> 
 #[test]
 fn a_replica_in_controller_mode_waits_for_space() -> TestResult<()> {
     check_isolated(
-        |cluster, _| format!("enableControllerMode = true\ncontrollerAddr = {:?}\n", cluster.controller),
+        |cluster, _| format!("enableControllerMode = true\ncontrollerAddr = {:?}\n", controller(cluster)),
         Remedy::AddSpace,
     )
 }
@@ -106,7 +106,8 @@ fn a_dledger_member_waits_for_space() -> TestResult<()> {
     let mode: Mode = |cluster, node| {
         format!(
             "enableDLegerCommitLog = true\ndLegerSelfId = \"n{node}\"\ndLegerPeers = \"{};{}\"\nraft.learners = \"n1\"\n",
-            cluster.nodes[0].peer, cluster.nodes[1].peer
+            peer(&cluster.hosts[0]),
+            peer(&cluster.hosts[1])
         )
     };
     check_isolated(mode, Remedy::AddSpace)
@@ -117,29 +118,29 @@ async fn check_resync(node: usize) -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     disk::mount(dir.path(), "16m")?;
     let store = dir.path().join("a");
-    let http = SocketAddr::from(([127, 0, 0, 1], free_port()));
-    let mut cluster = Cluster::new(&[LOOPBACK; 2], 1 << 30)?;
+    let mut cluster = prepare_nodes(&[LOOPBACK; 2], 1 << 30);
     let roles = [String::new(), slave(1)];
-    cluster.nodes[1 - node].write_replica(&format!("{}{SMALL_FILES}", roles[1 - node]))?;
-    cluster.nodes[node].write_replica(&format!(
-        "{}{SMALL_FILES}{FORCED_CLEANING}storePathRootDir = {store:?}\n[http]\nlisten = '{http}'\n",
-        roles[node]
-    ))?;
+    write_replica(&cluster.hosts[1 - node], &format!("{}{SMALL_FILES}", roles[1 - node]));
+    write_replica(
+        &cluster.hosts[node],
+        &format!("{}{SMALL_FILES}{FORCED_CLEANING}storePathRootDir = {store:?}\n", roles[node]),
+    );
     cluster.start();
     cluster.await_health(2);
     let client = TestClient::new();
     for _ in 0..MESSAGES {
-        client.send(&cluster.nodes[0].broker, "t", &"x".repeat(BODY_BYTES)).await?;
+        client.send(&cluster.hosts[0].broker("a"), "t", &"x".repeat(BODY_BYTES)).await?;
     }
     until("the slave has all messages", || async {
-        let end = client.offset(&cluster.nodes[1].broker, request::GET_MAX_OFFSET, "t").await;
+        let end = client.offset(&cluster.hosts[1].broker("a"), request::GET_MAX_OFFSET, "t").await;
         end.is_ok_and(|end| usize::try_from(end.0) == Ok(MESSAGES))
     })
     .await;
 
     fs::write(store.join("give-way"), "")?;
-    cluster.crash(node)?;
+    cluster.hosts[node].kill_and_restart();
     if node == 0 {
+        let http = cluster.hosts[node].http().parse()?;
         // A master is not registered before it has the log.
         until("the master reports the missing space", || async {
             get(http, "/readyz").await.is_ok_and(|(_, body)| body.contains("commit log does not fit"))
@@ -167,23 +168,28 @@ fn a_slave_that_resyncs_waits_for_space() -> TestResult<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removing_the_only_replica_with_the_oldest_messages_is_a_risk() -> TestResult<()> {
-    let mut cluster = Cluster::new(&[LOOPBACK; 2], 1 << 30)?;
-    cluster.nodes[0].write_replica(SMALL_FILES)?;
-    cluster.nodes[1]
-        .write_replica(&format!("{}{SMALL_FILES}{FORCED_CLEANING}limits.max_store_size = \"1MiB\"\n", slave(1)))?;
+    let mut cluster = prepare_nodes(&[LOOPBACK; 2], 1 << 30);
+    write_replica(&cluster.hosts[0], SMALL_FILES);
+    write_replica(
+        &cluster.hosts[1],
+        &format!("{}{SMALL_FILES}{FORCED_CLEANING}limits.max_store_size = \"1MiB\"\n", slave(1)),
+    );
     cluster.start();
     cluster.await_health(2);
     let client = TestClient::new();
     for _ in 0..20 {
-        client.send(&cluster.nodes[0].broker, "t", &"x".repeat(BODY_BYTES)).await?;
+        client.send(&cluster.hosts[0].broker("a"), "t", &"x".repeat(BODY_BYTES)).await?;
     }
     until("the slave has deleted its first file", || async {
-        client.offset(&cluster.nodes[1].broker, request::GET_MIN_OFFSET, "t").await.is_ok_and(|offset| offset.0 > 0)
+        client
+            .offset(&cluster.hosts[1].broker("a"), request::GET_MIN_OFFSET, "t")
+            .await
+            .is_ok_and(|offset| offset.0 > 0)
     })
     .await;
-    for (node, is_risky) in cluster.nodes.iter().zip([true, false]) {
-        node.delete_replica()?;
-        let plan = node.run("reload --dry-run").ok();
+    for (node, is_risky) in nodes(&cluster).zip([true, false]) {
+        node.file.remove("broker");
+        let plan = run_once(node, "reload --dry-run").ok();
         assert_eq!(plan.contains("the other replicas lack its oldest messages"), is_risky, "{plan}");
     }
     Ok(())
@@ -191,17 +197,17 @@ async fn removing_the_only_replica_with_the_oldest_messages_is_a_risk() -> TestR
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slave_that_knows_only_the_ha_address_completes_its_first_copy() -> TestResult<()> {
-    let mut cluster = Cluster::new(&[LOOPBACK; 2], 1 << 30)?;
+    let mut cluster = prepare_nodes(&[LOOPBACK; 2], 1 << 30);
     let ha_port = free_port();
     // No NameServer can report a master to a slave of another name.
     let master = broker_table("other", free_port());
-    cluster.nodes[0].write_tables(&format!("{master}haListenPort = {ha_port}\n"))?;
+    cluster.hosts[0].file.edit(&format!("{master}haListenPort = {ha_port}\n"));
     cluster.start();
     cluster.await_health(1);
-    cluster.shell.ok("send t hello");
-    cluster.nodes[1].write_replica(&format!("{}haMasterAddress = \"{LOOPBACK}:{ha_port}\"\n", slave(1)))?;
-    cluster.crash(1)?;
-    let store = &cluster.nodes[1].store;
+    cluster.shell().ok("send t hello");
+    write_replica(&cluster.hosts[1], &format!("{}haMasterAddress = \"{LOOPBACK}:{ha_port}\"\n", slave(1)));
+    cluster.hosts[1].kill_and_restart();
+    let store = &cluster.hosts[1].store("a");
     until("the copy is complete", || async {
         store.join("commitlog/00000000000000000000").exists() && !store.join("first-copy").exists()
     })

@@ -2,9 +2,9 @@
 //! container has its own file. Every `reload` runs twice, and the new container is killed after it has begun to copy,
 //! to show that an interrupted procedure can be repeated.
 
-mod cluster;
 mod diagnosis;
 mod full_disk;
+mod nodes;
 mod port_mapping;
 mod witness;
 
@@ -12,8 +12,9 @@ use std::sync::Arc;
 
 use mqcontainer::admin::AdminClient;
 
-use self::cluster::{Cluster, Node};
+use self::nodes::{assert_replicas_on, controller, peer, prepare_nodes, run_once, run_twice, write_replica};
 use self::witness::{BYTES_PER_SECOND, Watch, Witness};
+use crate::support::cluster::{Cluster, Host, LONG_ELECTION_TIMEOUT};
 use crate::support::{DEADLINE, TestResult};
 
 /// The exit code of a command that has left something to the operator.
@@ -27,35 +28,33 @@ fn slave(id: u32) -> String {
 
 /// Starts a master in container 0 and its slave in container 1, and adds slave 2 to container 2.
 async fn pair_with_new_slave() -> TestResult<(Cluster, Witness)> {
-    let mut cluster = Cluster::new(&[LOOPBACK; 3], BYTES_PER_SECOND)?;
-    cluster.nodes[0].write_replica(MASTER)?;
-    cluster.nodes[1].write_replica(&slave(1))?;
+    let mut cluster = prepare_nodes(&[LOOPBACK; 3], BYTES_PER_SECOND);
+    write_replica(&cluster.hosts[0], MASTER);
+    write_replica(&cluster.hosts[1], &slave(1));
     let witness = Witness::start(&mut cluster, 2).await?;
-    add_replica(&mut cluster, 2, &slave(2))?;
+    add_replica(&mut cluster, 2, &slave(2));
     cluster.await_health(3);
     witness.send_near_timer(&cluster).await?;
     Ok((cluster, witness))
 }
 
-fn add_replica(cluster: &mut Cluster, node: usize, settings: &str) -> TestResult<()> {
-    cluster.nodes[node].write_replica(settings)?;
-    cluster.nodes[node].run_twice("reload");
-    cluster.crash(node)?;
-    cluster.nodes[node].run_twice("reload");
-    Ok(())
+fn add_replica(cluster: &mut Cluster, node: usize, settings: &str) {
+    write_replica(&cluster.hosts[node], settings);
+    run_twice(&cluster.hosts[node], "reload");
+    cluster.hosts[node].kill_and_restart();
+    run_twice(&cluster.hosts[node], "reload");
 }
 
-fn remove_replica(node: &Node) -> TestResult<()> {
-    node.delete_replica()?;
-    node.run_twice("reload --yes");
-    Ok(())
+fn remove_replica(node: &Host) {
+    node.file.remove("broker");
+    run_twice(node, "reload --yes");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slave_moves() -> TestResult<()> {
     let (cluster, witness) = pair_with_new_slave().await?;
-    remove_replica(&cluster.nodes[1])?;
-    cluster.assert_replicas_on(&[0, 2]);
+    remove_replica(&cluster.hosts[1]);
+    assert_replicas_on(&cluster, &[0, 2]);
     witness.assert_nothing_lost(&cluster).await
 }
 
@@ -63,18 +62,18 @@ async fn a_slave_moves() -> TestResult<()> {
 async fn a_master_moves_with_a_pause_of_sends() -> TestResult<()> {
     let (cluster, witness) = pair_with_new_slave().await?;
     // Step 1 of "Swap the roles".
-    cluster.nodes[0].write_replica(&slave(3))?;
-    cluster.nodes[0].run_twice("reload --yes");
+    write_replica(&cluster.hosts[0], &slave(3));
+    run_twice(&cluster.hosts[0], "reload --yes");
     // Step 2.
-    let brokers = cluster.shell.json_when("broker list", |brokers| brokers[2]["id"] == 3);
-    assert_eq!(brokers[1]["container"], cluster.nodes[2].container);
+    let brokers = cluster.shell().json_when("broker list", |brokers| brokers[2]["id"] == 3);
+    assert_eq!(brokers[1]["container"], cluster.hosts[2].container());
     assert_eq!(brokers[1]["replication_lag_bytes"], 0);
     // Steps 3 and 4.
-    cluster.nodes[2].write_replica(MASTER)?;
-    cluster.nodes[2].run_twice("reload --yes");
+    write_replica(&cluster.hosts[2], MASTER);
+    run_twice(&cluster.hosts[2], "reload --yes");
     cluster.await_health(3);
-    remove_replica(&cluster.nodes[0])?;
-    cluster.assert_replicas_on(&[1, 2]);
+    remove_replica(&cluster.hosts[0]);
+    assert_replicas_on(&cluster, &[1, 2]);
     assert_eq!(cluster.master(), 2);
     witness.assert_nothing_lost(&cluster).await
 }
@@ -94,8 +93,8 @@ impl Moved {
 }
 
 async fn watch_sync_state_set(cluster: &Cluster) -> TestResult<Watch> {
-    let admin = AdminClient::new(&cluster.shell.namesrv).with_timeout(DEADLINE);
-    let controller = Arc::new(admin.controller(&cluster.controller).await?);
+    let admin = AdminClient::new(&cluster.namesrvs()).with_timeout(DEADLINE);
+    let controller = Arc::new(admin.controller(&controller(cluster)).await?);
     Ok(Watch::start(move || {
         let controller = Arc::clone(&controller);
         async move { controller.replicas(&["a"]).await.unwrap()["a"].in_sync_replicas.len() }
@@ -103,20 +102,20 @@ async fn watch_sync_state_set(cluster: &Cluster) -> TestResult<Watch> {
 }
 
 async fn move_in_controller_mode(moved: Moved) -> TestResult<()> {
-    let mut cluster = Cluster::new(&[LOOPBACK; 3], BYTES_PER_SECOND)?;
+    let mut cluster = prepare_nodes(&[LOOPBACK; 3], BYTES_PER_SECOND);
     let settings = format!(
         "enableControllerMode = true\ncontrollerAddr = {:?}\nallAckInSyncStateSet = true\n",
-        cluster.controller
+        controller(&cluster)
     );
-    cluster.nodes[..2].iter().try_for_each(|node| node.write_replica(&settings))?;
+    cluster.hosts[..2].iter().for_each(|node| write_replica(node, &settings));
     let witness = Witness::start(&mut cluster, 2).await?;
     let sync_state_set = watch_sync_state_set(&cluster).await?;
     let old = moved.node(&cluster, 2);
-    add_replica(&mut cluster, 2, &settings)?;
+    add_replica(&mut cluster, 2, &settings);
     cluster.await_health(3);
     witness.send_near_timer(&cluster).await?;
-    remove_replica(&cluster.nodes[old])?;
-    cluster.assert_replicas_on(&[1 - old, 2]);
+    remove_replica(&cluster.hosts[old]);
+    assert_replicas_on(&cluster, &[1 - old, 2]);
     sync_state_set.assert_never_below(2).await?;
     witness.assert_nothing_lost(&cluster).await
 }
@@ -135,46 +134,42 @@ const ALL_MEMBERS: [usize; 4] = [0, 1, 2, 3];
 
 /// Returns the settings of the DLedger member in container `node`, whose list of peers has `members`.
 fn member(cluster: &Cluster, node: usize, members: &[usize]) -> String {
-    let peers = Vec::from_iter(members.iter().map(|member| cluster.nodes[*member].peer.as_str())).join(";");
-    // With the default timeout, a busy machine causes elections.
+    let peers = Vec::from_iter(members.iter().map(|member| peer(&cluster.hosts[*member]))).join(";");
     format!(
-        "enableDLegerCommitLog = true\ndLegerSelfId = \"n{node}\"\ndLegerPeers = {peers:?}\n\
-         raft.election_timeout_millis = \"3000;4000\"\n"
+        "enableDLegerCommitLog = true\ndLegerSelfId = \"n{node}\"\ndLegerPeers = {peers:?}\n{LONG_ELECTION_TIMEOUT}"
     )
 }
 
 /// Gives the members in the containers `nodes` a list of peers and further `settings`. Only a list that drops a member
 /// needs a confirmation.
-fn reload_members(cluster: &Cluster, nodes: &[usize], members: &[usize], settings: &str) -> TestResult<()> {
+fn reload_members(cluster: &Cluster, nodes: &[usize], members: &[usize], settings: &str) {
     let command = if members.len() < ALL_MEMBERS.len() { "reload --yes" } else { "reload" };
     for node in nodes {
-        cluster.nodes[*node].write_replica(&(member(cluster, *node, members) + settings))?;
-        cluster.nodes[*node].run_twice(command);
+        write_replica(&cluster.hosts[*node], &(member(cluster, *node, members) + settings));
+        run_twice(&cluster.hosts[*node], command);
     }
-    Ok(())
 }
 
 /// Starts a group of three, and makes `n3` its fourth voter.
 async fn group_with_new_voter() -> TestResult<(Cluster, Witness)> {
-    let mut cluster = Cluster::new(&[LOOPBACK; 4], BYTES_PER_SECOND)?;
+    let mut cluster = prepare_nodes(&[LOOPBACK; 4], BYTES_PER_SECOND);
     for node in 0..3 {
-        cluster.nodes[node].write_replica(&member(&cluster, node, &[0, 1, 2]))?;
+        write_replica(&cluster.hosts[node], &member(&cluster, node, &[0, 1, 2]));
     }
     let witness = Witness::start(&mut cluster, 3).await?;
-    reload_members(&cluster, &[0, 1, 2], &ALL_MEMBERS, "")?;
+    reload_members(&cluster, &[0, 1, 2], &ALL_MEMBERS, "");
     let settings = member(&cluster, 3, &ALL_MEMBERS);
-    add_replica(&mut cluster, 3, &settings)?;
+    add_replica(&mut cluster, 3, &settings);
     cluster.await_health(4);
     witness.send_near_timer(&cluster).await?;
     Ok((cluster, witness))
 }
 
-fn hand_over_to_new_voter(cluster: &Cluster, leader: usize) -> TestResult<()> {
-    reload_members(cluster, &[leader], &ALL_MEMBERS, "preferredLeaderId = \"n3\"\n")?;
-    cluster.shell.json_when("broker list", |brokers| {
-        brokers[0]["id"] == 0 && brokers[0]["container"] == cluster.nodes[3].container
+fn hand_over_to_new_voter(cluster: &Cluster, leader: usize) {
+    reload_members(cluster, &[leader], &ALL_MEMBERS, "preferredLeaderId = \"n3\"\n");
+    cluster.shell().json_when("broker list", |brokers| {
+        brokers[0]["id"] == 0 && brokers[0]["container"] == cluster.hosts[3].container()
     });
-    Ok(())
 }
 
 fn members_without(old: usize) -> Vec<usize> {
@@ -187,9 +182,9 @@ async fn a_dledger_leader_moves() -> TestResult<()> {
     let old = cluster.master();
     let remaining = members_without(old);
     // The others drop the member while it still leads.
-    reload_members(&cluster, &remaining, &remaining, "")?;
-    remove_replica(&cluster.nodes[old])?;
-    cluster.assert_replicas_on(&remaining);
+    reload_members(&cluster, &remaining, &remaining, "");
+    remove_replica(&cluster.hosts[old]);
+    assert_replicas_on(&cluster, &remaining);
     witness.assert_nothing_lost(&cluster).await
 }
 
@@ -199,13 +194,13 @@ async fn a_dledger_move_completes_although_every_member_got_the_list_as_a_follow
     let leader = cluster.master();
     let old = Moved::Slave.node(&cluster, 3);
     let remaining = members_without(old);
-    cluster.nodes[old].delete_replica()?;
-    cluster.nodes[old].run("reload --yes").expect(INCOMPLETE, "the DLedger group still expects");
+    cluster.hosts[old].file.remove("broker");
+    run_once(&cluster.hosts[old], "reload --yes").expect(INCOMPLETE, "the DLedger group still expects");
     // Each member gets the new list while it is a follower.
     let followers = Vec::from_iter(remaining.iter().copied().filter(|member| *member != leader));
-    reload_members(&cluster, &followers, &remaining, "")?;
-    hand_over_to_new_voter(&cluster, leader)?;
-    reload_members(&cluster, &[leader], &remaining, "")?;
-    cluster.assert_replicas_on(&remaining);
+    reload_members(&cluster, &followers, &remaining, "");
+    hand_over_to_new_voter(&cluster, leader);
+    reload_members(&cluster, &[leader], &remaining, "");
+    assert_replicas_on(&cluster, &remaining);
     witness.assert_nothing_lost(&cluster).await
 }

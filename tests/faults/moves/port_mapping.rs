@@ -5,24 +5,25 @@ use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::cluster::Cluster;
+use super::nodes::{controller, prepare_nodes, write_replica};
 use super::witness::BYTES_PER_SECOND;
 use super::{LOOPBACK, slave};
+use crate::support::cluster::Cluster;
 use crate::support::{DEADLINE, TestResult};
 
 const OUTSIDE: &str = "127.0.0.2";
 
 /// Starts the master, and returns the listener at its advertised address.
 async fn start_master(cluster: &mut Cluster, settings: &str) -> TestResult<TcpListener> {
-    let outside = TcpListener::bind(cluster.nodes[0].broker.replace(LOOPBACK, OUTSIDE)).await?;
-    cluster.nodes[0].write_replica(&format!("brokerIP1 = {OUTSIDE:?}\n{settings}"))?;
+    let outside = TcpListener::bind(cluster.hosts[0].broker("a").replace(LOOPBACK, OUTSIDE)).await?;
+    write_replica(&cluster.hosts[0], &format!("brokerIP1 = {OUTSIDE:?}\n{settings}"));
     cluster.start();
     Ok(outside)
 }
 
 async fn check_replication(mut cluster: Cluster, master: &str, slave: &str) -> TestResult<()> {
     let outside = start_master(&mut cluster, master).await?;
-    let inside: Arc<str> = cluster.nodes[0].broker.as_str().into();
+    let inside: Arc<str> = cluster.hosts[0].broker("a").into();
     tokio::spawn(async move {
         while let Ok((mut client, _)) = outside.accept().await {
             let inside = Arc::clone(&inside);
@@ -32,9 +33,9 @@ async fn check_replication(mut cluster: Cluster, master: &str, slave: &str) -> T
         }
     });
     cluster.await_health(1);
-    cluster.shell.ok("send t hello");
-    cluster.nodes[1].write_replica(slave)?;
-    cluster.crash(1)?;
+    cluster.shell().ok("send t hello");
+    write_replica(&cluster.hosts[1], slave);
+    cluster.hosts[1].kill_and_restart();
     // The cluster is healthy only once the slave has the master's whole log.
     cluster.await_health(2);
     Ok(())
@@ -42,13 +43,13 @@ async fn check_replication(mut cluster: Cluster, master: &str, slave: &str) -> T
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slave_replicates_from_the_local_address() -> TestResult<()> {
-    check_replication(Cluster::new(&[LOOPBACK; 2], BYTES_PER_SECOND)?, "", &slave(1)).await
+    check_replication(prepare_nodes(&[LOOPBACK; 2], BYTES_PER_SECOND), "", &slave(1)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_in_controller_mode_replicates_from_the_local_address() -> TestResult<()> {
-    let cluster = Cluster::new(&[LOOPBACK; 2], BYTES_PER_SECOND)?;
-    let settings = format!("enableControllerMode = true\ncontrollerAddr = {:?}\n", cluster.controller);
+    let cluster = prepare_nodes(&[LOOPBACK; 2], BYTES_PER_SECOND);
+    let settings = format!("enableControllerMode = true\ncontrollerAddr = {:?}\n", controller(&cluster));
     check_replication(cluster, &settings, &settings).await
 }
 
@@ -77,15 +78,15 @@ async fn forward_and_rewrite(outside: TcpListener, inside: String, from: String,
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slave_sends_no_hello_to_another_server_at_the_local_address() -> TestResult<()> {
-    let mut cluster = Cluster::new(&[LOOPBACK; 2], BYTES_PER_SECOND)?;
+    let mut cluster = prepare_nodes(&[LOOPBACK; 2], BYTES_PER_SECOND);
     let outside = start_master(&mut cluster, "").await?;
     // On another network, the master's local address would lead to the other server without this rewriting.
     let local = format!("{LOOPBACK}:{}", outside.local_addr()?.port() + 1);
     let other = local.replace(LOOPBACK, "127.0.0.3");
     let other_server = TcpListener::bind(&other).await?;
-    tokio::spawn(forward_and_rewrite(outside, cluster.nodes[0].broker.clone(), local, other));
-    cluster.nodes[1].write_replica(&slave(1))?;
-    cluster.crash(1)?;
+    tokio::spawn(forward_and_rewrite(outside, cluster.hosts[0].broker("a"), local, other));
+    write_replica(&cluster.hosts[1], &slave(1));
+    cluster.hosts[1].kill_and_restart();
     let deadline = tokio::time::Instant::now() + DEADLINE;
     // Attempts that the slave has made during its start may have timed out, but it would not repeat a successful one.
     let mut answered_count = 0;

@@ -10,8 +10,9 @@ use mqcontainer::admin::{AdminClient, Broker};
 use mqcontainer::protocol::command::Command;
 use tokio::task::JoinHandle;
 
-use super::cluster::Cluster;
+use super::nodes::nodes;
 use crate::site::Load;
+use crate::support::cluster::Cluster;
 use crate::support::pending_work::{commit_offset, committed_offset, open_transaction, send_timer};
 use crate::support::{DEADLINE, TestClient, TestResult, until};
 
@@ -91,19 +92,19 @@ impl Witness {
         cluster.start();
         cluster.await_health(replicas);
         for definition in ["topic create t --queues 1", "topic create backlog --queues 1", "group create g"] {
-            cluster.shell.ok(definition);
+            cluster.shell().ok(definition);
         }
         let client = TestClient::new();
-        let master = &cluster.nodes[cluster.master()].broker;
+        let master = &cluster.hosts[cluster.master()].broker("a");
         send_backlog(&client, master).await?;
-        let load = Load::start_with(&cluster.shell.namesrv, "load", &["a"], TestClient::new);
+        let load = Load::start_with(&cluster.namesrvs(), "load", &["a"], TestClient::new);
         load.advance().await;
         commit_offset(&client, master, COMMITTED_OFFSET).await?;
         send_timer(&client, master, "distant", 3_600).await?;
         let commit = open_transaction(&client, master).await?;
 
-        let admin = AdminClient::new(&cluster.shell.namesrv).with_timeout(DEADLINE);
-        let brokers: Arc<[Broker]> = cluster.nodes.iter().map(|node| Broker::from_address(&node.broker)).collect();
+        let admin = AdminClient::new(&cluster.namesrvs()).with_timeout(DEADLINE);
+        let brokers: Arc<[Broker]> = nodes(cluster).map(|node| Broker::from_address(&node.broker("a"))).collect();
         until("all replicas have the backlog", || async { count_in_sync(&admin, &brokers).await == replicas }).await;
         let in_sync = Watch::start(move || {
             let admin = admin.clone();
@@ -116,7 +117,7 @@ impl Witness {
     /// Sends a timer that is due during the next steps, and waits for more acknowledged messages.
     pub async fn send_near_timer(&self, cluster: &Cluster) -> TestResult<()> {
         self.load.advance().await;
-        send_timer(&self.client, &cluster.nodes[cluster.master()].broker, "near", 1).await
+        send_timer(&self.client, &cluster.hosts[cluster.master()].broker("a"), "near", 1).await
     }
 
     /// Asserts that the current master has everything, and that there were never fewer in-sync replicas.
@@ -125,18 +126,18 @@ impl Witness {
         self.in_sync.assert_never_below(self.in_sync_before).await?;
         let mut expected = self.load.stop().await;
         expected.extend(["near", "transaction"].map(str::to_owned));
-        cluster.shell.json_when("broker list", |brokers| {
+        cluster.shell().json_when("broker list", |brokers| {
             let pending = &brokers[0]["pending"];
             pending["timers"] == 1 && pending["transactions"] == 1
         });
-        let master = &cluster.nodes[cluster.master()].broker;
+        let master = &cluster.hosts[cluster.master()].broker("a");
         assert_eq!(committed_offset(&self.client, master).await?, COMMITTED_OFFSET);
         self.client.call(master, self.commit).await?;
         until("every acknowledged message is readable", || async {
-            BTreeSet::from_iter(cluster.shell.ok("read t").lines().map(str::to_owned)).is_superset(&expected)
+            BTreeSet::from_iter(cluster.shell().ok("read t").lines().map(str::to_owned)).is_superset(&expected)
         })
         .await;
-        cluster.shell.await_messages("backlog", BACKLOG_MESSAGES);
+        cluster.shell().await_messages("backlog", BACKLOG_MESSAGES);
         Ok(())
     }
 }

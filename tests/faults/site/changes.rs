@@ -6,17 +6,11 @@ use std::fs;
 use std::time::UNIX_EPOCH;
 
 use mqcontainer::protocol::codes::{request, response};
-use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;
 
 use super::{BROKER_NAMES, Load, Site, writable_master};
+use crate::support::requests::command;
 use crate::support::{TestClient, TestResult, broker_table, free_port, send_command, until};
-
-fn command(code: i32, fields: &[(&str, &str)]) -> Command {
-    let mut command = Command { code, ..Command::default() };
-    fields.iter().for_each(|(name, value)| command.ext.set_text(name, value));
-    command
-}
 
 /// Consumes the messages of `t` that follow those in `consumed`, as the group `examples`, and commits the offset.
 async fn consume(client: &TestClient, broker: &str, consumed: &RefCell<Vec<String>>) -> TestResult<()> {
@@ -71,7 +65,8 @@ async fn four_steps_add_a_broker_that_has_the_definitions_and_survives_a_restart
         site.anonymous_client().signing_as("app", &password)
     });
 
-    fs::write(site.config(2), fs::read_to_string(site.config(2))? + &broker_table("added", free_port()))?;
+    let file = site.cluster.hosts[2].file.path();
+    fs::write(file, fs::read_to_string(file)? + &broker_table("added", free_port()))?;
     // The second round shows that the steps can be repeated after an interruption.
     for _ in 0..2 {
         site.run(2, &format!("reload --timeout 60s {}", site.connection_options()));
@@ -80,7 +75,7 @@ async fn four_steps_add_a_broker_that_has_the_definitions_and_survives_a_restart
     }
     load.advance().await;
 
-    site.restart(2)?;
+    site.restart(2);
     site.shell("status --wait 90s --brokers 9").ok();
     // The export would name the brokers of each definition that not all masters have.
     assert_eq!(site.shell("definitions export --with-passwords").ok(), definitions);
@@ -104,10 +99,10 @@ async fn a_broker_is_added_and_later_retired_with_its_timers() -> TestResult<()>
     load.advance().await;
 
     let port = free_port();
-    let added = format!("127.0.0.1:{port}");
+    let added = format!("{}:{port}", site.cluster.hosts[2].ip());
     let conf = site.disk(2).join("added.conf");
     fs::write(&conf, format!("brokerName=added\nlistenPort={port}\nrecallMessageEnable=true\n"))?;
-    let container = format!("--container 127.0.0.1:{}", site.admin_ports[2]);
+    let container = format!("--container {}", site.cluster.hosts[2].container());
     site.shell(&format!("broker add {} {container}", conf.display())).ok();
     site.shell("definitions copy --to added").ok();
     load_on_added.advance().await;
@@ -149,7 +144,7 @@ async fn a_broker_is_added_and_later_retired_with_its_timers() -> TestResult<()>
 async fn roll_out_secrets(site: &mut Site, load: &Load) -> TestResult<()> {
     for node in 0..3 {
         site.copy_secrets_to(node)?;
-        site.restart(node)?;
+        site.restart(node);
         load.advance().await;
     }
     Ok(())

@@ -17,30 +17,36 @@ use std::time::Instant;
 
 use mqcontainer::remoting::{Limits, TlsClient, TlsClientOptions, Transport};
 use serde_json::Value;
-use tempfile::TempDir;
 
+use crate::support::cluster::{Cluster, Host, Mode};
 pub use crate::support::load::{Load, writable_master};
-use crate::support::process::Process;
-use crate::support::shell::{Exited, Shell, run_with_config};
-use crate::support::{DEADLINE, TestClient, TestResult, broker_table, configuration, free_port, member_tables, until};
+use crate::support::shell::{Exited, Shell};
+use crate::support::{DEADLINE, TestClient, TestResult, broker_table, free_port, until};
 
 pub const BROKER_NAMES: [&str; 3] = ["controlled", "group", "pair"];
 const BROKER_COUNT: usize = 8;
-/// The master acknowledges only what its slave has, so that no message depends on one disk.
-const PAIR_ROLES: [&str; 2] = [
-    "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2\nslaveTimeout = 20000\n",
-    "brokerRole = \"SLAVE\"\nbrokerId = 1\n",
-];
+/// A restored master queries its slave at the source address of the slave's connection, which on loopback is always
+/// 127.0.0.1. The slave's host therefore needs that address.
+const ADDRESSES: &str = "[hosts]\na.address = '127.0.0.2'\nb.address = '127.0.0.1'\n";
 const WITHOUT_TLS: &str =
     "[tls]\nenable = false\nha.enable = false\nserver.mode = \"permissive\"\nha.mode = \"permissive\"\n";
+
+/// Each broker sets its own HA mode. The master of `pair` acknowledges only what its slave has, so that no message
+/// depends on one disk.
+fn broker_tables() -> String {
+    let [controlled, group, pair] = BROKER_NAMES.map(|name| broker_table(name, free_port()));
+    format!(
+        "[defaults]\nenableControllerMode = false\nallAckInSyncStateSet = false\n\
+         {controlled}enableControllerMode = true\nallAckInSyncStateSet = true\n\
+         {group}enableDLegerCommitLog = true\n\
+         {pair}hosts = ['a', 'b']\nmaster = 'a'\nbrokerRole = 'SYNC_MASTER'\ninSyncReplicas = 2\nslaveTimeout = 20000\n"
+    )
+}
 
 pub struct Site {
     uses_tls: bool,
     pub namesrvs: Vec<String>,
-    pub admin_ports: [u16; 3],
-    processes: [Option<Process>; 3],
-    /// Declared last, so that the processes end before their files are removed.
-    dir: TempDir,
+    pub cluster: Cluster,
 }
 
 impl Site {
@@ -56,65 +62,37 @@ impl Site {
     }
 
     fn create(uses_tls: bool) -> TestResult<Site> {
-        let ports = || [(); 3].map(|()| free_port());
-        let [namesrv_ports, controller_ports, member_ports] = [(); 3].map(|()| ports());
-        let addresses = |ports: [u16; 3]| ports.map(|port| format!("127.0.0.1:{port}"));
-        let site = Site {
-            uses_tls,
-            dir: tempfile::tempdir()?,
-            namesrvs: addresses(namesrv_ports).into(),
-            admin_ports: ports(),
-            processes: Default::default(),
-        };
+        let cluster =
+            Cluster::builder(Mode::Controller).settings(ADDRESSES).settings(&broker_tables()).ordinary_files().build();
+        let site = Site { uses_tls, namesrvs: cluster.hosts.iter().map(Host::namesrv).collect(), cluster };
         // Step 1.
+        let ips = Vec::from_iter(site.cluster.hosts.iter().map(Host::ip)).join(",");
         let mut secure = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-        secure.args(["secure", "--host", "127.0.0.1", "--ca-key", "ca.key"]).current_dir(site.dir.path());
+        secure.args(["secure", "--host", &ips, "--ca-key", "ca.key"]).current_dir(site.cluster.dir());
         Exited::run(&mut secure, b"").ok();
-        let controllers = addresses(controller_ports);
-        let peers: Vec<String> = (0..3).map(|node| format!("n{node}-{}", controllers[node])).collect();
-        for (node, namesrv_port) in namesrv_ports.into_iter().enumerate() {
-            let disk = site.disk(node);
-            let mut tables = format!(
-                "[controller]\ncontrollerDLegerPeers = {peers:?}\ncontrollerDLegerSelfId = \"n{node}\"\n\
-                 controllerStorePath = {:?}\n{}enableControllerMode = true\ncontrollerAddr = {:?}\n\
-                 allAckInSyncStateSet = true\n{}",
-                disk.join("controller"),
-                broker_table("controlled", free_port()),
-                controllers.join(";"),
-                member_tables("group", &member_ports, &disk)[node]
-            );
-            if let Some(role) = PAIR_ROLES.get(node) {
-                tables += &(broker_table("pair", free_port()) + role);
-            }
-            // Steps 2 to 7.
-            tables += &format!("[security]\ndirectory = {:?}\n", site.copy_secrets_to(node)?);
-            if !uses_tls {
-                tables += WITHOUT_TLS;
-            }
-            let container = format!("[container]\nnamesrvAddr = {:?}", site.namesrvs.join(";"));
-            let text = configuration(&disk, site.admin_ports[node], namesrv_port, &tables);
-            fs::write(site.config(node), text.replacen("[container]", &container, 1))?;
+        // Steps 2 to 7.
+        for (node, host) in site.cluster.hosts.iter().enumerate() {
+            host.file.edit(&format!("security.directory = {:?}", site.copy_secrets_to(node)?));
+        }
+        if !uses_tls {
+            site.cluster.edit(WITHOUT_TLS);
         }
         Ok(site)
     }
 
-    /// Adds lines to the `[defaults]` of each node, in place of the usual size of a commit log file, and further tables.
-    pub fn add_settings(&self, defaults: &str, tables: &str) -> TestResult<()> {
-        for config in [0, 1, 2].map(|node| self.config(node)) {
-            let text = fs::read_to_string(&config)?.replacen("mappedFileSizeCommitLog = \"16MiB\"\n", defaults, 1);
-            fs::write(config, text + tables)?;
-        }
-        Ok(())
+    /// Sets keys in the `[defaults]` of each node, and adds further tables.
+    pub fn add_settings(&self, defaults: &str, tables: &str) {
+        self.cluster.edit(&format!("[defaults]\n{defaults}{tables}"));
     }
 
     /// Returns the administrator's copy of the directory that `mqcontainer secure` wrote.
     pub fn secrets(&self) -> PathBuf {
-        self.dir.path().join("secrets")
+        self.cluster.secrets()
     }
 
     /// Replaces a node's copy of the secrets, and returns its path.
     pub fn copy_secrets_to(&self, node: usize) -> TestResult<PathBuf> {
-        let copy = self.dir.path().join(format!("secrets{node}"));
+        let copy = self.cluster.dir().join(format!("secrets{node}"));
         if copy.exists() {
             fs::remove_dir_all(&copy)?;
         }
@@ -146,15 +124,7 @@ impl Site {
 
     /// Returns the directory that holds all data of a node.
     pub fn disk(&self, node: usize) -> PathBuf {
-        self.dir.path().join(format!("disk{node}"))
-    }
-
-    pub fn pid(&self, node: usize) -> u32 {
-        self.processes[node].as_ref().expect("the node is not running").pid()
-    }
-
-    pub fn config(&self, node: usize) -> PathBuf {
-        self.dir.path().join(format!("node{node}.toml"))
+        self.cluster.hosts[node].data_dir.clone()
     }
 
     /// Returns a client that signs as the super user.
@@ -205,31 +175,17 @@ impl Site {
 
     #[track_caller]
     pub fn run(&self, node: usize, line: &str) {
-        run_with_config(&self.config(node), line).ok();
+        self.cluster.hosts[node].run(line).ok();
     }
 
     /// Starts the nodes that are not running, and waits until all brokers are healthy.
     pub fn start(&mut self) {
-        self.launch();
+        self.cluster.start();
         self.await_health();
     }
 
     pub fn await_health(&self) {
         self.shell(&format!("status --wait 90s --brokers {BROKER_COUNT}")).ok();
-    }
-
-    pub fn launch(&mut self) {
-        let configs = [0, 1, 2].map(|node| self.config(node));
-        // A node prints its banner only when it has found the others, or has given up.
-        std::thread::scope(|scope| {
-            for (process, config) in self.processes.iter_mut().zip(&configs).filter(|(process, _)| process.is_none()) {
-                scope.spawn(move || {
-                    let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-                    command.args(["--log", "error", "-c"]).arg(config);
-                    *process = Some(Process::start_until_banner(&mut command).unwrap().0);
-                });
-            }
-        });
     }
 
     /// Waits until the replica on a new disk has joined under a new id, and removes its old id.
@@ -247,14 +203,13 @@ impl Site {
     }
 
     /// Stops a node gracefully, starts it again, and waits until all brokers are healthy.
-    pub fn restart(&mut self, node: usize) -> TestResult<()> {
-        self.processes[node].take().ok_or("the node is not running")?.stop()?;
+    pub fn restart(&mut self, node: usize) {
+        self.cluster.hosts[node].stop();
         self.start();
-        Ok(())
     }
 
     pub fn lose_disk(&mut self, node: usize) -> TestResult<()> {
-        self.processes[node].take().ok_or("the node is not running")?.kill()?;
+        self.cluster.hosts[node].kill();
         Ok(fs::remove_dir_all(self.disk(node))?)
     }
 

@@ -46,7 +46,7 @@ async fn a_lost_disk_is_replaced_without_losing_a_message() -> TestResult<()> {
 
     // This node has no master that would need a backup.
     site.lose_disk(2)?;
-    site.launch();
+    site.cluster.start();
     site.forget_lost_replica().await;
     site.await_health();
     load.advance().await;

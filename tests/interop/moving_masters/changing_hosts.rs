@@ -2,15 +2,12 @@
 //! A stock Java client loses no message, and sees no error or duplicate during the planned steps.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use super::cluster::Mode;
 use crate::run::{ClientProgram, jvm};
 use crate::server::{Server, skip_with_java_peer};
-use crate::support::hosts::Hosts;
+use crate::support::cluster::{Cluster, Mode};
 use crate::support::{LONG_DEADLINE, free_port};
 use crate::toolchain;
 
@@ -28,15 +25,16 @@ fn nothing_is_lost_in_dledger_mode() {
 
 fn change_hosts_under_load(mode: Mode) {
     let Some(java) = toolchain::java().filter(|_| !skip_with_java_peer()) else { return };
-    let mut hosts = start(mode);
-    let start_client = |hosts: &Hosts, name: &str, expects_crash: bool| {
-        hosts.run(&format!("topic create {name} --queues 1")).ok();
-        hosts.run(&format!("group create {name}")).ok();
-        let clients = Server::empty(hosts.dir(), namesrvs(hosts), Vec::new());
+    let mut cluster = start(mode);
+    let start_client = |cluster: &Cluster, name: &str, expects_crash: bool| {
+        cluster.shell().ok(&format!("topic create {name} --queues 1"));
+        cluster.shell().ok(&format!("group create {name}"));
+        // Java's consumer can fail to start if its list has a retired NameServer.
+        let clients = Server::for_clients_of(cluster);
         let mut command = jvm(&java.client_5_5_0);
         command
-            .arg(format!("-Duser.home={}", hosts.dir().display()))
-            .arg(format!("-Dacknowledged={}", hosts.dir().join(name).display()))
+            .arg(format!("-Duser.home={}", cluster.dir().display()))
+            .arg(format!("-Dacknowledged={}", cluster.dir().join(name).display()))
             .arg(format!("-Dcrash={expects_crash}"))
             .args(["Steady", clients.namesrv.as_str(), name, "unused-password"]);
         let mut program = ClientProgram::start(command, &clients);
@@ -44,122 +42,100 @@ fn change_hosts_under_load(mode: Mode) {
         program
     };
 
-    let mut client = start_client(&hosts, "planned", false);
-    add_host(&mut hosts);
-    retire_host(&mut hosts, mode);
+    let mut client = start_client(&cluster, "planned", false);
+    add_host(&mut cluster);
+    retire_host(&mut cluster, mode);
     client.confirm_step();
     client.expect_pass(&[]);
 
-    let mut client = start_client(&hosts, "unplanned", true);
-    replace_dead_host(&mut hosts, mode);
+    let mut client = start_client(&cluster, "unplanned", true);
+    replace_dead_host(&mut cluster, mode);
     client.confirm_step();
     client.expect_pass(&[]);
 
     // Without the last original host, every message must come from a new one.
-    until("c can be spared", || hosts.run_on("c", "maintenance on").code == 0);
-    hosts.take("c").stop().unwrap();
+    until("c can be spared", || cluster.host("c").run("maintenance on").code == 0);
+    cluster.host_mut("c").stop();
     for topic in ["planned", "unplanned"] {
-        let stored = hosts.run(&format!("read {topic}")).ok();
+        let stored = cluster.shell().ok(&format!("read {topic}"));
         let stored: BTreeSet<&str> = stored.lines().collect();
-        let acknowledged = fs::read_to_string(hosts.dir().join(topic)).unwrap();
+        let acknowledged = fs::read_to_string(cluster.dir().join(topic)).unwrap();
         assert!(acknowledged.lines().count() > GROUPS, "{topic} had no load");
         assert_eq!(Vec::from_iter(acknowledged.lines().filter(|body| !stored.contains(body))), [""; 0], "{topic}");
     }
 }
 
-/// Returns the current NameServers. Java's consumer can fail to start if its list has a retired one.
-fn namesrvs(hosts: &Hosts) -> String {
-    let mut addresses = Vec::new();
-    for host in hosts.file["hosts"].as_table().unwrap().values() {
-        addresses.push(format!("{}:{}", host["address"].as_str().unwrap(), hosts.namesrv_port));
-    }
-    addresses.join(";")
-}
-
-fn start(mode: Mode) -> Hosts {
-    let mut hosts = Hosts::from_example(if mode == Mode::Controller { "controller" } else { "dledger" });
+fn start(mode: Mode) -> Cluster {
+    let mut cluster = Cluster::from_example(if mode == Mode::Controller { "controller" } else { "dledger" });
     let table = |number: usize| format!("[[broker]]\nbrokerName = 'broker-{number}'\nlistenPort = {}\n", free_port());
-    hosts.edit(&Vec::from_iter((0..GROUPS).map(table)).concat());
-    // With DLedger's default timeout, a busy machine causes unplanned elections.
-    hosts.edit("defaults.raft.election_timeout_millis = '3000;4000'");
-    hosts.edit(&format!("http.on.b.listen = '127.0.0.1:{}'", free_port()));
-    hosts.start(&["a", "b", "c"]);
-    hosts.await_health(3 * GROUPS);
-    hosts
+    cluster.edit(&Vec::from_iter((0..GROUPS).map(table)).concat());
+    cluster.start();
+    cluster.await_health(3 * GROUPS);
+    cluster
 }
 
-fn add_host(hosts: &mut Hosts) {
-    hosts.edit("hosts.d = { id = 3, address = '127.0.0.4' }");
-    hosts.edit(&format!("http.on.d.listen = '127.0.0.1:{}'", free_port()));
-    set_lists(hosts, &["a", "b", "c", "d"]);
-    reload(hosts, &["a", "b", "c"], "reload");
-    hosts.start(&["d"]);
-    hosts.await_health(4 * GROUPS);
-    until("the masters have spread by themselves", || masters_per_host(hosts) == [GROUPS / 4; 4]);
+fn add_host(cluster: &mut Cluster) {
+    cluster.add_host("d", 3);
+    set_lists(cluster, &["a", "b", "c", "d"]);
+    reload(cluster, &["a", "b", "c"], "reload");
+    cluster.host_mut("d").start();
+    cluster.await_health(4 * GROUPS);
+    until("the masters have spread by themselves", || masters_per_host(cluster) == [GROUPS / 4; 4]);
 }
 
-fn retire_host(hosts: &mut Hosts, mode: Mode) {
-    hosts.run_on("a", "maintenance on").ok();
-    hosts.take("a").stop().unwrap();
-    hosts.file["hosts"].as_table_mut().unwrap().remove("a");
-    set_lists(hosts, &["b", "c", "d"]);
+fn retire_host(cluster: &mut Cluster, mode: Mode) {
+    cluster.host("a").run("maintenance on").ok();
+    cluster.host_mut("a").stop();
+    cluster.remove_host("a");
+    set_lists(cluster, &["b", "c", "d"]);
     if mode == Mode::Controller {
-        hosts.edit("[controller]\nhosts = ['b', 'c', 'd']\non.d.controllerDLegerSelfId = 'n0'");
+        cluster.edit("[controller]\nhosts = ['b', 'c', 'd']\non.d.controllerDLegerSelfId = 'n0'");
     }
-    reload(hosts, &["b", "c", "d"], "reload --yes");
+    reload(cluster, &["b", "c", "d"], "reload --yes");
     if mode == Mode::Controller {
-        forget(hosts, "127.0.0.1");
-        until("d can be spared", || hosts.run_on("d", "maintenance on").code == 0);
-        hosts.take("d").stop().unwrap();
-        hosts.start(&["d"]);
-        hosts.run_on("d", "maintenance off").ok();
-        await_readiness(hosts, "d");
+        forget(cluster, "127.0.0.1");
+        until("d can be spared", || cluster.host("d").run("maintenance on").code == 0);
+        cluster.host_mut("d").stop();
+        cluster.host_mut("d").start();
+        cluster.host("d").run("maintenance off").ok();
+        cluster.host("d").await_ready();
     }
-    hosts.await_health(3 * GROUPS);
+    cluster.await_health(3 * GROUPS);
 }
 
-fn replace_dead_host(hosts: &mut Hosts, mode: Mode) {
-    hosts.take("b").kill().unwrap();
-    fs::remove_dir_all(hosts.dir().join("b")).unwrap();
-    hosts.edit("hosts.b.address = '127.0.0.5'");
-    reload(hosts, &["c", "d"], "reload");
-    hosts.start(&["b"]);
+fn replace_dead_host(cluster: &mut Cluster, mode: Mode) {
+    cluster.host_mut("b").kill();
+    fs::remove_dir_all(&cluster.host("b").data_dir).unwrap();
+    cluster.edit("hosts.b.address = '127.0.0.5'");
+    reload(cluster, &["c", "d"], "reload");
+    cluster.host_mut("b").start();
     if mode == Mode::Controller {
-        forget(hosts, "127.0.0.2");
-        await_readiness(hosts, "b");
+        forget(cluster, "127.0.0.2");
+        cluster.host("b").await_ready();
     }
-    hosts.await_health(3 * GROUPS);
+    cluster.await_health(3 * GROUPS);
 }
 
-fn set_lists(hosts: &mut Hosts, names: &[&str]) {
-    hosts.edit(&format!("namesrv.hosts = {names:?}\nproxy.hosts = {names:?}\ndefaults.hosts = {names:?}"));
+fn set_lists(cluster: &Cluster, names: &[&str]) {
+    cluster.edit(&format!("namesrv.hosts = {names:?}\nproxy.hosts = {names:?}\ndefaults.hosts = {names:?}"));
 }
 
-fn reload(hosts: &Hosts, names: &[&str], command: &str) {
+fn reload(cluster: &Cluster, names: &[&str], command: &str) {
     for name in names {
-        let plan = hosts.run_on(name, command).ok();
+        let plan = cluster.host(name).run(command).ok();
         assert!(plan.lines().all(|line| !line.starts_with("restart")), "{name}: {plan}");
     }
 }
 
 /// The command asks to be repeated while a stopped replica is still in a SyncStateSet.
-fn forget(hosts: &Hosts, address: &str) {
-    until("the old replicas are forgotten", || hosts.run(&format!("broker forget-host {address} --yes")).code == 0);
-}
-
-fn await_readiness(hosts: &Hosts, name: &str) {
-    let address = hosts.file["http"]["on"][name]["listen"].as_str().unwrap();
-    until("the new Controller is ready", || {
-        let mut stream = TcpStream::connect(address).unwrap();
-        stream.write_all(format!("GET /readyz HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).unwrap();
-        let mut response = String::new();
-        stream.read_to_string(&mut response).unwrap();
-        response.split(' ').nth(1) == Some("200")
+fn forget(cluster: &Cluster, address: &str) {
+    until("the old replicas are forgotten", || {
+        cluster.shell().run(&format!("broker forget-host {address} --yes")).code == 0
     });
 }
 
-fn masters_per_host(hosts: &Hosts) -> Vec<usize> {
-    let list: serde_json::Value = serde_json::from_str(&hosts.run("broker list --json").stdout).unwrap();
+fn masters_per_host(cluster: &Cluster) -> Vec<usize> {
+    let list: serde_json::Value = serde_json::from_str(&cluster.shell().run("broker list --json").stdout).unwrap();
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for master in list.as_array().unwrap().iter().filter(|broker| broker["id"] == 0) {
         let (host, _port) = master["address"].as_str().unwrap().split_once(':').unwrap();

@@ -1,6 +1,5 @@
 //! What applications with stock clients see when masters move between three containers.
 
 mod changing_hosts;
-mod cluster;
 mod outage;
 mod rolling_restart;

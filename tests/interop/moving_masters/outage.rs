@@ -3,13 +3,12 @@
 
 use std::fmt::Write as _;
 use std::fs;
+use std::net::SocketAddr;
 use std::process::Command;
 
-use serde_json::Value;
-
-use super::cluster::{Cluster, Host, Mode, Settings};
 use crate::run::{ClientProgram, KillOnDrop};
-use crate::server::skip_with_java_peer;
+use crate::server::{Server, skip_with_java_peer};
+use crate::support::cluster::{Cluster, Mode};
 use crate::support::free_port;
 use crate::toolchain;
 
@@ -36,11 +35,9 @@ fn measure(mode: Mode) {
         return;
     }
     let balancer = format!("127.0.0.1:{}", free_port());
-    let proxy_keys = &format!("remotingAccessAddr = {balancer:?}\n");
-    // This is the value in docs/deployment/controller-mode.md.
-    let broker_keys = if mode == Mode::Controller { "controllerHeartBeatTimeoutMills = 2000\n" } else { "" };
-    let mut cluster = Cluster::start(&Settings { mode, broker_names: &["a"], broker_keys, proxy_keys, tables: "" });
-    cluster.run("topic create orders");
+    let mut cluster = start_cluster(mode, &balancer);
+    let clients = Server::for_clients_of(&cluster);
+    cluster.shell().ok("topic create orders");
     let _haproxy = start_haproxy(&cluster, &balancer);
     let mut table = format!(
         "{mode:?} mode: the longest time without SEND_OK, for the best and the worst of three producers\n\n\
@@ -48,33 +45,42 @@ fn measure(mode: Mode) {
     );
     for event in [Event::Handover, Event::Kill, Event::Freeze] {
         // New producers have just fetched their routes, which is the worst case.
-        let mut program = ClientProgram::java(java, &cluster.clients, "Outage", &[&balancer, "orders"]);
+        let mut program = ClientProgram::java(java, &clients, "Outage", &[&balancer, "orders"]);
         program.await_step("event", &[]);
-        let host = host_of_master(&mut cluster);
+        let master = cluster.master();
+        let host = &mut cluster.hosts[master];
         match event {
-            Event::Handover => drop(host.run("maintenance on --yes")),
-            Event::Kill => host.server.as_mut().unwrap().kill(),
-            Event::Freeze => host.server.as_ref().unwrap().freeze(),
+            Event::Handover => drop(host.run("maintenance on --yes").ok()),
+            Event::Kill => host.kill(),
+            Event::Freeze => host.freeze(),
         }
         program.confirm_step();
         let output = program.expect_success(&[]);
         let cells = output.lines().find_map(|line| line.strip_prefix("FIGURES ")).expect(&output);
         writeln!(table, "| {event:?} | {cells} |").unwrap();
         match event {
-            Event::Handover => drop(host.run("maintenance off --yes")),
+            Event::Handover => drop(host.run("maintenance off --yes").ok()),
             Event::Kill => host.start(),
             Event::Freeze => break,
         }
-        cluster.await_health();
+        cluster.await_ready(cluster.hosts.len());
     }
     println!("{table}");
 }
 
-fn host_of_master(cluster: &mut Cluster) -> &mut Host {
-    let brokers: Value = serde_json::from_str(&cluster.run("broker list --json")).unwrap();
-    assert_eq!(brokers[0]["id"], 0, "{brokers}");
-    let has_master = |host: &&mut Host| brokers[0]["address"] == format!("127.0.0.1:{}", host.broker_ports[0]);
-    cluster.hosts.iter_mut().find(has_master).unwrap()
+fn start_cluster(mode: Mode, balancer: &str) -> Cluster {
+    let mut cluster = Cluster::builder(mode).proxies().build();
+    cluster.edit(&format!("proxy.remotingAccessAddr = {balancer:?}"));
+    if mode == Mode::Controller {
+        // This is the value in docs/deployment/controller-mode.md.
+        cluster.edit("defaults.controllerHeartBeatTimeoutMills = 2000");
+    } else {
+        // The figures are for the default election timeout.
+        cluster.remove("defaults.raft");
+    }
+    cluster.start();
+    cluster.await_ready(cluster.hosts.len());
+    cluster
 }
 
 /// Uses the settings for remoting clients in docs/deployment/load-balancers.md.
@@ -94,10 +100,12 @@ listen proxies
     default-server check inter 1s fall 2 rise 1 on-marked-down shutdown-sessions
 "
     );
-    for (number, Host { remoting_port, http_port, .. }) in cluster.hosts.iter().enumerate() {
-        writeln!(config, "    server proxy{number} 127.0.0.1:{remoting_port} port {http_port}").unwrap();
+    for host in &cluster.hosts {
+        let proxy = host.address("proxy.remotingListenPort");
+        let http: SocketAddr = host.http().parse().unwrap();
+        writeln!(config, "    server {} {proxy} addr {} port {}", host.name, http.ip(), http.port()).unwrap();
     }
-    let file = cluster.clients.directory().join("haproxy.cfg");
+    let file = cluster.dir().join("haproxy.cfg");
     fs::write(&file, config).unwrap();
     KillOnDrop(Command::new("haproxy").args(["-db", "-f"]).arg(file).spawn().unwrap())
 }

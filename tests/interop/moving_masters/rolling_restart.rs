@@ -7,13 +7,15 @@ use std::process::Command;
 use std::time::Duration;
 use std::{fs, thread};
 
-use super::cluster::{Cluster, HOSTS, Mode, Settings, addresses};
-use crate::access::closed_cluster::{generate_certificate, password};
+use crate::access::closed_cluster::password;
 use crate::grpc::client::ClientProcess;
 use crate::grpc::language::Language;
 use crate::run::{ClientProgram, jvm};
-use crate::server::skip_with_java_peer;
+use crate::server::{Server, skip_with_java_peer};
+use crate::support::cluster::{Cluster, Mode};
 use crate::toolchain;
+
+const BROKER_NAMES: &[&str] = &["a", "b", "c"];
 
 /// Clients fetch routes every 30 s from their start, so this pause between their starts makes their routes differ.
 const START_INTERVAL: Duration = Duration::from_secs(6);
@@ -34,9 +36,12 @@ fn restart_under_load(mode: Mode) {
     let Some(java) = toolchain::java().filter(|_| !skip_with_java_peer()) else { return };
     let (Some(go), Some(grpc)) = (toolchain::go(), Language::Java.command()) else { return };
     let dir = tempfile::tempdir().unwrap();
-    generate_certificate(dir.path());
-    let secrets = dir.path().join("secrets");
-    let mut cluster = start_cluster(mode, &secrets);
+    // Go's client has no TLS.
+    let allow_plaintext = "tls.server.mode = 'permissive'";
+    let mut cluster =
+        Cluster::builder(mode).brokers(BROKER_NAMES).proxies().secured().settings(allow_plaintext).start();
+    let clients = Server::for_clients_of(&cluster);
+    let secrets = cluster.secrets();
     let mut go = Command::new(go);
     go.arg("steady").env("HOME", dir.path());
     let commands = [
@@ -46,17 +51,20 @@ fn restart_under_load(mode: Mode) {
     ];
     let mut programs = commands.map(|(name, mut command)| {
         create_application(&cluster, name);
-        command.args([&cluster.clients.namesrv, name, &password(name)]);
-        let mut program = ClientProgram::start(command, &cluster.clients);
+        command.args([&clients.namesrv, name, &password(name)]);
+        let mut program = ClientProgram::start(command, &clients);
         program.await_step("restarts", &[]);
         thread::sleep(START_INTERVAL);
         program
     });
 
     create_application(&cluster, "grpc");
-    let grpc =
-        ClientProcess::start_in(dir.path(), Language::Java, grpc, addresses(&cluster.hosts, |host| host.grpc_port))
-            .with_defaults(&[("user", "grpc"), ("secret", &password("grpc")), ("timeout", "default")]);
+    let proxies = Vec::from_iter(cluster.hosts.iter().map(|host| host.address("proxy.grpcServerPort")));
+    let grpc = ClientProcess::start_in(dir.path(), Language::Java, grpc, proxies.join(";")).with_defaults(&[
+        ("user", "grpc"),
+        ("secret", &password("grpc")),
+        ("timeout", "default"),
+    ]);
     let consumer = grpc.client("push", "grpc", &[("group", "grpc")]);
     let producer = grpc.client("producer", "grpc", &[]);
     producer.send("first", &[]);
@@ -84,37 +92,25 @@ fn restart_under_load(mode: Mode) {
 }
 
 fn restart_in_turn(cluster: &mut Cluster) {
-    for number in 0..HOSTS {
+    for number in 0..cluster.hosts.len() {
         let host = &mut cluster.hosts[number];
-        host.run("maintenance on --yes");
-        host.server.take().unwrap().stop();
+        host.run("maintenance on --yes").ok();
+        host.stop();
         host.start();
-        host.run("maintenance off --yes");
-        cluster.await_health();
+        host.await_ready();
+        host.run("maintenance off --yes").ok();
+        cluster.await_health(cluster.hosts.len() * BROKER_NAMES.len());
     }
 }
 
-fn start_cluster(mode: Mode, secrets: &Path) -> Cluster {
-    // With DLedger's default timeout, a busy machine causes unplanned elections.
-    let broker_keys = match mode {
-        Mode::Controller => "",
-        Mode::Dledger => "raft.election_timeout_millis = \"3000;4000\"\n",
-    };
-    // Go's client and the test's readiness probe have no TLS.
-    let tables = &format!(
-        "[security]\ndirectory = {secrets:?}\n[tls]\nserver.mode = \"permissive\"\nhttp.mode = \"permissive\"\n"
-    );
-    Cluster::start(&Settings { mode, broker_names: &["a", "b", "c"], broker_keys, proxy_keys: "", tables })
-}
-
 fn create_application(cluster: &Cluster, name: &str) {
-    let password_file = cluster.clients.directory().join("password");
+    let password_file = cluster.dir().join("password");
     fs::write(&password_file, password(name)).unwrap();
-    cluster.run(&format!("topic create {name} --queues 2"));
-    cluster.run(&format!("group create {name}"));
-    cluster.run(&format!("user create {name} --password-file {}", password_file.display()));
-    cluster.run(&format!("acl create {name} Topic:{name} Pub,Sub"));
-    cluster.run(&format!("acl create {name} Group:{name} Sub"));
+    cluster.shell().ok(&format!("topic create {name} --queues 2"));
+    cluster.shell().ok(&format!("group create {name}"));
+    cluster.shell().ok(&format!("user create {name} --password-file {}", password_file.display()));
+    cluster.shell().ok(&format!("acl create {name} Topic:{name} Pub,Sub"));
+    cluster.shell().ok(&format!("acl create {name} Group:{name} Sub"));
 }
 
 fn java_client(class_path: &str, home: &Path, secrets: &Path) -> Command {

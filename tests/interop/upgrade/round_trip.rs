@@ -4,11 +4,12 @@
 //! release therefore reads what the other has archived, and copies the pending work that the other has written.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
-use super::cluster::{Cluster, Mode, Release};
 use super::newer_program;
 use crate::server::skip_with_java_peer;
-use crate::support::archive::{expire_replicated_log, newest_log_file};
+use crate::support::archive::{EXPIRING_LOG, expire_replicated_log, newest_log_file};
+use crate::support::cluster::{Cluster, Host, Mode};
 use crate::support::consumer::Consumer;
 use crate::support::load::Load;
 use crate::support::minio::Minio;
@@ -19,25 +20,25 @@ const HOUR_SECONDS: u32 = 3_600;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_master_is_upgraded_and_goes_back() -> TestResult<()> {
-    upgrade_and_go_back(Mode::OneMaster).await
+    upgrade_and_go_back(Mode::MasterSlave, 1).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_and_its_slave_are_upgraded_and_go_back() -> TestResult<()> {
-    upgrade_and_go_back(Mode::MasterAndSlave).await
+    upgrade_and_go_back(Mode::MasterSlave, 2).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dledger_group_is_upgraded_and_goes_back() -> TestResult<()> {
-    upgrade_and_go_back(Mode::Dledger).await
+    upgrade_and_go_back(Mode::Dledger, 3).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn controllers_and_their_brokers_are_upgraded_and_go_back() -> TestResult<()> {
-    upgrade_and_go_back(Mode::Controller).await
+    upgrade_and_go_back(Mode::Controller, 3).await
 }
 
-async fn upgrade_and_go_back(mode: Mode) -> TestResult<()> {
+async fn upgrade_and_go_back(mode: Mode, host_count: usize) -> TestResult<()> {
     if skip_with_java_peer() {
         return Ok(());
     }
@@ -50,11 +51,27 @@ async fn upgrade_and_go_back(mode: Mode) -> TestResult<()> {
     // With the default, the newer release would upload parts of a commit log file only after an hour.
     let early_uploads = format!("{archive}upload_within = \"1s\"\n");
 
-    let mut scenario = Scenario::start(mode, older).await?;
+    let mut scenario = Scenario::start(mode, host_count, older).await?;
     scenario.roll_out("upgrade", Release { archive: &early_uploads, ..newer }).await?;
     scenario.await_upload_from_current_file(&minio).await?;
     scenario.roll_out("way back", older).await?;
     scenario.roll_out("second upgrade", newer).await
+}
+
+/// What a container runs.
+#[derive(Clone, Copy)]
+struct Release<'a> {
+    program: &'a Path,
+    /// The table `[archive]`.
+    archive: &'a str,
+}
+
+impl Release<'_> {
+    fn start_on(self, host: &mut Host) {
+        host.file.remove("archive");
+        host.file.edit(self.archive);
+        host.start_release(self.program);
+    }
 }
 
 /// A cluster, and what it must still have after each restart.
@@ -70,13 +87,16 @@ struct Scenario {
 
 impl Scenario {
     /// Starts a cluster with archived messages, a timer, an open transaction and a popped message in flight.
-    async fn start(mode: Mode, release: Release<'_>) -> TestResult<Scenario> {
-        let cluster = Cluster::start(mode, release);
+    async fn start(mode: Mode, host_count: usize, release: Release<'_>) -> TestResult<Scenario> {
+        // A transaction must stay open however long the test takes.
+        let settings = format!("[defaults]\n{EXPIRING_LOG}transactionCheckMax = 1000\n");
+        let builder = Cluster::builder(mode).hosts(host_count).release(release.program).ordinary_files();
+        let cluster = builder.settings(&settings).settings(release.archive).start();
         for topic in ["t --retention 30d", "purged --retention 30d", "filler"] {
-            cluster.shell.ok(&format!("topic create {topic} --queues 1"));
+            cluster.shell().ok(&format!("topic create {topic} --queues 1"));
         }
-        cluster.shell.ok("group create g");
-        cluster.shell.ok("group create poppers");
+        cluster.shell().ok("group create g");
+        cluster.shell().ok("group create poppers");
         let mut scenario = Scenario { mode, cluster, client: TestClient::new(), bodies: BTreeSet::new(), offset: 0 };
         let load = scenario.start_load(0, "start".to_owned()).await;
         scenario.bodies.extend(load.stop().await);
@@ -92,28 +112,28 @@ impl Scenario {
     async fn roll_out(&mut self, name: &str, release: Release<'_>) -> TestResult<()> {
         self.advance_offset().await?;
         self.purge_archived_message().await?;
-        for node in (0..self.cluster.nodes.len()).rev() {
-            let step = format!("{name} of container {node}");
+        for host in (0..self.cluster.hosts.len()).rev() {
+            let step = format!("{name} of container {host}");
             println!("{step}");
-            self.restart_under_load(node, release, step).await?;
+            self.restart_under_load(host, release, step).await?;
             self.assert_nothing_is_lost().await?;
         }
         Ok(())
     }
 
-    async fn restart_under_load(&mut self, node: usize, release: Release<'_>, step: String) -> TestResult<()> {
+    async fn restart_under_load(&mut self, host: usize, release: Release<'_>, step: String) -> TestResult<()> {
         // This timer becomes due during or soon after the restart.
         let timer = format!("timer of the {step}");
         send_timer(&self.client, &self.master(), &timer, 2).await?;
         self.bodies.insert(timer);
         // The load gets its routes from a container that keeps running, if there is one.
-        let load = self.start_load((node + 1) % self.cluster.nodes.len(), step).await;
-        self.cluster.nodes[node].stop();
-        if self.mode.has_elections() {
+        let load = self.start_load((host + 1) % self.cluster.hosts.len(), step).await;
+        self.cluster.hosts[host].stop();
+        if self.mode != Mode::MasterSlave {
             load.advance().await;
         }
-        self.cluster.nodes[node].start(release);
-        self.cluster.await_health();
+        release.start_on(&mut self.cluster.hosts[host]);
+        self.cluster.await_ready(self.cluster.hosts.len());
         load.advance().await;
         self.bodies.extend(load.stop().await);
         Ok(())
@@ -121,7 +141,7 @@ impl Scenario {
 
     async fn assert_nothing_is_lost(&self) -> TestResult<()> {
         self.expire_log().await;
-        let shell = &self.cluster.shell;
+        let shell = self.cluster.shell();
         until("every acknowledged message and due timer is readable", || async {
             let read = shell.run("read t");
             let found = BTreeSet::from_iter(read.stdout.lines());
@@ -141,9 +161,10 @@ impl Scenario {
     async fn advance_offset(&mut self) -> TestResult<()> {
         self.offset += 1;
         commit_offset(&self.client, &self.master(), self.offset).await?;
-        for node in &self.cluster.nodes {
-            let has_offset = || async { committed_offset(&self.client, &node.broker).await.ok() == Some(self.offset) };
-            until(&format!("{} has the consumer offset", node.broker), has_offset).await;
+        for host in &self.cluster.hosts {
+            let has_offset =
+                || async { committed_offset(&self.client, &host.broker("a")).await.ok() == Some(self.offset) };
+            until(&format!("{} has the consumer offset", host.broker("a")), has_offset).await;
         }
         Ok(())
     }
@@ -152,7 +173,7 @@ impl Scenario {
     async fn purge_archived_message(&self) -> TestResult<()> {
         self.client.send(&self.master(), "purged", "purged").await?;
         self.expire_log().await;
-        self.cluster.shell.ok("topic purge purged --yes");
+        self.cluster.shell().ok("topic purge purged --yes");
         Ok(())
     }
 
@@ -161,7 +182,8 @@ impl Scenario {
         let load = self.start_load(0, "early upload".to_owned()).await;
         self.bodies.extend(load.stop().await);
         let objects = minio.objects("DefaultCluster/a")?;
-        let prefix = format!("manifests/{:020}", newest_log_file(&self.cluster.nodes[self.cluster.master()].store));
+        let prefix =
+            format!("manifests/{:020}", newest_log_file(&self.cluster.hosts[self.cluster.master()].store("a")));
         until("the bucket has a part of the current file", || async {
             objects.list("manifests").unwrap().iter().any(|manifest| manifest.name >= prefix)
         })
@@ -169,19 +191,20 @@ impl Scenario {
         Ok(())
     }
 
-    /// Starts a load with the routes of the container `node`, and waits for its first acknowledgements.
-    async fn start_load(&self, node: usize, phase: String) -> Load {
-        let load = Load::start_with(&self.cluster.nodes[node].namesrv, phase.leak(), &["a"], TestClient::new);
+    /// Starts a load with the routes of the container `host`, and waits for its first acknowledgements.
+    async fn start_load(&self, host: usize, phase: String) -> Load {
+        let load = Load::start_with(&self.cluster.hosts[host].namesrv(), phase.leak(), &["a"], TestClient::new);
         load.advance().await;
         load
     }
 
     async fn expire_log(&self) {
-        expire_replicated_log(&self.client, &self.cluster.nodes[0].namesrv, "a", &self.cluster.stores()).await;
+        let stores = Vec::from_iter(self.cluster.hosts.iter().map(|host| host.store("a")));
+        expire_replicated_log(&self.client, &self.cluster.hosts[0].namesrv(), "a", &stores).await;
     }
 
     /// Returns the master's address.
     fn master(&self) -> String {
-        self.cluster.nodes[self.cluster.master()].broker.clone()
+        self.cluster.hosts[self.cluster.master()].broker("a")
     }
 }
