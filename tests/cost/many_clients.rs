@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 use crate::stages::allocated;
 use crate::support;
+use crate::support::requests::command_with_body;
 
 /// The smaller size of each scenario. The larger one is ten times this.
 const FEW: u64 = 50;
@@ -121,16 +122,23 @@ fn bytes_for_wildcard_message(members: u64) -> u64 {
     let attributes = json!({ "+message.type": "LITE" });
     let topic =
         json!({ "topicName": "t", "readQueueNums": 1, "writeQueueNums": 1, "perm": 6, "attributes": attributes });
-    broker.call(0, command(request::UPDATE_AND_CREATE_TOPIC_LIST, &[], &json!({ "topicConfigList": [topic] })));
+    broker
+        .call(0, command_with_body(request::UPDATE_AND_CREATE_TOPIC_LIST, &[], &json!({ "topicConfigList": [topic] })));
     let group = json!({ "groupName": "g", "attributes": { "+lite.bind.topic": "t", "+lite.sub.wildcard": "true" } });
-    broker.call(0, command(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group));
+    broker.call(0, command_with_body(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group));
     for connection in 0..members {
         let client = format!("client-{connection}");
         let change = json!({ "action": "COMPLETE_ADD", "clientId": client, "group": "g", "topic": "t" });
-        broker.call(connection, command(request::LITE_SUBSCRIPTION_CTL, &[], &json!({ "subscriptionSet": [change] })));
+        broker.call(
+            connection,
+            command_with_body(request::LITE_SUBSCRIPTION_CTL, &[], &json!({ "subscriptionSet": [change] })),
+        );
         let names = [("clientId", &*client), ("consumerGroup", "g"), ("topic", "t")];
         let limits = [("maxMsgNum", "1"), ("invisibleTime", "60000"), ("pollTime", "60000"), ("bornTime", "0")];
-        broker.call(connection, command(request::POP_LITE_MESSAGE, &[&names[..], &limits].concat(), &Value::Null));
+        broker.call(
+            connection,
+            command_with_body(request::POP_LITE_MESSAGE, &[&names[..], &limits].concat(), &Value::Null),
+        );
     }
     let send = |lite_topic| support::send_command("t", Some(&format!("__LITE_TOPIC\u{1}{lite_topic}")), "x".into());
     broker.call(0, send("first"));
@@ -145,12 +153,6 @@ fn bytes_for_wildcard_message(members: u64) -> u64 {
     bytes
 }
 
-fn command(code: i32, fields: &[(&str, &str)], body: &Value) -> Command {
-    let mut command = Command { code, body: body.to_string().into_bytes().into(), ..Command::default() };
-    fields.iter().for_each(|(name, value)| command.ext.set(name, *value));
-    command
-}
-
 /// Builds a heartbeat for group `g`. With `FEW` topics it is large enough to be decoded outside the actor.
 fn heartbeat(client: u64, topics: u64) -> Command {
     heartbeat_with_tag(client, topics, &"x".repeat(1_500))
@@ -159,16 +161,20 @@ fn heartbeat(client: u64, topics: u64) -> Command {
 fn heartbeat_with_tag(client: u64, topics: u64, tag: &str) -> Command {
     let subscription = |index| json!({ "topic": format!("topic-{index}"), "subString": tag, "subVersion": 1 });
     let group = json!({ "groupName": "g", "subscriptionDataSet": Vec::from_iter((0..topics).map(subscription)) });
-    command(request::HEART_BEAT, &[], &json!({ "clientID": format!("client-{client}"), "consumerDataSet": [group] }))
+    command_with_body(
+        request::HEART_BEAT,
+        &[],
+        &json!({ "clientID": format!("client-{client}"), "consumerDataSet": [group] }),
+    )
 }
 
 fn consumer_list() -> Command {
-    command(request::GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], &Value::Null)
+    command_with_body(request::GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], &Value::Null)
 }
 
 fn assignment() -> Command {
     let query = json!({ "topic": "topic-0", "consumerGroup": "g", "clientId": "client-1", "strategyName": "AVG" });
-    command(request::QUERY_ASSIGNMENT, &[], &query)
+    command_with_body(request::QUERY_ASSIGNMENT, &[], &query)
 }
 
 /// A broker's state machine without a runtime.

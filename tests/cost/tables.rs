@@ -24,6 +24,7 @@ use mqcontainer::store::{Job, Progress};
 
 use crate::stages::allocated;
 use crate::support;
+use crate::support::requests::command;
 
 /// The number of topics, of groups and of consumer offsets in the small tables.
 const SMALL: usize = 300;
@@ -107,12 +108,6 @@ impl Broker {
     fn has_responded_to(&self, id: u64) -> bool {
         self.host.responses.iter().any(|(to, _)| to.0 == id)
     }
-}
-
-fn command(code: i32, fields: &[(&str, &str)]) -> Command {
-    let mut command = Command { code, ..Command::default() };
-    fields.iter().for_each(|(name, value)| command.ext.set(name, value));
-    command
 }
 
 fn topic(index: usize) -> TopicConfig {

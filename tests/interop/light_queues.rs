@@ -10,7 +10,8 @@ use mqcontainer::protocol::record::{BodyCrc, records};
 
 use crate::server::{Broker, Implementation};
 use crate::store_swap::start;
-use crate::support::light_queues::{self as lmq, CONFIG_LINES, command, with_fields};
+use crate::support::light_queues::{self as lmq, CONFIG_LINES};
+use crate::support::requests::{command, with_fields};
 use crate::support::{TestClient, create_topic_command, send_command, until};
 use crate::toolchain::{self, Java};
 

@@ -5,21 +5,11 @@ use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;
 
+use super::requests::{command, with_fields};
 use super::{pull_command, send_command};
 
 /// The broker settings that enable light queues, valid both in TOML and in a `.conf` file.
 pub const CONFIG_LINES: &str = "enableLmq=true\nenableMultiDispatch=true\n";
-
-/// Builds a request from its code and header fields.
-pub fn command(code: i32, fields: &[(&str, &str)]) -> Command {
-    with_fields(Command { code, ..Command::default() }, fields)
-}
-
-/// Sets or replaces header fields.
-pub fn with_fields(mut command: Command, fields: &[(&str, &str)]) -> Command {
-    fields.iter().for_each(|(name, value)| command.ext.set_text(name, value));
-    command
-}
 
 /// Returns the property that dispatches a message to the light queues in the comma-separated `list`, followed by the
 /// encoded properties in `extra`.

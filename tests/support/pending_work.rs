@@ -5,15 +5,10 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::offset::OffsetResponse;
 use mqcontainer::protocol::headers::send::SendResponse;
 
+use super::requests::command;
 use super::{TestClient, TestResult, send_command};
 
 const OFFSET_FIELDS: [(&str, &str); 3] = [("consumerGroup", "g"), ("topic", "t"), ("queueId", "0")];
-
-fn command(code: i32, fields: &[(&str, &str)]) -> Command {
-    let mut command = Command { code, ..Command::default() };
-    fields.iter().for_each(|(name, value)| command.ext.set_text(name, value));
-    command
-}
 
 pub async fn commit_offset(client: &TestClient, broker: &str, offset: i64) -> TestResult<()> {
     let mut commit = command(request::UPDATE_CONSUMER_OFFSET, &OFFSET_FIELDS);

@@ -20,7 +20,8 @@ use super::setup::{User, request_with_body};
 use super::stored_messages::*;
 use crate::container::proxy::client::dead_letter_request;
 use crate::container::proxy::{GROUP, TOPIC};
-use crate::support::light_queues::{self, command, with_fields};
+use crate::support::light_queues;
+use crate::support::requests::{command, with_fields};
 use crate::support::rng::SeededRng;
 use crate::support::send_command;
 

@@ -9,6 +9,7 @@ use mqcontainer::config::keys::{Kind, Section};
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 
+use crate::support::requests::{command, command_with_body};
 use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, java_conf, send_command,
 };
@@ -47,12 +48,6 @@ impl Servers {
     }
 }
 
-fn command(code: i32, fields: &[(&str, &str)], body: &str) -> Command {
-    let mut command = Command { code, body: body.as_bytes().to_vec().into(), ..Command::default() };
-    fields.iter().for_each(|(name, value)| command.ext.set(name, value));
-    command
-}
-
 /// Returns the remark, header fields and body of a response as one text.
 fn text_of(response: &Command) -> String {
     format!("{:?} {:?} {}", response.remark, response.ext, String::from_utf8_lossy(&response.body.to_bytes()))
@@ -76,7 +71,7 @@ async fn a_name_never_becomes_a_path() -> TestResult<()> {
         for command in [
             create_topic_command(name, "NORMAL", 1),
             send_command(name, None, "text".into()),
-            command(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group),
+            command_with_body(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group),
         ] {
             let code = command.code;
             assert_ne!(
@@ -116,15 +111,15 @@ async fn no_request_sets_a_path_or_a_security_key() -> TestResult<()> {
         .map(str::to_owned),
     );
     for (section, address, update_code, get_code) in servers.ports() {
-        let before = peer.call(address, command(get_code, &[], "")).await?.body.to_bytes();
+        let before = peer.call(address, command(get_code, &[])).await?.body.to_bytes();
         for line in &lines {
             assert_ne!(
-                peer.call_any_code(address, command(update_code, &[], line)).await?.code,
+                peer.call_any_code(address, command_with_body(update_code, &[], line)).await?.code,
                 response::SUCCESS,
                 "{section:?} {line}"
             );
         }
-        assert_eq!(peer.call(address, command(get_code, &[], "")).await?.body.to_bytes(), before, "{section:?}");
+        assert_eq!(peer.call(address, command(get_code, &[])).await?.body.to_bytes(), before, "{section:?}");
     }
     assert_eq!(fs::read(servers.running.file("a.conf"))?, conf);
     assert!(!target.exists());
@@ -141,7 +136,7 @@ async fn only_listed_keys_change_and_only_a_broker_file_adds_a_broker() -> TestR
         for key in ["configStorePathName", "ConfigStorePath", r"config\u0053torePath", "keyOfALaterRelease"] {
             let line = format!("{key}={}", target.display());
             assert_ne!(
-                peer.call_any_code(address, command(update_code, &[], &line)).await?.code,
+                peer.call_any_code(address, command_with_body(update_code, &[], &line)).await?.code,
                 response::SUCCESS,
                 "{section:?} {key}"
             );
@@ -150,7 +145,8 @@ async fn only_listed_keys_change_and_only_a_broker_file_adds_a_broker() -> TestR
 
     // Neither the request's body nor a message in the commit log is read as a configuration.
     let conf = format!("\n{}", java_conf("b", free_port(), &target));
-    let in_body = peer.call_any_code(&servers.running.admin, command(request::ADD_BROKER, &[], &conf)).await?;
+    let in_body =
+        peer.call_any_code(&servers.running.admin, command_with_body(request::ADD_BROKER, &[], &conf)).await?;
     assert_ne!(in_body.code, response::SUCCESS);
     peer.send(&servers.broker, "ordinary", &conf).await?;
     fs::write(servers.running.file("password"), "s3cr3t\n")?;
@@ -171,13 +167,13 @@ async fn only_a_super_user_reads_a_password() -> TestResult<()> {
     let servers = Servers::start(conf, "[security]\naccess_key = \"node\"\nsecret_key = \"s3cr3t-node\"\n").await?;
     let root = TestClient::new().signing_as("root", "s3cr3t-root");
     let user = r#"{"username":"reader","password":"reader-password"}"#;
-    root.call(&servers.broker, command(request::AUTH_CREATE_USER, &[("username", "reader")], user)).await?;
+    root.call(&servers.broker, command_with_body(request::AUTH_CREATE_USER, &[("username", "reader")], user)).await?;
     let acl =
         r#"{"subject":"User:reader","policies":[{"entries":[{"resource":"*","actions":["All"],"decision":"Allow"}]}]}"#;
-    root.call(&servers.broker, command(request::AUTH_CREATE_ACL, &[("subject", "User:reader")], acl)).await?;
+    root.call(&servers.broker, command_with_body(request::AUTH_CREATE_ACL, &[("subject", "User:reader")], acl)).await?;
 
-    let get_root = || command(request::AUTH_GET_USER, &[("username", "root")], "");
-    let list_users = || command(request::AUTH_LIST_USER, &[], "");
+    let get_root = || command(request::AUTH_GET_USER, &[("username", "root")]);
+    let list_users = || command(request::AUTH_LIST_USER, &[]);
     let reader = TestClient::new().signing_as("reader", "reader-password");
     assert!(text_of(&reader.call(&servers.broker, list_users()).await?).contains("root"));
     // The whitelists let AUTH_GET_USER (3004) pass without a check of its signature, so the broker must not trust the
@@ -192,7 +188,7 @@ async fn only_a_super_user_reads_a_password() -> TestResult<()> {
     let listed = text_of(&root.call(&servers.broker, list_users()).await?);
     assert!(listed.contains("s3cr3t-root") && !listed.contains("s3cr3t-node"), "{listed}");
     for (section, address, _, get_code) in servers.ports() {
-        assert!(!text_of(&root.call(address, command(get_code, &[], "")).await?).contains("s3cr3t"), "{section:?}");
+        assert!(!text_of(&root.call(address, command(get_code, &[])).await?).contains("s3cr3t"), "{section:?}");
     }
     servers.running.stop().await;
     Ok(())
@@ -216,7 +212,7 @@ async fn a_listed_address_cannot_read_the_acl_file() -> TestResult<()> {
         request::GET_BROKER_CONFIG,
         request::AUTH_LIST_USER,
     ] {
-        let text = text_of(&peer.call_any_code(&broker, command(code, &[], "")).await?);
+        let text = text_of(&peer.call_any_code(&broker, command(code, &[])).await?);
         assert!(!text.contains("s3cr3t"), "{code}: {text}");
     }
     running.stop().await;

@@ -19,7 +19,8 @@ use super::proxy_cluster::{self, ADMIN_CREDENTIALS_CONFIG, CLOSED, Cluster, FORE
 use super::setup::{ACL_V2, AccessFixture, CONTAINER, User, password};
 use crate::container::proxy::client::dead_letter_request;
 use crate::container::proxy::{GROUP, TOPIC};
-use crate::support::light_queues::{self, command, with_fields};
+use crate::support::light_queues;
+use crate::support::requests::{command, with_fields};
 use crate::support::{TestClient, TestResult, create_topic_command, send_command, until};
 
 /// The group that pops [`FOREIGN_TOPIC`].

@@ -14,8 +14,9 @@ use mqcontainer::protocol::codes::response::{INVALID_PARAMETER, NO_PERMISSION, S
 use mqcontainer::protocol::codes::{own, request};
 use tempfile::TempDir;
 
-use super::user_admin::{SECURITY, UserAdmin, command, create_user, delete_user, grant, revoke, update_user};
+use super::user_admin::{SECURITY, UserAdmin, create_user, delete_user, grant, revoke, update_user};
 use crate::support::faulty_disk::{Faults, FaultyDisk};
+use crate::support::requests::{command, command_with_body};
 use crate::support::{TestContainer, TestResult, broker_table, free_port};
 
 const USER_FILES: [&str; 2] = ["a/config/users.json", "a/config/users.json.bak"];
@@ -60,13 +61,13 @@ async fn changes_are_idempotent_and_saved_in_files_that_only_the_owner_can_read(
         (update_user("nobody", "password", "p"), NO_PERMISSION),
         (grant("nobody", "Topic:a"), NO_PERMISSION),
         (grant("alice", "Nonsense"), NO_PERMISSION),
-        (command(request::AUTH_CREATE_USER, &[("username", "dave")], "\"hunter2\""), SYSTEM_ERROR),
+        (command_with_body(request::AUTH_CREATE_USER, &[("username", "dave")], "\"hunter2\""), SYSTEM_ERROR),
     ] {
         let response = admin.request(&broker, refused).await?;
         assert_eq!(response.code, code, "{:?}", response.remark);
         assert!(!response.remark.unwrap_or_default().contains("hunter2"));
     }
-    let absent = admin.call(&broker, command(request::AUTH_GET_USER, &[("username", "carol")], "")).await?;
+    let absent = admin.call(&broker, command(request::AUTH_GET_USER, &[("username", "carol")])).await?;
     assert!(absent.body.is_empty(), "copyUser takes an empty body to mean that the user is new");
     for file in USER_FILES {
         assert_eq!(fs::metadata(running.file(file))?.permissions().mode() & 0o777, 0o600);
@@ -86,11 +87,11 @@ async fn only_a_super_users_signature_reveals_passwords_even_with_checks_off() -
         anonymous.call(&broker, create_user("root", "root-password", "Super")).await?;
     }
     anonymous.call(&broker, create_user("app", "app-password", "Normal")).await?;
-    let get_root = || command(request::AUTH_GET_USER, &[("username", "root")], "");
+    let get_root = || command(request::AUTH_GET_USER, &[("username", "root")]);
     let fields =
         [("clusterName", "DefaultCluster"), ("brokerName", "a"), ("brokerId", "1"), ("nonce", "1"), ("digest", "")];
     // Replicas copy the users, with their passwords, with this request.
-    let sync_users = || command(own::SYNC_USERS, &[&fields[..], &[("revision", "0")]].concat(), "");
+    let sync_users = || command(own::SYNC_USERS, &[&fields[..], &[("revision", "0")]].concat());
     for caller in [anonymous, UserAdmin::new("app", "app-password"), UserAdmin::new("root", "a guess")] {
         assert_eq!(caller.users(&broker).await?, ["app:?", "root:?"]);
         let body = caller.call(&broker, get_root()).await?.body.to_bytes();

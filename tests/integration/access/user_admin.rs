@@ -7,6 +7,7 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::json;
 use serde_json::json;
 
+use crate::support::requests::{command, command_with_body};
 use crate::support::{TestClient, TestResult, until};
 
 /// Gives a container the credentials of [`UserAdmin::container`].
@@ -76,7 +77,7 @@ impl UserAdmin {
     }
 
     async fn list<T: serde::de::DeserializeOwned>(&self, broker: &str, code: i32) -> TestResult<Vec<T>> {
-        let body = self.call(broker, command(code, &[], "")).await?.body.to_bytes();
+        let body = self.call(broker, command(code, &[])).await?.body.to_bytes();
         Ok(if body.is_empty() { Vec::new() } else { json::from_java(&body)? })
     }
 
@@ -87,23 +88,17 @@ impl UserAdmin {
     }
 }
 
-pub fn command(code: i32, fields: &[(&str, &str)], body: &str) -> Command {
-    let mut command = Command { code, body: bytes::Bytes::from(body.to_owned()).into(), ..Command::default() };
-    fields.iter().for_each(|(name, value)| command.ext.set_text(name, value));
-    command
-}
-
 pub fn create_user(name: &str, password: &str, user_type: &str) -> Command {
     let body = json!({ "password": password, "userType": user_type });
-    command(request::AUTH_CREATE_USER, &[("username", name)], &body.to_string())
+    command_with_body(request::AUTH_CREATE_USER, &[("username", name)], &body)
 }
 
 pub fn update_user(name: &str, field: &str, value: &str) -> Command {
-    command(request::AUTH_UPDATE_USER, &[("username", name)], &json!({ field: value }).to_string())
+    command_with_body(request::AUTH_UPDATE_USER, &[("username", name)], &json!({ field: value }))
 }
 
 pub fn delete_user(name: &str) -> Command {
-    command(request::AUTH_DELETE_USER, &[("username", name)], "")
+    command(request::AUTH_DELETE_USER, &[("username", name)])
 }
 
 /// Allows all actions on a resource.
@@ -111,10 +106,10 @@ pub fn grant(name: &str, resource: &str) -> Command {
     let subject = format!("User:{name}");
     let entry = json!({ "resource": resource, "actions": ["All"], "decision": "Allow" });
     let body = json!({ "subject": subject, "policies": [{ "entries": [entry] }] });
-    command(request::AUTH_CREATE_ACL, &[("subject", &subject)], &body.to_string())
+    command_with_body(request::AUTH_CREATE_ACL, &[("subject", &subject)], &body)
 }
 
 /// Deletes the user's policy entry for `resource`, or all of the user's entries if `resource` is empty.
 pub fn revoke(name: &str, resource: &str) -> Command {
-    command(request::AUTH_DELETE_ACL, &[("subject", &format!("User:{name}")), ("resource", resource)], "")
+    command(request::AUTH_DELETE_ACL, &[("subject", &format!("User:{name}")), ("resource", resource)])
 }

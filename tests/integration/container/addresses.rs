@@ -10,20 +10,15 @@ use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 
 use crate::support::process::Process;
+use crate::support::requests::{command, command_with_body};
 use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command, free_port, java_conf,
     send_command, until,
 };
 
-fn command(code: i32, fields: &[(&str, &str)], body: &str) -> Command {
-    let mut command = Command { code, body: Bytes::from(body.to_owned()).into(), ..Command::default() };
-    fields.iter().for_each(|(name, value)| command.ext.set(name, value));
-    command
-}
-
 /// Builds an `UPDATE_BROKER_CONFIG` request. `text` holds the new settings as Java properties.
 fn update(text: &str) -> Command {
-    command(request::UPDATE_BROKER_CONFIG, &[], text)
+    command_with_body(request::UPDATE_BROKER_CONFIG, &[], text)
 }
 
 /// Waits until the route of `topic` at `namesrv` lists a master at `address`.
@@ -68,7 +63,7 @@ async fn clients_get_the_addresses_of_their_network_and_servers_the_internal_one
     let office = format!("office.test:{master}");
 
     let check = async |namesrv: &str, code, fields: &[(&str, &str)], expected: &[&str]| {
-        let body = peer.call(namesrv, command(code, fields, "")).await.unwrap().body.to_bytes();
+        let body = peer.call(namesrv, command(code, fields)).await.unwrap().body.to_bytes();
         let body = String::from_utf8_lossy(&body);
         assert!(expected.iter().all(|address| body.contains(&format!("\"{address}\""))), "{code} {expected:?}: {body}");
     };
@@ -171,7 +166,7 @@ async fn a_standalone_broker_applies_new_addresses_at_once_and_keeps_them_after_
 
     let process = start()?;
     until_route_is(&peer, &second.namesrv, "TBW102", &moved).await;
-    peer.call(&moved, command(request::GET_BROKER_CONFIG, &[], "")).await?;
+    peer.call(&moved, command(request::GET_BROKER_CONFIG, &[])).await?;
     process.stop()?;
     tokio::join!(first.stop(), second.stop());
     Ok(())
@@ -186,7 +181,7 @@ async fn only_a_super_user_changes_addresses() -> TestResult<()> {
     let (root, user) =
         (TestClient::new().signing_as("root", "root-secret"), TestClient::new().signing_as("ann", "ann-secret"));
     let ann = r#"{"username":"ann","password":"ann-secret"}"#;
-    root.call(&broker, command(request::AUTH_CREATE_USER, &[("username", "ann")], ann)).await?;
+    root.call(&broker, command_with_body(request::AUTH_CREATE_USER, &[("username", "ann")], ann)).await?;
 
     user.call(&broker, update("traceOn=false")).await?;
     let change = format!("listenPort={mapped}");

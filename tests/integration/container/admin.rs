@@ -16,12 +16,8 @@ use mqcontainer::protocol::headers::container::AddBrokerRequest;
 
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::ports::occupy;
+use crate::support::requests::{command, command_with_body};
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, java_conf, until};
-
-/// Builds a request with the given code and a text body.
-fn command(code: i32, body: &str) -> Command {
-    Command { code, body: body.as_bytes().to_vec().into(), ..Command::default() }
-}
 
 fn code_and_remark(response: &Command) -> (i32, &str) {
     (response.code, response.remark.as_deref().unwrap_or(""))
@@ -131,23 +127,30 @@ async fn invalid_add_broker_requests_are_rejected_with_java_remarks() -> TestRes
 async fn the_configuration_is_shown_and_changed() -> TestResult<()> {
     let running = TestContainer::start(&broker_table("a", free_port())).await?;
     let peer = TestClient::new();
-    let config_response = peer.call(&running.admin, command(request::GET_BROKER_CONFIG, "")).await?;
+    let config_response = peer.call(&running.admin, command(request::GET_BROKER_CONFIG, &[])).await?;
     assert!(config_response.ext.get("version").is_some_and(|version| version.contains("\"counter\":0")));
     let text = String::from_utf8(config_response.body.to_bytes().to_vec())?;
     let port = running.admin.rsplit(':').next().unwrap_or_default();
     assert!(text.lines().any(|line| line == format!("listenPort={port}")), "{text}");
 
-    let blacklisted =
-        peer.call_any_code(&running.admin, command(request::UPDATE_BROKER_CONFIG, "brokerConfigPaths=x")).await?;
+    let blacklisted = peer
+        .call_any_code(&running.admin, command_with_body(request::UPDATE_BROKER_CONFIG, &[], "brokerConfigPaths=x"))
+        .await?;
     assert_eq!(code_and_remark(&blacklisted), (16, "Can not update config in black list."));
-    let immutable = peer.call_any_code(&running.admin, command(request::UPDATE_BROKER_CONFIG, "listenPort=1")).await?;
+    let immutable = peer
+        .call_any_code(&running.admin, command_with_body(request::UPDATE_BROKER_CONFIG, &[], "listenPort=1"))
+        .await?;
     assert_eq!(immutable.code, 1);
 
-    let no_namesrv = peer.call_any_code(&running.admin, command(request::UPDATE_BROKER_CONFIG, "namesrvAddr=")).await?;
+    let no_namesrv = peer
+        .call_any_code(&running.admin, command_with_body(request::UPDATE_BROKER_CONFIG, &[], "namesrvAddr="))
+        .await?;
     assert_eq!(no_namesrv.code, 1);
     assert!(no_namesrv.remark.unwrap_or_default().contains("name at least one"));
 
-    let changed = peer.call(&running.admin, command(request::UPDATE_BROKER_CONFIG, "namesrvAddr=127.0.0.1:1")).await?;
+    let changed = peer
+        .call(&running.admin, command_with_body(request::UPDATE_BROKER_CONFIG, &[], "namesrvAddr=127.0.0.1:1"))
+        .await?;
     assert!(changed.ext.get("version").is_some_and(|version| version.contains("\"counter\":1")));
     until("/readyz lists the new NameServer", || async {
         running.http_get("/readyz").await.is_ok_and(|(_, ready)| ready.contains("NameServer 127.0.0.1:1 "))
@@ -171,10 +174,13 @@ async fn config_updates_are_written_to_the_broker_file_or_report_an_error() -> T
     assert_eq!(peer.add_broker(&running.admin, &conf).await?.code, 0);
     let before = std::fs::read_to_string(&conf)?;
     let update = |hours: u32| {
-        peer.call_any_code(&broker, command(request::UPDATE_BROKER_CONFIG, &format!("fileReservedTime={hours}")))
+        peer.call_any_code(
+            &broker,
+            command_with_body(request::UPDATE_BROKER_CONFIG, &[], &format!("fileReservedTime={hours}")),
+        )
     };
     let reserved_time_line = async || -> TestResult<String> {
-        let config_response = peer.call(&broker, command(request::GET_BROKER_CONFIG, "")).await?;
+        let config_response = peer.call(&broker, command(request::GET_BROKER_CONFIG, &[])).await?;
         let text = String::from_utf8(config_response.body.to_bytes().to_vec())?;
         Ok(text.lines().find(|line| line.starts_with("fileReservedTime=")).unwrap_or_default().to_owned())
     };
@@ -228,7 +234,7 @@ async fn an_unsupported_request_code_is_rejected_on_both_ports() -> TestResult<(
     let (host, port) = running.admin.rsplit_once(':').unwrap_or_default();
     let vip_address = format!("{host}:{}", port.parse::<u16>()? - 2);
     for address in [running.admin.as_str(), &vip_address] {
-        let response = peer.call_any_code(address, command(request::SEND_MESSAGE_V2, "")).await?;
+        let response = peer.call_any_code(address, command(request::SEND_MESSAGE_V2, &[])).await?;
         assert_eq!(code_and_remark(&response), (3, " request type 310 not supported"));
     }
     running.stop().await;

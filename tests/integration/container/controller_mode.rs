@@ -17,6 +17,7 @@ use tempfile::TempDir;
 
 use crate::support::child::Child;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
+use crate::support::requests::command;
 use crate::support::{
     DEADLINE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, member_tables,
     pull_command, send_command, until,
@@ -136,12 +137,6 @@ async fn until_all_replicas_have(running: &TestContainer, bodies: &[&str]) {
         })
         .await;
     }
-}
-
-fn command(code: i32, fields: &[(&'static str, &str)]) -> Command {
-    let mut command = Command { code, ..Command::default() };
-    fields.iter().for_each(|(name, value)| command.ext.set_text(name, value));
-    command
 }
 
 async fn epochs(address: &str) -> TestResult<EpochEntryCache> {

@@ -14,18 +14,13 @@ use mqcontainer::protocol::json;
 use mqcontainer::remoting::{self, Limits, Transport};
 
 use crate::support::faulty_disk::{Faults, FaultyDisk};
+use crate::support::requests::command;
 use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command, free_port, until,
 };
 
 /// More topics than a broker may process on a thread of the async runtime.
 const TOPICS: usize = 2 * INLINE_ITEMS_MAX;
-
-fn command(code: i32, fields: &[(&str, &str)]) -> Command {
-    let mut command = Command { code, ..Command::default() };
-    fields.iter().for_each(|(name, value)| command.ext.set(name, value));
-    command
-}
 
 /// Returns the request that creates the topics `t0`, `t1` and so on, with one queue each.
 fn create_topics() -> Command {

@@ -9,7 +9,8 @@ use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::record::{BodyCrc, records};
 use mqcontainer::protocol::{message_id, sys_flag};
 
-use crate::support::light_queues::{self as lmq, CONFIG_LINES, command, with_fields};
+use crate::support::light_queues::{self as lmq, CONFIG_LINES};
+use crate::support::requests::{command, with_fields};
 use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, member_tables,
     only_on_master, send_command, until,

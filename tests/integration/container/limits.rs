@@ -10,6 +10,7 @@ use mqcontainer::protocol::ids::QueueOffset;
 
 use crate::container::slaves::until_metadata_synced;
 use crate::support::raw_connection::RawConnection;
+use crate::support::requests::{command, command_with_body};
 use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command, free_port, pull_command,
     send_command, slave_table, until,
@@ -50,12 +51,6 @@ fn proxy_table(grpc_port: u16, remoting_port: u16) -> String {
     format!("[proxy]\ngrpcServerPort = {grpc_port}\nremotingListenPort = {remoting_port}\n")
 }
 
-fn command(code: i32, fields: &[(&str, &str)], body: &str) -> Command {
-    let mut command = Command { code, body: Bytes::from(body.to_owned()).into(), ..Command::default() };
-    fields.iter().for_each(|(name, value)| command.ext.set(name, value));
-    command
-}
-
 /// Builds a long poll of group `g` with the request code `code`, for one queue of an empty topic.
 fn long_poll(code: i32, topic: &str, queue: &str) -> Command {
     // The system flag 6 asks a pull to wait, and includes its subscription.
@@ -75,7 +70,8 @@ async fn check_polls_leave_room(fixture: &Fixture, server: &str, code: i32, topi
     for queue in 0..100 {
         consumer.write(&long_poll(code, topic, &queue.to_string()), POLLS / 100).await?;
     }
-    let heartbeat = command(request::HEART_BEAT, &[], r#"{"clientID":"c","producerDataSet":[{"groupName":"p"}]}"#);
+    let heartbeat =
+        command_with_body(request::HEART_BEAT, &[], r#"{"clientID":"c","producerDataSet":[{"groupName":"p"}]}"#);
     let mut send = send_command("Other", None, vec![0; 1 << 20].into());
     send.ext.set("n", "a");
     for request in [heartbeat, send] {
@@ -96,7 +92,7 @@ async fn long_polls_do_not_block_their_connection() -> TestResult<()> {
         until("the polls have ended", || async { fixture.serving().admission.in_flight(Lane::Fetch).0 == 0 }).await;
     }
     let group = r#"{"groupName":"g","attributes":{"+lite.bind.topic":"Parent"}}"#;
-    peer.call(&fixture.broker, command(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], group)).await?;
+    peer.call(&fixture.broker, command_with_body(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], group)).await?;
     check_polls_leave_room(&fixture, &fixture.broker, request::POP_LITE_MESSAGE, "Parent").await?;
     fixture.running.stop().await;
     Ok(())
@@ -155,7 +151,7 @@ async fn use_up_connections(broker: &str) -> TestResult<Vec<RawConnection>> {
     let mut clients = Vec::new();
     loop {
         let mut client = RawConnection::connect(broker).await?;
-        let response = client.call(&command(request::HEART_BEAT, &[], r#"{"clientID":"c"}"#)).await?;
+        let response = client.call(&command_with_body(request::HEART_BEAT, &[], r#"{"clientID":"c"}"#)).await?;
         if response.code == response::SYSTEM_BUSY {
             assert!(response.remark.is_some_and(|remark| remark.contains("limits.connections")));
             assert!(client.next_response().await.is_err(), "the connection must be closed");
@@ -223,7 +219,7 @@ async fn admin_tools_connect_at_the_connection_limit() -> TestResult<()> {
         (broker.as_str(), request::DELETE_TOPIC_IN_BROKER),
     ] {
         let mut tool = RawConnection::connect(address).await?;
-        let response = tool.call(&command(code, &[("topic", "T")], "")).await?;
+        let response = tool.call(&command(code, &[("topic", "T")])).await?;
         assert_ne!(response.code, response::SYSTEM_BUSY, "request {code}: {:?}", response.remark);
     }
     full.stop().await;

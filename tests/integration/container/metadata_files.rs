@@ -9,15 +9,8 @@ use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use tempfile::TempDir;
 
+use crate::support::requests::{command, command_with_body};
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port};
-
-fn command(code: i32, fields: &[(&str, &str)], body: &str) -> Command {
-    let mut command = Command { code, body: body.as_bytes().to_vec().into(), ..Command::default() };
-    for (name, value) in fields {
-        command.ext.set(name, value);
-    }
-    command
-}
 
 /// Creates the topic `t<number>` with a message in its second queue, the group `g<number>`, and a consumer offset for
 /// that queue.
@@ -25,15 +18,15 @@ async fn create_metadata(peer: &TestClient, broker: &str, number: usize) -> Test
     let (topic, group) = (format!("t{number}"), format!("g{number}"));
     let queues = [("readQueueNums", "2"), ("writeQueueNums", "2"), ("perm", "6"), ("topicFilterType", "SINGLE_TAG")];
     let fields = [&[("topic", topic.as_str()), ("defaultTopic", "TBW102"), ("order", "false")][..], &queues].concat();
-    peer.call(broker, command(request::UPDATE_AND_CREATE_TOPIC, &fields, "")).await?;
+    peer.call(broker, command(request::UPDATE_AND_CREATE_TOPIC, &fields)).await?;
     let body = format!(r#"{{"groupName":"{group}"}}"#);
-    peer.call(broker, command(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &body)).await?;
+    peer.call(broker, command_with_body(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &body)).await?;
     let mut send = crate::support::send_command(&topic, None, "m".into());
     // `e` is the queue id in a `SEND_MESSAGE_V2` header.
     send.ext.set("e", "1");
     peer.call(broker, send).await?;
     let offset_fields = [("consumerGroup", group.as_str()), ("topic", &topic), ("queueId", "1"), ("commitOffset", "1")];
-    peer.call(broker, command(request::UPDATE_CONSUMER_OFFSET, &offset_fields, "")).await?;
+    peer.call(broker, command(request::UPDATE_CONSUMER_OFFSET, &offset_fields)).await?;
     Ok(())
 }
 
@@ -43,9 +36,9 @@ async fn has_metadata(peer: &TestClient, broker: &str, number: usize) -> [bool; 
     let (topic, group) = (format!("t{number}"), format!("g{number}"));
     let offset_fields = [("consumerGroup", group.as_str()), ("topic", &topic), ("queueId", "1")];
     let queries = [
-        command(request::GET_TOPIC_CONFIG, &[("topic", &topic)], ""),
-        command(request::GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", &group), ("existingOnly", "true")], ""),
-        command(request::QUERY_CONSUMER_OFFSET, &offset_fields, ""),
+        command(request::GET_TOPIC_CONFIG, &[("topic", &topic)]),
+        command(request::GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", &group), ("existingOnly", "true")]),
+        command(request::QUERY_CONSUMER_OFFSET, &offset_fields),
     ];
     let mut present = [false; 3];
     for (present, query) in present.iter_mut().zip(queries) {

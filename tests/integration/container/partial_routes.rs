@@ -2,9 +2,9 @@
 
 use mqcontainer::admin::AdminClient;
 use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
 
 use crate::container::fleet::commit_offset;
+use crate::support::requests::command;
 use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command, free_port, until,
 };
@@ -46,12 +46,6 @@ async fn start(namesrv: u16, container_settings: &str, brokers: &str) -> TestRes
     let running = TestContainer::from_text(dir, &text, (admin, namesrv), |env| env).await?;
     running.container.ready().await?;
     Ok(running)
-}
-
-fn command(code: i32, fields: &[(&str, &str)]) -> Command {
-    let mut command = Command { code, ..Command::default() };
-    fields.iter().for_each(|(name, value)| command.ext.set(name, value));
-    command
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

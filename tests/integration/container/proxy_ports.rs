@@ -11,6 +11,7 @@ use mqcontainer::protocol::record::{BodyCrc, records};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::support::requests::{command, command_with_body};
 use crate::support::tls::TestCertificate;
 use crate::support::{
     DEADLINE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, pull_command,
@@ -49,15 +50,9 @@ impl ProxyFixture {
 
     /// Returns the consumer list of group `g` that `server` reports, as text.
     async fn consumers(&self, server: &str) -> String {
-        let query = command(request::GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], "");
+        let query = command(request::GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")]);
         String::from_utf8_lossy(&self.peer.call_any_code(server, query).await.unwrap().body.to_bytes()).into_owned()
     }
-}
-
-fn command(code: i32, fields: &[(&str, &str)], body: &str) -> Command {
-    let mut command = Command { code, body: Bytes::from(body.to_owned()).into(), ..Command::default() };
-    fields.iter().for_each(|(name, value)| command.ext.set(name, value));
-    command
 }
 
 /// Builds a send request for the topic `wide` on the broker named `broker`. The message has the key `k`.
@@ -204,7 +199,7 @@ async fn a_consumer_that_pipelines_large_requests_keeps_its_connection() -> Test
         let group = group.to_string();
         let queue_fields = [("consumerGroup", &*group), ("topic", "narrow"), ("queueId", "0"), ("bname", "b")];
         let limits = [("maxMsgNums", "1"), ("invisibleTime", "100000"), ("pollTime", "100000")];
-        command(request::POP_MESSAGE, &[&queue_fields[..], &limits].concat(), "")
+        command(request::POP_MESSAGE, &[&queue_fields[..], &limits].concat())
     };
     for requests in [pulls.clone(), (0..pulls.len()).map(pop).collect()] {
         let mut socket = TcpStream::connect(&proxy.remoting).await?;
@@ -248,8 +243,7 @@ async fn pop_and_ack_are_forwarded_to_their_broker() -> TestResult<()> {
     let ProxyFixture { running: _running, peer, remoting, .. } = &ProxyFixture::start("").await?;
     peer.call(remoting, send_to("b", "popped")).await?;
     let queue = [("bname", "b"), ("consumerGroup", "g"), ("topic", "wide"), ("queueId", "0")];
-    let make_request =
-        |code, fields: &[(&str, &str)]| peer.call(remoting, command(code, &[&queue, fields].concat(), ""));
+    let make_request = |code, fields: &[(&str, &str)]| peer.call(remoting, command(code, &[&queue, fields].concat()));
     let now = std::time::UNIX_EPOCH.elapsed()?.as_millis().to_string();
     let times = [("invisibleTime", "600000"), ("pollTime", "50000"), ("bornTime", &now)];
     let popped =
@@ -277,7 +271,7 @@ async fn repeated_queries_by_key_reach_every_broker() -> TestResult<()> {
         [("topic", "wide"), ("key", "k"), ("maxNum", "9"), ("beginTimestamp", "0"), ("endTimestamp", &max_timestamp)];
     let query_bodies = || async {
         let bytes =
-            peer.call_any_code(remoting, command(request::QUERY_MESSAGE, &fields, "")).await.unwrap().body.to_bytes();
+            peer.call_any_code(remoting, command(request::QUERY_MESSAGE, &fields)).await.unwrap().body.to_bytes();
         records(&bytes, BodyCrc::Check).flat_map(|record| record.unwrap().body.to_vec()).collect::<Vec<u8>>()
     };
     until("successive queries return the message of each broker", || async {
@@ -294,7 +288,7 @@ async fn brokers_list_a_consumer_until_it_unregisters_or_disconnects() -> TestRe
     for (peer, id) in [(&unregistering, "polite"), (&disconnecting, "abrupt")] {
         let groups = r#"[{"groupName":"g","subscriptionDataSet":[{"topic":"wide","subString":"*"}]}]"#;
         let body = format!(r#"{{"clientID":"{id}","consumerDataSet":{groups}}}"#);
-        peer.call(&proxy.remoting, command(request::HEART_BEAT, &[], &body)).await?;
+        peer.call(&proxy.remoting, command_with_body(request::HEART_BEAT, &[], &body)).await?;
     }
     let until_listed = async |expected: [bool; 2]| {
         for broker in &proxy.brokers {
@@ -304,7 +298,7 @@ async fn brokers_list_a_consumer_until_it_unregisters_or_disconnects() -> TestRe
         }
     };
     until_listed([true, true]).await;
-    let unregister = command(request::UNREGISTER_CLIENT, &[("clientID", "polite"), ("consumerGroup", "g")], "");
+    let unregister = command(request::UNREGISTER_CLIENT, &[("clientID", "polite"), ("consumerGroup", "g")]);
     unregistering.call(&proxy.remoting, unregister).await?;
     until_listed([false, true]).await;
     disconnecting.disconnect(&proxy.remoting);
@@ -316,7 +310,7 @@ async fn brokers_list_a_consumer_until_it_unregisters_or_disconnects() -> TestRe
 fn large_heartbeat(client: &str) -> Command {
     let tag = "x".repeat(300 << 10);
     let group = format!(r#"{{"groupName":"g","subscriptionDataSet":[{{"topic":"wide","subString":"{tag}"}}]}}"#);
-    command(request::HEART_BEAT, &[], &format!(r#"{{"clientID":"{client}","consumerDataSet":[{group}]}}"#))
+    command_with_body(request::HEART_BEAT, &[], &format!(r#"{{"clientID":"{client}","consumerDataSet":[{group}]}}"#))
 }
 
 #[tokio::test]
@@ -326,7 +320,7 @@ async fn later_requests_do_not_overtake_a_large_heartbeat() -> TestResult<()> {
     let heartbeat = |client| Command { flag: FLAG_ONEWAY, ..large_heartbeat(client) };
     exchange(&mut socket, &[heartbeat("first"), send_to("a", "after joining")]).await?;
     assert!(proxy.consumers(&proxy.brokers[0]).await.contains("first"));
-    let unregister = command(request::UNREGISTER_CLIENT, &[("clientID", "second"), ("consumerGroup", "g")], "");
+    let unregister = command(request::UNREGISTER_CLIENT, &[("clientID", "second"), ("consumerGroup", "g")]);
     exchange(&mut socket, &[heartbeat("second"), unregister, send_to("a", "after leaving")]).await?;
     assert_eq!(proxy.consumers(&proxy.brokers[0]).await, "");
     Ok(())
@@ -342,7 +336,7 @@ async fn stored_heartbeats_count_against_a_memory_budget() -> TestResult<()> {
     assert!(refused.remark.is_some_and(|remark| remark.contains("limits.request_bytes")));
     // Unchanged and small heartbeats are still accepted, but a large header cannot bypass the budget.
     first.call(&proxy.remoting, large_heartbeat("first")).await?;
-    let small = |field: &str| command(request::HEART_BEAT, &[("padding", field)], r#"{"clientID":"second"}"#);
+    let small = |field: &str| command_with_body(request::HEART_BEAT, &[("padding", field)], r#"{"clientID":"second"}"#);
     second.call(&proxy.remoting, small("x")).await?;
     assert_eq!(second.call_any_code(&proxy.remoting, small(&"x".repeat(20_000))).await?.code, response::SYSTEM_ERROR);
     first.disconnect(&proxy.remoting);
@@ -368,7 +362,7 @@ async fn requests_that_cannot_be_forwarded_get_an_explanation() -> TestResult<()
             response::REQUEST_CODE_NOT_SUPPORTED,
             "NameServer",
         ),
-        (&with_both_brokers, command(request::LOCK_BATCH_MQ, &[], "{"), response::SYSTEM_ERROR, ""),
+        (&with_both_brokers, command_with_body(request::LOCK_BATCH_MQ, &[], "{"), response::SYSTEM_ERROR, ""),
         (&with_both_brokers, send_to("c", "lost"), response::SYSTEM_ERROR, "no master of c"),
         (&proxy, send_to("a", "lost"), response::SYSTEM_ERROR, ""),
         (&proxy, send_to("b", "the other one serves"), response::SUCCESS, ""),
@@ -389,7 +383,7 @@ fn grpc_with_client_certificates_is_served_on_the_remoting_port_only_if_that_por
             "[proxy]\nnamesrvAddr = \"127.0.0.1:1\"\nremotingListenPort = 8080\n\
              [tls]\ngrpc.need.client.auth = \"require\"\nserver.need.client.auth = \"{remoting_auth}\"\n"
         );
-        let host_env = mqcontainer::container::host_env();
+        let host_env = crate::support::host_env();
         let (config, _) = mqcontainer::config::Config::load("c.toml".as_ref(), text.as_bytes(), &host_env).unwrap();
         assert_eq!(config.proxy.unwrap().grpc_on_remoting_port, serves_grpc, "{remoting_auth}");
     }
@@ -402,8 +396,8 @@ async fn the_last_of_a_clients_heartbeats_and_unregistrations_decides() -> TestR
     let body = format!(
         r#"{{"clientID":"c@1","consumerDataSet":[{{"groupName":"g","subscriptionDataSet":[{subscription}]}}]}}"#
     );
-    let join = command(request::HEART_BEAT, &[], &body);
-    let leave = command(request::UNREGISTER_CLIENT, &[("clientID", "c@1"), ("consumerGroup", "g")], "");
+    let join = command_with_body(request::HEART_BEAT, &[], &body);
+    let leave = command(request::UNREGISTER_CLIENT, &[("clientID", "c@1"), ("consumerGroup", "g")]);
     let mut socket = connect(&proxy.remoting, None).await?;
     for steps in ["join", "leave join", "join leave", "join leave join", "leave join leave", "join leave join"] {
         let requests = steps.split(' ').map(|step| if step == "join" { join.clone() } else { leave.clone() });

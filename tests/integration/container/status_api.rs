@@ -17,6 +17,7 @@ use tokio::net::TcpStream;
 use crate::container::controller_mode::group_tables;
 use crate::support::child::Child;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
+use crate::support::requests::command_with_body;
 use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, get, member_tables, until,
 };
@@ -58,10 +59,6 @@ async fn raw_response(running: &TestContainer, path: &str, headers: &str) -> Tes
     Ok(response.to_lowercase())
 }
 
-fn command(code: i32, body: &str) -> Command {
-    Command { code, body: body.as_bytes().to_vec().into(), ..Command::default() }
-}
-
 fn heartbeat(client: &str, group: &str, topic: &str) -> Command {
     let consumer = json!({
         "groupName": group,
@@ -71,7 +68,7 @@ fn heartbeat(client: &str, group: &str, topic: &str) -> Command {
     });
     let body =
         json!({ "clientID": client, "consumerDataSet": [consumer], "producerDataSet": [{ "groupName": "shop" }] });
-    command(request::HEART_BEAT, &body.to_string())
+    command_with_body(request::HEART_BEAT, &[], &body)
 }
 
 /// Returns the paths of all fields in `value`, in the notation of docs/reference/http.md, such as `problems[].kind`.
@@ -192,7 +189,7 @@ async fn configuration_includes_changes_made_at_run_time() -> TestResult<()> {
         ("container", &running.admin, request::UPDATE_BROKER_CONFIG, "namesrvAddr", &name_servers),
     ];
     for (component, address, code, key, value) in changes {
-        peer.call(address, command(code, &format!("{key}={value}"))).await?;
+        peer.call(address, command_with_body(code, &[], &format!("{key}={value}"))).await?;
         until_value(&running, &format!("config?component={component}"), &format!("/keys/{key}"), json!(value)).await?;
     }
     until_value(&running, "overview", "/problems/0/kind", json!("nameserver")).await?;

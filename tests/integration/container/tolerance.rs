@@ -11,16 +11,11 @@ use mqcontainer::protocol::{frame, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::support::requests::{command, command_with_body};
 use crate::support::{
     DEADLINE, TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, pull_command,
     send_command, until,
 };
-
-fn command(code: i32, fields: &[(&str, &str)], body: &str) -> Command {
-    let mut command = Command { code, body: body.as_bytes().to_vec().into(), ..Command::default() };
-    fields.iter().for_each(|(name, value)| command.ext.set(name, value));
-    command
-}
 
 /// Encodes a frame and replaces `placeholder` with bytes of the same length that the encoder would never write.
 fn encode_with(command: &Command, placeholder: &str, replacement: &[u8]) -> Vec<u8> {
@@ -123,8 +118,8 @@ async fn a_heartbeat_with_capitalized_names_registers_its_consumer() -> TestResu
             "SubscriptionDataSet": [{"Topic": "t", "SubString": "*"}],
         });
         let heartbeat = serde_json::json!({"ClientID": "csharp", "ConsumerDataSet": [consumer]}).to_string();
-        fixture.peer.call(address, command(request::HEART_BEAT, &[], &heartbeat)).await?;
-        let query = command(request::GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", group)], "");
+        fixture.peer.call(address, command_with_body(request::HEART_BEAT, &[], &heartbeat)).await?;
+        let query = command(request::GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", group)]);
         let members = fixture.peer.call(address, query).await?.body.to_bytes();
         assert_eq!(members, r#"{"consumerIdList":["csharp"]}"#);
     }
@@ -137,18 +132,18 @@ async fn requests_without_optional_fields_are_served() -> TestResult<()> {
     let Fixture { running, peer, broker, .. } = Fixture::start("").await?;
     // These `SEND_MESSAGE_V2` fields are the topic, queue id, system flag, born timestamp and message flag.
     let send = [("b", "t"), ("e", "0"), ("f", "0"), ("g", "1"), ("h", "0")];
-    peer.call(&broker, command(request::SEND_MESSAGE_V2, &send, "body")).await?;
+    peer.call(&broker, command_with_body(request::SEND_MESSAGE_V2, &send, "body")).await?;
     // This pull also creates the group.
     assert_eq!(peer.pull_all(&broker, "t", 1).await?, ["body"]);
     let mut pull = pull_command("t", QueueOffset(0));
     ["commitOffset", "suspendTimeoutMillis", "subVersion"].into_iter().for_each(|name| pull.ext.remove(name));
     peer.call(&broker, pull).await?;
     let reset = [("topic", "t"), ("group", "examples"), ("timestamp", "-1")];
-    peer.call(&broker, command(request::INVOKE_BROKER_TO_RESET_OFFSET, &reset, "")).await?;
+    peer.call(&broker, command(request::INVOKE_BROKER_TO_RESET_OFFSET, &reset)).await?;
     let query =
-        command(request::QUERY_CONSUMER_OFFSET, &[("consumerGroup", "examples"), ("topic", "t"), ("queueId", "0")], "");
+        command(request::QUERY_CONSUMER_OFFSET, &[("consumerGroup", "examples"), ("topic", "t"), ("queueId", "0")]);
     assert_eq!(peer.call(&broker, query).await?.ext.get("offset"), Some("1"));
-    peer.call(&broker, command(request::RESET_MASTER_FLUSH_OFFSET, &[], "")).await?;
+    peer.call(&broker, command(request::RESET_MASTER_FLUSH_OFFSET, &[])).await?;
     running.stop().await;
     Ok(())
 }
@@ -156,8 +151,11 @@ async fn requests_without_optional_fields_are_served() -> TestResult<()> {
 #[tokio::test]
 async fn the_namesrv_finds_a_broker_by_address_if_a_request_has_no_broker_name() -> TestResult<()> {
     let Fixture { running, peer, broker, .. } = Fixture::start("").await?;
-    let query =
-        command(request::QUERY_DATA_VERSION, &[("clusterName", "DefaultCluster"), ("brokerAddr", &broker)], "{}");
+    let query = command_with_body(
+        request::QUERY_DATA_VERSION,
+        &[("clusterName", "DefaultCluster"), ("brokerAddr", &broker)],
+        "{}",
+    );
     assert!(!peer.call(&running.namesrv, query).await?.body.is_empty(), "the response has the broker's data version");
     running.stop().await;
     Ok(())
@@ -168,7 +166,7 @@ async fn a_query_creates_an_unknown_group_if_automatic_creation_is_allowed() -> 
     for auto_create in [true, false] {
         let Fixture { running, peer, broker, .. } =
             Fixture::start(&format!("autoCreateSubscriptionGroup = {auto_create}")).await?;
-        let query = |fields| peer.call_any_code(&broker, command(request::GET_SUBSCRIPTIONGROUP_CONFIG, fields, ""));
+        let query = |fields| peer.call_any_code(&broker, command(request::GET_SUBSCRIPTIONGROUP_CONFIG, fields));
         for refused in [&[("group", "new"), ("existingOnly", "true")][..], &[("group", "a b")]] {
             assert_eq!(query(refused).await?.code, response::SUBSCRIPTION_GROUP_NOT_EXIST);
         }
@@ -178,7 +176,7 @@ async fn a_query_creates_an_unknown_group_if_automatic_creation_is_allowed() -> 
         } else {
             assert_eq!(found.code, response::SUBSCRIPTION_GROUP_NOT_EXIST);
         }
-        let all = peer.call(&broker, command(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, &[], "")).await?;
+        let all = peer.call(&broker, command(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, &[])).await?;
         let table: SubscriptionGroupTable = json::from_java(&all.body.to_bytes())?;
         assert_eq!(table.subscription_group_table.contains_key("new"), auto_create);
         running.stop().await;

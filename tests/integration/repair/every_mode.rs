@@ -6,8 +6,9 @@ use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 
 use super::group::{ACCESS_CONTROL, Group, Mode};
-use super::{BODY_AT, QUEUE_ID_AT, QUEUE_OFFSET_AT, command, numbered};
+use super::{BODY_AT, QUEUE_ID_AT, QUEUE_OFFSET_AT, numbered};
 use crate::support::pending_work::{commit_offset, committed_offset};
+use crate::support::requests::command;
 use crate::support::{TestResult, send_command, until};
 
 /// A body is damaged while replica 0 is stopped. It then leads again.

@@ -14,9 +14,10 @@ use mqcontainer::protocol::headers::send::SendResponse;
 use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::message_id;
 
-use super::{bodies, command, numbered};
+use super::{bodies, numbered};
 use crate::support::archive::metric;
 use crate::support::clock::SkippingClock;
+use crate::support::requests::command;
 use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, free_port, member_tables, pull_command, send_command, until,
 };

@@ -22,9 +22,3 @@ fn bodies(response: &Command) -> Vec<String> {
 fn numbered(count: usize) -> Vec<String> {
     (0..count).map(|number| format!("{number:03}")).collect()
 }
-
-fn command(code: i32, fields: &[(&str, &str)]) -> Command {
-    let mut command = Command { code, ..Command::default() };
-    fields.iter().for_each(|(name, value)| command.ext.set_text(name, value));
-    command
-}

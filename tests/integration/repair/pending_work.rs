@@ -12,8 +12,9 @@ use mqcontainer::protocol::topic_name::TIMER_PROGRESS;
 use serde_json::json;
 
 use super::group::{Group, Mode, Replica};
-use super::{BODY_AT, bodies, command, numbered};
+use super::{BODY_AT, bodies, numbered};
 use crate::support::pending_work::open_transaction;
+use crate::support::requests::command;
 use crate::support::{TestResult, create_topic_command, until};
 
 /// Delays of ten minutes, which pass only when a test advances the clock.

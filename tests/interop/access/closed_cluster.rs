@@ -18,6 +18,7 @@ use tokio::runtime::Runtime;
 
 use crate::run::{ClientProgram, jvm};
 use crate::server::{Broker, Server, free_ports};
+use crate::support::requests::command_with_body;
 use crate::support::{TestClient, create_topic_command, until};
 
 /// The access key of the container's credentials, which Java brokers also use for their own requests
@@ -165,7 +166,7 @@ impl Cluster {
         }
         if self.scenarios.contains(&"pop") {
             let mode = json!({"topic": "pop", "consumerGroup": "pop-reader", "mode": "POP", "popShareQueueNum": 0});
-            self.call(&self.master, command(request::SET_MESSAGE_REQUEST_MODE, &[], &mode));
+            self.call(&self.master, command_with_body(request::SET_MESSAGE_REQUEST_MODE, &[], &mode));
         }
     }
 
@@ -182,7 +183,7 @@ impl Cluster {
     pub fn create_users_on(&self, broker: &Broker, scenario: &str) {
         for user in scenario_users(scenario) {
             let body = json!({"username": user.name, "password": password(&user.name), "userType": "Normal"});
-            self.call(broker, command(request::AUTH_CREATE_USER, &[("username", &user.name)], &body));
+            self.call(broker, command_with_body(request::AUTH_CREATE_USER, &[("username", &user.name)], &body));
             self.grant(broker, &user);
         }
     }
@@ -193,7 +194,7 @@ impl Cluster {
         let group = user.consumes().then(|| entry(format!("Group:{}", user.name), &["Sub"]));
         let (subject, entries) = (format!("User:{}", user.name), topics.chain(group).collect::<Vec<_>>());
         let body = json!({"subject": subject, "policies": [{"policyType": "Custom", "entries": entries}]});
-        self.call(broker, command(request::AUTH_CREATE_ACL, &[("subject", &subject)], &body));
+        self.call(broker, command_with_body(request::AUTH_CREATE_ACL, &[("subject", &subject)], &body));
     }
 
     /// Revokes or restores the topic permission of the sender and the reader of the scenario `revoked`.
@@ -208,7 +209,7 @@ impl Cluster {
         for user in users.iter().filter(|user| is_affected(user)) {
             if is_revoked {
                 let fields = [("subject", &*format!("User:{}", user.name)), ("resource", "Topic:revoked")];
-                self.call(&self.master, command(request::AUTH_DELETE_ACL, &fields, &json!({})));
+                self.call(&self.master, command_with_body(request::AUTH_DELETE_ACL, &fields, &json!({})));
             } else {
                 self.grant(&self.master, user);
             }
@@ -222,8 +223,10 @@ impl Cluster {
         const EXPLAIN_ACCESS: i32 = 990_401;
         let fields = [("username", "revoked-sender"), ("resource", "Topic:revoked"), ("action", "Pub")];
         let is_reloaded = || async {
-            let response =
-                self.operator.call(&self.master.address(), command(EXPLAIN_ACCESS, &fields, &json!({}))).await;
+            let response = self
+                .operator
+                .call(&self.master.address(), command_with_body(EXPLAIN_ACCESS, &fields, &json!({})))
+                .await;
             response.unwrap().ext.get("allowed") == Some(&is_allowed.to_string())
         };
         self.runtime.block_on(until("the accounts are reloaded", is_reloaded));
@@ -275,12 +278,6 @@ impl Cluster {
 pub fn broker(id: u32, config: &str, dir: &Path) -> Broker {
     let role = if id == 0 { "ASYNC_MASTER" } else { "SLAVE" };
     Broker::replica("broker-a", id, &format!("brokerRole={role}\n{BROKER_CONFIG}{config}"), dir)
-}
-
-pub fn command(code: i32, fields: &[(&str, &str)], body: &Value) -> Command {
-    let mut command = Command { code, body: body.to_string().into_bytes().into(), ..Command::default() };
-    fields.iter().for_each(|(name, value)| command.ext.set_text(name, value));
-    command
 }
 
 /// Replaces `conf/plain_acl.yml` atomically.
