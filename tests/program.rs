@@ -14,5 +14,6 @@ mod program {
     pub mod java_commands;
     pub mod load_balancers;
     pub mod load_generator;
+    pub mod log_targets;
     pub mod progress;
 }
