@@ -28,8 +28,8 @@ fn the_name_of_the_library_selects_all_crates() -> TestResult<()> {
 
 #[test]
 fn a_path_selects_only_its_own_code() -> TestResult<()> {
-    let log = log_with_filter("mqcontainer::store::recovery=info")?;
-    assert!(log.contains(" mqcontainer::store::recovery::"), "{log}");
+    let log = log_with_filter("mqcontainer::store::files=info")?;
+    assert!(log.contains(" mqcontainer::store::files::"), "{log}");
     assert!(!log.contains(" mqcontainer::namesrv::") && !log.contains(" mqcontainer::container::"), "{log}");
     Ok(())
 }
