@@ -65,6 +65,7 @@ mod risks;
 mod rules;
 mod secrets;
 mod security;
+#[doc(hidden)]
 pub mod security_directory;
 mod summary;
 mod system_properties;

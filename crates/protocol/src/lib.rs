@@ -20,22 +20,28 @@ pub mod batch;
 pub mod body;
 pub mod codes;
 pub mod command;
+#[doc(hidden)]
 pub mod delivery_limit;
 mod deprecated;
+#[doc(hidden)]
 pub mod dledger_entry;
 pub mod filter;
+#[doc(hidden)]
 pub mod forwarded;
 pub mod frame;
 pub mod ha;
 pub mod headers;
+#[doc(hidden)]
 pub mod host_port;
 pub mod ids;
 pub mod java_hash;
 pub mod json;
 pub mod lite;
 pub mod lmq;
+#[doc(hidden)]
 pub mod long_poll;
 pub mod message_id;
+#[doc(hidden)]
 pub mod metadata_rules;
 pub mod networks;
 pub mod pop;
@@ -45,7 +51,9 @@ pub mod raft;
 pub mod recall;
 pub mod record;
 pub mod requests;
+#[doc(hidden)]
 pub mod retention;
+#[doc(hidden)]
 pub mod safe_text;
 mod scan;
 pub mod short_text;

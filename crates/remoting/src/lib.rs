@@ -39,6 +39,7 @@
 use std::time::Duration;
 
 mod activity;
+#[doc(hidden)]
 pub mod address_server;
 mod backpressure;
 mod budget;

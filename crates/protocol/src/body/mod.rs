@@ -12,25 +12,31 @@ pub mod consume_queue;
 pub mod controller;
 pub mod data_version;
 pub mod epochs;
+#[doc(hidden)]
 pub mod findings;
 pub mod group;
 pub mod heartbeat;
 pub mod lite;
 pub mod lock;
+#[doc(hidden)]
 pub mod log_copy;
+#[doc(hidden)]
 pub mod maintenance;
 pub mod oversized;
 pub mod pop;
 pub mod progress;
 pub mod queue_ends;
 pub mod register;
+#[doc(hidden)]
 pub mod reload;
 pub mod route;
 pub mod static_topic;
 pub mod stats;
 pub mod timer;
 pub mod topic;
+#[doc(hidden)]
 pub mod trace;
+#[doc(hidden)]
 pub mod verify;
 
 use serde::{Deserialize, Serialize};

@@ -19,6 +19,7 @@ pub mod client;
 pub mod container;
 pub mod controller;
 pub mod group_admin;
+#[doc(hidden)]
 pub mod ha_fallback;
 pub mod incarnation;
 pub mod lease;
@@ -26,6 +27,7 @@ pub mod lite;
 pub mod namesrv;
 pub mod offset;
 pub mod operations;
+#[doc(hidden)]
 pub mod placement;
 pub mod pop;
 pub mod pull;

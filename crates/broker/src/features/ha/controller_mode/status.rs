@@ -44,6 +44,7 @@ impl ReplicaRole {
 
 /// The status of a replica and its view of its group.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ReplicaStatus {
     /// The id that the Controller assigned to the replica.
     pub id: Option<BrokerId>,
