@@ -12,7 +12,7 @@
 //! View --> consume queue entry --> record    (from many tasks; no lock is held across I/O)
 //! ```
 //!
-//! The crates form four layers, and none imports a higher one. ARCHITECTURE.md has their exact order.
+//! The modules form four layers, and none imports a higher one. ARCHITECTURE.md has their exact order.
 //!
 //! The *basics* are formats and settings:
 //!
