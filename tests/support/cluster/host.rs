@@ -46,6 +46,7 @@ impl Host {
         let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
         let mut command = command(&self.program, &self.file);
         command.env("MQCONTAINER_HOST", &self.name).stderr(log);
+        command.envs(std::env::var_os("FAULTS_LOG").map(|filter| ("RUST_LOG", filter)));
         self.process = Some(Process::start_until_banner(&mut command).unwrap().0);
     }
 
