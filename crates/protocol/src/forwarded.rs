@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::codes::{own, request, response};
 use super::command::Command;
 use super::ids::BrokerIdentity;
-use super::requests::{Port, Requirement};
+use super::requests::Handling;
 
 const PREFIX: &str = "forwarded for ";
 const REPLAY_REMARK: &str = "replayed";
@@ -17,13 +17,7 @@ const RETURNED_FIELD: &str = "relayReturned";
 
 /// Returns whether a slave forwards the requests with this code. They create or update topics and groups.
 pub fn applies_to(code: i32) -> bool {
-    matches!(
-        code,
-        request::UPDATE_AND_CREATE_TOPIC
-            | request::UPDATE_AND_CREATE_TOPIC_LIST
-            | request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP
-            | request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST
-    )
+    Handling::of(code) == Handling::Forwarded
 }
 
 /// Marks `request` as forwarded for the client at `caller`.
@@ -38,9 +32,7 @@ pub fn caller(request: &Command) -> Option<IpAddr> {
 
 /// Returns whether a former master relays the requests with this code after a handover.
 pub fn applies_after_handover(code: i32) -> bool {
-    use Requirement::{GiveBack, Lock, Online, Position, Read, Write};
-    let needs = Port::Broker.policy(code).unwrap_or_default().needs;
-    matches!(needs, Write | GiveBack | Lock | Read | Position | Online) || depends_on_consumer_list(code)
+    Handling::of(code) == Handling::Relayed
 }
 
 /// Returns whether consumers divide their queues by the response to this request.

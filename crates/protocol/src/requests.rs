@@ -1,5 +1,6 @@
 //! Table of the supported requests: for each port and request code, the permission that the caller needs, the lane (a
-//! class of requests with its own admission limits) and the broker state that the request requires.
+//! class of requests with its own admission limits), the broker state that the request requires, and whether a former
+//! master relays it.
 //!
 //! Admission control takes the lane from this table. A broker that is pre-online (started, but not yet serving
 //! clients), a slave or a DLedger follower rejects requests whose [`Requirement`] it does not meet. A new request needs
@@ -137,6 +138,20 @@ pub enum Permission {
     ClusterUpdate,
 }
 
+/// Which replica handles a request that reaches a former master while clients still have it in their routes.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Handling {
+    /// The replica that received it. Tools and other replicas choose whom they ask, and expect that replica's state.
+    Local,
+    /// The current master. Producers and consumers send such a request to the master of their cached route.
+    Relayed,
+    /// Both of them, because the request registers a client and the role may return.
+    Both,
+    /// The current master, to which every slave forwards the request at any time.
+    Forwarded,
+}
+
 /// The conditions under which a request is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestPolicy {
@@ -192,149 +207,170 @@ macro_rules! table {
     };
 }
 
-table! {
+/// Like `table!`, with the further column `Handling`. No column may be left out.
+macro_rules! broker_table {
+    (
+        $(#[$doc:meta])*
+        $port:ident { $($code:path | $permission:ident | $lane:ident | $needs:ident | $handling:ident;)* }
+    ) => {
+        table! { $(#[$doc])* $port { $($code | $permission | $lane | $needs;)* } }
+
+        impl Handling {
+            /// Returns which replica handles the requests with this code. An unsupported code is rejected locally.
+            #[must_use]
+            pub fn of(code: i32) -> Handling {
+                match code {
+                    $($code => Handling::$handling,)*
+                    _ => Handling::Local,
+                }
+            }
+        }
+    };
+}
+
+broker_table! {
     /// Java: `BrokerController.registerProcessor`, `AdminBrokerProcessor`.
     broker {
-        // The columns are request code, `Permission`, `Lane` and `Requirement`.
+        // The columns are request code, `Permission`, `Lane`, `Requirement` and `Handling`.
 
         // Producers and consumers
-        SEND_MESSAGE                             | Pub           | Send    | Write;
-        SEND_MESSAGE_V2                          | Pub           | Send    | Write;
-        SEND_BATCH_MESSAGE                       | Pub           | Send    | Write;
-        END_TRANSACTION                          | Pub           | Send    | Write;
-        RECALL_MESSAGE                           | Pub           | Send    | Write;
-        SEND_REPLY_MESSAGE                       | Pub           | Send    | Write;
-        SEND_REPLY_MESSAGE_V2                    | Pub           | Send    | Write;
-        CONSUMER_SEND_MSG_BACK                   | Sub           | Send    | GiveBack;
-        PULL_MESSAGE                             | Sub           | Fetch   | Read;
-        LITE_PULL_MESSAGE                        | Sub           | Fetch   | Read;
-        QUERY_CONSUMER_OFFSET                    | SubOrGet      | Control | Position;
-        UPDATE_CONSUMER_OFFSET                   | SubOrUpdate   | Control | Online;
-        LOCK_BATCH_MQ                            | Sub           | Control | Lock;
-        UNLOCK_BATCH_MQ                          | Sub           | Control | Online;
-        HEART_BEAT                               | Sub           | Control | Nothing;
-        UNREGISTER_CLIENT                        | Sub           | Control | Nothing;
-        CHECK_CLIENT_CONFIG                      | Sub           | Control | Nothing;
-        GET_CONSUMER_LIST_BY_GROUP               | SubOrGet      | Control | Nothing;
+        SEND_MESSAGE                             | Pub           | Send    | Write    | Relayed;
+        SEND_MESSAGE_V2                          | Pub           | Send    | Write    | Relayed;
+        SEND_BATCH_MESSAGE                       | Pub           | Send    | Write    | Relayed;
+        END_TRANSACTION                          | Pub           | Send    | Write    | Relayed;
+        RECALL_MESSAGE                           | Pub           | Send    | Write    | Relayed;
+        SEND_REPLY_MESSAGE                       | Pub           | Send    | Write    | Relayed;
+        SEND_REPLY_MESSAGE_V2                    | Pub           | Send    | Write    | Relayed;
+        CONSUMER_SEND_MSG_BACK                   | Sub           | Send    | GiveBack | Relayed;
+        PULL_MESSAGE                             | Sub           | Fetch   | Read     | Relayed;
+        LITE_PULL_MESSAGE                        | Sub           | Fetch   | Read     | Relayed;
+        QUERY_CONSUMER_OFFSET                    | SubOrGet      | Control | Position | Relayed;
+        UPDATE_CONSUMER_OFFSET                   | SubOrUpdate   | Control | Online   | Relayed;
+        LOCK_BATCH_MQ                            | Sub           | Control | Lock     | Relayed;
+        UNLOCK_BATCH_MQ                          | Sub           | Control | Online   | Relayed;
+        HEART_BEAT                               | Sub           | Control | Nothing  | Both;
+        UNREGISTER_CLIENT                        | Sub           | Control | Nothing  | Both;
+        CHECK_CLIENT_CONFIG                      | Sub           | Control | Nothing  | Local;
+        GET_CONSUMER_LIST_BY_GROUP               | SubOrGet      | Control | Nothing  | Relayed;
 
         // POP. Acks use a different lane from long polls, so that waiting polls cannot block them.
-        POP_MESSAGE                              | Sub           | Fetch   | Lock;
-        PEEK_MESSAGE                             | Sub           | Fetch   | Lock;
-        NOTIFICATION                             | Sub           | Fetch   | Lock;
-        ACK_MESSAGE                              | Sub           | Control | Lock;
-        BATCH_ACK_MESSAGE                        | Sub           | Control | Lock;
-        CHANGE_MESSAGE_INVISIBLETIME             | Sub           | Control | Lock;
-        QUERY_ASSIGNMENT                         | Sub           | Control | Nothing;
-        SET_MESSAGE_REQUEST_MODE                 | SubAndUpdate  | Control | Tables;
-        POLLING_INFO                             | Get           | Control | Lock;
+        POP_MESSAGE                              | Sub           | Fetch   | Lock     | Relayed;
+        PEEK_MESSAGE                             | Sub           | Fetch   | Lock     | Relayed;
+        NOTIFICATION                             | Sub           | Fetch   | Lock     | Relayed;
+        ACK_MESSAGE                              | Sub           | Control | Lock     | Relayed;
+        BATCH_ACK_MESSAGE                        | Sub           | Control | Lock     | Relayed;
+        CHANGE_MESSAGE_INVISIBLETIME             | Sub           | Control | Lock     | Relayed;
+        QUERY_ASSIGNMENT                         | Sub           | Control | Nothing  | Relayed;
+        SET_MESSAGE_REQUEST_MODE                 | SubAndUpdate  | Control | Tables   | Local;
+        POLLING_INFO                             | Get           | Control | Lock     | Relayed;
 
         // Messages and queues
-        QUERY_MESSAGE                            | SubOrGet      | Control | Nothing;
-        VIEW_MESSAGE_BY_ID                       | Get           | Control | Nothing;
-        GET_EARLIEST_MSG_STORETIME               | Get           | Control | Nothing;
-        SEARCH_OFFSET_BY_TIMESTAMP               | SubOrGet      | Control | Ends;
-        GET_MAX_OFFSET                           | SubOrGet      | Control | Ends;
-        GET_MIN_OFFSET                           | SubOrGet      | Control | Ends;
-        RESUME_CHECK_HALF_MESSAGE                | Update        | Control | Write;
-        own::TRACE_MESSAGE                       | Get           | Control | Nothing;
-        QUERY_CONSUME_QUEUE                      | Get           | Control | Nothing;
+        QUERY_MESSAGE                            | SubOrGet      | Control | Nothing  | Relayed;
+        VIEW_MESSAGE_BY_ID                       | Get           | Control | Nothing  | Relayed;
+        GET_EARLIEST_MSG_STORETIME               | Get           | Control | Nothing  | Relayed;
+        SEARCH_OFFSET_BY_TIMESTAMP               | SubOrGet      | Control | Ends     | Relayed;
+        GET_MAX_OFFSET                           | SubOrGet      | Control | Ends     | Relayed;
+        GET_MIN_OFFSET                           | SubOrGet      | Control | Ends     | Relayed;
+        RESUME_CHECK_HALF_MESSAGE                | Update        | Control | Write    | Relayed;
+        own::TRACE_MESSAGE                       | Get           | Control | Nothing  | Local;
+        QUERY_CONSUME_QUEUE                      | Get           | Control | Nothing  | Local;
 
         // Topics
-        UPDATE_AND_CREATE_TOPIC                  | Create        | Control | Tables;
-        UPDATE_AND_CREATE_TOPIC_LIST             | Create        | Control | Tables;
-        DELETE_TOPIC_IN_BROKER                   | Delete        | Control | Tables;
-        DELETE_TOPIC_IN_BROKER_LIST              | Delete        | Control | Tables;
-        CLEAN_UNUSED_TOPIC                       | ClusterUpdate | Control | Tables;
-        GET_TOPIC_CONFIG                         | Get           | Control | Nothing;
-        GET_TOPIC_STATS_INFO                     | Get           | Control | Nothing;
-        GET_SYSTEM_TOPIC_LIST_FROM_BROKER        | List          | Control | Nothing;
-        QUERY_TOPIC_CONSUME_BY_WHO               | Get           | Control | Nothing;
+        UPDATE_AND_CREATE_TOPIC                  | Create        | Control | Tables   | Forwarded;
+        UPDATE_AND_CREATE_TOPIC_LIST             | Create        | Control | Tables   | Forwarded;
+        DELETE_TOPIC_IN_BROKER                   | Delete        | Control | Tables   | Local;
+        DELETE_TOPIC_IN_BROKER_LIST              | Delete        | Control | Tables   | Local;
+        CLEAN_UNUSED_TOPIC                       | ClusterUpdate | Control | Tables   | Local;
+        GET_TOPIC_CONFIG                         | Get           | Control | Nothing  | Local;
+        GET_TOPIC_STATS_INFO                     | Get           | Control | Nothing  | Local;
+        GET_SYSTEM_TOPIC_LIST_FROM_BROKER        | List          | Control | Nothing  | Local;
+        QUERY_TOPIC_CONSUME_BY_WHO               | Get           | Control | Nothing  | Local;
 
         // Lite topics
-        POP_LITE_MESSAGE                         | Sub           | Fetch   | Lock;
-        LITE_SUBSCRIPTION_CTL                    | Sub           | Control | Lock;
-        GET_BROKER_LITE_INFO                     | ClusterGet    | Control | Nothing;
-        GET_PARENT_TOPIC_INFO                    | Get           | Control | Nothing;
-        GET_LITE_TOPIC_INFO                      | Get           | Control | Nothing;
-        GET_LITE_CLIENT_INFO                     | Get           | Control | Nothing;
-        GET_LITE_GROUP_INFO                      | Get           | Control | Nothing;
-        TRIGGER_LITE_DISPATCH                    | Update        | Control | Nothing;
+        POP_LITE_MESSAGE                         | Sub           | Fetch   | Lock     | Relayed;
+        LITE_SUBSCRIPTION_CTL                    | Sub           | Control | Lock     | Relayed;
+        GET_BROKER_LITE_INFO                     | ClusterGet    | Control | Nothing  | Local;
+        GET_PARENT_TOPIC_INFO                    | Get           | Control | Nothing  | Local;
+        GET_LITE_TOPIC_INFO                      | Get           | Control | Nothing  | Local;
+        GET_LITE_CLIENT_INFO                     | Get           | Control | Nothing  | Local;
+        GET_LITE_GROUP_INFO                      | Get           | Control | Nothing  | Local;
+        TRIGGER_LITE_DISPATCH                    | Update        | Control | Nothing  | Local;
 
         // Groups and clients
-        UPDATE_AND_CREATE_SUBSCRIPTIONGROUP      | Create        | Control | Tables;
-        UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST | Create        | Control | Tables;
-        DELETE_SUBSCRIPTIONGROUP                 | Delete        | Control | Tables;
-        DELETE_SUBSCRIPTION_GROUP_LIST           | Delete        | Control | Tables;
-        UPDATE_AND_GET_GROUP_FORBIDDEN           | Update        | Control | Tables;
-        INVOKE_BROKER_TO_RESET_OFFSET            | Update        | Control | Rewind;
-        CLONE_GROUP_OFFSET                       | Update        | Control | Rewind;
-        GET_SUBSCRIPTIONGROUP_CONFIG             | Get           | Control | Nothing;
-        GET_CONSUME_STATS                        | Get           | Control | Nothing;
-        own::GET_GROUP_PROGRESS                  | SubOrGet      | Control | Nothing;
-        GET_BROKER_CONSUME_STATS                 | ClusterGet    | Control | Nothing;
-        QUERY_CONSUME_TIME_SPAN                  | Get           | Control | Nothing;
-        QUERY_CORRECTION_OFFSET                  | Get           | Control | Nothing;
-        QUERY_TOPICS_BY_CONSUMER                 | Get           | Control | Nothing;
-        QUERY_SUBSCRIPTION_BY_CONSUMER           | Get           | Control | Nothing;
-        GET_CONSUMER_CONNECTION_LIST             | Get           | Control | Nothing;
-        GET_PRODUCER_CONNECTION_LIST             | ClusterGet    | Control | Nothing;
-        GET_ALL_PRODUCER_INFO                    | ClusterGet    | Control | Nothing;
-        GET_CONSUMER_RUNNING_INFO                | Get           | Control | Nothing;
-        INVOKE_BROKER_TO_GET_CONSUMER_STATUS     | Get           | Control | Nothing;
-        CONSUME_MESSAGE_DIRECTLY                 | Sub           | Control | Nothing;
+        UPDATE_AND_CREATE_SUBSCRIPTIONGROUP      | Create        | Control | Tables   | Forwarded;
+        UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST | Create        | Control | Tables   | Forwarded;
+        DELETE_SUBSCRIPTIONGROUP                 | Delete        | Control | Tables   | Local;
+        DELETE_SUBSCRIPTION_GROUP_LIST           | Delete        | Control | Tables   | Local;
+        UPDATE_AND_GET_GROUP_FORBIDDEN           | Update        | Control | Tables   | Local;
+        INVOKE_BROKER_TO_RESET_OFFSET            | Update        | Control | Rewind   | Local;
+        CLONE_GROUP_OFFSET                       | Update        | Control | Rewind   | Local;
+        GET_SUBSCRIPTIONGROUP_CONFIG             | Get           | Control | Nothing  | Local;
+        GET_CONSUME_STATS                        | Get           | Control | Nothing  | Local;
+        own::GET_GROUP_PROGRESS                  | SubOrGet      | Control | Nothing  | Local;
+        GET_BROKER_CONSUME_STATS                 | ClusterGet    | Control | Nothing  | Local;
+        QUERY_CONSUME_TIME_SPAN                  | Get           | Control | Nothing  | Local;
+        QUERY_CORRECTION_OFFSET                  | Get           | Control | Nothing  | Local;
+        QUERY_TOPICS_BY_CONSUMER                 | Get           | Control | Nothing  | Local;
+        QUERY_SUBSCRIPTION_BY_CONSUMER           | Get           | Control | Nothing  | Local;
+        GET_CONSUMER_CONNECTION_LIST             | Get           | Control | Nothing  | Local;
+        GET_PRODUCER_CONNECTION_LIST             | ClusterGet    | Control | Nothing  | Local;
+        GET_ALL_PRODUCER_INFO                    | ClusterGet    | Control | Nothing  | Local;
+        GET_CONSUMER_RUNNING_INFO                | Get           | Control | Nothing  | Local;
+        INVOKE_BROKER_TO_GET_CONSUMER_STATUS     | Get           | Control | Nothing  | Local;
+        CONSUME_MESSAGE_DIRECTLY                 | Sub           | Control | Nothing  | Local;
 
         // The broker itself
-        UPDATE_BROKER_CONFIG                     | ClusterUpdate | Control | Nothing;
-        GET_BROKER_CONFIG                        | ClusterGet    | Control | Nothing;
-        GET_BROKER_RUNTIME_INFO                  | ClusterGet    | Control | Nothing;
-        VIEW_BROKER_STATS_DATA                   | ClusterGet    | Control | Nothing;
-        own::GET_PROCESS_STATUS                  | ClusterGet    | Control | Nothing;
-        own::EXPLAIN_ACCESS                      | Any           | Control | Nothing;
-        CLEAN_EXPIRED_CONSUMEQUEUE               | ClusterUpdate | Control | Nothing;
-        DELETE_EXPIRED_COMMITLOG                 | ClusterUpdate | Control | Nothing;
-        own::CLEAR_FINDINGS                      | ClusterUpdate | Control | Nothing;
+        UPDATE_BROKER_CONFIG                     | ClusterUpdate | Control | Nothing  | Local;
+        GET_BROKER_CONFIG                        | ClusterGet    | Control | Nothing  | Local;
+        GET_BROKER_RUNTIME_INFO                  | ClusterGet    | Control | Nothing  | Local;
+        VIEW_BROKER_STATS_DATA                   | ClusterGet    | Control | Nothing  | Local;
+        own::GET_PROCESS_STATUS                  | ClusterGet    | Control | Nothing  | Local;
+        own::EXPLAIN_ACCESS                      | Any           | Control | Nothing  | Local;
+        CLEAN_EXPIRED_CONSUMEQUEUE               | ClusterUpdate | Control | Nothing  | Local;
+        DELETE_EXPIRED_COMMITLOG                 | ClusterUpdate | Control | Nothing  | Local;
+        own::CLEAR_FINDINGS                      | ClusterUpdate | Control | Nothing  | Local;
 
         // Users and policies. The handler of SYNC_USERS also requires a super user.
-        AUTH_CREATE_USER                         | ClusterUpdate | Control | Nothing;
-        AUTH_UPDATE_USER                         | ClusterUpdate | Control | Nothing;
-        AUTH_DELETE_USER                         | ClusterUpdate | Control | Nothing;
-        AUTH_GET_USER                            | ClusterGet    | Control | Nothing;
-        AUTH_LIST_USER                           | ClusterGet    | Control | Nothing;
-        AUTH_CREATE_ACL                          | ClusterUpdate | Control | Nothing;
-        AUTH_UPDATE_ACL                          | ClusterUpdate | Control | Nothing;
-        AUTH_DELETE_ACL                          | ClusterUpdate | Control | Nothing;
-        AUTH_GET_ACL                             | ClusterGet    | Control | Nothing;
-        AUTH_LIST_ACL                            | ClusterGet    | Control | Nothing;
-        own::SYNC_USERS                          | ClusterUpdate | Control | Nothing;
+        AUTH_CREATE_USER                         | ClusterUpdate | Control | Nothing  | Local;
+        AUTH_UPDATE_USER                         | ClusterUpdate | Control | Nothing  | Local;
+        AUTH_DELETE_USER                         | ClusterUpdate | Control | Nothing  | Local;
+        AUTH_GET_USER                            | ClusterGet    | Control | Nothing  | Local;
+        AUTH_LIST_USER                           | ClusterGet    | Control | Nothing  | Local;
+        AUTH_CREATE_ACL                          | ClusterUpdate | Control | Nothing  | Local;
+        AUTH_UPDATE_ACL                          | ClusterUpdate | Control | Nothing  | Local;
+        AUTH_DELETE_ACL                          | ClusterUpdate | Control | Nothing  | Local;
+        AUTH_GET_ACL                             | ClusterGet    | Control | Nothing  | Local;
+        AUTH_LIST_ACL                            | ClusterGet    | Control | Nothing  | Local;
+        own::SYNC_USERS                          | ClusterUpdate | Control | Nothing  | Local;
 
         // Requests from other brokers of the replica group, and from the NameServer
-        GET_ALL_TOPIC_CONFIG                     | List          | Control | Source;
-        GET_ALL_SUBSCRIPTIONGROUP_CONFIG         | List          | Control | Source;
-        GET_ALL_CONSUMER_OFFSET                  | ClusterGet    | Control | Source;
-        GET_ALL_DELAY_OFFSET                     | ClusterGet    | Control | Source;
-        own::WATCH_TABLES                        | ClusterGet    | Control | Source;
-        own::QUEUE_ENDS                          | ClusterGet    | Control | Source;
+        GET_ALL_TOPIC_CONFIG                     | List          | Control | Source   | Local;
+        GET_ALL_SUBSCRIPTIONGROUP_CONFIG         | List          | Control | Source   | Local;
+        GET_ALL_CONSUMER_OFFSET                  | ClusterGet    | Control | Source   | Local;
+        GET_ALL_DELAY_OFFSET                     | ClusterGet    | Control | Source   | Local;
+        own::WATCH_TABLES                        | ClusterGet    | Control | Source   | Local;
+        own::QUEUE_ENDS                          | ClusterGet    | Control | Source   | Local;
         // READ_ARCHIVE and READ_LOG reach the messages of all topics, so the broker also requires a super user.
-        own::READ_ARCHIVE                        | ClusterUpdate | Control | Nothing;
-        own::READ_LOG                            | ClusterUpdate | Control | Nothing;
+        own::READ_ARCHIVE                        | ClusterUpdate | Control | Nothing  | Local;
+        own::READ_LOG                            | ClusterUpdate | Control | Nothing  | Local;
         // OPEN_RELAY sets the address by which later requests are judged, so it requires a super user too.
-        own::OPEN_RELAY                          | ClusterUpdate | Control | Nothing;
-        own::VERIFY_STORE                        | ClusterUpdate | Control | Nothing;
-        own::RESTORE_ENTRIES                     | ClusterUpdate | Control | Tables;
-        own::PURGE_TOPIC                         | Delete        | Control | Tables;
-        own::PREVIEW_PURGE                       | Get           | Control | Nothing;
-        own::STEP_DOWN                           | ClusterUpdate | Control | Nothing;
-        GET_ALL_MESSAGE_REQUEST_MODE             | List          | Control | Nothing;
-        GET_TIMER_CHECK_POINT                    | ClusterGet    | Control | Nothing;
-        GET_TIMER_METRICS                        | List          | Control | Nothing;
-        NOTIFY_MIN_BROKER_ID_CHANGE              | ClusterUpdate | Control | Nothing;
-        EXCHANGE_BROKER_HA_INFO                  | ClusterUpdate | Control | Nothing;
-        GET_BROKER_HA_STATUS                     | ClusterGet    | Control | Nothing;
-        RESET_MASTER_FLUSH_OFFSET                | ClusterUpdate | Control | Nothing;
-        own::FORGET_SLAVE                        | ClusterUpdate | Control | Nothing;
-        own::TRANSFER_LEADERSHIP                 | ClusterUpdate | Control | Nothing;
-        GET_BROKER_EPOCH_CACHE                   | ClusterGet    | Control | Nothing;
-        NOTIFY_BROKER_ROLE_CHANGED               | ClusterUpdate | Control | Nothing;
+        own::OPEN_RELAY                          | ClusterUpdate | Control | Nothing  | Local;
+        own::VERIFY_STORE                        | ClusterUpdate | Control | Nothing  | Local;
+        own::RESTORE_ENTRIES                     | ClusterUpdate | Control | Tables   | Local;
+        own::PURGE_TOPIC                         | Delete        | Control | Tables   | Local;
+        own::PREVIEW_PURGE                       | Get           | Control | Nothing  | Local;
+        own::STEP_DOWN                           | ClusterUpdate | Control | Nothing  | Local;
+        GET_ALL_MESSAGE_REQUEST_MODE             | List          | Control | Nothing  | Local;
+        GET_TIMER_CHECK_POINT                    | ClusterGet    | Control | Nothing  | Local;
+        GET_TIMER_METRICS                        | List          | Control | Nothing  | Local;
+        NOTIFY_MIN_BROKER_ID_CHANGE              | ClusterUpdate | Control | Nothing  | Local;
+        EXCHANGE_BROKER_HA_INFO                  | ClusterUpdate | Control | Nothing  | Local;
+        GET_BROKER_HA_STATUS                     | ClusterGet    | Control | Nothing  | Local;
+        RESET_MASTER_FLUSH_OFFSET                | ClusterUpdate | Control | Nothing  | Local;
+        own::FORGET_SLAVE                        | ClusterUpdate | Control | Nothing  | Local;
+        own::TRANSFER_LEADERSHIP                 | ClusterUpdate | Control | Nothing  | Local;
+        GET_BROKER_EPOCH_CACHE                   | ClusterGet    | Control | Nothing  | Local;
+        NOTIFY_BROKER_ROLE_CHANGED               | ClusterUpdate | Control | Nothing  | Local;
     }
 }
 
@@ -463,6 +499,20 @@ mod tests {
             SWITCH_TIMER_ENGINE,
         ],
     ];
+
+    #[test]
+    fn what_clients_need_from_a_master_is_relayed_and_what_concerns_a_replica_is_local() {
+        use Requirement::{Ends, GiveBack, Lock, Online, Position, Read, Source, Write};
+        for code in 0..1_000_000 {
+            let Some(RequestPolicy { needs, permission, .. }) = broker(code) else { continue };
+            if matches!(needs, Write | GiveBack | Lock | Read | Position | Ends | Online) {
+                assert_eq!(Handling::of(code), Handling::Relayed, "{code}");
+            }
+            if needs == Source || matches!(permission, Permission::ClusterGet | Permission::ClusterUpdate) {
+                assert_eq!(Handling::of(code), Handling::Local, "{code}");
+            }
+        }
+    }
 
     #[test]
     fn every_java_request_code_is_served_or_listed() {
