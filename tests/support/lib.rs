@@ -259,7 +259,8 @@ pub async fn get(address: SocketAddr, path: &str) -> TestResult<(u16, String)> {
     Ok((status, body.to_owned()))
 }
 
-/// A test client that sends requests to brokers, NameServers and containers.
+/// A test client that sends requests to brokers, NameServers and containers. Its connections stay open until the test
+/// ends, even if it is dropped, so a loop must reuse one client.
 pub struct TestClient {
     client: Client,
 }

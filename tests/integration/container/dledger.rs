@@ -154,7 +154,7 @@ async fn a_group_in_one_container_survives_removing_and_adding_its_leader() -> T
         let text = tables[usize::try_from(leader)?].replace("[[broker]]", "").replace('"', "");
         std::fs::write(&conf, format!("brokerIP1 = 127.0.0.1\nmappedFileSizeCommitLog = 16777216\n{text}"))?;
         let added = peer.add_broker(&running.admin, &conf).await?;
-        assert_eq!(added.code, 0);
+        assert_eq!(added.code, 0, "{:?}", added.remark);
         producer.send(5).await;
     }
     let duplicate = peer.add_broker(&running.admin, &running.file("back.conf")).await?;

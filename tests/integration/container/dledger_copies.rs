@@ -48,8 +48,8 @@ async fn status(member: &TestContainer) -> Value {
 
 /// Waits until `request` succeeds at one of the members.
 async fn until_any(ports: &[u16], description: &str, request: impl AsyncFn(&TestClient, &str) -> bool) {
+    let peer = TestClient::new();
     until(description, || async {
-        let peer = TestClient::new();
         for port in ports {
             if request(&peer, &format!("127.0.0.1:{port}")).await {
                 return true;

@@ -240,7 +240,8 @@ async fn a_broker_at_the_connection_limit_reaches_a_restarted_name_server() -> T
     namesrv.stop().await;
     let _clients = use_up_connections(&broker).await?;
     let namesrv = start_namesrv().await?;
-    until("the broker registers", || async { TestClient::new().route(&namesrv.namesrv, "TBW102").await.is_ok() }).await;
+    let observer = TestClient::new();
+    until("the broker registers", || async { observer.route(&namesrv.namesrv, "TBW102").await.is_ok() }).await;
     full.stop().await;
     namesrv.stop().await;
     Ok(())

@@ -23,8 +23,9 @@ async fn a_group_in_one_container_completes_pre_online_and_registers() -> TestRe
         running.http_get("/readyz").await.is_ok_and(|(status, _)| status == 200)
     })
     .await;
+    let peer = TestClient::new();
     until("both brokers are registered", || async {
-        let route = TestClient::new().route_data(&running.namesrv, "TBW102").await;
+        let route = peer.route_data(&running.namesrv, "TBW102").await;
         route.is_ok_and(|route| route.broker_datas.first().is_some_and(|group| group.broker_addrs.len() == 2))
     })
     .await;

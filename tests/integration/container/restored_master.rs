@@ -347,8 +347,9 @@ async fn in_a_dledger_group_the_restored_member_takes_the_log_of_the_others() ->
     };
     let mut group = Group::start(3, "", settings).await?;
     group.restore_old_backup().await?;
+    let reader = TestClient::new();
     until("the restored member is ready", || async {
-        let pulled = TestClient::new().pull(&group.address(0), TOPIC, QueueOffset(0)).await;
+        let pulled = reader.pull(&group.address(0), TOPIC, QueueOffset(0)).await;
         assert_eq!(pulled.unwrap_or_default(), [""; 0]);
         group.running[0].as_ref().unwrap().http_get("/readyz").await.is_ok_and(|response| response.0 == 200)
     })
