@@ -90,6 +90,7 @@ need_nginx() { from_debian nginx; }
 need_openssl() { from_debian openssl; }
 need_seaweedfs() { from_conda_forge weed seaweedfs; }
 need_shellcheck() { from_debian shellcheck; }
+need_btrfs() { from_debian mkfs.btrfs btrfs-progs; }
 need_tmux() { from_debian tmux; }
 need_traefik() { from_conda_forge traefik traefik; }
 

@@ -7,6 +7,7 @@ use mqcontainer_test_support as support;
 
 mod faults {
     pub mod archive;
+    pub mod btrfs;
     pub mod cluster;
     pub mod crash;
     pub mod hostile;

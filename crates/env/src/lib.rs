@@ -18,6 +18,7 @@
 use std::sync::Arc;
 
 mod acceptor;
+mod btrfs;
 mod bucket;
 mod calendar;
 mod child_process;
@@ -52,6 +53,7 @@ mod write_access;
 pub use acceptor::{
     AcceptError, AcceptedConnection, Acceptor, ConnectionLimit, ListeningSocket, Permit, WhenFull, listen,
 };
+pub use btrfs::is_btrfs_with_copy_on_write;
 pub use bucket::is_plain_name;
 pub use bucket::{AccessKey, Bucket, BucketCredentials, BucketOptions, InstanceCredentials, probe_bucket};
 pub use calendar::{local_day, local_timestamp};

@@ -11,10 +11,11 @@ use std::{fs, io};
 
 use parking_lot::Mutex;
 
+use super::btrfs;
 use super::disk::{DeviceId, Freeing, PoolId, SpacePool};
 
 /// Values of `f_type` in statfs(2).
-const BTRFS: u32 = 0x9123_683e;
+pub(super) const BTRFS: u32 = 0x9123_683e;
 const EXT4: u32 = 0xef53;
 const TMPFS: u32 = 0x0102_1994;
 const XFS: u32 = 0x5846_5342;
@@ -34,14 +35,10 @@ static KNOWN_MOUNTS: KnownMounts = KnownMounts(Mutex::new(Vec::new()));
 #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
 pub(super) fn detect(path: &Path) -> io::Result<SpacePool> {
     let path = path.canonicalize()?;
-    // The width and the sign of `f_type` depend on the platform.
-    let kind = u32::try_from(i128::from(rustix::fs::statfs(&path)?.f_type) & 0xffff_ffff).unwrap_or(0);
+    let kind = file_system_kind(&path)?;
     let device = DeviceId(fs::metadata(&path)?.dev());
     let id = match kind {
-        BTRFS => {
-            let mounts = fs::read("/proc/self/mountinfo").unwrap_or_default();
-            PoolId::whole(mounted_device(&String::from_utf8_lossy(&mounts), &path).unwrap_or(device))
-        }
+        BTRFS => PoolId::whole(btrfs::Mount::holding(&path).map_or(device, |mount| mount.device)),
         // These have a fixed size. Elsewhere, a different size says nothing, because it can follow the usage.
         EXT4 | XFS | TMPFS => {
             let part = KNOWN_MOUNTS.pool_root(device, &path, |dir| inspect(device, dir));
@@ -58,19 +55,10 @@ pub(super) fn detect(path: &Path) -> io::Result<SpacePool> {
     Ok(SpacePool { id, freeing })
 }
 
-/// Returns the device of the Btrfs mount that holds `path`, which is the same for all subvolumes. `mounts` has lines such
-/// as `72 52 0:44 /s /mnt rw - btrfs /dev/sda rw`.
-fn mounted_device(mounts: &str, path: &Path) -> Option<DeviceId> {
-    let escape = |text: String, special: char| text.replace(special, &format!("\\{:03o}", u32::from(special)));
-    let escaped = PathBuf::from(['\\', ' ', '\t', '\n'].into_iter().fold(path.to_string_lossy().into_owned(), escape));
-    let lines =
-        mounts.lines().filter(|line| line.contains(" - btrfs ")).map(|line| line.split(' ').collect::<Vec<_>>());
-    // Of several mounts at one point, `max_by_key` returns the last, which hides the others.
-    let fields = lines
-        .filter(|fields| fields.get(4).is_some_and(|point| escaped.starts_with(point)))
-        .max_by_key(|fields| fields[4].len())?;
-    let (major, minor) = fields[2].split_once(':')?;
-    Some(DeviceId(rustix::fs::makedev(major.parse().ok()?, minor.parse().ok()?)))
+/// Returns the `f_type` of the file system that holds `path`.
+pub(super) fn file_system_kind(path: &Path) -> io::Result<u32> {
+    // The width and the sign of `f_type` depend on the platform.
+    Ok(u32::try_from(i128::from(rustix::fs::statfs(path)?.f_type) & 0xffff_ffff).unwrap_or(0))
 }
 
 #[derive(Clone, Copy)]
@@ -133,17 +121,6 @@ impl KnownMounts {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn subvolumes_have_the_device_of_their_mount() {
-        let mounts = "20 1 0:30 /root / rw - btrfs /dev/sda rw\n\
-                      21 20 0:31 / /my\\040data rw shared:1 - btrfs /dev/sdb rw\n\
-                      22 21 0:32 / /my\\040data rw - btrfs /dev/sdc rw\n\
-                      23 20 0:32 /b /srv rw - btrfs /dev/sdc rw\n";
-        let minor = |path: &str| rustix::fs::minor(mounted_device(mounts, Path::new(path)).unwrap().0);
-        assert_eq!(["/my data/a", "/srv/log", "/srv2"].map(minor), [32, 32, 30]);
-        assert_eq!(mounted_device("", Path::new("/a")), None);
-    }
 
     /// Returns the index of the root of each directory's pool. All `dirs` are on one device, and report these `sizes`.
     fn roots<const N: usize>(known: &KnownMounts, dirs: [&str; N], sizes: [u64; N]) -> [u64; N] {

@@ -14,6 +14,7 @@ use mqcontainer_store::Progress;
 use tokio::net::lookup_host;
 
 use super::store_dirs::check_for_overlooked_store;
+use crate::container::process::preflight::file_system_warning;
 
 // A blocking job reaches the I/O pool through a share, which has a scheduling weight and a limit on its jobs. Each job
 // in this module gets a share of its own.
@@ -38,6 +39,7 @@ pub(super) async fn start_broker(
         let pool_share = task_env.pool.create_share(POOL_SHARE_WEIGHT, POOL_SHARE_JOBS_MAX);
         let check_result = pool_share.run(move || check_for_overlooked_store(&*disk, &job_config, &other_roots)).await;
         check_result.map_err(|pool_full| pool_full.to_string())?.map_err(|error| error.to_string())?;
+        warn_about_file_system(&task_env, Arc::clone(&config)).await;
         let started = mqcontainer_broker::start(Arc::clone(&config), &task_env, progress, peer_channels).await;
         match started.map_err(|error| error.to_string()) {
             Ok(started) => Ok(started),
@@ -48,6 +50,13 @@ pub(super) async fn start_broker(
         Ok(Ok(started)) => started,
         Ok(Err(panicked)) => Err(panicked.to_string()),
         Err(error) => Err(error.to_string()),
+    }
+}
+
+async fn warn_about_file_system(env: &Env, config: Arc<mqcontainer_config::Broker>) {
+    let pool_share = env.pool.create_share(POOL_SHARE_WEIGHT, POOL_SHARE_JOBS_MAX);
+    if let Ok(Some(warning)) = pool_share.run(move || file_system_warning(&config)).await {
+        tracing::warn!("{warning}");
     }
 }
 
