@@ -21,6 +21,7 @@ mod faults {
     pub mod shared_disk;
     pub mod site;
     pub mod soak;
+    pub mod store_files;
     pub mod unusual_files;
 
     // Code that several of the suites above share.

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use super::{ConfigFile, command};
 use crate::process::Process;
 use crate::shell::Exited;
-use crate::{DEADLINE, LONG_DEADLINE, paths};
+use crate::{DEADLINE, LONG_DEADLINE, TestResult, paths};
 
 pub struct Host {
     pub name: String,
@@ -42,12 +42,18 @@ impl Host {
     /// Starts the container and waits for its banner, which it prints once its replicas have found their peers or
     /// have given up.
     pub fn start(&mut self) {
+        self.try_start().unwrap();
+    }
+
+    /// Like [`Host::start`], but returns an error if the container refuses to start.
+    pub fn try_start(&mut self) -> TestResult<()> {
         assert!(!self.is_running(), "the host {} is already running", self.name);
         let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
         let mut command = command(&self.program, &self.file);
         command.env("MQCONTAINER_HOST", &self.name).stderr(log);
         command.envs(std::env::var_os("FAULTS_LOG").map(|filter| ("RUST_LOG", filter)));
-        self.process = Some(Process::start_until_banner(&mut command).unwrap().0);
+        self.process = Some(Process::start_until_banner(&mut command)?.0);
+        Ok(())
     }
 
     /// Starts the container with the program of another release, which later starts use too.

@@ -1,0 +1,155 @@
+//! Damages a file of one replica, and then tries to make that replica the master. No consumer may skip a message, or
+//! wait for one without a report.
+//!
+//! Each case has its own broker name, so that many share a cluster. A sample runs by default. `STORE_FILES` selects the
+//! paths that contain its value, and therefore all of them if it is empty.
+
+mod application;
+mod damage;
+
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
+
+use self::application::{Application, Failure};
+use self::damage::{Case, Damage};
+use crate::support::cluster::{Cluster, Mode};
+use crate::support::{DEADLINE, TestClient};
+
+/// The first broker is not damaged. It shows that the test's elections work.
+static BROKER_NAMES: [&str; 17] = [
+    "intact", "b01", "b02", "b03", "b04", "b05", "b06", "b07", "b08", "b09", "b10", "b11", "b12", "b13", "b14", "b15",
+    "b16",
+];
+
+const SETTINGS: &str = "[defaults]\nflushDiskType = 'SYNC_FLUSH'\nenabledAppendPropCRC = true\n\
+    mappedFileSizeCommitLog = '64KiB'\nmaxMessageSize = '16KiB'\nmappedFileSizeConsumeQueue = 200\n\
+    maxHashSlotNum = 100\nmaxIndexNum = 400";
+
+#[tokio::test]
+async fn no_consumer_of_a_dledger_group_skips() {
+    run_cases(Mode::Dledger).await;
+}
+
+#[tokio::test]
+async fn no_consumer_in_controller_mode_skips() {
+    run_cases(Mode::Controller).await;
+}
+
+#[tokio::test]
+async fn no_consumer_of_a_configured_master_skips() {
+    run_cases(Mode::MasterSlave).await;
+}
+
+fn is_selected(case: &Case) -> bool {
+    match std::env::var("STORE_FILES") {
+        Ok(part) => case.path.contains(&part),
+        Err(_) => matches!(
+            (case.path.as_str(), case.damage),
+            ("commitlog/" | "config/", Damage::Deleted)
+                | ("consumequeue/t/0/", Damage::Truncated)
+                | ("timerlog/", Damage::Unreadable)
+        ),
+    }
+}
+
+async fn run_cases(mode: Mode) {
+    if rustix::process::geteuid().is_root() {
+        // Otherwise, the processes that this thread starts could read any file.
+        remove_capability_from_bounding_set(CapabilitySet::DAC_OVERRIDE).unwrap();
+        remove_capability_from_bounding_set(CapabilitySet::DAC_READ_SEARCH).unwrap();
+    }
+    let mut cases = Case::all();
+    cases.retain(is_selected);
+    assert!(!cases.is_empty(), "STORE_FILES matches no path");
+    cases.retain(|case| mode == Mode::Controller || !case.path.starts_with("../controller/"));
+    let (of_hosts, of_brokers): (Vec<_>, Vec<_>) = cases.into_iter().partition(Case::affects_the_host);
+    let mut failures = Vec::new();
+    for batch in of_brokers.chunks(BROKER_NAMES.len() - 1).chain(of_hosts.chunks(1)) {
+        failures.extend(run_batch(mode, batch).await);
+    }
+    assert!(failures.is_empty(), "{failures:#?}");
+}
+
+/// Damages the host `a`, which has the configured masters. Returns a line for each case that fails.
+async fn run_batch(mode: Mode, cases: &[Case]) -> Vec<String> {
+    let names = &BROKER_NAMES[..=cases.len()];
+    let mut cluster = Cluster::builder(mode).brokers(names).settings(SETTINGS).start();
+    let (client, namesrv) = (&TestClient::new(), cluster.host("b").namesrv());
+    let applications =
+        Vec::from_iter(names.iter().map(|broker_name| Application { client, namesrv: namesrv.clone(), broker_name }));
+    cluster.shell().ok("group create g");
+    join_all(applications.iter().map(Application::fill)).await;
+    join_all(applications.iter().map(Application::schedule)).await;
+
+    let host = cluster.host_mut("a");
+    host.stop();
+    let _damaged = Vec::from_iter(cases.iter().zip(&names[1..]).map(|(case, name)| case.apply(host, name)));
+    let started = host.try_start();
+    if !cases[0].affects_the_host() {
+        started.unwrap();
+    }
+
+    // The consumers read from the start on, until the intact broker shows that an undamaged replica would be done.
+    let mut outcomes = Vec::from_iter(applications.iter().map(|_| Ok(())));
+    let started_at = Instant::now();
+    loop {
+        let mut is_settled = cases[0].affects_the_host() || leads(&cluster, &applications[0]).await;
+        assert!(is_settled || started_at.elapsed() < 2 * DEADLINE, "the intact replica was not elected");
+        for (application, outcome) in applications.iter().zip(&mut outcomes) {
+            if matches!(outcome, Err(Failure::Skips(_))) {
+                continue;
+            }
+            if mode != Mode::MasterSlave && !leads(&cluster, application).await {
+                try_to_elect(&cluster, application.broker_name);
+            }
+            *outcome = application.consume().await;
+            // An elected group has two intact replicas, so only a configured master may keep its consumers waiting.
+            if matches!(outcome, Err(Failure::Waits(_)))
+                && mode == Mode::MasterSlave
+                && is_reported(&cluster, application)
+            {
+                *outcome = Ok(());
+            }
+            is_settled &= !matches!(outcome, Err(Failure::Waits(_)));
+        }
+        if is_settled || started_at.elapsed() > 2 * DEADLINE {
+            break;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+
+    let mut failures = Vec::new();
+    for (index, (application, outcome)) in applications.iter().zip(outcomes).enumerate() {
+        let case = index.checked_sub(1).map(|index| &cases[index]);
+        let line = format!("{mode:?}, {case:?}, leads: {}, {outcome:?}", leads(&cluster, application).await);
+        println!("{line}");
+        if outcome.is_err() {
+            let log = cluster.host("a").log();
+            log.lines().filter(|line| line.contains(application.broker_name)).for_each(|line| println!("{line}"));
+            failures.push(line);
+        }
+    }
+    failures
+}
+
+async fn leads(cluster: &Cluster, application: &Application<'_>) -> bool {
+    application.master().await.is_ok_and(|master| master == cluster.host("a").broker(application.broker_name))
+}
+
+/// Asks for the election of the replica on the host `a`. A refusal is as good as a success.
+fn try_to_elect(cluster: &Cluster, broker_name: &str) {
+    let address = cluster.host("a").broker(broker_name);
+    let shown = cluster.shell().run(&format!("broker show {broker_name}")).stdout;
+    let row = shown.lines().skip_while(|line| !line.contains("REPLICA")).find(|line| line.contains(&address));
+    if let Some(id) = row.and_then(|row| row.split_whitespace().next()) {
+        cluster.shell().run(&format!("broker elect {broker_name} --id {id} --yes"));
+    }
+}
+
+fn is_reported(cluster: &Cluster, application: &Application<'_>) -> bool {
+    let status = cluster.shell().run("status --json");
+    let report = serde_json::from_str::<serde_json::Value>(&status.stdout).unwrap_or_default();
+    status.code != 0 && report["problems"].to_string().contains(application.broker_name)
+}
