@@ -3,6 +3,8 @@
 //!
 //! `cargo run --example scrape [FIRST_PORT]`
 
+#![allow(clippy::disallowed_methods, reason = "an example uses a plain socket")]
+
 mod support;
 
 use std::net::SocketAddr;

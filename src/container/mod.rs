@@ -50,6 +50,7 @@ mod dledger;
 mod error;
 mod http;
 mod masters;
+mod peer_names;
 mod process;
 mod reload;
 mod shared;
@@ -259,7 +260,8 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
 
     let http = bind_http(&config, &tls)?;
 
-    let admin_service = AdminService::new(shared, supervisor.clone(), Arc::clone(&config), Arc::new(host_env));
+    let admin_service =
+        AdminService::new(Arc::clone(&shared), supervisor.clone(), Arc::clone(&config), Arc::new(host_env));
     admin_service.start_placement(controller.as_ref().map(|(controller, _)| controller)).await;
     let ports = open_admin_ports(&config, env, &port_table, &access, admin_service.clone())?;
 
@@ -273,6 +275,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     process_status.set_tls_files(tls.files().into_iter().chain(proxy_tls_files).collect());
 
     supervisor.start_all();
+    peer_names::start(&shared, &supervisor, &config);
     admin_service.enable_reloads(controller.as_ref().map(|(controller, _)| controller), proxy.as_ref());
     // Serve HTTP only now: with an empty broker table, `/readyz` would report that all brokers are ready.
     let scraper = Scraper {

@@ -138,6 +138,14 @@ impl AdminClient {
         AdminClient { timeout, ..self }
     }
 
+    /// Allows the first lookup of each host name twice the current time limit, in addition to it. By default, that outlasts
+    /// the five seconds for which the system waits for a dead DNS server before it asks the next.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn tolerating_slow_dns(self) -> AdminClient {
+        AdminClient { remoting: self.remoting.with_first_lookup_timeout(self.timeout.saturating_mul(2)), ..self }
+    }
+
     /// Sets the credentials with which every request is signed.
     #[must_use]
     pub fn with_credentials(self, credentials: Option<Credentials>) -> AdminClient {

@@ -6,8 +6,8 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer_env::Stream;
 use mqcontainer_env::mailbox::Receiver;
+use mqcontainer_env::{Resolver, Stream};
 use mqcontainer_protocol::codes::response;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_remoting::{CallError, Client, ConnectionId};
@@ -42,6 +42,8 @@ impl ReachableBrokers {
 
     /// Returns a future that tries to connect, or `None` if an attempt has succeeded or is in progress.
     pub(super) fn connect_if_unknown(&self, address: &str) -> Option<impl Future<Output = ()> + use<>> {
+        // A probe or a role notification needs the address, perhaps when DNS is down.
+        Resolver::system().prefetch(address);
         let mut addresses = self.0.lock();
         if addresses.contains_key(address) {
             return None;

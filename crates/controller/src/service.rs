@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mqcontainer_env::mailbox::{self, Receiver, Sender};
-use mqcontainer_env::{Disk, Env, LockGuard, PoolShare, TaskKind};
+use mqcontainer_env::{Disk, Env, LockGuard, PoolShare, Resolver, TaskKind};
 use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::namesrv::BrokerHeartbeatRequest;
@@ -221,6 +221,8 @@ impl ControllerTask {
     fn turn(&mut self, inputs: Vec<Input<ReplySlot>>) -> Duration {
         self.is_saving &= !inputs.iter().any(|input| matches!(input, Input::Saved(_)));
         inputs.iter().for_each(|input| self.learn_broker_reachability(input));
+        // Followers connect to each other only for an election, when DNS may be down.
+        self.handle.machine.lock().config().peers.iter().for_each(|peer| Resolver::system().prefetch(&peer.address));
         let mut outputs = Vec::new();
         self.handle.machine.lock().turn(self.handle.now(), inputs, &mut outputs);
         outputs.into_iter().for_each(|output| self.execute(output));

@@ -1,4 +1,4 @@
-//! The only interface to the operating system: time, disk, randomness, threads, tasks, queues and ports.
+//! The only interface to the operating system: time, disk, randomness, threads, tasks, queues, host names and ports.
 //!
 //! ```text
 //! pure state machines  --jobs, actions-->  code that does their I/O  --env-->  kernel
@@ -36,6 +36,7 @@ mod operator_file;
 mod output;
 mod pool;
 mod private_files;
+mod resolver;
 mod rotated_file;
 mod server_status;
 mod signals;
@@ -76,6 +77,7 @@ pub use output::Output;
 pub use pool::{Device, IoPool, Job, JobLength, PoolError, PoolFull, PoolShare, RejectedJob};
 pub use private_files::other_owner_if_root;
 pub use private_files::{create_private_dir, create_private_file, is_shared_dir};
+pub use resolver::{Resolver, ResolverStats};
 pub use rotated_file::RotatedFile;
 pub use server_status::{PublishedStatus, ServerProcess, StatusFile};
 pub use signals::ignores_hangup;

@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
+
+use crate::Resolver;
 
 /// Buffer space reserved for one lookahead read.
 const LOOKAHEAD_BYTES: usize = 256;
@@ -72,11 +74,21 @@ impl Stream {
         }
     }
 
-    /// Connects to `address`, for example "host:port". A name's addresses are tried in the resolver's order.
+    /// Connects to `address` (`host:port`).
     ///
     /// # Errors
-    /// The operating system's error for the last address tried.
-    pub async fn connect(address: impl ToSocketAddrs) -> io::Result<Stream> {
+    /// See [`Resolver::connect`].
+    pub async fn connect(address: impl ToString) -> io::Result<Stream> {
+        let address = address.to_string();
+        Resolver::system().connect(&address, Stream::connect_resolved).await
+    }
+
+    /// Connects to one IP address.
+    ///
+    /// # Errors
+    /// The operating system's error.
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
+    pub async fn connect_resolved(address: SocketAddr) -> io::Result<Stream> {
         let socket = TcpStream::connect(address).await?;
         let remote = socket.peer_addr()?;
         Ok(Stream::new(socket, remote))

@@ -381,6 +381,10 @@ families! {
         "Threads of the I/O pool that are running a job.";
     POOL_WAITING = "mqcontainer_io_pool_waiting" Gauge Process []
         "Jobs waiting for a thread of the I/O pool.";
+    DNS_FAILURES = "mqcontainer_dns_lookup_failures_total" Counter Process []
+        "Lookups of host names that failed. Connections then use the last known addresses.";
+    DNS_FAILING_NAMES = "mqcontainer_dns_failing_names" Gauge Process []
+        "Host names in use whose latest lookup failed or took more than a second. The log names them.";
     LOG_SYNCS = "mqcontainer_log_syncs_total" Counter Process []
         "Disk syncs (fsync) for commit logs. One sync may cover several brokers on the same device.";
     RAFT_STREAMS = "mqcontainer_members_streams" Gauge Process []

@@ -269,6 +269,8 @@ fn lists_no_master(query: &Command, response: &Command) -> bool {
 impl ListedMaster {
     /// Unlike a route, the cluster's list shows an acting master under its own id, which is the lowest of its group.
     fn new(broker: BrokerData) -> Option<ListedMaster> {
+        // Any replica may become the master while DNS is down.
+        broker.broker_addrs.values().for_each(|address| mqcontainer_env::Resolver::system().prefetch(address));
         let (id, address) = broker.broker_addrs.range(BrokerId::MASTER.0..).next()?;
         let is_acting = *id != BrokerId::MASTER.0;
         let master = Master { name: broker.broker_name.into(), address: address.as_str().into() };

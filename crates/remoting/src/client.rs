@@ -9,11 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer_auth::Credentials;
-use mqcontainer_env::{Clock, Permit, Stream, TaskKind, Tasks};
+use mqcontainer_env::{Clock, Permit, Resolver, Stream, TaskKind, Tasks};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::host_port::HostPort;
 use parking_lot::Mutex;
-use tokio::net::lookup_host;
 
 use super::driver::Driver;
 use super::inbound::Stage;
@@ -50,6 +49,8 @@ pub struct Client {
     credentials: Option<Arc<Credentials>>,
     /// Whether shared connections identify themselves to the server as a Proxy's.
     is_proxy: bool,
+    /// How long the first lookup of a name may take, in addition to the timeout of a call.
+    first_lookup_timeout: Option<Duration>,
 }
 
 struct Shared {
@@ -119,7 +120,7 @@ impl Client {
             owner,
             run_timeout_sweeps(Arc::clone(&shared.open_connections), Arc::clone(transport), tasks.clone()),
         );
-        Client { shared, credentials: None, is_proxy: false }
+        Client { shared, credentials: None, is_proxy: false, first_lookup_timeout: None }
     }
 
     /// Makes the shared connections of this client identify themselves as a Proxy's. A server accepts those even when
@@ -128,11 +129,19 @@ impl Client {
         Client { is_proxy: true, ..self }
     }
 
+    /// Gives the first lookup of each host name a timeout of its own. A server retries and then finds the late answer, but
+    /// a command makes only one attempt.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_first_lookup_timeout(self, timeout: Duration) -> Client {
+        Client { first_lookup_timeout: Some(timeout), ..self }
+    }
+
     /// Returns a client that shares this one's connections and signs the requests of [`Client::call`] and
     /// [`Client::oneway`] with `credentials`. With `None` it sends them as they are.
     #[must_use]
     pub fn with_credentials(&self, credentials: Option<Credentials>) -> Client {
-        Client { shared: Arc::clone(&self.shared), credentials: credentials.map(Arc::new), is_proxy: self.is_proxy }
+        Client { credentials: credentials.map(Arc::new), ..self.clone() }
     }
 
     /// Returns the name of the user as whom this client signs.
@@ -164,8 +173,9 @@ impl Client {
         let (connection, remaining) = match self.existing_connection(address) {
             Some(connection) => (connection, timeout),
             None => {
-                let started = self.shared.clock.monotonic();
                 // Boxed, because connecting is rare and would enlarge the future of every call.
+                Box::pin(self.await_first_lookup(address)).await?;
+                let started = self.shared.clock.monotonic();
                 let connection = Box::pin(self.connect_within(address, timeout)).await?;
                 (connection, timeout.saturating_sub(self.shared.clock.monotonic().saturating_sub(started)))
             }
@@ -205,7 +215,10 @@ impl Client {
     pub async fn connect(&self, address: &str) -> Result<Connection, CallError> {
         match self.existing_connection(address) {
             Some(connection) => Ok(connection),
-            None => self.connect_within(address, CONNECT_TIMEOUT).await,
+            None => {
+                self.await_first_lookup(address).await?;
+                self.connect_within(address, CONNECT_TIMEOUT).await
+            }
         }
     }
 
@@ -218,7 +231,7 @@ impl Client {
         service: &Arc<dyn Service>,
     ) -> Result<Connection, CallError> {
         let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.open(address, Purpose::ForClient(from), service)).await;
-        let opened = opened.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let opened = opened.unwrap_or_else(|_| Err(timeout_error(address, CONNECT_TIMEOUT)));
         opened.inspect(Connection::allow_unlimited_calls).map_err(|error| connect_error(address, error.to_string()))
     }
 
@@ -241,10 +254,21 @@ impl Client {
         peer.live_connection()
     }
 
+    async fn await_first_lookup(&self, address: &str) -> Result<(), CallError> {
+        let resolver = Resolver::system();
+        let Some(timeout) = self.first_lookup_timeout.filter(|_| resolver.is_unresolved(address)) else {
+            return Ok(());
+        };
+        match tokio::time::timeout(timeout, resolver.resolve(address)).await {
+            Ok(resolved) => resolved.map(drop).map_err(|error| connect_error(address, error.to_string())),
+            Err(_) => Err(connect_error(address, timeout_error(address, timeout).to_string())),
+        }
+    }
+
     async fn connect_within(&self, address: &str, timeout: Duration) -> Result<Connection, CallError> {
         match tokio::time::timeout(timeout, self.connect_shared(address)).await {
             Ok(connected) => connected,
-            Err(_) => Err(connect_error(address, format!("no connection within {timeout:?}"))),
+            Err(_) => Err(connect_error(address, timeout_error(address, timeout).to_string())),
         }
     }
 
@@ -267,7 +291,7 @@ impl Client {
         .await
         {
             Ok(opened) => opened,
-            Err(_) => Err(io::ErrorKind::TimedOut.into()),
+            Err(_) => Err(timeout_error(address, CONNECT_TIMEOUT)),
         };
         match opened {
             Ok(connection) => {
@@ -296,13 +320,22 @@ impl Client {
         Ok(Arc::clone(peers.entry(address.to_owned()).or_default()))
     }
 
-    /// Resolves `address` and tries each result in turn. Ports of this process are reached without a socket.
     async fn open(&self, address: &str, purpose: Purpose, service: &Arc<dyn Service>) -> io::Result<Connection> {
-        let mut last_error = io::Error::other("the name has no address");
-        let candidates = match self.shared.transport.local_ports.resolve_alias(address) {
-            Some(own_port) => vec![own_port],
-            None => lookup_host(address).await?.collect(),
-        };
+        let attempt = |resolved| self.open_resolved(address, resolved, purpose, service);
+        match self.shared.transport.local_ports.resolve_alias(address) {
+            Some(own_port) => attempt(own_port).await,
+            None => Resolver::system().connect(address, attempt).await,
+        }
+    }
+
+    /// Connects to one of the IP addresses of `address`. Ports of this process are reached without a socket.
+    async fn open_resolved(
+        &self,
+        address: &str,
+        resolved: SocketAddr,
+        purpose: Purpose,
+        service: &Arc<dyn Service>,
+    ) -> io::Result<Connection> {
         // Decide by how many connections the process's limit may be exceeded. A local connection takes no file
         // descriptor, so a client that is already connected to the Proxy may reach this process's brokers even at the
         // limit.
@@ -310,23 +343,17 @@ impl Client {
             Purpose::Shared => (None, u64::MAX, u64::MAX),
             Purpose::ForClient(from) => (Some(from), self.shared.transport.limits().connections, 0),
         };
-        for resolved in candidates {
-            // `from` is the source address that a server in this process sees. For a shared connection, it is the
-            // server's own IP address, as it would be over a socket, and port 0.
-            let from = from.unwrap_or(SocketAddr::new(resolved.ip(), 0));
-            if let Some(connected) = self.open_local_with_excess(resolved, from, service, local_excess_max) {
-                return connected;
-            }
-            let connected = match (Stream::connect(resolved).await, &self.shared.transport.security.client) {
-                (Ok(stream), Some(tls)) => tls.connect(HostPort::split(address).host(), stream).await,
-                (connected, _) => connected,
-            };
-            match connected {
-                Ok(stream) => return self.spawn_driver(stream, Arc::clone(service), socket_excess_max),
-                Err(error) => last_error = error,
-            }
+        // `from` is the source address that a server in this process sees. For a shared connection, it is the
+        // server's own IP address, as it would be over a socket, and port 0.
+        let from = from.unwrap_or(SocketAddr::new(resolved.ip(), 0));
+        if let Some(connected) = self.open_local_with_excess(resolved, from, service, local_excess_max) {
+            return connected;
         }
-        Err(last_error)
+        let mut stream = Stream::connect_resolved(resolved).await?;
+        if let Some(tls) = &self.shared.transport.security.client {
+            stream = tls.connect(HostPort::split(address).host(), stream).await?;
+        }
+        self.spawn_driver(stream, Arc::clone(service), socket_excess_max)
     }
 
     /// Opens a new connection to a port of this process without a socket, or returns `None` if `to` is not such a port.
@@ -423,6 +450,11 @@ async fn run_timeout_sweeps(connections: Arc<OpenConnections>, transport: Arc<Tr
     }
     let drain_timeout = transport.limits().drain;
     connections.drain(drain_timeout).await;
+}
+
+fn timeout_error(address: &str, timeout: Duration) -> io::Error {
+    let missing = if Resolver::system().is_unresolved(address) { "answer from DNS" } else { "connection" };
+    io::Error::new(io::ErrorKind::TimedOut, format!("no {missing} within {timeout:?}"))
 }
 
 fn connect_error(address: &str, reason: String) -> CallError {

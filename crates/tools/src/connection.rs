@@ -394,5 +394,6 @@ impl ConnectionSettings {
         AdminClient::with_transport(self.namesrv_or_default(), &transport)
             .with_credentials(self.credentials.clone())
             .with_timeout(self.timeout)
+            .tolerating_slow_dns()
     }
 }

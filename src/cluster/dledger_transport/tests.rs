@@ -4,6 +4,8 @@
 //! envelope is an addressed Raft message. The tests use a message's term only as a label to recognize it. The variables
 //! `zero` and `one` are the members with those ids.
 
+#![allow(clippy::disallowed_methods, reason = "tests use plain sockets")]
+
 use std::net::SocketAddr;
 use std::time::Duration;
 

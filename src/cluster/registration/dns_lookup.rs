@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::net::lookup_host;
+use mqcontainer_env::Resolver;
 
 /// Timeout of one DNS lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,7 +24,8 @@ impl NameServerNames {
     pub(super) async fn resolve(&mut self, names: &[String]) {
         self.0.retain(|name, _| names.contains(name));
         for name in names {
-            let found = tokio::time::timeout(LOOKUP_TIMEOUT, lookup_host(name)).await.ok().and_then(Result::ok);
+            let found =
+                tokio::time::timeout(LOOKUP_TIMEOUT, Resolver::system().resolve(name)).await.ok().and_then(Result::ok);
             let found = prefer_ipv4(found.into_iter().flatten().collect());
             let known = self.0.entry(name.clone()).or_default();
             if !found.is_empty() && found != *known {

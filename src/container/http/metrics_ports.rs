@@ -10,9 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer_config::MetricsAddress;
-use mqcontainer_env::{TaskKind, Tasks, sleep_or_pending};
+use mqcontainer_env::{Resolver, TaskKind, Tasks, sleep_or_pending};
 use mqcontainer_observe::http::{BoundListener, HttpRequest, HttpResponse, ResponseFuture, Routes};
-use tokio::net::lookup_host;
 
 use super::routes::ContainerRoutes;
 
@@ -95,8 +94,9 @@ impl MetricsPorts {
 
     /// Binds a port, and returns the tasks that serve it.
     async fn serve(&self, address: &MetricsAddress) -> io::Result<Tasks> {
+        let addresses = Resolver::system().resolve(&format!("{}:{}", address.host, address.port)).await?;
         // Like Java, prefer IPv4.
-        let resolved = lookup_host((address.host.clone(), address.port)).await?.min_by_key(SocketAddr::is_ipv6);
+        let resolved = addresses.into_iter().min_by_key(SocketAddr::is_ipv6);
         let scraper = &self.routes.scraper;
         let listener = BoundListener::bind(resolved.ok_or(io::ErrorKind::AddrNotAvailable)?)?
             .with_tls(scraper.config.tls.http_mode, scraper.tls.http_server.clone())

@@ -13,7 +13,7 @@ use mqcontainer_broker::tables::metrics::snapshot::OVERFLOW_LABEL;
 use mqcontainer_broker::tables::metrics::stages::{BATCH_BOUNDS, NANOS_BOUNDS, StageMetrics};
 use mqcontainer_broker::{RaftStatus, ReplicaRole, ReplicaStatus, Snapshot};
 use mqcontainer_config::{Config, MetricsAddress};
-use mqcontainer_env::{Env, ProcessInfo, ProcessUsage, TaskKind};
+use mqcontainer_env::{Env, ProcessInfo, ProcessUsage, Resolver, TaskKind};
 use mqcontainer_observe::build_info;
 use mqcontainer_observe::catalogue as series;
 use mqcontainer_observe::exposition::{
@@ -201,9 +201,10 @@ impl Scraper {
         })
     }
 
-    /// Records the usage of connections, buffers and the I/O pool.
+    /// Records the usage of connections, buffers, the I/O pool and the resolver.
     fn record_shared_resources(&self) {
         let (transport, pool) = (self.port_table.transport(), &self.env.pool);
+        let dns = Resolver::system().stats();
         for (family, value) in [
             (&series::OPEN_CONNECTIONS, transport.open_connections()),
             (&series::REQUEST_BYTES, transport.request_bytes() as u64),
@@ -212,10 +213,12 @@ impl Scraper {
             (&series::POOL_THREADS, self.config.container.limits.io_threads as u64),
             (&series::POOL_RUNNING, pool.running_jobs() as u64),
             (&series::POOL_WAITING, pool.waiting_jobs() as u64),
+            (&series::DNS_FAILING_NAMES, dns.failing_names as u64),
         ] {
             self.metrics.gauge(family, &[]).set(to_sample(value));
         }
         self.metrics.counter(&series::LOG_SYNCS, &[]).absolute(pool.sync_count());
+        self.metrics.counter(&series::DNS_FAILURES, &[]).absolute(dns.failed_lookups);
     }
 
     /// Records the traffic between the members of DLedger groups.

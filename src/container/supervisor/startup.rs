@@ -9,9 +9,8 @@ use std::sync::Arc;
 
 use mqcontainer_broker::{PeerChannels, StartedBroker};
 use mqcontainer_config::Addresses;
-use mqcontainer_env::{Env, TaskKind, local_address, with_write_access_hint};
+use mqcontainer_env::{Env, Resolver, TaskKind, local_address, with_write_access_hint};
 use mqcontainer_store::Progress;
-use tokio::net::lookup_host;
 
 use super::store_dirs::check_for_overlooked_store;
 use crate::container::process::preflight::file_system_warning;
@@ -97,7 +96,8 @@ pub(super) async fn resolve_hosts(
 async fn resolve(key: &str, name: Option<&str>, fallbacks: [IpAddr; 2]) -> IpAddr {
     let fallback = || fallbacks.into_iter().find(|ip| !ip.is_unspecified()).unwrap_or_else(local_address);
     let Some(name) = name else { return fallback() };
-    let addresses = lookup_host((name, 0)).await.into_iter().flatten().map(|address| address.ip());
+    let addresses =
+        Resolver::system().resolve(&format!("{name}:0")).await.into_iter().flatten().map(|address| address.ip());
     addresses.min_by_key(IpAddr::is_ipv6).unwrap_or_else(|| {
         let ip = fallback();
         tracing::warn!(

@@ -162,6 +162,7 @@ impl ConnectionSource {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "tests use plain sockets")]
 mod tests {
     use std::net::SocketAddr;
 

@@ -62,7 +62,8 @@ pub enum TaskKind {
     Listener,
     /// Reads and writes one connection. Cancel: drains its responses, then closes. Error: closes the connection.
     Connection,
-    /// Watches the outgoing connections of one remoting client in this process. Cancel: drains and closes them.
+    /// Watches the outgoing connections of one remoting client in this process, or resolves the peers' names in advance.
+    /// Cancel: drains and closes the connections.
     Outgoing,
     /// Opens one broker's store and starts its actor. Cancel: ignored, it ends by itself. Error or panic: the start
     /// failed.

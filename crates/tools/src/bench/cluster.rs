@@ -78,7 +78,8 @@ impl Cluster {
         let transport = Transport::with_tls(AdminClient::limits(), tls.clone());
         let admin = AdminClient::with_transport(common.namesrv(), &transport)
             .with_credentials(credentials.clone())
-            .with_timeout(CALL_TIMEOUT);
+            .with_timeout(CALL_TIMEOUT)
+            .tolerating_slow_dns();
         Cluster { env: env.clone(), owner, admin, credentials, tls, worker_tasks: env.tasks.child() }
     }
 

@@ -6,10 +6,9 @@ use std::path::Path;
 
 use futures_util::stream::{self, StreamExt};
 use mqcontainer_admin::{AdminClient, Broker, BrokerHealth, Group, Health, MESSAGE_TYPE, RuntimeInfo};
-use mqcontainer_env::{Disk, FdUsage, Inodes, SystemDisk};
+use mqcontainer_env::{Disk, FdUsage, Inodes, Resolver, SystemDisk};
 use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
-use mqcontainer_protocol::host_port::HostPort;
 use mqcontainer_protocol::retention::{RESERVE_TIME, RETENTION_MILLIS};
 use mqcontainer_protocol::{properties_text, topic_name};
 
@@ -115,7 +114,8 @@ async fn broker_facts(admin: &AdminClient, anonymous: Option<&AdminClient>, heal
         (Ok(_), None) => (admin.broker_config(broker).await, false),
     };
     let (error, config) = (config.as_ref().err().cloned(), config.unwrap_or_default());
-    let store_root = config.get("storePathRootDir").map(Path::new).filter(|_| is_on_this_machine(&broker.address));
+    let is_local = error.is_none() && is_on_this_machine(&broker.address).await;
+    let store_root = config.get("storePathRootDir").map(Path::new).filter(|_| is_local);
     // The broker's process is the one that has the store's lock file open.
     let machine_resources = store_root.and_then(|store_root| {
         Some((FdUsage::for_process_holding(&store_root.join("lock"))?, SystemDisk.inodes(store_root).ok().flatten()))
@@ -155,8 +155,9 @@ fn binds_to_loopback(config: &Command) -> bool {
 }
 
 /// Returns whether the host of `address` is an address of this machine, which is the case if a socket can bind to it.
-fn is_on_this_machine(address: &str) -> bool {
-    UdpSocket::bind((HostPort::split(address).host(), 0)).is_ok()
+async fn is_on_this_machine(address: &str) -> bool {
+    let resolved = Resolver::system().resolve(address).await.unwrap_or_default();
+    resolved.iter().any(|address| UdpSocket::bind((address.ip(), 0)).is_ok())
 }
 
 /// Fetches the subscriptions from each consumer of the group (through a broker), because a broker keeps only the

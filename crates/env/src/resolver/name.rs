@@ -1,0 +1,126 @@
+//! What is known about one host name, and the pure decisions about it. Times are monotonic.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// How long connections wait for a lookup if the name has known addresses. It is far below their shortest timeout.
+const ANSWER_WAIT: Duration = Duration::from_millis(100);
+
+/// A lookup that takes this long is reported.
+const SLOW_LOOKUP: Duration = Duration::from_secs(1);
+
+/// After this long without a connection or an answer, a peer may have restarted at another address.
+const MOVE_TIME_MIN: Duration = Duration::from_secs(1);
+
+/// A name that nothing has needed for this long, such as that of a retired host, no longer counts as failing.
+const IN_USE_TIME: Duration = Duration::from_secs(60);
+
+/// The maximum number of addresses of a name. Further ones are ignored.
+const ADDRESSES_MAX: usize = 128;
+
+#[derive(Debug, Default)]
+pub(super) struct Name {
+    /// The last successful answer. No failure removes it, because a DNS server in trouble may also deny that a name exists.
+    addresses: Vec<SocketAddr>,
+    /// Set if the last lookup failed or was slow.
+    problem: Option<String>,
+    looking_up_since: Option<Duration>,
+    last_lookup_end: Option<Duration>,
+    completed_lookups: u64,
+    needed_at: Duration,
+    /// The first connection attempt that was followed by neither a connection nor a successful lookup.
+    unconfirmed_since: Option<Duration>,
+}
+
+/// A change that is worth a log line.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Transition {
+    Failing(String),
+    Recovered,
+    Moved,
+}
+
+impl Name {
+    pub(super) fn addresses(&self) -> &[SocketAddr] {
+        &self.addresses
+    }
+
+    pub(super) fn problem(&self) -> Option<&str> {
+        self.problem.as_deref()
+    }
+
+    pub(super) fn needed_at(&self) -> Duration {
+        self.needed_at
+    }
+
+    pub(super) fn completed_lookups(&self) -> u64 {
+        self.completed_lookups
+    }
+
+    pub(super) fn is_looking_up(&self) -> bool {
+        self.looking_up_since.is_some()
+    }
+
+    /// Records that the name is needed, and returns whether the caller must look it up.
+    pub(super) fn start_lookup_if_due(&mut self, now: Duration, max_age: Duration) -> bool {
+        self.needed_at = now;
+        let is_due = !self.is_looking_up() && self.last_lookup_end.is_none_or(|end| now >= end + max_age);
+        if is_due {
+            self.looking_up_since = Some(now);
+        }
+        is_due
+    }
+
+    /// Returns how long a connection should wait for the running lookup.
+    pub(super) fn wait_for_answer(&self, now: Duration) -> Duration {
+        match self.looking_up_since {
+            None => Duration::ZERO,
+            Some(_) if self.addresses.is_empty() => Duration::MAX,
+            Some(start) => (start + ANSWER_WAIT).saturating_sub(now),
+        }
+    }
+
+    pub(super) fn on_answer(&mut self, now: Duration, answer: io::Result<Vec<SocketAddr>>) -> Option<Transition> {
+        let elapsed = now.saturating_sub(self.looking_up_since.take()?);
+        self.last_lookup_end = Some(now);
+        self.completed_lookups += 1;
+        let mut has_moved = false;
+        let problem = match answer {
+            Err(error) => Some(error.to_string()),
+            Ok(addresses) if addresses.is_empty() => Some("the name has no address".to_owned()),
+            Ok(mut addresses) => {
+                addresses.truncate(ADDRESSES_MAX);
+                has_moved = !self.addresses.is_empty() && addresses.iter().all(|new| !self.addresses.contains(new));
+                self.addresses = addresses;
+                self.unconfirmed_since = None;
+                (elapsed >= SLOW_LOOKUP).then(|| format!("the lookup took {elapsed:.1?}"))
+            }
+        };
+        match (std::mem::replace(&mut self.problem, problem), &self.problem) {
+            (None, Some(problem)) => Some(Transition::Failing(problem.clone())),
+            (Some(_), None) => Some(Transition::Recovered),
+            _ => has_moved.then_some(Transition::Moved),
+        }
+    }
+
+    /// An attempt counts as failed until it succeeds, because a caller that times out reports nothing.
+    pub(super) fn on_connecting(&mut self, now: Duration) {
+        self.unconfirmed_since.get_or_insert(now);
+    }
+
+    pub(super) fn on_connected(&mut self) {
+        self.unconfirmed_since = None;
+    }
+
+    /// Returns whether the peer may be running at an address that DNS has not been able to report.
+    pub(super) fn may_have_moved(&self, now: Duration) -> bool {
+        let lacks_answer = self.problem.is_some() || self.is_looking_up();
+        lacks_answer && self.unconfirmed_since.is_some_and(|since| now >= since + MOVE_TIME_MIN)
+    }
+
+    pub(super) fn is_failing(&self, now: Duration) -> bool {
+        let is_overdue = self.looking_up_since.is_some_and(|start| now >= start + SLOW_LOOKUP);
+        (self.problem.is_some() || is_overdue) && now < self.needed_at + IN_USE_TIME
+    }
+}

@@ -1,0 +1,189 @@
+//! Tests with a scripted DNS and a manual clock. They open no socket.
+
+use std::future::{pending, ready};
+use std::io::ErrorKind;
+
+use futures_util::FutureExt;
+
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+struct ManualClock(Mutex<Duration>);
+
+impl Clock for ManualClock {
+    fn now_millis(&self) -> i64 {
+        0
+    }
+
+    fn monotonic(&self) -> Duration {
+        *self.0.lock()
+    }
+}
+
+/// A resolver whose lookups hang until the test answers them.
+struct Fixture {
+    resolver: Resolver,
+    clock: Arc<ManualClock>,
+    answers: crossbeam_channel::Sender<io::Result<Vec<SocketAddr>>>,
+}
+
+impl Fixture {
+    fn new() -> Fixture {
+        let (answers, receiver) = crossbeam_channel::bounded(1);
+        let clock = Arc::new(ManualClock::default());
+        let look_up = Arc::new(move |_: &str| receiver.recv().unwrap_or_else(|_| outage()));
+        Fixture { resolver: Resolver { look_up, clock: clock.clone(), state: Arc::default() }, clock, answers }
+    }
+
+    /// Starts with `peer` at `address(1)`.
+    async fn with_known_peer() -> Fixture {
+        let fixture = Fixture::new();
+        fixture.resolver.prefetch("peer:1");
+        fixture.answer(Ok(vec![address(1)])).await;
+        fixture.advance(SECOND);
+        fixture
+    }
+
+    fn advance(&self, time: Duration) {
+        *self.clock.0.lock() += time;
+    }
+
+    /// Completes the running lookup of `peer`.
+    async fn answer(&self, answer: io::Result<Vec<SocketAddr>>) {
+        let mut name = self.resolver.state.lock().names["peer"].subscribe();
+        assert!(name.borrow().is_looking_up());
+        self.answers.send(answer).unwrap();
+        name.wait_for(|name| !name.is_looking_up()).await.unwrap();
+    }
+
+    async fn resolve(&self) -> Vec<SocketAddr> {
+        self.resolver.resolve("peer:80").await.unwrap()
+    }
+
+    async fn refusal(&self) -> ErrorKind {
+        let refuse = |_| ready(io::Result::<()>::Err(ErrorKind::ConnectionRefused.into()));
+        self.resolver.connect("peer:80", refuse).await.unwrap_err().kind()
+    }
+}
+
+fn address(host: u8) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, host], 80))
+}
+
+fn outage() -> io::Result<Vec<SocketAddr>> {
+    Err(io::Error::other("outage"))
+}
+
+#[tokio::test]
+async fn a_hanging_or_failing_lookup_leaves_the_last_addresses_and_is_counted() {
+    let fixture = Fixture::with_known_peer().await;
+    assert_eq!(fixture.resolve().await, [address(1)]);
+    fixture.advance(SECOND);
+    assert_eq!(fixture.resolve().now_or_never(), Some(vec![address(1)]));
+    assert_eq!(fixture.resolver.stats(), ResolverStats { failed_lookups: 0, failing_names: 1 });
+    fixture.answer(outage()).await;
+    assert_eq!(fixture.resolve().await, [address(1)]);
+    assert_eq!(fixture.resolver.stats(), ResolverStats { failed_lookups: 1, failing_names: 1 });
+    fixture.advance(60 * SECOND);
+    assert_eq!(fixture.resolver.stats().failing_names, 0, "the name is no longer in use");
+}
+
+#[tokio::test]
+async fn the_first_connection_after_a_move_gets_the_new_address() {
+    let fixture = Fixture::with_known_peer().await;
+    let mut resolving = Box::pin(fixture.resolve());
+    assert_eq!(resolving.as_mut().now_or_never(), None);
+    fixture.answer(Ok(vec![address(2)])).await;
+    assert_eq!(resolving.await, [address(2)]);
+}
+
+#[tokio::test]
+async fn a_lookup_outlives_its_caller() {
+    let fixture = Fixture::new();
+    assert_eq!(fixture.resolve().now_or_never(), None);
+    assert!(fixture.resolver.is_unresolved("peer:80"));
+    fixture.answer(Ok(vec![address(1)])).await;
+    assert_eq!(fixture.resolve().now_or_never(), Some(vec![address(1)]));
+}
+
+#[tokio::test]
+async fn a_name_that_never_resolved_fails_with_the_cause() {
+    let fixture = Fixture::new();
+    fixture.answers.send(outage()).unwrap();
+    assert_eq!(fixture.resolver.resolve("peer:80").await.unwrap_err().to_string(), "cannot resolve peer: outage");
+}
+
+#[tokio::test]
+async fn ip_addresses_and_malformed_addresses_need_no_lookup() {
+    let Fixture { resolver, .. } = Fixture::new();
+    for (text, expected) in [("127.0.0.1:1", "127.0.0.1:1"), ("[::1]:1", "[::1]:1"), ("0:0:0:0:0:0:0:1:1", "[::1]:1")] {
+        assert_eq!(resolver.resolve(text).await.unwrap(), [expected.parse().unwrap()]);
+    }
+    for text in ["", "peer", "peer:", "peer:65536"] {
+        assert_eq!(resolver.resolve(text).await.unwrap_err().kind(), ErrorKind::InvalidInput);
+    }
+    assert!(resolver.state.lock().names.is_empty());
+}
+
+#[tokio::test]
+async fn a_refusal_proves_nothing_once_the_peer_may_have_moved() {
+    let fixture = Fixture::with_known_peer().await;
+    assert_eq!(fixture.refusal().await, ErrorKind::ConnectionRefused);
+    fixture.advance(SECOND);
+    assert_eq!(fixture.refusal().await, ErrorKind::Other);
+    fixture.resolver.connect("peer:80", |_| ready(Ok(()))).await.unwrap();
+    assert_eq!(fixture.refusal().await, ErrorKind::ConnectionRefused);
+    fixture.advance(SECOND);
+    fixture.answer(Ok(vec![address(1)])).await;
+    assert_eq!(fixture.refusal().await, ErrorKind::ConnectionRefused);
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_addresses_do_not_hide_the_last_one() {
+    for count in [2, 3, 20] {
+        let attempt = |to| async move { if to == address(count) { Ok(to) } else { pending().await } };
+        let connecting = attempts::first_success((1..=count).map(address).collect(), attempt);
+        assert_eq!(tokio::time::timeout(SECOND, connecting).await.unwrap().unwrap(), address(count));
+    }
+}
+
+#[tokio::test]
+async fn a_name_refuses_only_if_all_its_usable_addresses_do() {
+    use ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable};
+    for (first, second, expected) in [
+        (HostUnreachable, ConnectionRefused, HostUnreachable),
+        (ConnectionRefused, HostUnreachable, HostUnreachable),
+        (ConnectionRefused, NetworkUnreachable, ConnectionRefused),
+    ] {
+        let attempt = |to| ready(io::Result::<()>::Err(if to == address(1) { first } else { second }.into()));
+        assert_eq!(attempts::first_success(vec![address(1), address(2)], attempt).await.unwrap_err().kind(), expected);
+    }
+}
+
+#[test]
+fn only_changes_are_logged() {
+    let (mut name, mut now) = (Name::default(), Duration::ZERO);
+    for (seconds, answer, expected) in [
+        (0, Ok(vec![address(1)]), None),
+        (0, outage(), Some(Transition::Failing("outage".to_owned()))),
+        (0, outage(), None),
+        (0, Ok(vec![address(1)]), Some(Transition::Recovered)),
+        (0, Ok(vec![address(2)]), Some(Transition::Moved)),
+        (2, Ok(vec![address(2)]), Some(Transition::Failing("the lookup took 2.0s".to_owned()))),
+    ] {
+        assert!(name.start_lookup_if_due(now, Duration::ZERO));
+        now += seconds * SECOND;
+        assert_eq!(name.on_answer(now, answer), expected);
+    }
+}
+
+#[tokio::test]
+async fn names_and_threads_are_limited() {
+    let fixture = Fixture::with_known_peer().await;
+    (0..=NAMES_MAX).for_each(|index| fixture.resolver.prefetch(&format!("host{index}:80")));
+    let state = fixture.resolver.state.lock();
+    assert_eq!((state.names.len(), state.threads), (NAMES_MAX, THREADS_MAX));
+    assert!(!state.names.contains_key("peer"));
+}
