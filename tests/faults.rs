@@ -10,6 +10,7 @@ mod faults {
     pub mod btrfs;
     pub mod cluster;
     pub mod crash;
+    pub mod dns;
     pub mod hostile;
     pub mod hosts;
     pub mod idle_priority;

@@ -17,6 +17,7 @@ pub mod last_release;
 pub mod light_queues;
 pub mod load;
 pub mod minio;
+pub mod name_service;
 pub mod namespaces;
 pub mod paths;
 pub mod pending_work;

@@ -20,7 +20,7 @@ const USER_NAMESPACE_FLAGS: [&str; 2] = ["--user", "--map-root-user"];
 /// Runs `body` in new namespaces. `test` must be the full name of the calling test. The test is skipped if the machine
 /// does not allow namespaces or lacks `unshare` or `ip`.
 pub fn run_isolated(test: &str, body: impl FnOnce() -> TestResult<()>) -> TestResult<()> {
-    if std::env::var_os(INSIDE_ENV_VAR).is_some() {
+    if is_isolated() {
         return body();
     }
     let Some(mut command) = unshare() else {
@@ -37,6 +37,11 @@ pub fn run_isolated(test: &str, body: impl FnOnce() -> TestResult<()>) -> TestRe
     // Check the count as well, because a wrong test name would run no test and still succeed.
     let passed = output.status.success() && stdout.contains(" 1 passed");
     if passed { Ok(()) } else { Err(format!("{test}: {}", output.status).into()) }
+}
+
+/// Returns whether this process runs inside [`run_isolated`].
+pub(crate) fn is_isolated() -> bool {
+    std::env::var_os(INSIDE_ENV_VAR).is_some()
 }
 
 /// Returns an `unshare` command that works on this machine, either as root or with a user namespace.

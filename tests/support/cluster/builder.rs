@@ -1,8 +1,10 @@
 //! Writes a cluster file from a few parameters.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::{Cluster, Host};
+use crate::name_service::NameService;
 use crate::paths;
 use crate::process::isolated;
 use crate::shell::Exited;
@@ -27,6 +29,7 @@ pub struct ClusterBuilder {
     has_proxies: bool,
     is_secured: bool,
     has_ordinary_files: bool,
+    dns: Option<NameService>,
     edits: Vec<String>,
 }
 
@@ -40,6 +43,7 @@ impl ClusterBuilder {
             has_proxies: false,
             is_secured: false,
             has_ordinary_files: false,
+            dns: None,
             edits: Vec::new(),
         }
     }
@@ -56,6 +60,12 @@ impl ClusterBuilder {
     /// Sets the program of all hosts. [`Host::program`] changes it for one.
     pub fn release(self, program: &Path) -> ClusterBuilder {
         ClusterBuilder { program: program.to_owned(), ..self }
+    }
+
+    /// Lists the hosts as `a.mq.test`, `b.mq.test` and so on, and publishes these names. The methods of [`Host`] still
+    /// return IP addresses.
+    pub fn host_names(self, dns: &NameService) -> ClusterBuilder {
+        ClusterBuilder { dns: Some(dns.clone()), ..self }
     }
 
     /// Runs a Proxy on every host.
@@ -88,6 +98,9 @@ impl ClusterBuilder {
         for (id, name) in names.iter().enumerate() {
             cluster.add_host(name, id);
             cluster.host_mut(name).program.clone_from(&self.program);
+            if let Some(dns) = &self.dns {
+                cluster.publish_host(dns, name, &cluster.host(name).ip());
+            }
         }
         if self.is_secured {
             secure(&cluster);
@@ -135,8 +148,9 @@ impl ClusterBuilder {
 }
 
 fn secure(cluster: &Cluster) {
-    let ips = Vec::from_iter(cluster.hosts.iter().map(Host::ip)).join(",");
-    Exited::run(isolated(paths::program()).args(["secure", "--host", &ips]).current_dir(cluster.dir()), b"").ok();
+    let addresses = BTreeSet::from_iter(cluster.hosts.iter().flat_map(|host| [host.ip(), host.advertised_host()]));
+    let hosts = Vec::from_iter(addresses).join(",");
+    Exited::run(isolated(paths::program()).args(["secure", "--host", &hosts]).current_dir(cluster.dir()), b"").ok();
     cluster.edit(&format!("security.directory = {:?}\ntls.http.mode = 'permissive'", cluster.secrets()));
 }
 

@@ -128,6 +128,12 @@ impl Host {
     }
 
     pub fn ip(&self) -> String {
+        let own = self.file.get_text(&format!("container.on.{}.bindAddress", self.name));
+        own.unwrap_or_else(|| self.advertised_host())
+    }
+
+    /// Returns the name or IP address under which the others know this host.
+    pub fn advertised_host(&self) -> String {
         let listed = self.file.get_text(&format!("hosts.{}.address", self.name));
         listed.or_else(|| self.file.get_text("container.bindAddress")).expect("the host has no address")
     }

@@ -13,6 +13,7 @@ use tempfile::TempDir;
 pub use self::builder::{ClusterBuilder, Mode};
 pub use self::config_file::ConfigFile;
 pub use self::host::Host;
+use crate::name_service::NameService;
 use crate::process::isolated;
 use crate::shell::Shell;
 use crate::{NO_FAST_FAILURE, NO_IDLE_TIMEOUT, configuration, free_port, host_disk, paths};
@@ -87,6 +88,12 @@ impl Cluster {
     pub fn add_host(&mut self, name: &str, id: usize) {
         self.edit(&format!("hosts.{name} = {{ id = {id}, address = '127.0.0.{}' }}", id + 1));
         self.add_listed_host(name);
+    }
+
+    /// Lists a host under a DNS name that resolves to `ip`. The host binds to that address from its next start on.
+    pub fn publish_host(&self, dns: &NameService, name: &str, ip: &str) {
+        dns.publish(&format!("{name}.mq.test"), &[ip.parse().unwrap()]);
+        self.edit(&format!("hosts.{name}.address = '{name}.mq.test'\ncontainer.on.{name}.bindAddress = '{ip}'"));
     }
 
     fn add_listed_host(&mut self, name: &str) {
@@ -192,7 +199,9 @@ impl Cluster {
     #[track_caller]
     pub fn master(&self) -> usize {
         let brokers = self.shell().json_when("broker list", |brokers| brokers[0]["id"] == 0);
-        self.hosts.iter().position(|host| brokers[0]["container"] == host.container()).unwrap()
+        let by_name = |host: &Host| host.container().replace(&host.ip(), &host.advertised_host());
+        let container = &brokers[0]["container"];
+        self.hosts.iter().position(|host| *container == host.container() || *container == by_name(host)).unwrap()
     }
 }
 
