@@ -43,13 +43,14 @@ impl Application<'_> {
     }
 
     async fn call_until_success(&self, request: impl Fn() -> Command) {
-        until("the master accepts a request", async || self.call(request()).await.is_ok()).await;
+        let description = format!("the master accepts the request {}", request().code);
+        until(&description, async || self.call(request()).await.is_ok()).await;
     }
 
     /// Leaves a backlog in the topic `t`, an offset of the group `g`, and a deleted topic.
     pub async fn fill(&self) {
         for topic in ["t", "deleted"] {
-            self.call_until_success(|| create_topic_command(topic, "MIXED", 1)).await;
+            self.call_until_success(|| create_topic_command(topic, "NORMAL", 1)).await;
         }
         self.call_until_success(|| send_command("deleted", None, "old".into())).await;
         self.call_until_success(|| command(request::DELETE_TOPIC_IN_BROKER, &[("topic", "deleted")])).await;
