@@ -352,6 +352,13 @@ impl QueueTable {
         table.values().flat_map(TopicQueues::iter).map(bytes).sum()
     }
 
+    /// Returns whether a topic that `includes_topic` selects has ever had a message.
+    pub(crate) fn has_had_messages(&self, includes_topic: impl Fn(&str) -> bool) -> bool {
+        let table = self.table.read();
+        let topics = table.iter().filter(|(topic, _)| includes_topic(topic));
+        topics.flat_map(|(_, queues)| queues.iter()).any(|queue| queue.local_max_offset() > 0)
+    }
+
     /// Returns the number of unexpired messages in the topics that `includes_topic` selects.
     pub(crate) fn retained_messages(&self, includes_topic: impl Fn(&str) -> bool) -> i64 {
         let table = self.table.read();

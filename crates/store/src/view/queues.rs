@@ -40,6 +40,11 @@ impl View {
         self.shared.queues.retained_messages(includes_topic)
     }
 
+    /// Returns whether a message was ever dispatched to a topic that `includes_topic` selects, even if it has expired.
+    pub fn has_had_messages(&self, includes_topic: impl Fn(&str) -> bool) -> bool {
+        self.shared.queues.has_had_messages(includes_topic)
+    }
+
     /// Returns the max offset ("end") of every existing queue that has had a message, even if all its messages have
     /// expired. These offsets account for at least all records before the commit log `position` in the result.
     #[must_use]

@@ -46,6 +46,8 @@ use std::path::PathBuf;
 use mqcontainer_config::Change;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::ids::Moment;
+use mqcontainer_protocol::topic_name;
+use mqcontainer_store::View;
 
 use crate::basics::request::RequestId;
 use creation_latency::CreationLatency;
@@ -84,6 +86,18 @@ impl Metadata {
             pending_tombstones: PendingTombstones::default(),
             next_offer_at: None,
         }
+    }
+
+    /// Returns whether this replica has held data: a client's message, or a topic or group that is not built in. What a
+    /// broker writes by itself does not count. Neither do users, which replicas merge whichever of them leads.
+    #[must_use]
+    pub fn has_held_data(&self, view: &View) -> bool {
+        let built_in = self.topics.system_topic_names();
+        self.topics.names().any(|topic| !topic_name::is_system(topic) && !built_in.contains(topic))
+            || self.groups.has_user_groups()
+            || view.has_had_messages(|topic| {
+                topic == topic_name::TOPIC_TOMBSTONES || !topic_name::holds_control_records(topic)
+            })
     }
 }
 
