@@ -194,6 +194,7 @@ impl Container {
             port.close().await;
         }
         if let Some(NameServer { handle, port, network_ports }) = self.namesrv {
+            handle.prepare_to_stop();
             for port in [port].into_iter().chain(network_ports) {
                 port.close().await;
             }
@@ -367,8 +368,11 @@ async fn start_namesrv(
 ) -> Result<Option<NameServer>, StartError> {
     let Some(options) = &config.namesrv else { return Ok(None) };
     let credentials = config.security.credentials_for_registered_brokers(&config.security.namesrv);
+    let broker_names = config.brokers.iter().map(|broker| broker.identity.name.clone()).collect();
+    let embedding = mqcontainer_namesrv::Embedding { port: options.port, broker_names };
     let handle =
-        mqcontainer_namesrv::start_with_credentials(options.into(), credentials, env, port_table.transport()).await?;
+        mqcontainer_namesrv::start_embedded(options.into(), &embedding, credentials, env, port_table.transport())
+            .await?;
     let service: Arc<dyn Service> = Arc::new(handle.with_networks(options.networks.clone()));
     let admission = Admission::new(Port::NameServer, AdmissionLimits::default(), Arc::clone(&env.clock));
     let port_table =

@@ -11,14 +11,16 @@ use mqcontainer_protocol::body::stats::KvTable;
 use mqcontainer_protocol::body::topic::TopicList;
 use mqcontainer_protocol::command::ExtFields;
 use mqcontainer_protocol::headers::namesrv as header;
-use mqcontainer_protocol::{json, topic_name};
+use mqcontainer_protocol::json;
 use mqcontainer_remoting::ConnectionId;
 
 use super::Error;
 use super::files::File;
 use super::request::{BrokerAddress, BrokerRequest, KeyValueRequest, Request, TopicsRequest};
 use super::settings::Settings;
-use super::table::{self, KvConfig, Limits, MinBrokerChanged, Registration, RemovedBrokers, Table, WritePermission};
+use super::table::{
+    self, Clocks, KvConfig, Limits, MinBrokerChanged, Registration, RemovedBrokers, RouteView, Table, WritePermission,
+};
 
 /// Maximum number of cached routes; the cache is cleared when it is full.
 const ROUTE_CACHE_MAX: usize = 100_000;
@@ -38,8 +40,7 @@ pub struct Response {
 /// The side effects of a request or an event.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// The file (key-value configuration or list of read-only brokers) that has changed and must be written before
-    /// responding.
+    /// The file that has changed and must be written before responding.
     pub persist: Option<File>,
     /// Whether the settings changed, which may include the scan interval.
     pub settings_changed: bool,
@@ -56,9 +57,8 @@ pub struct Core {
     kv: KvConfig,
     settings: Settings,
     /// Encoded responses to GET_ROUTEINFO_BY_TOPIC, valid while the table's revision equals `route_cache_revision`. The
-    /// cache pays off because every client requests the same topics every 30 s. The key is the client's network and the
-    /// topic.
-    route_cache: HashMap<(Option<Arc<str>>, String), Bytes>,
+    /// cache pays off because every client requests the same topics every 30 s. The key includes the topic.
+    route_cache: HashMap<(RouteView, String), Bytes>,
     route_cache_revision: u64,
 }
 
@@ -82,18 +82,23 @@ impl Core {
         &self.table
     }
 
+    pub(crate) fn table_mut(&mut self) -> &mut Table {
+        &mut self.table
+    }
+
     /// The settings in force.
     #[must_use]
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// Returns the content to write to a file.
+    /// Returns the content that the NameServer on `port` writes to a file.
     #[must_use]
-    pub fn file_content(&self, file: File) -> Vec<u8> {
+    pub(crate) fn file_content(&self, file: File, port: u16, now: Clocks) -> Vec<u8> {
         match file {
             File::KeyValues => json::to_java(&self.kv),
             File::Unwritable => json::to_java(&self.table.unwritable()),
+            File::Brokers => json::to_java(&self.table.saved_brokers(port, now)),
         }
     }
 
@@ -134,7 +139,10 @@ impl Core {
         effects: &mut Effects,
     ) -> Result<Response, Error> {
         match request {
-            Request::Route { topic, zone } => self.route(topic, zone.as_deref(), network),
+            Request::Route { topic, zone, keeps_former_masters } => {
+                self.table.track_elections(now);
+                self.route(topic, zone.as_deref(), RouteView { network, keeps_former_masters })
+            }
             Request::Clusters { includes_missing, topic } => {
                 let (mut broker_addr_table, cluster_addr_table) = self.table.clusters();
                 for broker in broker_addr_table.values_mut() {
@@ -150,6 +158,15 @@ impl Core {
             Request::ForgetBroker(name) => {
                 if self.table.forget_missing(&name) {
                     effects.log_lines.push(format!("broker forgotten on request: {name}"));
+                    effects.persist = Some(File::Brokers);
+                }
+                Ok(Response::default())
+            }
+            Request::BrokerRecord(name) => Ok(Response::json(&self.table.broker_record(&name))),
+            Request::ClearDataHolder(name) => {
+                if self.table.clear_data_holder(&name) {
+                    effects.log_lines.push(format!("forgot on request that this broker has held data: {name}"));
+                    effects.persist = Some(File::Brokers);
                 }
                 Ok(Response::default())
             }
@@ -191,35 +208,30 @@ impl Core {
     }
 
     /// Responds to a route query. Only routes that are not filtered by `zone` are cached.
-    fn route(&mut self, topic: String, zone: Option<&str>, network: Option<Arc<str>>) -> Result<Response, Error> {
+    fn route(&mut self, topic: String, zone: Option<&str>, view: RouteView) -> Result<Response, Error> {
         if self.route_cache_revision != self.table.revision() || self.route_cache.len() >= ROUTE_CACHE_MAX {
             self.route_cache.clear();
             self.route_cache_revision = self.table.revision();
         }
-        // Brokers find the other members of their group through the routes of topics with this prefix. Those routes
-        // ignore the client's network, so that they list internal addresses.
-        let key = (network.filter(|_| !topic.starts_with(topic_name::SYNC_BROKER_MEMBER_PREFIX)), topic);
+        let key = (view, topic);
         if zone.is_none()
             && let Some(body) = self.route_cache.get(&key)
         {
             return Ok(Response { body: body.clone(), ..Response::default() });
         }
-        let (network, topic) = key;
+        let (view, topic) = key;
         // `order_message` is the setting `orderMessageEnable`, with which a route includes its `orderTopicConf`.
         let order_topic_conf =
             self.settings.rules.order_message.then(|| self.kv.get(header::ORDER_TOPICS, &topic)).flatten();
-        let Some(mut route) = self.table.route(&topic, order_topic_conf, &self.settings.rules) else {
+        let Some(mut route) = self.table.route(&topic, order_topic_conf, &self.settings.rules, &view) else {
             return Err(Error::NoRoute { topic });
         };
-        for broker in &mut route.broker_datas {
-            self.table.translate_addresses(broker, network.as_deref());
-        }
         if let Some(zone) = zone {
             table::filter_by_zone(&mut route, zone);
             return Ok(Response::json(&route));
         }
         let response = Response::json(&route);
-        self.route_cache.insert((network, topic), response.body.clone());
+        self.route_cache.insert((view, topic), response.body.clone());
         Ok(response)
     }
 

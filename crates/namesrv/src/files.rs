@@ -1,6 +1,6 @@
-//! The NameServer's files: the key-value configuration, and next to it the list of "unwritable" broker names, which an
-//! operator has made read-only with `mqadmin wipeWritePerm`. `Files::read` and `Files::replace` block, so call them on
-//! the I/O pool.
+//! The NameServer's files: the key-value configuration, and next to it the known brokers and the list of "unwritable"
+//! broker names, which an operator has made read-only with `mqadmin wipeWritePerm`. Reading and replacing them blocks, so
+//! do it on the I/O pool.
 //!
 //! Java NameServers on one machine silently share `$HOME/namesrv/kvConfig.json`, and each write erases the others'
 //! keys. In mqcontainer, the first NameServer that finds or creates the directory locks the files. A second NameServer
@@ -17,7 +17,7 @@ use mqcontainer_protocol::json;
 use parking_lot::Mutex;
 
 use super::StartError;
-use super::table::KvConfig;
+use super::table::{KvConfig, SavedBrokers};
 
 /// The error text while another NameServer holds the lock.
 const IN_USE_MESSAGE: &str =
@@ -27,21 +27,24 @@ const IN_USE_MESSAGE: &str =
 const CHANGED_MESSAGE: &str = "another NameServer of this machine has changed this file since this one read it: start this one again, or give \
      it its own with kvConfigPath";
 
-/// One of the NameServer's two files.
+/// One of the NameServer's files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum File {
     /// `kvConfigPath`, in Java's format.
     KeyValues,
     /// The list of broker names made read-only by `mqadmin wipeWritePerm`. Java has no such file.
     Unwritable,
+    /// The registered and missing brokers. Java has no such file.
+    Brokers,
 }
 
 impl File {
-    const ALL: [File; 2] = [File::KeyValues, File::Unwritable];
+    /// The files that must not be overwritten if another NameServer has changed them.
+    const OPERATOR_DATA: [File; 2] = [File::KeyValues, File::Unwritable];
 }
 
-/// The content of each file, in the order of `File::ALL`. An entry is `None` if the file does not exist.
-type Contents = [Option<Vec<u8>>; File::ALL.len()];
+/// The content of each file, in the order of `File::OPERATOR_DATA`. An entry is `None` if the file does not exist.
+type Contents = [Option<Vec<u8>>; File::OPERATOR_DATA.len()];
 
 /// The NameServer's files and their lock.
 pub(super) struct Files {
@@ -68,6 +71,7 @@ impl Files {
         match file {
             File::KeyValues => self.kv_config_path.clone(),
             File::Unwritable => self.kv_config_path.with_added_extension("unwritable"),
+            File::Brokers => self.kv_config_path.with_added_extension("brokers"),
         }
     }
 
@@ -104,6 +108,20 @@ impl Files {
         Ok((kv_config, names))
     }
 
+    /// Reads the brokers of the previous run, after `Files::read`. Returns none if the file is unreadable, or if it is
+    /// not locked and so may be another NameServer's.
+    pub(super) fn read_brokers(&self) -> SavedBrokers {
+        let read = || match self.read_if_exists(File::Brokers)? {
+            Some(content) if self.state.lock().lock.is_some() => json::from_java(&content).map_err(io::Error::other),
+            _ => Ok(SavedBrokers::default()),
+        };
+        read().unwrap_or_else(|error| {
+            let path = self.path(File::Brokers);
+            tracing::warn!(path = %path.display(), %error, "cannot read the saved brokers; routes may be incomplete until all brokers have registered");
+            SavedBrokers::default()
+        })
+    }
+
     /// Replaces a file. The previous key-value configuration is kept as `.bak`, as Java's `MixAll.string2File` does.
     pub(super) fn replace(&self, file: File, content: &[u8]) -> io::Result<()> {
         if let Some(dir) = self.kv_config_path.parent() {
@@ -122,7 +140,7 @@ impl Files {
             return Ok(());
         }
         let lock = self.try_lock_files()?;
-        for (file, at_startup) in File::ALL.into_iter().zip(&state.contents_at_startup) {
+        for (file, at_startup) in File::OPERATOR_DATA.into_iter().zip(&state.contents_at_startup) {
             if self.read_if_exists(file)? != *at_startup {
                 return Err(io::Error::other(CHANGED_MESSAGE));
             }

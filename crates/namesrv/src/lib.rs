@@ -10,8 +10,9 @@
 //! do no I/O. The scan timer removes brokers whose heartbeat has timed out. The owner task starts this background work:
 //!
 //! - `duplicate_master` queries two masters that registered with the same broker name, to decide which one stays.
-//! - `files` saves the key-value configuration and the broker names whose write permission an operator has wiped. It
-//!   runs on the I/O pool.
+//! - `files` saves the key-value configuration, the known brokers, and the broker names whose write permission an
+//!   operator has wiped. It runs on the I/O pool.
+//! - `service/warm_up` holds queries after a restart, and contacts the brokers that have not registered again.
 //! - `push` sends NOTIFY_MIN_BROKER_ID_CHANGE to brokers when the lowest broker id under their name changes.
 //!
 //! Invariants: one task owns the state, so a decision and its consequences are one atomic step. The response to a
@@ -37,7 +38,7 @@ mod table;
 #[expect(deprecated, reason = "the former names stay reachable")]
 pub use deprecated::Numbers;
 pub use error::{Error, StartError};
-pub use service::{Handle, Options, RouteCounts, start, start_with_credentials};
+pub use service::{Handle, Options, RouteCounts, start, start_embedded, start_with_credentials};
 pub use settings::Settings;
 pub use table::TABLE_FULL;
-pub use table::{Limits, Rules};
+pub use table::{Embedding, Limits, Rules};

@@ -9,16 +9,16 @@ use std::time::Duration;
 use mqcontainer_protocol::body::data_version::DataVersion;
 use mqcontainer_protocol::body::register::RegisterBrokerBody;
 use mqcontainer_protocol::body::route::{QueueData, TopicRouteData};
-use mqcontainer_protocol::codes::{own, request as code};
+use mqcontainer_protocol::codes::{language, own, request as code};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::namesrv as header;
 use mqcontainer_protocol::headers::topic_admin::TopicRequest;
-use mqcontainer_protocol::json;
 use mqcontainer_protocol::networks::NetworkAddresses;
+use mqcontainer_protocol::{json, topic_name};
 
 use super::Error;
 use super::settings;
-use super::table::{Registration, UnitTopicFilter, WritePermission};
+use super::table::{Origin, Registration, UnitTopicFilter, WritePermission};
 
 /// The header field that is "true" if the client wants only brokers of its own zone (`MixAll.ZONE_MODE`).
 const ZONE_MODE: &str = "__ZONE_MODE";
@@ -34,6 +34,8 @@ pub enum Request {
         topic: String,
         /// If set, the route omits the broker groups of other zones, except for groups that have no master.
         zone: Option<String>,
+        /// Whether a group that is electing a master keeps its former one.
+        keeps_former_masters: bool,
     },
     /// GET_BROKER_CLUSTER_INFO (106).
     Clusters {
@@ -44,6 +46,10 @@ pub enum Request {
     },
     /// FORGET_BROKER, with the broker name.
     ForgetBroker(String),
+    /// GET_BROKER_RECORD, with the broker name.
+    BrokerRecord(String),
+    /// CLEAR_DATA_HOLDER, with the broker name.
+    ClearDataHolder(String),
     /// A request sent by a broker.
     Broker(BrokerRequest),
     /// An admin request that lists or changes topics.
@@ -54,6 +60,25 @@ pub enum Request {
     UpdateSettings(BTreeMap<String, String>),
     /// GET_NAMESRV_CONFIG (319).
     Settings,
+}
+
+impl Request {
+    /// Returns whether the result is wrong while a running broker has not registered. What brokers need in order to
+    /// start and register does not count.
+    pub(crate) fn needs_all_brokers(&self) -> bool {
+        match self {
+            Request::Route { topic, .. } => !topic.starts_with(topic_name::SYNC_BROKER_MEMBER_PREFIX),
+            Request::Topics(TopicsRequest::Register { .. } | TopicsRequest::Delete { .. })
+            | Request::ForgetBroker(_)
+            | Request::BrokerRecord(_)
+            | Request::ClearDataHolder(_)
+            | Request::Broker(_)
+            | Request::KeyValue(_)
+            | Request::UpdateSettings(_)
+            | Request::Settings => false,
+            Request::Clusters { .. } | Request::Topics(_) => true,
+        }
+    }
 }
 
 /// Requests of brokers.
@@ -159,6 +184,7 @@ pub(crate) fn affected_broker_name(command: &Command) -> Option<&str> {
         code::REGISTER_BROKER
         | code::UNREGISTER_BROKER
         | own::FORGET_BROKER
+        | own::CLEAR_DATA_HOLDER
         | code::WIPE_WRITE_PERM_OF_BROKER
         | code::ADD_WRITE_PERM_OF_BROKER => command.ext.get("brokerName"),
         _ => None,
@@ -196,9 +222,9 @@ pub fn parse(command: &Command) -> Result<Request, Error> {
             let includes_missing = header.includes_missing == Some(true);
             return Ok(Request::Clusters { includes_missing, topic: header.topic.map(str::to_owned) });
         }
-        own::FORGET_BROKER => {
-            return Ok(Request::ForgetBroker(header::BrokerNameRequest::decode(&command.ext)?.broker_name.to_owned()));
-        }
+        own::FORGET_BROKER => return parse_broker_name(command).map(Request::ForgetBroker),
+        own::GET_BROKER_RECORD => return parse_broker_name(command).map(Request::BrokerRecord),
+        own::CLEAR_DATA_HOLDER => return parse_broker_name(command).map(Request::ClearDataHolder),
         code::UPDATE_NAMESRV_CONFIG => {
             return Ok(Request::UpdateSettings(settings::parse_properties(&command.body.to_bytes())?));
         }
@@ -301,7 +327,14 @@ fn parse_route(command: &Command) -> Result<Request, Error> {
     let topic = header::RouteRequest::decode(&command.ext)?.topic.to_owned();
     let is_zone_mode = command.ext.get(ZONE_MODE).is_some_and(|mode| mode.eq_ignore_ascii_case("true"));
     let zone = command.ext.get(ZONE_NAME).filter(|name| is_zone_mode && !name.trim().is_empty());
-    Ok(Request::Route { topic, zone: zone.map(str::to_owned) })
+    // The servers and tools of every mqcontainer release must see at once that a master is gone. A query that a Proxy
+    // forwards keeps its client's language.
+    let keeps_former_masters = command.language != language::RUST;
+    Ok(Request::Route { topic, zone: zone.map(str::to_owned), keeps_former_masters })
+}
+
+fn parse_broker_name(command: &Command) -> Result<String, Error> {
+    Ok(header::BrokerNameRequest::decode(&command.ext)?.broker_name.to_owned())
 }
 
 fn parse_broker_address(command: &Command) -> Result<BrokerAddress, Error> {
@@ -314,7 +347,7 @@ fn parse_broker_address(command: &Command) -> Result<BrokerAddress, Error> {
 }
 
 fn parse_write_permission(command: &Command, permission: WritePermission) -> Result<TopicsRequest, Error> {
-    let broker = header::BrokerNameRequest::decode(&command.ext)?.broker_name.to_owned();
+    let broker = parse_broker_name(command)?;
     Ok(TopicsRequest::SetWritePermission { broker, permission })
 }
 
@@ -329,6 +362,7 @@ fn parse_registration(command: &Command) -> Result<Registration, Error> {
     let topics = body.topic_config_serialize_wrapper;
     let timeout = header.heartbeat_timeout_millis;
     let network_addresses = header::NetworkAddressesRequest::decode(&command.ext)?.addresses.unwrap_or_default();
+    let facts = header::ReplicaFactsRequest::decode(&command.ext)?;
     Ok(Registration {
         cluster: header.cluster_name.to_owned(),
         name: header.broker_name.to_owned(),
@@ -345,6 +379,10 @@ fn parse_registration(command: &Command) -> Result<Registration, Error> {
         lists_all_topics: header::AllTopicsRequest::decode(&command.ext)?.lists_all_topics == Some(true),
         mappings: topics.topic_queue_mapping_info_map,
         filter_servers: body.filter_server_list,
+        // Java and earlier releases do not say so, but in Controller mode their state version is the master's epoch.
+        uses_elections: facts.uses_elections.unwrap_or(topics.data_version.state_version > 0),
+        holds_data: facts.holds_data == Some(true),
+        origin: if facts.uses_elections.is_some() { Origin::Container } else { Origin::Other },
     })
 }
 

@@ -64,6 +64,10 @@ pub mod own {
     pub const FORGET_BROKER: i32 = 990_440;
     /// Makes a master stop expecting a slave that was removed (headers/broker_admin.rs).
     pub const FORGET_SLAVE: i32 = 990_441;
+    /// Query for what a NameServer remembers about a broker name (`BrokerRecord` in body/route.rs).
+    pub const GET_BROKER_RECORD: i32 = 990_442;
+    /// Makes a NameServer forget that a broker name has held data (namesrv/table/saved.rs).
+    pub const CLEAR_DATA_HOLDER: i32 = 990_443;
     /// Makes a replica stop reporting its current damage and losses (body/findings.rs).
     pub const CLEAR_FINDINGS: i32 = 990_461;
 

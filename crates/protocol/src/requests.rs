@@ -390,6 +390,7 @@ table! {
         WIPE_WRITE_PERM_OF_BROKER          | ClusterUpdate;
         ADD_WRITE_PERM_OF_BROKER           | ClusterUpdate;
         own::FORGET_BROKER                 | ClusterUpdate;
+        own::CLEAR_DATA_HOLDER             | ClusterUpdate;
         PUT_KV_CONFIG                      | ClusterUpdate;
         GET_KV_CONFIG                      | ClusterGet;
         DELETE_KV_CONFIG                   | ClusterUpdate;
@@ -404,6 +405,7 @@ table! {
         QUERY_DATA_VERSION                 | ClusterUpdate;
         BROKER_HEARTBEAT                   | ClusterUpdate;
         GET_BROKER_MEMBER_GROUP            | ClusterGet;
+        own::GET_BROKER_RECORD             | ClusterGet;
     }
 }
 

@@ -11,9 +11,10 @@ use mqcontainer_protocol::body::static_topic::TopicQueueMappingInfo;
 use mqcontainer_protocol::body::topic::TopicConfig;
 use mqcontainer_protocol::ids::BrokerId;
 use mqcontainer_protocol::networks::NetworkAddresses;
-use mqcontainer_protocol::sys_flag::perm;
+use serde::{Deserialize, Serialize};
 
 use super::liveness::MinBrokerChanged;
+use super::missing::MissingReplica;
 use super::{ConnectionId, Group, MASTER, Member, NAME_BYTES_MAX, Queues, Rules, Table};
 
 /// The heartbeat timeout of a broker whose registration states no timeout (Java:
@@ -56,6 +57,25 @@ pub struct Registration {
     pub mappings: BTreeMap<String, TopicQueueMappingInfo>,
     /// The addresses of filter servers, an obsolete feature of old brokers.
     pub filter_servers: Vec<String>,
+    /// Whether the group elects its master.
+    pub uses_elections: bool,
+    /// Whether the broker reports that it has data.
+    pub holds_data: bool,
+    /// The kind of process that the broker runs in.
+    pub origin: Origin,
+}
+
+/// The kind of process that a broker runs in, which decides how the broker returns to a restarted NameServer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Origin {
+    /// The NameServer's own process. The broker returns only if it is still configured.
+    Embedded,
+    /// Another process of mqcontainer 0.1.4 or later, which registers again at once.
+    Container,
+    /// Java or an earlier release, which may take a whole registration period.
+    #[default]
+    Other,
 }
 
 /// The result of a registration that gets a success response.
@@ -150,6 +170,8 @@ impl Table {
         let previous_lowest_id = self.groups.get(registration.name.as_str()).and_then(Group::lowest_id);
         let known_version = self.known_version(&registration);
         let (name, is_new) = self.put_member(&registration, connection, now);
+        self.record_master(&name, &registration);
+        self.record_data_holder(&name, &registration);
         let group = &self.groups[&name];
         // A group's topics come from its master or, if it has none, from the slave with the lowest id. Slaves before
         // 5.0 (`acting_master` is `None`) are excluded.
@@ -266,6 +288,7 @@ impl Table {
         assert!(!group.members.is_empty(), "the holder of the newer version has another address");
         self.member_count -= count_before - group.members.len();
         self.revision += 1;
+        self.brokers_revision += 1;
     }
 
     /// Inserts or replaces a group member. Returns the group's name and whether the member's id is new.
@@ -279,6 +302,7 @@ impl Table {
             timeout: registration.heartbeat_timeout.unwrap_or(DEFAULT_HEARTBEAT_TIMEOUT),
             connection,
             filter_servers: registration.filter_servers.clone(),
+            origin: registration.origin,
         };
         self.broker_connections.insert(connection);
         let is_acting_master_enabled = registration.acting_master.unwrap_or(false);
@@ -312,6 +336,7 @@ impl Table {
                 || previous.filter_servers != registration.filter_servers
         });
         self.revision += u64::from(has_route_changed);
+        self.brokers_revision += u64::from(has_route_changed);
         let is_new = previous.is_none();
         // A new address that takes over an id is the same broker after a move. A member that does so has won an
         // election, and the former holder is missing until it registers under its new id.
@@ -320,7 +345,7 @@ impl Table {
             Some(holder) if holder.address != registration.address => {
                 let has_returned = !was_member && self.missing.remove_address(&name, &registration.address);
                 if was_member || has_returned {
-                    self.missing.add(&registration.cluster, &name, registration.id, holder);
+                    self.missing.add(&registration.cluster, &name, MissingReplica::new(registration.id, &holder));
                     self.missing.enforce_limit();
                 }
             }
@@ -342,13 +367,16 @@ impl Table {
         let read_only = registration.id != MASTER && self.groups[name].is_acting_master_enabled;
         for (key, config) in &registration.topics {
             let topic = topic_name(key, config);
-            let perm = if read_only { config.perm & !perm::WRITE } else { config.perm };
-            let queues = Queues {
+            let mut queues = Queues {
                 read_queue_count: config.read_queue_nums,
                 write_queue_count: config.write_queue_nums,
-                perm,
+                perm: config.perm,
                 sys_flag: config.topic_sys_flag,
+                is_write_suspended: false,
             };
+            if read_only {
+                queues.suspend_writes();
+            }
             self.put_queues(topic, name, queues, replaces_existing);
         }
         for (topic, mapping) in &registration.mappings {

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use mqcontainer_protocol::body::data_version::DataVersion;
 use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity};
-use mqcontainer_protocol::sys_flag::perm;
 
+use super::missing::MissingReplica;
 use super::{ConnectionId, Group, Member, Rules, Table};
 
 /// A NOTIFY_MIN_BROKER_ID_CHANGE notification to the members of a group whose lowest broker id has changed (Java:
@@ -130,6 +130,7 @@ impl Table {
     /// share them.
     pub(crate) fn expire(&mut self, now: Duration, rules: &Rules) -> RemovedBrokers {
         self.missing.expire(now);
+        self.drop_forgotten_data_holders();
         self.remove(rules, |_, member| member.last_seen.saturating_add(member.timeout) < now)
     }
 
@@ -154,7 +155,7 @@ impl Table {
                 let is_leaving = should_remove(&group_name, member);
                 if is_leaving {
                     departed.push((*id, member.address.clone()));
-                    self.missing.add(&group.cluster, name, *id, member.clone());
+                    self.missing.add(&group.cluster, name, MissingReplica::new(*id, member));
                 }
                 !is_leaving
             });
@@ -179,6 +180,7 @@ impl Table {
         }
         if !removed.brokers.is_empty() {
             self.revision += 1;
+            self.brokers_revision += 1;
             self.missing.enforce_limit();
         }
         self.remove_groups(&empty_groups);
@@ -193,6 +195,7 @@ impl Table {
         }
         for name in empty_groups {
             self.groups.remove(name);
+            self.elected_masters.remove(name);
         }
         let mut topics_by_name: BTreeMap<_, _> = empty_groups.iter().map(|name| (name, Vec::new())).collect();
         for (topic, entry) in &mut self.topics {
@@ -213,7 +216,7 @@ impl Table {
         for name in masterless_groups {
             for topic in self.topics.values_mut() {
                 if let Some(queues) = topic.queues.get_mut(name) {
-                    queues.perm &= !perm::WRITE;
+                    queues.suspend_writes();
                 }
             }
         }

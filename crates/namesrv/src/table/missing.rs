@@ -1,5 +1,5 @@
 //! The brokers that were registered and are not any more. With them, the tools can tell a broker that is down from one
-//! that never existed. They are kept only in memory, and appear in no route.
+//! that never existed. They survive a restart (`saved.rs`).
 //!
 //! A replica is missing until it or a replacement registers, for at most `MISSING_TIME_MAX`. A broker name without a
 //! registered replica can also be forgotten, and is not remembered if it unregisters after a drain.
@@ -12,10 +12,11 @@ use std::time::Duration;
 use mqcontainer_protocol::body::route::MissingBroker;
 use mqcontainer_protocol::ids::BrokerId;
 
-use super::{Member, Table};
+use super::networks::Addresses;
+use super::{Member, Origin, Table};
 
 /// How long a replica is remembered after its last heartbeat.
-const MISSING_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+pub(super) const MISSING_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Maximum number of remembered replicas. Beyond it, those that have been missing longest are forgotten.
 const MISSING_REPLICAS_MAX: usize = 10_000;
@@ -26,30 +27,50 @@ const MISSING_TOPICS_MAX: usize = 1_000_000;
 
 /// The missing replicas, by broker name.
 #[derive(Clone, Debug, Default)]
-pub(super) struct MissingBrokers(BTreeMap<Arc<str>, MissingGroup>);
+pub(super) struct MissingBrokers(pub BTreeMap<Arc<str>, MissingGroup>);
 
 #[derive(Clone, Debug, Default)]
-struct MissingGroup {
-    cluster: String,
+pub(super) struct MissingGroup {
+    pub cluster: String,
     /// Never empty. The replica that left last comes last.
-    replicas: Vec<MissingReplica>,
+    pub replicas: Vec<MissingReplica>,
     /// The sorted topics that the name had when its last replica left. It is `None` if a replica is registered, or if
     /// they did not fit.
-    topics: Option<Vec<Arc<str>>>,
+    pub topics: Option<Vec<Arc<str>>>,
 }
 
 #[derive(Clone, Debug)]
-struct MissingReplica {
-    id: BrokerId,
-    member: Member,
+pub(super) struct MissingReplica {
+    pub id: BrokerId,
+    pub addresses: Addresses,
+    pub origin: Origin,
+    /// When the replica is forgotten.
+    pub expires_at: Duration,
+    /// Until when a restarted NameServer holds its answers for this replica (`saved.rs`). Zero if it never did.
+    pub awaited_until: Duration,
+    /// Whether the replica was registered when this NameServer last stopped, and is still awaited.
+    pub was_registered: bool,
+}
+
+impl MissingReplica {
+    pub(super) fn new(id: BrokerId, member: &Member) -> MissingReplica {
+        MissingReplica {
+            id,
+            addresses: member.addresses(),
+            origin: member.origin,
+            expires_at: member.last_seen.saturating_add(MISSING_TIME_MAX),
+            awaited_until: Duration::ZERO,
+            was_registered: false,
+        }
+    }
 }
 
 impl MissingBrokers {
     /// Remembers a replica that has left.
-    pub(super) fn add(&mut self, cluster: &str, name: &Arc<str>, id: BrokerId, member: Member) {
+    pub(super) fn add(&mut self, cluster: &str, name: &Arc<str>, replica: MissingReplica) {
         let group = self.0.entry(Arc::clone(name)).or_default();
         cluster.clone_into(&mut group.cluster);
-        group.replicas.push(MissingReplica { id, member });
+        group.replicas.push(replica);
     }
 
     /// Remembers the sorted topics of the names whose last replica has left.
@@ -70,10 +91,10 @@ impl MissingBrokers {
     pub(super) fn on_joined(&mut self, name: &str, id: BrokerId, address: &str) {
         let Some(group) = self.0.get_mut(name) else { return };
         group.topics = None;
-        let same_address = group.replicas.iter().find(|replica| replica.member.address == address);
+        let same_address = group.replicas.iter().find(|replica| replica.addresses.internal == address);
         let same_id = || group.replicas.iter().find(|replica| replica.id == id);
         if let Some(replaced) = same_address.or_else(same_id).or(group.replicas.first()) {
-            let address = replaced.member.address.clone();
+            let address = replaced.addresses.internal.clone();
             self.remove_address(name, &address);
         }
     }
@@ -82,7 +103,7 @@ impl MissingBrokers {
     pub(super) fn remove_address(&mut self, name: &str, address: &str) -> bool {
         let Some(group) = self.0.get_mut(name) else { return false };
         let count_before = group.replicas.len();
-        group.replicas.retain(|replica| replica.member.address != address);
+        group.replicas.retain(|replica| replica.addresses.internal != address);
         let was_missing = group.replicas.len() < count_before;
         if group.replicas.is_empty() {
             self.0.remove(name);
@@ -97,22 +118,22 @@ impl MissingBrokers {
 
     /// Forgets the replicas that have been missing for `MISSING_TIME_MAX`.
     pub(super) fn expire(&mut self, now: Duration) {
-        self.retain(|member| now.saturating_sub(member.last_seen) < MISSING_TIME_MAX);
+        self.retain(|replica| now < replica.expires_at);
     }
 
     /// Forgets the oldest replicas beyond `MISSING_REPLICAS_MAX`.
     pub(super) fn enforce_limit(&mut self) {
         let replicas = self.0.values().flat_map(|group| &group.replicas);
-        let mut times: Vec<_> = replicas.map(|replica| Reverse(replica.member.last_seen)).collect();
+        let mut times: Vec<_> = replicas.map(|replica| Reverse(replica.expires_at)).collect();
         if times.len() > MISSING_REPLICAS_MAX {
             let Reverse(newest_to_forget) = *times.select_nth_unstable(MISSING_REPLICAS_MAX).1;
-            self.retain(|member| member.last_seen > newest_to_forget);
+            self.retain(|replica| replica.expires_at > newest_to_forget);
         }
     }
 
-    fn retain(&mut self, should_keep: impl Fn(&Member) -> bool) {
+    fn retain(&mut self, should_keep: impl Fn(&MissingReplica) -> bool) {
         self.0.retain(|_, group| {
-            group.replicas.retain(|replica| should_keep(&replica.member));
+            group.replicas.retain(&should_keep);
             !group.replicas.is_empty()
         });
     }
@@ -131,7 +152,7 @@ impl Table {
                 continue;
             }
             brokers.extend(group.replicas.iter().rev().map(|replica| MissingBroker {
-                broker_addr: replica.member.address_for(network).to_owned(),
+                broker_addr: replica.addresses.for_network(network).to_owned(),
                 broker_id: replica.id.0,
                 broker_name: name.to_string(),
                 cluster: group.cluster.clone(),
@@ -142,7 +163,13 @@ impl Table {
 
     /// Forgets a broker name, unless a replica of it is registered (FORGET_BROKER). Returns whether it was missing.
     pub(crate) fn forget_missing(&mut self, name: &str) -> bool {
-        !self.groups.contains_key(name) && self.missing.forget(name)
+        let was_missing = !self.groups.contains_key(name) && self.missing.forget(name);
+        if was_missing {
+            self.data_holders.remove(name);
+            self.elected_masters.remove(name);
+            self.brokers_revision += 1;
+        }
+        was_missing
     }
 }
 

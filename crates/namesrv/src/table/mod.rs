@@ -20,11 +20,13 @@
 //! frames, JSON, sockets or the clock.
 
 mod brokers;
+mod elections;
 mod kv;
 mod liveness;
 mod missing;
 mod networks;
 mod routes;
+mod saved;
 mod topics;
 
 #[cfg(test)]
@@ -38,13 +40,16 @@ use mqcontainer_protocol::body::data_version::DataVersion;
 use mqcontainer_protocol::body::static_topic::TopicQueueMappingInfo;
 use mqcontainer_protocol::ids::BrokerId;
 use mqcontainer_protocol::networks::NetworkAddresses;
+use mqcontainer_protocol::sys_flag::perm;
 use mqcontainer_remoting::ConnectionId;
 
 pub use brokers::TABLE_FULL;
-pub use brokers::{Registration, RegistrationError};
+pub use brokers::{Origin, Registration, RegistrationError};
 pub use kv::{KvConfig, KvRefused};
 pub use liveness::{MinBrokerChanged, RemovedBrokers};
-pub(crate) use routes::filter_by_zone;
+pub(crate) use routes::{RouteView, filter_by_zone};
+pub use saved::Embedding;
+pub(crate) use saved::{Clocks, SavedBrokers};
 pub use topics::{UnitTopicFilter, WritePermission};
 
 /// The options that affect responses (Java: `NamesrvConfig`). UPDATE_NAMESRV_CONFIG may change them at run time.
@@ -114,6 +119,11 @@ pub struct Table {
     /// restore the permission.
     unwritable: BTreeSet<Arc<str>>,
     missing: missing::MissingBrokers,
+    elected_masters: elections::ElectedMasters,
+    /// For each registered or missing broker name that has held data, the address of a replica that said so.
+    data_holders: BTreeMap<Arc<str>, String>,
+    /// Incremented whenever the brokers have changed in a way that must be saved.
+    brokers_revision: u64,
     /// Incremented whenever a route or another query result may have changed.
     revision: u64,
 }
@@ -143,6 +153,7 @@ struct Member {
     /// The connection over which the broker registered last.
     connection: ConnectionId,
     filter_servers: Vec<String>,
+    origin: Origin,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -162,6 +173,15 @@ struct Queues {
     write_queue_count: i32,
     perm: i32,
     sys_flag: i32,
+    /// Whether `perm` lacks the write bit only because the group has no master.
+    is_write_suspended: bool,
+}
+
+impl Queues {
+    fn suspend_writes(&mut self) {
+        self.is_write_suspended |= perm::is_writable(self.perm);
+        self.perm &= !perm::WRITE;
+    }
 }
 
 impl Group {

@@ -1,8 +1,23 @@
 //! Translation of brokers' internal addresses into those that they advertise for a client's network.
 
 use mqcontainer_protocol::body::route::BrokerData;
+use mqcontainer_protocol::networks::NetworkAddresses;
 
 use super::{Member, Table};
+
+/// The addresses of a broker that need not be registered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Addresses {
+    pub internal: String,
+    pub networks: NetworkAddresses,
+}
+
+impl Addresses {
+    /// Like `Member::address_for`.
+    pub(super) fn for_network(&self, network: Option<&str>) -> &str {
+        network.and_then(|network| self.networks.get(network)).unwrap_or(&self.internal)
+    }
+}
 
 impl Table {
     /// Replaces the address of each member (master or slave) in `broker` with the address that the member advertises
@@ -19,6 +34,10 @@ impl Table {
 }
 
 impl Member {
+    pub(super) fn addresses(&self) -> Addresses {
+        Addresses { internal: self.address.clone(), networks: self.network_addresses.clone() }
+    }
+
     /// Returns the address for clients of `network`, which is the internal one unless the broker advertises another.
     pub(super) fn address_for(&self, network: Option<&str>) -> &str {
         network.and_then(|network| self.network_addresses.get(network)).unwrap_or(&self.address)

@@ -1,6 +1,7 @@
 //! Topic routes (GET_ROUTEINFO_BY_TOPIC): the brokers that serve a topic, and their addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use mqcontainer_protocol::body::route::{BrokerData, QueueData, TopicRouteData};
 use mqcontainer_protocol::sys_flag::perm;
@@ -8,16 +9,33 @@ use mqcontainer_protocol::topic_name;
 
 use super::{MASTER, Rules, Table};
 
+/// How a route is shown to one requester. The default is the view of mqcontainer's servers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct RouteView {
+    /// The requester's network, for which brokers may have registered separate addresses.
+    pub network: Option<Arc<str>>,
+    /// Whether a group that is electing a master keeps its former one (`elections.rs`).
+    pub keeps_former_masters: bool,
+}
+
 impl Table {
     /// Returns the route of a topic, or `None` if no broker serves it (Java: `pickupTopicRouteData`). `order_conf` is
     /// the route's `orderTopicConf`.
     #[must_use]
-    pub fn route(&self, topic: &str, order_conf: Option<&str>, rules: &Rules) -> Option<TopicRouteData> {
+    pub(crate) fn route(
+        &self,
+        topic: &str,
+        order_conf: Option<&str>,
+        rules: &Rules,
+        view: &RouteView,
+    ) -> Option<TopicRouteData> {
         let entry = self.topics.get(topic)?;
         // Brokers with the same name discover each other through the route of `rmq_sys_SYNC_BROKER_MEMBER_<name>`. That
-        // route must show their real ids, and never a slave as acting master.
-        let allows_acting_master =
-            rules.support_acting_master && !topic.starts_with(topic_name::SYNC_BROKER_MEMBER_PREFIX);
+        // route must show their real ids and internal addresses, and neither an acting nor a former master.
+        let lists_members = topic.starts_with(topic_name::SYNC_BROKER_MEMBER_PREFIX);
+        let allows_acting_master = rules.support_acting_master && !lists_members;
+        let view = if lists_members { &RouteView::default() } else { view };
+        let network = view.network.as_deref();
         let mappings = entry.mappings.iter().map(|(name, info)| (name.to_string(), info.clone()));
         let mut route = TopicRouteData {
             order_topic_conf: order_conf.map(str::to_owned),
@@ -25,7 +43,12 @@ impl Table {
             ..TopicRouteData::default()
         };
         for (name, queues) in &entry.queues {
-            let permission = self.permission(name, queues);
+            let former_master = self.former_master(name).filter(|_| view.keeps_former_masters);
+            let mut queues = *queues;
+            if former_master.is_some() && queues.is_write_suspended {
+                queues.perm |= perm::WRITE;
+            }
+            let permission = self.permission(name, &queues);
             route.queue_datas.push(QueueData {
                 broker_name: name.to_string(),
                 read_queue_nums: queues.read_queue_count,
@@ -34,9 +57,14 @@ impl Table {
                 topic_sys_flag: queues.sys_flag,
             });
             // On a writable topic, producers would send to the acting master, which accepts no sends.
-            let Some(broker) = self.broker_data(name, allows_acting_master && !perm::is_writable(permission)) else {
+            let Some(mut broker) = self.broker_data(name, allows_acting_master && !perm::is_writable(permission))
+            else {
                 continue;
             };
+            self.translate_addresses(&mut broker, network);
+            if let Some(master) = former_master {
+                broker.broker_addrs.entry(MASTER.0).or_insert_with(|| master.for_network(network).to_owned());
+            }
             for member in self.groups[name].members.values().filter(|member| !member.filter_servers.is_empty()) {
                 route.filter_server_table.insert(member.address.clone(), member.filter_servers.clone());
             }

@@ -143,7 +143,7 @@ impl Scenario {
                 }
             }
             Route(topic) => {
-                let route = self.table.route(topic, None, &self.rules);
+                let route = self.table.route(topic, None, &self.rules, &RouteView::default());
                 self.output.push(match route {
                     None => format!("no route to {topic}"),
                     Some(route) => {
@@ -451,7 +451,10 @@ fn an_overlong_topic_name_does_not_affect_other_routes() {
     let (mut table, long) = (Table::new(Limits::default()), "x".repeat(NAME_BYTES_MAX + 1));
     let registration = registration("a", 0, "h1", (0, 1), None, &["T", "U", &long]);
     table.register(registration, ConnectionId(1), Duration::ZERO, &Rules::default()).unwrap();
-    assert_eq!(["T", &long].map(|topic| table.route(topic, None, &Rules::default()).is_some()), [true, false]);
+    assert_eq!(
+        ["T", &long].map(|topic| table.route(topic, None, &Rules::default(), &RouteView::default()).is_some()),
+        [true, false]
+    );
 }
 
 #[test]
@@ -464,7 +467,7 @@ fn the_zone_filter_keeps_brokers_in_the_zone_and_groups_without_a_master() {
         let registered = table.register(registration, ConnectionId(1), Duration::ZERO, &Rules::default());
         assert!(registered.is_ok(), "{registered:?}");
     }
-    let mut route = table.route("T", None, &Rules::default()).expect("topic T has a route");
+    let mut route = table.route("T", None, &Rules::default(), &RouteView::default()).expect("topic T has a route");
     filter_by_zone(&mut route, "Z1");
     let brokers: Vec<_> = route.broker_datas.iter().map(|broker| broker.broker_name.as_str()).collect();
     let queues: Vec<_> = route.queue_datas.iter().map(|queues| queues.broker_name.as_str()).collect();
@@ -566,7 +569,7 @@ proptest! {
     fn a_changed_route_has_a_new_revision(steps in proptest::collection::vec(any_step(), 1..60)) {
         let mut scenario = Scenario::new(ACTING_MASTER_RULES, Limits::default());
         for step in steps {
-            let routes = |table: &Table| ["T", "U", "V"].map(|topic| table.route(topic, None, &ACTING_MASTER_RULES));
+            let routes = |table: &Table| ["T", "U", "V"].map(|topic| table.route(topic, None, &ACTING_MASTER_RULES, &RouteView::default()));
             let before = (scenario.table.revision(), routes(&scenario.table));
             scenario.step(step.clone());
             let after = (scenario.table.revision(), routes(&scenario.table));

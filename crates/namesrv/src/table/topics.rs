@@ -163,6 +163,7 @@ impl Table {
                 write_queue_count: data.write_queue_nums,
                 perm: data.perm,
                 sys_flag: data.topic_sys_flag,
+                is_write_suspended: false,
             };
             validated.push((name.clone(), queues));
         }

@@ -88,6 +88,7 @@ fn is_routine(code: i32) -> bool {
             | QUERY_DATA_VERSION
             | BROKER_HEARTBEAT
             | GET_BROKER_MEMBER_GROUP
+            | own::GET_BROKER_RECORD
             | CONTROLLER_GET_REPLICA_INFO
             | CONTROLLER_GET_METADATA_INFO
             // `mqcontainer reload` and `mqcontainer maintenance`, while they wait

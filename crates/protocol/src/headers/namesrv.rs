@@ -86,6 +86,16 @@ header! {
 }
 
 header! {
+    /// Extra fields that an mqcontainer broker adds to 103 REGISTER_BROKER since 0.1.4. Other NameServers ignore them.
+    ReplicaFactsRequest = "RegisterBrokerRequestHeader" {
+        /// Whether the broker's group elects its master.
+        uses_elections: Option<bool> => "usesElections",
+        /// Whether the broker has data that a new, empty group with its name would hide.
+        holds_data: Option<bool> => "holdsData",
+    }
+}
+
+header! {
     /// Extra field that an mqcontainer NameServer adds to its responses to 103 REGISTER_BROKER and 322
     /// QUERY_DATA_VERSION.
     DrainedResponse = "RegisterBrokerResponseHeader, QueryDataVersionResponseHeader" {
@@ -190,7 +200,7 @@ header! {
 
 header! {
     /// Identifies a replica group by broker name: 205 WIPE_WRITE_PERM_OF_BROKER, 327 ADD_WRITE_PERM_OF_BROKER, 990440
-    /// FORGET_BROKER.
+    /// FORGET_BROKER, 990442 GET_BROKER_RECORD, 990443 CLEAR_DATA_HOLDER.
     BrokerNameRequest<'a> = "WipeWritePermOfBrokerRequestHeader, AddWritePermOfBrokerRequestHeader" {
         /// The broker name.
         broker_name: &'a str => "brokerName",

@@ -3,33 +3,33 @@
 //! lines.
 //!
 //! When two masters register the same broker name, the "holder" is the one that is already registered, and the
-//! "registrant" is the new one. A `ReplySlot` is the handle through which a request's response is sent, and a
-//! `PoolShare` is a quota of the thread pool for blocking disk I/O.
+//! "registrant" is the new one. A `ReplySlot` is the handle through which a request's response is sent.
+
+mod warm_up;
+mod writer;
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use mqcontainer_auth::Credentials;
 use mqcontainer_config::ClientNetworks;
 use mqcontainer_env::mailbox::{self, Receiver, Sender, TrySendError};
-use mqcontainer_env::{
-    Computation, ComputePool, Env, INLINE_ITEMS_MAX, PoolError, PoolShare, TaskKind, Tasks, with_write_access_hint,
-};
+use mqcontainer_env::{Clock, Computation, ComputePool, Env, INLINE_ITEMS_MAX, PoolError, TaskKind, Tasks};
 use mqcontainer_protocol::codes::response;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::namesrv::{KnownNetworksResponse, RegisterBrokerResponse, SecondMasterResponse};
-use mqcontainer_protocol::ids::BrokerId;
+use mqcontainer_protocol::ids::{BrokerId, Millis};
 use mqcontainer_remoting::{Client, Connection, ConnectionId, ReplySlot, Request, Service, Transport};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Interval, MissedTickBehavior};
 
+use self::warm_up::WarmUp;
+use self::writer::{PendingResponse, Writer};
 use super::core::{Core, Effects, Response};
 use super::duplicate_master::{self, ConflictDecision};
 use super::files::{File, Files};
@@ -37,7 +37,7 @@ use super::push::{self, BrokerNotifier};
 use super::registration_queues::RegistrationQueues;
 use super::request::{self, BrokerRequest};
 use super::settings::Settings;
-use super::table::{Limits, MinBrokerChanged, Registration, Rules};
+use super::table::{Clocks, Embedding, Limits, MinBrokerChanged, Origin, Registration, Rules};
 use super::{Error, StartError};
 
 /// Maximum number of requests queued for the owner task; further ones get SYSTEM_BUSY.
@@ -53,8 +53,8 @@ const DUPLICATE_CHECKS_MAX: usize = 64;
 /// Startup options of a NameServer.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// `kvConfigPath`: the key-value configuration file, created on the first write. The list of brokers made read-only
-    /// by `mqadmin wipeWritePerm` is stored next to it.
+    /// `kvConfigPath`: the key-value configuration file, created on the first write. The known brokers and the list of
+    /// those made read-only by `mqadmin wipeWritePerm` are stored next to it.
     pub kv_config: PathBuf,
     /// The routing rules, and the configuration shown to admin tools.
     pub settings: Settings,
@@ -126,6 +126,8 @@ struct SharedCounts {
 struct ClosedConnections {
     connections: Mutex<Vec<ConnectionId>>,
     added: Notify,
+    /// Set when the NameServer is about to close all connections itself.
+    are_ignored: AtomicBool,
 }
 
 struct QueuedRequest {
@@ -161,13 +163,30 @@ pub async fn start_with_credentials(
     env: &Env,
     transport: &Arc<Transport>,
 ) -> Result<Handle, StartError> {
+    start_embedded(options, &Embedding::default(), credentials, env, transport).await
+}
+
+/// Like [`start_with_credentials`], for the NameServer of a container.
+///
+/// # Errors
+/// The key-value configuration cannot be read.
+#[doc(hidden)]
+pub async fn start_embedded(
+    options: Options,
+    embedding: &Embedding,
+    credentials: Option<Credentials>,
+    env: &Env,
+    transport: &Arc<Transport>,
+) -> Result<Handle, StartError> {
     let share_weight = 1;
     let share = env.pool.create_share(share_weight, WRITES_MAX);
     let files = Arc::new(Files::new(options.kv_config, Arc::clone(&env.disk)));
     let task_files = Arc::clone(&files);
     let pool_error =
         |error: PoolError| StartError::KvConfig { path: files.path(File::KeyValues), reason: error.to_string() };
-    let (kv, read_only_brokers) = share.run(move || task_files.read()).await.map_err(pool_error)??;
+    let read = move || (task_files.read(), task_files.read_brokers());
+    let (operator_data, saved_brokers) = share.run(read).await.map_err(pool_error)?;
+    let (kv, read_only_brokers) = operator_data?;
     let tasks = env.tasks.child();
     let (mailbox, requests) = mailbox::bounded(QUEUED_REQUESTS_MAX);
     let closed = Arc::new(ClosedConnections::default());
@@ -178,13 +197,16 @@ pub async fn start_with_credentials(
         Client::new(&task_name, transport, Arc::clone(&env.clock), &tasks, None).with_credentials(credentials.clone())
     };
     let (config_sender, effective_config) = watch::channel(options.settings.shown.clone());
+    let now = clocks(&*env.clock);
+    let mut core = Core::new(options.settings, kv, read_only_brokers, options.limits);
+    core.table_mut().restore(saved_brokers, embedding, now);
     let task = NameServerTask {
-        scan_timer: new_scan_timer(options.settings.scan_interval),
-        core: Core::new(options.settings, kv, read_only_brokers, options.limits),
+        scan_timer: new_scan_timer(core.settings().scan_interval),
+        warm_up: WarmUp::begin(core.table(), now.monotonic, new_client),
+        core,
         env: env.clone(),
-        pool_share: share,
         compute_pool: ComputePool::new(1),
-        files,
+        writer: Writer::new(files, share, embedding.port, Arc::clone(&env.clock)),
         requests,
         closed: Arc::clone(&closed),
         counts: Arc::clone(&counts),
@@ -194,8 +216,6 @@ pub async fn start_with_credentials(
         running_duplicate_checks: 0,
         check_sender,
         finished_checks,
-        awaiting_write: Vec::new(),
-        current_write: None,
     };
     tasks.spawn(TaskKind::NameServer, &task_name, task.run(tasks.clone()));
     let registration_queues = Arc::default();
@@ -208,6 +228,13 @@ impl Handle {
     #[must_use]
     pub fn with_networks(&self, networks: ClientNetworks) -> Handle {
         Handle { networks: Arc::new(networks), ..self.clone() }
+    }
+
+    /// Keeps brokers registered when their connections close. Call it before stopping the listeners, so that the last
+    /// answers are complete, and the next start waits for those brokers.
+    #[doc(hidden)]
+    pub fn prepare_to_stop(&self) {
+        self.closed.are_ignored.store(true, Ordering::Relaxed);
     }
 
     /// Finishes pending writes and stops the NameServer. Stop its listeners first.
@@ -240,13 +267,18 @@ impl Handle {
 impl Handle {
     /// Parses a request and queues it for the owner task.
     fn parse_and_queue(&self, Request { command, reply, connection }: Request) {
-        let request = match request::parse(&command) {
+        let mut request = match request::parse(&command) {
             Ok(request) => request,
             Err(error) => {
                 tracing::debug!(remote = %connection.remote(), code = command.code, %error, "request refused");
                 return reply.respond(error_response(&error));
             }
         };
+        if let request::Request::Broker(BrokerRequest::Register(registration)) = &mut request
+            && is_in_process(&connection)
+        {
+            registration.origin = Origin::Embedded;
+        }
         match self.mailbox.try_send(QueuedRequest { request, reply, connection, networks: Arc::clone(&self.networks) })
         {
             Ok(()) => {}
@@ -276,31 +308,22 @@ impl Service for Handle {
     }
 
     fn closed(&self, connection: &Connection) {
+        if self.closed.are_ignored.load(Ordering::Relaxed) {
+            return;
+        }
         self.closed.connections.lock().push(connection.id());
         self.closed.added.notify_one();
     }
-}
-
-type WriteFuture = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
-
-/// A response that is held until its change is on disk.
-struct PendingResponse {
-    file: File,
-    reply: ReplySlot,
-    response: Response,
-    /// Whether the request fails if the file cannot be written.
-    fails_if_not_written: bool,
 }
 
 /// The state of the owner task.
 struct NameServerTask {
     core: Core,
     env: Env,
-    pool_share: PoolShare,
     /// Runs operations that visit many topics (see `run_step`). Such an operation blocks all route queries, so it must
     /// not queue behind the process's other work. The NameServer therefore has its own pool.
     compute_pool: ComputePool,
-    files: Arc<Files>,
+    writer: Writer,
     requests: Receiver<QueuedRequest>,
     closed: Arc<ClosedConnections>,
     counts: Arc<SharedCounts>,
@@ -315,10 +338,8 @@ struct NameServerTask {
     finished_checks: Receiver<DuplicateCheckResult>,
     /// The timer of the scan for brokers whose heartbeat has timed out.
     scan_timer: Interval,
-    /// Responses whose file write has not started yet.
-    awaiting_write: Vec<PendingResponse>,
-    /// The write in progress and the responses that wait for it.
-    current_write: Option<(WriteFuture, Vec<PendingResponse>)>,
+    /// `None` once the brokers of the previous run have registered again, or their time has passed.
+    warm_up: Option<WarmUp>,
 }
 
 impl NameServerTask {
@@ -330,7 +351,8 @@ impl NameServerTask {
             tokio::select! {
                 biased;
                 () = &mut cancelled => break,
-                outcome = wait_for_write(&mut self.current_write) => self.end_write(&outcome),
+                () = self.writer.complete_write() => {}
+                running = warm_up::next_event(&mut self.warm_up, &*self.env.clock) => self.await_running_broker(running),
                 () = closed.added.notified() => self = self.on_connections_closed().await,
                 _ = self.scan_timer.tick() => self = self.on_scan_due().await,
                 Some(check) = self.finished_checks.recv() => {
@@ -342,14 +364,14 @@ impl NameServerTask {
                     None => break,
                 },
             }
+            self.core.table_mut().track_elections(self.env.clock.monotonic());
+            self = self.advance_warm_up().await;
+            self.writer.begin_write(&self.core);
             let table = self.core.table();
             self.counts.brokers.store(table.broker_count(), Ordering::Relaxed);
             self.counts.topics.store(table.topic_count(), Ordering::Relaxed);
         }
-        while self.current_write.is_some() {
-            let outcome = wait_for_write(&mut self.current_write).await;
-            self.end_write(&outcome);
-        }
+        self.writer.finish(&self.core).await;
     }
 
     /// Runs `step`, which visits `topic_count` topics. If that count exceeds `INLINE_ITEMS_MAX`, the task's state
@@ -371,6 +393,10 @@ impl NameServerTask {
         let mut first = Some(first);
         for _ in 0..BATCH_MAX {
             let Some(queued) = first.take().or_else(|| self.requests.try_recv().ok()) else { break };
+            if let Some(warm_up) = self.warm_up.as_mut().filter(|_| queued.request.needs_all_brokers()) {
+                warm_up.hold(queued);
+                continue;
+            }
             let topic_count = self.core.topics_visited_by(&queued.request);
             self = self.run_step(topic_count, |task| task.process_unless_conflicting(queued)).await;
         }
@@ -478,7 +504,7 @@ impl NameServerTask {
         }
         // If the connection closed while the registration was queued, its close event may already have been handled.
         // Remove the broker now, because no second event will come.
-        if is_registration && connection.is_closed() {
+        if is_registration && connection.is_closed() && !self.closed.are_ignored.load(Ordering::Relaxed) {
             self.core.on_connection_closed(connection.id(), &mut effects);
         }
         if let Err(error) = &outcome
@@ -488,7 +514,7 @@ impl NameServerTask {
         }
         match (outcome, effects.persist) {
             (Ok(response), Some(file)) => {
-                self.awaiting_write.push(PendingResponse { file, reply, response, fails_if_not_written })
+                self.writer.respond_when_written(PendingResponse { file, reply, response, fails_if_not_written })
             }
             (Ok(response), None) => reply.respond(success_response(response)),
             (Err(error), _) => reply.respond(error_response(&error)),
@@ -537,53 +563,20 @@ impl NameServerTask {
             self.scan_timer = new_scan_timer(self.core.settings().scan_interval);
             self.effective_config.send_replace(self.core.settings().shown.clone());
         }
-        if effects.persist.is_some() && self.current_write.is_none() {
-            self.begin_write();
-        }
-    }
-
-    /// Starts writing the file that the oldest pending response waits for. The write has the file's latest content, so
-    /// it serves all responses that wait for that file. Other files are written afterwards.
-    fn begin_write(&mut self) {
-        let Some(file) = self.awaiting_write.first().map(|waiting| waiting.file) else { return };
-        let (waiting, others) =
-            std::mem::take(&mut self.awaiting_write).into_iter().partition(|waiting| waiting.file == file);
-        self.awaiting_write = others;
-        let content = self.core.file_content(file);
-        let (files, share) = (Arc::clone(&self.files), self.pool_share.clone());
-        let write = async move {
-            let replace = move || {
-                let written = files.replace(file, &content);
-                written.map_err(|error| with_write_access_hint(error, files.path(file).parent().as_slice()))
-            };
-            share.run(replace).await.map_err(|pool_error| pool_error.to_string())?
-        };
-        self.current_write = Some((Box::pin(write), waiting));
-    }
-
-    /// Sends the responses that waited for the finished write, and starts the next write if one is needed.
-    fn end_write(&mut self, outcome: &Result<(), String>) {
-        let Some((_, waiting)) = self.current_write.take() else { return };
-        for PendingResponse { file, reply, response, fails_if_not_written } in waiting {
-            let path = self.files.path(file).display().to_string();
-            let error = outcome.as_ref().err().map(|reason| Error::NotWritten { path, reason: reason.clone() });
-            if let Some(error) = &error {
-                tracing::error!(%error, "the change will be lost when this NameServer stops");
-            }
-            reply.respond(match error {
-                Some(error) if fails_if_not_written => error_response(&error),
-                _ => success_response(response),
-            });
-        }
-        self.begin_write();
     }
 }
 
 /// Returns the network of a connection's client, or `None` if it gets the brokers' internal addresses.
 fn client_network(networks: &ClientNetworks, connection: &Connection) -> Option<Arc<str>> {
-    // A connection from within this process, such as the Proxy's, has no socket and therefore no source port.
-    let remote = Some(connection.remote()).filter(|remote| remote.port() != 0)?;
-    networks.network_of(connection.local().port(), remote.ip()).cloned()
+    if is_in_process(connection) {
+        return None;
+    }
+    networks.network_of(connection.local().port(), connection.remote().ip()).cloned()
+}
+
+/// A connection from within this process, such as the Proxy's, has no socket and therefore no source port.
+fn is_in_process(connection: &Connection) -> bool {
+    connection.remote().port() == 0
 }
 
 /// Returns the broker registration, if the request is one.
@@ -594,12 +587,8 @@ fn registration(queued: &QueuedRequest) -> Option<&Registration> {
     }
 }
 
-/// Waits for the write in progress; never completes if there is none.
-async fn wait_for_write(current_write: &mut Option<(WriteFuture, Vec<PendingResponse>)>) -> Result<(), String> {
-    match current_write {
-        Some((write, _)) => write.await,
-        None => std::future::pending().await,
-    }
+fn clocks(clock: &dyn Clock) -> Clocks {
+    Clocks { monotonic: clock.monotonic(), wall: Millis(clock.now_millis()) }
 }
 
 fn new_scan_timer(period: Duration) -> Interval {
