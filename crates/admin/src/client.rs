@@ -1,11 +1,12 @@
 //! The client's connections, and requests to single brokers and to the NameServers.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 use mqcontainer_auth::Credentials;
 use mqcontainer_env::{Clock, Env, SystemClock, Tasks};
 use mqcontainer_protocol::body::oversized;
@@ -16,10 +17,11 @@ use mqcontainer_protocol::headers::namesrv::route_query;
 use mqcontainer_protocol::host_port::HostPort;
 use mqcontainer_protocol::ids::Millis;
 use mqcontainer_protocol::json;
+use mqcontainer_remoting::lookup::{Answer, Answers, Cause, Failure, Lookup};
 use mqcontainer_remoting::{CallError, Client, Limits, PushError, Transport};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
-use super::error::none_if_rejected_with;
 use super::{Broker, Error, Viewer, send_timeout};
 
 const NAMESRV_PORT: u16 = 9876;
@@ -37,10 +39,6 @@ const RELOAD_WAIT: Duration = Duration::from_secs(15);
 /// How long a container may need to query all brokers of its cluster and to move masters.
 const MAINTENANCE_WAIT: Duration = Duration::from_secs(120);
 
-/// How long a query waits for the other NameServers after the first has responded. A NameServer that has just started
-/// does not know all brokers yet, so the first response is not necessarily the best.
-const NAMESRV_GRACE_PERIOD: Duration = Duration::from_millis(300);
-
 /// Maximum number of concurrent requests in one step of an operation.
 pub(super) const CONCURRENT_CALLS_MAX: usize = 32;
 
@@ -56,6 +54,8 @@ pub struct AdminClient {
     timeout: Duration,
     pub(super) clock: Arc<dyn Clock>,
     viewer: Option<Arc<Viewer>>,
+    /// With complete lookups, the error of each NameServer that has not answered one, by address.
+    unreached_namesrvs: Option<Arc<Mutex<BTreeMap<String, Error>>>>,
     _close_on_drop: Option<Arc<CancelOnDrop>>,
 }
 
@@ -90,6 +90,7 @@ impl AdminClient {
             timeout: DEFAULT_TIMEOUT,
             clock,
             viewer: None,
+            unreached_namesrvs: None,
             _close_on_drop: Some(Arc::new(CancelOnDrop(tasks))),
         }
     }
@@ -103,6 +104,7 @@ impl AdminClient {
             timeout: DEFAULT_TIMEOUT,
             clock,
             viewer: None,
+            unreached_namesrvs: None,
             _close_on_drop: None,
         }
     }
@@ -221,12 +223,8 @@ impl AdminClient {
             _ => Duration::ZERO,
         };
         match self.call_address(address, command, self.timeout.saturating_add(extra_time)).await {
-            Ok(mut response) => {
-                if let Some(remark) = response.remark.as_mut().filter(|_| response.code == response::NO_PERMISSION) {
-                    remark.push_str(" (this port knows only the container's credentials, not the users of brokers)");
-                }
-                ensure_success(&server, code, response)
-            }
+            Ok(response) if response.code == response::SUCCESS => Ok(response),
+            Ok(response) => Err(server_rejection(&server, code, response)),
             Err(source) => Err(Error::Unreachable { server, source }),
         }
     }
@@ -267,50 +265,64 @@ impl AdminClient {
     }
 
     async fn call_address(&self, address: &str, command: Command, timeout: Duration) -> Result<Command, CallError> {
-        let response = self.remoting.call(address, command, timeout).await;
-        if matches!(response, Err(CallError::Connect { .. })) {
+        self.remoting.call(address, command, timeout).await.map_err(|error| self.on_call_error(address, error, timeout))
+    }
+
+    /// Prepares for the next call to `address`, and returns the error to report.
+    fn on_call_error(&self, address: &str, error: CallError, timeout: Duration) -> CallError {
+        if matches!(error, CallError::Connect { .. }) {
             // Reset the reconnect backoff. Callers decide themselves when to retry, and the backoff would only delay
             // them.
             self.remoting.forget(address, "the connection attempt failed");
         }
         // Report the whole time limit, not the part that remained after connecting.
-        response.map_err(|error| match error {
+        match error {
             CallError::Timeout { remote, .. } => CallError::Timeout { remote, timeout },
             error => error,
-        })
-    }
-
-    /// Sends a query to all NameServers and returns the most complete response: the one for which `size` is largest.
-    pub(super) async fn query_namesrvs<T: DeserializeOwned, S: Ord>(
-        &self,
-        command: &Command,
-        size: fn(&T) -> S,
-    ) -> Result<T, Error> {
-        self.query_each_namesrv(command).await?.into_iter().max_by_key(size).ok_or_else(|| namesrv_error(Vec::new()))
-    }
-
-    /// Sends a query to all NameServers and returns their results, or fails if there is none. Responses that arrive
-    /// more than `NAMESRV_GRACE_PERIOD` after the first are ignored.
-    pub(super) async fn query_each_namesrv<T: DeserializeOwned>(&self, command: &Command) -> Result<Vec<T>, Error> {
-        let mut pending = FuturesUnordered::new();
-        for address in self.namesrvs.iter() {
-            pending.push(async move {
-                let response = self.call_namesrv(address, command.clone()).await?;
-                decode_body::<T>(&format!("NameServer {address}"), &response)
-            });
         }
-        let mut results = Vec::new();
-        while let Some(result) = pending.next().await {
-            let has_responded = !matches!(result, Err(Error::Unreachable { .. }));
-            results.push(result);
-            if has_responded {
-                break;
+    }
+
+    /// Makes lookups wait for every NameServer, as a change that must reach all brokers requires.
+    /// [`AdminClient::unreached_namesrvs`] then names those that did not answer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_complete_lookups(self) -> AdminClient {
+        AdminClient { unreached_namesrvs: Some(Arc::default()), ..self }
+    }
+
+    /// Returns an error for each NameServer without which a complete lookup has gone ahead.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unreached_namesrvs(&self) -> Vec<Error> {
+        self.unreached_namesrvs.as_ref().map(|errors| errors.lock().values().cloned().collect()).unwrap_or_default()
+    }
+
+    /// Returns the merged answer of the NameServers, or `None` if the topic or key does not exist. Fails if no NameServer
+    /// answers.
+    pub(super) async fn query_namesrvs<T: Answer>(&self, query: &Command) -> Result<Option<T>, Error> {
+        let lookup = Lookup::new(&self.remoting, &self.namesrvs, self.timeout);
+        let silent = self.unreached_namesrvs.as_ref().map(|errors| errors.lock().keys().cloned().collect());
+        let Answers { value, answered, failures, .. } = match &silent {
+            Some(silent) => lookup.complete_except(query, silent).await,
+            None => lookup.quick(query).await,
+        };
+        let mut errors = Vec::new();
+        for Failure { address, cause } in failures {
+            let server = format!("NameServer {address}");
+            let error = match cause {
+                Cause::Unreachable(error) => {
+                    Error::Unreachable { server, source: self.on_call_error(&address, error, self.timeout) }
+                }
+                Cause::Refused(response) => server_rejection(&server, query.code, *response),
+                Cause::Malformed(reason) => malformed_response_error(&server, reason),
+                Cause::Late => continue,
+            };
+            match &self.unreached_namesrvs {
+                Some(unreached) if answered > 0 => drop(unreached.lock().insert(address, error)),
+                _ => errors.push(error),
             }
         }
-        results.extend(pending.take_until(tokio::time::sleep(NAMESRV_GRACE_PERIOD)).collect::<Vec<_>>().await);
-        let mut errors = Vec::new();
-        let values = super::error::split_off_errors(results, &mut errors);
-        if values.is_empty() { Err(namesrv_error(errors)) } else { Ok(values) }
+        if answered > 0 { Ok(value) } else { Err(namesrv_error(errors)) }
     }
 
     /// Returns the route of a topic, or `None` if no registered broker has the topic.
@@ -318,13 +330,7 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds.
     pub async fn route(&self, topic: &str) -> Result<Option<TopicRouteData>, Error> {
-        // A NameServer that has just restarted can list every broker name, but only with its slaves.
-        let size = |route: &TopicRouteData| {
-            let replicas: usize = route.broker_datas.iter().map(|broker| broker.broker_addrs.len()).sum();
-            (route.queue_datas.len(), replicas)
-        };
-        let route = self.query_namesrvs(&route_query(topic), size).await;
-        none_if_rejected_with(response::TOPIC_NOT_EXIST, route)
+        self.query_namesrvs(&route_query(topic)).await
     }
 }
 
@@ -396,6 +402,14 @@ pub(super) fn ensure_success(server: &impl Display, request: i32, response: Comm
 pub(super) fn rejection(server: &impl Display, request: i32, response: Command) -> Error {
     let remark = response.remark.unwrap_or_else(|| "no reason given".to_owned());
     Error::Rejected { server: server.to_string(), request, code: response.code, remark }
+}
+
+/// Like [`rejection`], for a server other than a broker.
+fn server_rejection(server: &str, request: i32, mut response: Command) -> Error {
+    if let Some(remark) = response.remark.as_mut().filter(|_| response.code == response::NO_PERMISSION) {
+        remark.push_str(" (this port knows only the container's credentials, not the users of brokers)");
+    }
+    rejection(&server, request, response)
 }
 
 pub(super) fn malformed_response_error(server: &impl Display, reason: impl Display) -> Error {

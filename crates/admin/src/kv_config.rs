@@ -1,32 +1,24 @@
 //! The NameServers' key-value table, which holds for example the queue order of ordered topics.
 
-use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::namesrv::{KvRequest, KvResponse, PutKvRequest};
 
 use super::client::{command, concurrently, malformed_response_error, namesrv_error};
-use super::error::{none_if_rejected_with, split_off_errors};
+use super::error::split_off_errors;
 use super::{AdminClient, Error, Partial};
 
 impl AdminClient {
-    /// Returns the value of a key on the first NameServer that responds.
+    /// Returns the value of a key on the first NameServer that has it.
     ///
     /// # Errors
     /// No NameServer responds.
     pub async fn kv_config(&self, namespace: &str, key: &str) -> Result<Option<String>, Error> {
         let query = command(request::GET_KV_CONFIG, |ext| KvRequest { namespace, key }.encode(ext));
-        let mut errors = Vec::new();
-        for address in self.namesrvs() {
-            match none_if_rejected_with(response::QUERY_NOT_FOUND, self.call_namesrv(address, query.clone()).await) {
-                Ok(Some(found)) => {
-                    let header =
-                        KvResponse::decode(&found.ext).map_err(|error| malformed_response_error(address, error))?;
-                    return Ok(header.value.map(str::to_owned));
-                }
-                Ok(None) => return Ok(None),
-                Err(error) => errors.push(error),
-            }
-        }
-        Err(namesrv_error(errors))
+        let Some(found) = self.query_namesrvs::<Command>(&query).await? else { return Ok(None) };
+        let header =
+            KvResponse::decode(&found.ext).map_err(|error| malformed_response_error(&"a NameServer", error))?;
+        Ok(header.value.map(str::to_owned))
     }
 
     /// Sets a key on all NameServers. If only some of them fail, the result lists their errors.

@@ -1,6 +1,6 @@
 //! The brokers that the NameServers know: those that are registered, and those that an mqcontainer NameServer misses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use mqcontainer_protocol::body::route::ExtendedClusterInfo;
 use mqcontainer_protocol::codes::{own, request, response};
@@ -40,29 +40,6 @@ impl From<ExtendedClusterInfo> for Membership {
 }
 
 impl Membership {
-    /// Combines the views of several NameServers. The registered brokers are those of the view that has the most. A
-    /// broker is missing if any view says so, because a NameServer that has restarted remembers none.
-    pub(super) fn merge<'a>(views: impl Iterator<Item = &'a Membership> + Clone) -> Option<Membership> {
-        let mut merged = views.clone().max_by_key(|view| view.registered().count())?.clone();
-        for (name, replicas) in views.flat_map(|view| &view.missing_replicas) {
-            let known = merged.missing_replicas.entry(name.clone()).or_default();
-            if known.len() < replicas.len() {
-                known.clone_from(replicas);
-            }
-        }
-        let registered: BTreeSet<_> = merged
-            .groups
-            .iter()
-            .flat_map(ReplicaGroup::members)
-            .map(|broker| (&broker.name, &broker.address))
-            .collect();
-        merged.missing_replicas.retain(|_, replicas| {
-            replicas.retain(|replica| !registered.contains(&(&replica.name, &replica.address)));
-            !replicas.is_empty()
-        });
-        Some(merged)
-    }
-
     /// Iterates over the registered masters and slaves.
     pub(super) fn registered(&self) -> impl Iterator<Item = &Broker> {
         self.groups.iter().flat_map(ReplicaGroup::members)
@@ -109,9 +86,7 @@ impl AdminClient {
     /// Returns all brokers. With `topic`, the missing ones are limited to those that had this topic.
     #[doc(hidden)]
     pub async fn membership(&self, topic: Option<&str>) -> Result<Membership, Error> {
-        let views = self.query_each_namesrv::<ExtendedClusterInfo>(&query(topic)).await?;
-        let views: Vec<Membership> = views.into_iter().map(Membership::from).collect();
-        Ok(Membership::merge(views.iter()).unwrap_or_default())
+        Ok(self.query_namesrvs::<ExtendedClusterInfo>(&query(topic)).await?.unwrap_or_default().into())
     }
 
     /// Like [`AdminClient::membership`], for the brokers in `scope`. Fails if none of them is registered, or if the
@@ -145,7 +120,18 @@ impl AdminClient {
     /// that may still remember it. Java and older NameServers reject the request, but remember no broker either.
     #[doc(hidden)]
     pub async fn forget_missing_broker(&self, name: &str) -> Vec<Error> {
-        let forget = command(own::FORGET_BROKER, |ext| BrokerNameRequest { broker_name: name }.encode(ext));
+        self.make_namesrvs_forget(own::FORGET_BROKER, name).await
+    }
+
+    /// Makes the NameServers forget that a broker name has held data, until a replica reports data again. Returns the
+    /// errors of those that may still remember it.
+    #[doc(hidden)]
+    pub async fn clear_data_holder(&self, name: &str) -> Vec<Error> {
+        self.make_namesrvs_forget(own::CLEAR_DATA_HOLDER, name).await
+    }
+
+    async fn make_namesrvs_forget(&self, code: i32, name: &str) -> Vec<Error> {
+        let forget = command(code, |ext| BrokerNameRequest { broker_name: name }.encode(ext));
         let calls = self.namesrvs().iter().map(|address| self.call_namesrv(address, forget.clone()));
         let results = concurrently(calls.collect()).await.into_iter();
         results.filter_map(|result| none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, result).err()).collect()

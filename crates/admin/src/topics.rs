@@ -306,8 +306,7 @@ impl AdminClient {
     /// No NameServer responds.
     pub async fn topic_names(&self) -> Result<BTreeSet<String>, Error> {
         let query = command(request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER, |_| ());
-        // If the NameServers disagree, use the longest list.
-        Ok(self.query_namesrvs(&query, |list: &TopicList| list.topic_list.len()).await?.topic_list)
+        Ok(self.query_namesrvs::<TopicList>(&query).await?.unwrap_or_default().topic_list)
     }
 
     /// Returns the configuration of every topic of a broker.

@@ -64,8 +64,17 @@ impl AdminClient {
     /// # Errors
     /// No NameServer has accepted the change. If only some servers fail, the result lists their errors.
     pub async fn set_write_permission(&self, group: &ReplicaGroup, is_writable: bool) -> Result<Partial<()>, Error> {
-        let request = write_permission_request(&group.primary.name, is_writable);
-        let calls = self.namesrvs().iter().map(|address| self.call_namesrv(address, request.clone()));
+        let name = &group.primary.name;
+        let calls = self.namesrvs().iter().map(|address| async move {
+            let response = self.call_namesrv(address, write_permission_request(name, is_writable)).await?;
+            // A NameServer reports success for a broker that it does not know, but does not remember the change.
+            if !is_writable
+                && WipeWritePermResponse::decode(&response.ext).is_ok_and(|header| header.wipe_topic_count == 0)
+            {
+                return Err(Error::Unavailable(format!("{name} is not registered with the NameServer {address}")));
+            }
+            Ok(response)
+        });
         let mut errors = Vec::new();
         let responses = split_off_errors(concurrently(calls.collect()).await, &mut errors);
         if responses.is_empty() {

@@ -1,21 +1,23 @@
 //! Topic routes and master addresses from the NameServers, and round-robin queue selection.
 
 use std::collections::BTreeMap;
+use std::convert::identity;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use mqcontainer_env::Clock;
-use mqcontainer_protocol::body::route::{BrokerData, ClusterInfo, TopicRouteData};
+use mqcontainer_protocol::body::route::{BrokerData, ExtendedClusterInfo, TopicRouteData};
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
-use mqcontainer_protocol::headers::namesrv::RouteRequest;
+use mqcontainer_protocol::headers::namesrv::route_query;
 use mqcontainer_protocol::ids::{BrokerId, QueueId};
 use mqcontainer_protocol::sys_flag::perm;
-use mqcontainer_remoting::{Client, HedgedCalls};
+use mqcontainer_remoting::Client;
+use mqcontainer_remoting::lookup::{Answer, Answers, Lookup};
 
-use super::brokers::{RESPONSE_TIMEOUT, SHORT_TIMEOUT, command, decode_body, ensure_success};
+use super::brokers::{RESPONSE_TIMEOUT, command, ensure_success};
 use super::cache::Cache;
 use super::failures::Health;
 use super::own_credentials::OwnCredentialRefusals;
@@ -38,8 +40,6 @@ pub(super) struct Routes {
     /// The NameServers configured for the Proxy. If there are none, it uses those with which the container registers.
     configured_servers: Vec<String>,
     container_servers: NameServerAddresses,
-    /// The index of the NameServer to query first.
-    preferred_server: AtomicUsize,
     client: Client,
     refusals: OwnCredentialRefusals,
     clock: Arc<dyn Clock>,
@@ -91,7 +91,6 @@ impl Routes {
         Routes {
             configured_servers: configured_servers.to_vec(),
             container_servers,
-            preferred_server: AtomicUsize::new(0),
             client: client.clone(),
             refusals: OwnCredentialRefusals::new(CREDENTIALS_REMEDY, clock),
             clock: Arc::clone(clock),
@@ -169,41 +168,17 @@ impl Routes {
         self.fast_refresh_until.store((self.clock.monotonic() + CACHE_MAX_AGE).as_secs(), Relaxed);
     }
 
-    /// Signs a request, sends it to the NameServers in turn and returns the first response. A NameServer that does not
-    /// know the topic or key, or any master, may have just started, so in that case the others are queried too.
-    pub(super) async fn sign_and_send_to_any_namesrv(&self, command: Command) -> Result<Command, Error> {
-        let response = self.forward_to_any_namesrv(self.client.sign(command)).await?;
-        Ok(self.refusals.attribute("NameServer", response))
+    /// Sends a query with the Proxy's signature to the NameServers, and returns their merged answer. If there is none,
+    /// an error response such as "not found" becomes an `Error::Broker`.
+    pub(super) async fn look_up<T: Answer>(&self, query: &Command) -> Result<T, Error> {
+        let answers = Lookup::new(&self.client, &self.servers(), RESPONSE_TIMEOUT).quick(query).await;
+        value_or_error(answers, |response| self.refusals.attribute("NameServer", response))
     }
 
-    /// Like `sign_and_send_to_any_namesrv`, but does not sign the request, so that a client's own signature is kept.
-    pub(super) async fn forward_to_any_namesrv(&self, command: Command) -> Result<Command, Error> {
-        let (client, servers, command) = (&self.client.with_credentials(None), &self.servers(), &command);
-        let (mut failure, mut not_found) = ("none is configured".to_owned(), None);
-        let first = self.preferred_server.load(Relaxed);
-        let mut calls = HedgedCalls::new((0..servers.len()).map(|step| async move {
-            let index = (first + step) % servers.len();
-            (index, client.query(&servers[index], command.clone(), RESPONSE_TIMEOUT).await)
-        }));
-        let mut max_wait = Duration::MAX;
-        let mut without_master = None;
-        while let Ok(Some((index, result))) = tokio::time::timeout(max_wait, calls.next_result()).await {
-            match result {
-                Ok(response) => {
-                    self.preferred_server.store(index, Relaxed);
-                    max_wait = SHORT_TIMEOUT;
-                    if matches!(response.code, response::TOPIC_NOT_EXIST | response::QUERY_NOT_FOUND) {
-                        not_found = Some(response);
-                    } else if lists_no_master(command, &response) {
-                        without_master = Some(response);
-                    } else {
-                        return Ok(response);
-                    }
-                }
-                Err(error) => failure = error.to_string(),
-            }
-        }
-        without_master.or(not_found).ok_or_else(|| Error::Unreachable(format!("no NameServer responds: {failure}")))
+    /// Like `look_up`, but keeps a client's own signature.
+    pub(super) async fn forward_lookup<T: Answer>(&self, query: &Command) -> Result<T, Error> {
+        let client = self.client.with_credentials(None);
+        value_or_error(Lookup::new(&client, &self.servers(), RESPONSE_TIMEOUT).quick(query).await, identity)
     }
 
     /// Sends a request to every NameServer and waits for all of them. If any of them fails, returns the first error.
@@ -230,9 +205,7 @@ impl Routes {
 
     async fn cached_masters(&self, max_age: Duration) -> Result<Arc<Masters>, Error> {
         let load = || async {
-            let info: ClusterInfo = decode_body(
-                self.sign_and_send_to_any_namesrv(command(request::GET_BROKER_CLUSTER_INFO, |_| ())).await?,
-            )?;
+            let info: ExtendedClusterInfo = self.look_up(&command(request::GET_BROKER_CLUSTER_INFO, |_| ())).await?;
             let with_master = |(name, broker): (String, BrokerData)| Some((name.into(), ListedMaster::new(broker)?));
             Ok(Arc::new(info.broker_addr_table.into_iter().filter_map(with_master).collect()))
         };
@@ -241,29 +214,26 @@ impl Routes {
     }
 
     async fn load_route(&self, topic: &str) -> Result<Arc<Route>, Error> {
-        let header = RouteRequest { topic, accept_standard_json_only: None };
-        let response = self
-            .sign_and_send_to_any_namesrv(command(request::GET_ROUTEINFO_BY_TOPIC, |ext| header.encode(ext)))
-            .await?;
-        if response.code == response::TOPIC_NOT_EXIST {
-            return Err(Error::NoRoute(topic.to_owned()));
-        }
+        let route = self.look_up(&route_query(topic)).await.map_err(|error| match error {
+            Error::Broker { code: response::TOPIC_NOT_EXIST, .. } => Error::NoRoute(topic.to_owned()),
+            error => error,
+        })?;
         // Start the round robin at an arbitrary position. Each refresh of the route restarts it, so starting at 0 would
         // send all messages of a low-traffic topic to the first queue.
-        Ok(Arc::new(Route::new(decode_body(response)?, self.clock.monotonic().subsec_micros() as usize)))
+        Ok(Arc::new(Route::new(route, self.clock.monotonic().subsec_micros() as usize)))
     }
 }
 
-/// Returns whether `response` is a route or a list of brokers without any master. After a container's restart, its own
-/// slaves register with its NameServer before the masters on other hosts do.
-fn lists_no_master(query: &Command, response: &Command) -> bool {
-    match query.code {
-        request::GET_ROUTEINFO_BY_TOPIC => decode_body::<TopicRouteData>(response.clone())
-            .is_ok_and(|route| route.broker_datas.iter().find_map(Master::from_broker_data).is_none()),
-        request::GET_BROKER_CLUSTER_INFO => decode_body::<ClusterInfo>(response.clone())
-            .is_ok_and(|info| info.broker_addr_table.into_values().find_map(ListedMaster::new).is_none()),
-        _ => false,
+/// `reword` may change the remark of an error response.
+fn value_or_error<T: Answer>(answers: Answers<T>, reword: impl FnOnce(Command) -> Command) -> Result<T, Error> {
+    if let Some(value) = answers.value {
+        return Ok(value);
     }
+    if let Some(Command { code, remark, .. }) = answers.error_response().cloned().map(reword) {
+        return Err(Error::Broker { code, remark: remark.unwrap_or_default() });
+    }
+    let cause = answers.failures.last().map_or("none is configured".to_owned(), |failure| failure.cause.to_string());
+    Err(Error::Unreachable(format!("no NameServer responds: {cause}")))
 }
 
 impl ListedMaster {

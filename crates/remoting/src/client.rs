@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use super::driver::Driver;
 use super::inbound::Stage;
 use super::local::{self, Endpoint};
+use super::lookup::LateServers;
 use super::open_set::OpenConnections;
 use super::request::{Request, Service};
 use super::transport::Transport;
@@ -51,6 +52,7 @@ pub struct Client {
     is_proxy: bool,
     /// How long the first lookup of a name may take, in addition to the timeout of a call.
     first_lookup_timeout: Option<Duration>,
+    backoff_max: Duration,
 }
 
 struct Shared {
@@ -62,6 +64,7 @@ struct Shared {
     counters: Arc<Counters>,
     open_connections: Arc<OpenConnections>,
     peers: Mutex<HashMap<String, Arc<Peer>>>,
+    late_servers: LateServers,
 }
 
 /// The connection state for one address.
@@ -114,13 +117,25 @@ impl Client {
             counters: Arc::default(),
             open_connections: Arc::default(),
             peers: Mutex::default(),
+            late_servers: LateServers::new(owner, tasks),
         });
         tasks.spawn(
             TaskKind::Outgoing,
             owner,
             run_timeout_sweeps(Arc::clone(&shared.open_connections), Arc::clone(transport), tasks.clone()),
         );
-        Client { shared, credentials: None, is_proxy: false, first_lookup_timeout: None }
+        Client { shared, credentials: None, is_proxy: false, first_lookup_timeout: None, backoff_max: BACKOFF_RANGE.1 }
+    }
+
+    /// Limits the delay after a failed connection attempt, for a caller that must notice a server's return at once.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_backoff_max(self, backoff_max: Duration) -> Client {
+        Client { backoff_max, ..self }
+    }
+
+    pub(crate) fn late_servers(&self) -> &LateServers {
+        &self.shared.late_servers
     }
 
     /// Makes the shared connections of this client identify themselves as a Proxy's. A server accepts those even when
@@ -303,7 +318,7 @@ impl Client {
                 Ok(connection)
             }
             Err(error) => {
-                backoff.record_failure(self.shared.clock.monotonic(), &error);
+                backoff.record_failure(self.shared.clock.monotonic(), self.backoff_max, &error);
                 Err(connect_error(address, error.to_string()))
             }
         }
@@ -424,8 +439,8 @@ impl Peer {
 }
 
 impl ConnectBackoff {
-    fn record_failure(&mut self, now: Duration, error: &io::Error) {
-        let (first, longest) = BACKOFF_RANGE;
+    fn record_failure(&mut self, now: Duration, longest: Duration, error: &io::Error) {
+        let (first, _) = BACKOFF_RANGE;
         let delay = first.saturating_mul(1 << self.failures.min(16)).min(longest);
         self.failures += 1;
         self.not_before = now + delay;

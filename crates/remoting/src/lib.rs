@@ -28,9 +28,9 @@
 //! - A peer that reads steadily keeps its connection however much it requests, because the messages for a response are
 //!   read from the store only once the peer has received earlier responses (`backpressure`).
 //!
-//! The design follows Java's `NettyRemotingServer`, `NettyRemotingClient` and `NettyRemotingAbstract`. This crate must
-//! not know about brokers, NameServers or the meaning of request codes. If a service drops a request without
-//! responding, this crate responds with SYSTEM_ERROR.
+//! The design follows Java's `NettyRemotingServer`, `NettyRemotingClient` and `NettyRemotingAbstract`. Apart from
+//! `lookup`, the client for queries to NameServers, this crate must not know about brokers, NameServers or the meaning
+//! of request codes. If a service drops a request without responding, this crate responds with SYSTEM_ERROR.
 
 #![cfg(target_os = "linux")]
 #![warn(clippy::too_many_lines)]
@@ -56,6 +56,8 @@ mod limits;
 mod listener;
 mod local;
 mod local_ports;
+#[doc(hidden)]
+pub mod lookup;
 mod open_set;
 mod outbound;
 mod outgoing;

@@ -16,8 +16,9 @@ use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::namesrv::route_query;
 use mqcontainer_protocol::ids::{BrokerIdentity, QueueId};
-use mqcontainer_protocol::{json, properties_text, topic_name};
-use mqcontainer_remoting::{Client, HedgedCalls};
+use mqcontainer_protocol::{properties_text, topic_name};
+use mqcontainer_remoting::Client;
+use mqcontainer_remoting::lookup::{Cause, Failure, Lookup};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -32,8 +33,6 @@ const QUEUED_MAX: usize = 256;
 const IN_FLIGHT_MAX: usize = 16;
 /// Timeout of a request to a master (`EscapeBridge.SEND_TIMEOUT`) or a NameServer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// A NameServer that lists no master may have just restarted, so the others get this long to list one.
-const FURTHER_NAMESRV_TIMEOUT: Duration = Duration::from_millis(500);
 /// Lifetime of a cached route. Java caches for 30 s and keeps sending to a dead master (apache/rocketmq#7923).
 const ROUTE_AGE_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of cached routes; the cache is cleared when it is full.
@@ -307,46 +306,22 @@ impl Bridge {
         }
     }
 
-    /// Fetches a topic's route from one of the NameServers, beginning with those that responded to their last
-    /// request. Returns the masters in the route. `is_message_topic` is false if `topic` is the auto-create topic
-    /// (TBW102). The route's queue counts are then ignored, because they are not those of the message's topic.
+    /// Returns the masters in a topic's route. `is_message_topic` is false if `topic` is the auto-create topic (TBW102).
+    /// The route's queue counts are then ignored, because they are not those of the message's topic.
     async fn fetch_route(&self, topic: &str, is_message_topic: bool) -> Result<Vec<Candidate>, String> {
-        let mut servers = self.context.registrar.status();
-        servers.sort_by_key(|server| server.reachable != Some(true));
-        let mut last_error = "there is no NameServer to query for the route; check namesrvAddr".to_owned();
-        let mut calls = HedgedCalls::new(servers.into_iter().map(|server| async move {
-            let result = self.context.namesrv_client.query(&server.address, route_query(topic), REQUEST_TIMEOUT).await;
-            (server, result)
-        }));
-        let mut has_empty_route = false;
-        loop {
-            let max_wait = if has_empty_route { FURTHER_NAMESRV_TIMEOUT } else { Duration::MAX };
-            let Ok(Some((server, result))) = tokio::time::timeout(max_wait, calls.next_result()).await else { break };
-            let response = match result {
-                Ok(response) => response,
-                Err(error) => {
-                    last_error = format!("NameServer {}: {error}", server.address);
-                    continue;
-                }
-            };
-            match response.code {
-                response::TOPIC_NOT_EXIST => has_empty_route = true,
-                response::SUCCESS => match json::from_java::<TopicRouteData>(&response.body.to_bytes()) {
-                    Ok(route) => {
-                        let masters = candidates::from_route(route, &self.identity, is_message_topic);
-                        if !masters.is_empty() {
-                            return Ok(masters);
-                        }
-                        has_empty_route = true;
-                    }
-                    Err(error) => {
-                        last_error = format!("NameServer {}: its route cannot be read: {error}", server.address)
-                    }
-                },
-                _ => last_error = format!("NameServer {}: {}", server.address, describe_response(&response)),
-            }
+        let servers = self.context.registrar.name_servers()();
+        let lookup = Lookup::new(&self.context.namesrv_client, &servers, REQUEST_TIMEOUT);
+        let answers = lookup.quick::<TopicRouteData>(&route_query(topic)).await;
+        if answers.answered > 0 {
+            return Ok(candidates::from_route(answers.value.unwrap_or_default(), &self.identity, is_message_topic));
         }
-        if has_empty_route { Ok(Vec::new()) } else { Err(last_error) }
+        Err(match answers.failures.first() {
+            Some(Failure { address, cause: Cause::Refused(response) }) => {
+                format!("NameServer {address}: {}", describe_response(response))
+            }
+            Some(failure) => failure.to_string(),
+            None => "there is no NameServer to query for the route; check namesrvAddr".to_owned(),
+        })
     }
 
     fn no_master_error(&self, message: &EscapeMessage, attempts: &Attempts) -> String {

@@ -17,6 +17,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mqcontainer_remoting::lookup::Answer;
 use serde::Serialize;
 
 use super::client::{concurrently, decode_body};
@@ -221,11 +222,12 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds.
     pub async fn health(&self) -> Result<Health, Error> {
-        let namesrv_views =
+        let answers =
             concurrently(self.namesrvs().iter().map(|address| self.fetch_membership(address)).collect()).await;
         let count_brokers = |view: &Membership| view.registered().count();
-        // The NameServer that lists the most brokers is the reference for the others.
-        let Some(membership) = Membership::merge(namesrv_views.iter().flatten()) else {
+        let merged = ExtendedClusterInfo::merge(answers.iter().flatten().cloned().collect());
+        let namesrv_views: Vec<_> = answers.into_iter().map(|answer| answer.map(Membership::from)).collect();
+        let Some(membership) = merged.map(Membership::from) else {
             return Err(super::client::namesrv_error(namesrv_views.into_iter().filter_map(Result::err).collect()));
         };
         let mut health = Health::default();
@@ -308,9 +310,9 @@ impl AdminClient {
     }
 
     /// Returns the brokers that one NameServer knows.
-    async fn fetch_membership(&self, namesrv: &str) -> Result<Membership, Error> {
+    async fn fetch_membership(&self, namesrv: &str) -> Result<ExtendedClusterInfo, Error> {
         let response = self.call_namesrv(namesrv, membership::query(None)).await?;
-        decode_body::<ExtendedClusterInfo>(&namesrv, &response).map(Membership::from)
+        decode_body(&namesrv, &response)
     }
 
     /// Queries one broker. If it does not respond to one of the queries, the report's `runtime` holds that error.

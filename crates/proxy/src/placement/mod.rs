@@ -20,6 +20,7 @@ use std::time::Duration;
 use hashbrown::HashSet;
 use mqcontainer_env::TaskKind;
 use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::namesrv::{KvRequest, KvResponse, PutKvRequest, QUEUE_LAYOUT_NAMESPACE};
 use mqcontainer_protocol::ids::{QueueId, millis};
 use parking_lot::Mutex;
@@ -27,7 +28,7 @@ use tokio::time::timeout;
 
 use super::access::Requester;
 use super::api::Code;
-use super::brokers::{SHORT_TIMEOUT, command, ensure_success};
+use super::brokers::{SHORT_TIMEOUT, command};
 use super::cache::Cache;
 use super::routes::{CACHE_MAX_AGE, Master, Route};
 use super::{Error, Shared, metadata};
@@ -250,15 +251,11 @@ fn log_changes(topic: &str, before: &QueueLayout, after: &QueueLayout) {
 /// `None` if no NameServer responds.
 async fn fetch_layout(shared: &Shared, topic: &str) -> Option<QueueLayout> {
     let header = KvRequest { namespace: QUEUE_LAYOUT_NAMESPACE, key: topic };
-    let response = shared
-        .routes
-        .sign_and_send_to_any_namesrv(command(request::GET_KV_CONFIG, |ext| header.encode(ext)))
-        .await
-        .ok()?;
-    if response.code == response::QUERY_NOT_FOUND {
-        return Some(QueueLayout::default());
-    }
-    let response = ensure_success(response).ok()?;
+    let query = command(request::GET_KV_CONFIG, |ext| header.encode(ext));
+    let response: Command = match shared.routes.look_up(&query).await {
+        Err(Error::Broker { code: response::QUERY_NOT_FOUND, .. }) => return Some(QueueLayout::default()),
+        result => result.ok()?,
+    };
     let text = KvResponse::decode(&response.ext).ok()?.value.unwrap_or_default();
     Some(serde_json::from_str(text).unwrap_or_default())
 }

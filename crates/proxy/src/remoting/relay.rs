@@ -377,16 +377,14 @@ impl Relay {
     /// Fetches a route and replaces its broker addresses with the Proxy's. This bypasses the cache, because clients
     /// cache routes themselves and query only when they need a fresh one.
     async fn fetch_and_rewrite_route(&self, command: Command) -> ResponseResult {
-        let response = match self.shared.access.signs_route_queries() {
-            true => self.shared.routes.sign_and_send_to_any_namesrv(command).await,
-            false => self.shared.routes.forward_to_any_namesrv(command).await,
+        let route = match self.shared.access.signs_route_queries() {
+            true => self.shared.routes.look_up(&command).await,
+            false => self.shared.routes.forward_lookup(&command).await,
         };
-        let response = response.map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
-        if response.code != response::SUCCESS {
-            return Err(response);
-        }
-        let mut route: TopicRouteData = json::from_java(&response.body.to_bytes())
-            .map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
+        let mut route: TopicRouteData = route.map_err(|error| match error {
+            crate::Error::Broker { code, remark } => Command { code, remark: Some(remark), ..Command::default() },
+            error => error_response(response::SYSTEM_ERROR, error),
+        })?;
         let configured_address = &self.shared.options.remoting_access;
         let address = advertised_address(configured_address, self.client_connection.local());
         for broker in &mut route.broker_datas {

@@ -1,14 +1,13 @@
 //! Asks the other brokers of a topic which groups consume it (`broker/tables/offsets/added_queues.rs`). Java brokers
 //! answer the same requests.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::slice;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer_env::TaskKind;
 use mqcontainer_protocol::body::group::GroupList;
-use mqcontainer_protocol::body::route::{BrokerData, ExtendedClusterInfo, TopicRouteData};
+use mqcontainer_protocol::body::route::{ExtendedClusterInfo, TopicRouteData};
 use mqcontainer_protocol::body::topic::TopicList;
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
@@ -17,6 +16,7 @@ use mqcontainer_protocol::headers::namesrv::{MissingBrokersRequest, route_query}
 use mqcontainer_protocol::headers::topic_admin::TopicRequest;
 use mqcontainer_protocol::json;
 use mqcontainer_remoting::Client;
+use mqcontainer_remoting::lookup::{Answer, Answers, Lookup};
 use serde::de::DeserializeOwned;
 
 use super::{ActorHost, TaskResult};
@@ -62,18 +62,15 @@ impl Search {
     async fn consumers_of(&mut self, topic: Arc<str>) -> ConsumersElsewhere {
         // A broker that returns between the two queries is then in the route.
         let lacks_broker = self.lacks_broker_of(&topic).await;
-        let routes: Vec<TopicRouteData> = self.ask_each_namesrv(&route_query(&topic)).await;
-        let mut is_complete = !routes.is_empty() && !lacks_broker || self.name_servers.is_empty();
-        let mut replicas_by_broker: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        let mut brokers: Vec<BrokerData> = routes.into_iter().flat_map(|route| route.broker_datas).collect();
-        // A master is asked before its slaves, whose offsets can be older.
-        brokers.sort_by_key(|broker| broker.broker_addrs.keys().next().copied());
-        for broker in brokers.into_iter().filter(|broker| broker.broker_name != self.own_name) {
-            replicas_by_broker.entry(broker.broker_name).or_default().extend(broker.broker_addrs.into_values());
-        }
+        let route: Option<TopicRouteData> = self.look_up(&route_query(&topic)).await;
+        let mut is_complete = route.is_some() && !lacks_broker || self.name_servers.is_empty();
+        let mut brokers = route.unwrap_or_default().broker_datas;
+        brokers.retain(|broker| broker.broker_name != self.own_name);
         let mut groups = BTreeSet::new();
-        for replicas in replicas_by_broker.values() {
-            let found = self.groups_with_offsets(replicas, &topic).await;
+        for broker in brokers {
+            // A master is asked before its slaves, whose offsets can be older.
+            let replicas: Vec<String> = broker.broker_addrs.into_values().collect();
+            let found = self.groups_with_offsets(&replicas, &topic).await;
             is_complete &= found.is_some();
             groups.extend(found.unwrap_or_default());
         }
@@ -84,18 +81,20 @@ impl Search {
     async fn lacks_broker_of(&mut self, topic: &str) -> bool {
         let mut query = Command { code: request::GET_BROKER_CLUSTER_INFO, ..Command::default() };
         MissingBrokersRequest { includes_missing: Some(true), topic: Some(topic) }.encode(&mut query.ext);
-        let answers: Vec<ExtendedClusterInfo> = self.ask_each_namesrv(&query).await;
-        let mut missing = answers.iter().flat_map(|info| &info.missing_brokers);
-        answers.is_empty() || missing.any(|broker| broker.broker_name != self.own_name)
+        let info: Option<ExtendedClusterInfo> = self.look_up(&query).await;
+        info.is_none_or(|info| info.missing_brokers.iter().any(|broker| broker.broker_name != self.own_name))
     }
 
-    /// Returns the answers of all NameServers that respond, because one that has restarted may not know every broker.
-    async fn ask_each_namesrv<T: DeserializeOwned + Default>(&mut self, query: &Command) -> Vec<T> {
-        let mut answers = Vec::new();
-        for server in &self.name_servers {
-            answers.extend(ask_any::<T>(&self.namesrv_client, slice::from_ref(server), &mut self.silent, query).await);
-        }
-        answers
+    /// Returns `None` if no NameServer answers. As in `ask_any`, a denial counts as an empty answer.
+    async fn look_up<T: Answer + Default>(&mut self, query: &Command) -> Option<T> {
+        let servers: Vec<_> =
+            self.name_servers.iter().filter(|server| !self.silent.contains(*server)).cloned().collect();
+        let Answers { value, mut failures, .. } =
+            Lookup::new(&self.namesrv_client, &servers, CALL_TIMEOUT).complete(query).await;
+        failures.retain(|failure| failure.code() != Some(response::NO_PERMISSION));
+        let has_answer = failures.len() < servers.len();
+        self.silent.extend(failures.into_iter().map(|failure| failure.address));
+        value.or_else(|| has_answer.then(T::default))
     }
 
     /// Returns `None` if none of a broker's replicas responds.
