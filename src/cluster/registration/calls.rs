@@ -15,7 +15,7 @@ use mqcontainer_protocol::frame::MAX_FRAME;
 use mqcontainer_protocol::headers::namesrv::{
     AllTopicsRequest, BrokerHeartbeatRequest, BrokerMemberGroupRequest, BrokerRequest, DrainedResponse,
     KnownNetworksResponse, NetworkAddressesRequest, QueryDataVersionResponse, RegisterBrokerRequest,
-    RegisterBrokerResponse, SecondMasterResponse, route_query,
+    RegisterBrokerResponse, ReplicaFactsRequest, SecondMasterResponse, route_query,
 };
 use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity};
 use mqcontainer_protocol::{json, topic_name};
@@ -141,6 +141,11 @@ fn register_request(registration: &Registration, body: &EncodedBody) -> Command 
     };
     header.encode(&mut command.ext);
     AllTopicsRequest { lists_all_topics: Some(true) }.encode(&mut command.ext);
+    ReplicaFactsRequest {
+        uses_elections: Some(registration.uses_elections),
+        holds_data: Some(registration.holds_data),
+    }
+    .encode(&mut command.ext);
     if !registration.network_addresses.is_empty() {
         let addresses = registration.network_addresses.to_string();
         NetworkAddressesRequest { addresses: Some(&addresses) }.encode(&mut command.ext);
@@ -272,6 +277,8 @@ mod tests {
             zone: None,
             acting_master: Some(options),
             queries_members: false,
+            uses_elections: false,
+            holds_data: false,
             period: Duration::from_secs(30),
             timeout: Duration::from_secs(24),
             force_register: true,
@@ -305,7 +312,7 @@ mod tests {
         check(CallKind::Members, true, 105, &topic, false);
         let mut register = with_field("heartbeatTimeoutMillis", "10000");
         register.extend([("compressed", "false"), ("enableActingMaster", "true"), ("haServerAddr", "h:2")]);
-        register.push(("listsAllTopics", "true"));
+        register.extend([("listsAllTopics", "true"), ("usesElections", "false"), ("holdsData", "false")]);
         register.sort_unstable();
         check(CallKind::Register, true, 103, &register, true);
     }

@@ -52,6 +52,10 @@ pub struct Registration {
     pub acting_master: Option<ActingMasterOptions>,
     /// Whether to query the group's members even without `acting_master`, immediately and then every `period`.
     pub queries_members: bool,
+    /// Whether the group elects its master. Clients' routes then keep its queues during an election.
+    pub uses_elections: bool,
+    /// Whether the broker has data that a new, empty group with its name would hide. NameServers remember that.
+    pub holds_data: bool,
     /// `registerNameServerPeriod`: interval between registrations. The registrar clamps it to between 10 and 60 s.
     pub period: Duration,
     /// `registerBrokerTimeoutMills`: timeout of a request to a NameServer.

@@ -29,7 +29,8 @@ const QUEUED_EVENTS_MAX: usize = 1024;
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long [`Registrar::update_and_wait`] waits for unresponsive NameServers.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
-
+/// The plan schedules the retries, so this delay only lets all brokers share one failed connection attempt.
+const CONNECT_BACKOFF: Duration = Duration::from_millis(100);
 /// Timeout for asking a NameServer for the members of a broker group, the brokers that share a name (Java: 3 s).
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -91,7 +92,8 @@ impl Registrar {
         let owner: Arc<str> = "registration".into();
         let closed = Arc::new(ClosedConnections::default());
         let service: Arc<dyn Service> = Arc::clone(&closed) as Arc<dyn Service>;
-        let client = Client::new(&owner, transport, Arc::clone(&env.clock), &tasks, Some(service));
+        let client = Client::new(&owner, transport, Arc::clone(&env.clock), &tasks, Some(service))
+            .with_backoff_max(CONNECT_BACKOFF);
         let (events, event_receiver) = mailbox::bounded(QUEUED_EVENTS_MAX);
         let mut plan = RegistrationPlan::default();
         plan.set_name_servers(name_servers, now(&*env.clock));

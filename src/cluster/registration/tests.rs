@@ -72,6 +72,8 @@ fn registration(name: &str) -> Registration {
         zone: None,
         acting_master: None,
         queries_members: false,
+        uses_elections: false,
+        holds_data: false,
         period: Duration::from_secs(30),
         timeout: Duration::from_secs(24),
         force_register: true,

@@ -48,6 +48,8 @@ pub(crate) fn registration(
         acting_master: config.group.acting_master.then_some(acting_master_options),
         // A master that started with an empty store asks the NameServers for the other brokers with its name.
         queries_members: started.must_check_for_replicas,
+        uses_elections: config.uses_elections(),
+        holds_data: false,
         period: config.registration.period,
         timeout: config.registration.timeout,
         force_register: config.registration.force,

@@ -1,7 +1,6 @@
-//! Polling of the NameServers for the members of a broker group (the brokers that share a broker name), and merging of
-//! their responses. Times are `Duration`s on the monotonic clock.
+//! Polling of the NameServers for the members of a broker group (the brokers that share a broker name).
+//! Times are `Duration`s on the monotonic clock.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mqcontainer_broker::Members;
@@ -67,16 +66,4 @@ impl MemberPoll {
     pub fn response(&self) -> Option<&Members> {
         self.response.as_ref()
     }
-}
-
-/// Merges the responses, so that a member is gone only when every responding NameServer has dropped it. Returns `None`
-/// if there is no response. If NameServers disagree on the address of an id, the first response wins.
-pub(super) fn union<'a>(responses: impl Iterator<Item = &'a Members>) -> Option<Members> {
-    responses.fold(None, |union: Option<Members>, Members(members)| {
-        let mut merged: BTreeMap<_, _> = union.map(|Members(known)| known).unwrap_or_default();
-        for (id, address) in members {
-            merged.entry(*id).or_insert_with(|| address.clone());
-        }
-        Some(Members(merged))
-    })
 }

@@ -4,7 +4,7 @@
 //! Each broker is registered with each NameServer independently:
 //!
 //! - A broker registers at once when it is added or its topics change, and again after a lost connection.
-//! - A failed registration is retried after a delay that grows from 1 s to 5 s.
+//! - An unreachable NameServer is tried twice a second. After a refusal, the delay grows from 1 s to 5 s.
 //! - A registered broker periodically either registers again or checks with QUERY_DATA_VERSION that the NameServer
 //!   still has its current topics.
 //! - A removed broker is unregistered and then forgotten.
@@ -27,6 +27,7 @@ use std::time::Duration;
 use mqcontainer_broker::tables::metadata::snapshot::RegisteredTopics;
 use mqcontainer_broker::{MasterAddresses, Members};
 use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity, Millis, Moment, millis};
+use mqcontainer_remoting::lookup::merge_replicas;
 use tokio::sync::OnceCell;
 
 use self::state::RegistrationState;
@@ -396,8 +397,9 @@ impl RegistrationPlan {
         if !self.members.contains_key(identity) && !states.clone().all(|state| state.member_poll.has_completed_once()) {
             return;
         }
-        if let Some(members) = members::union(states.filter_map(|state| state.member_poll.response())) {
-            self.members.insert(identity.clone(), members);
+        let views: Vec<_> = states.filter_map(|state| state.member_poll.response()).map(|Members(view)| view).collect();
+        if let Some(members) = merge_replicas(&views, BrokerId::MASTER) {
+            self.members.insert(identity.clone(), Members(members));
         }
     }
 

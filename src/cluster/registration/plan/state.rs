@@ -22,7 +22,10 @@ use super::members::MemberPoll;
 use super::{BrokerEntry, CallKind, Outcome, RegistrationPayload, next_round};
 use crate::cluster::registration::ActingMasterOptions;
 
-/// Delay after the first failure.
+/// Interval of attempts to reach a NameServer. It is short, because one that returns holds its clients' queries until
+/// the brokers have registered.
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
+/// Delay after the first refusal.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 /// Maximum delay between retries. A Java broker instead waits for its next periodic registration, 30 s later.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
@@ -194,7 +197,10 @@ impl RegistrationState {
                 self.maybe_registered &= kind != CallKind::Heartbeat;
                 let backoff = RETRY_DELAY_MIN.saturating_mul(1 << self.failures.min(8)).min(RETRY_DELAY_MAX);
                 self.failures = self.failures.saturating_add(1);
-                self.registration_due = now + backoff;
+                self.registration_due = match outcome {
+                    Outcome::Unreachable(_) => next_round(now, RECONNECT_INTERVAL),
+                    _ => now + backoff,
+                };
             }
         }
     }
