@@ -107,7 +107,8 @@ impl Core {
     }
 
     fn handle_requests_deferred_for_term_state(&mut self, actions: &mut Vec<Action>) {
-        if self.ha.awaits_term_state() {
+        // During a handover, the actor takes these requests and relays them.
+        if self.ha.awaits_term_state() || self.ha.is_in_planned_handover() {
             return reject_expired_queries(&mut self.ha.term_state.deferred, &self.context, actions);
         }
         let now = self.context.time.wall;

@@ -106,6 +106,10 @@ impl Core {
         let Some(replica) = self.ha.controller_replica() else { return };
         let (term, previously_confirmed) = (replica.term(), replica.confirm_offset());
 
+        if self.ha.is_handing_over() {
+            // The confirmation that completes a handover may also be the one for which stored sends wait.
+            self.responder().release_synced_responses(actions);
+        }
         let (now, revisions, links) = (self.context.time.steady, self.revisions(), self.slave_links(term));
         let metadata_replicated =
             self.ha.is_handing_over() && self.responses.slave_sync.is_synced(now, ALL_IN_SYNC_STATE_SET, revisions);
@@ -121,7 +125,7 @@ impl Core {
             is_linked_to_master: self.ha.is_following(),
             slave_links: &links,
             slaves_serve_reads: self.context.config.requests.slave_read,
-            has_waiting_producers: !self.responses.waiters.is_empty(),
+            has_waiting_producers: !self.responses.waiters.is_empty() || self.responses.slave_sync.has_waiters(),
             metadata_replicated,
             is_term_state_written: self.ha.term_state.is_passed_on(),
         };

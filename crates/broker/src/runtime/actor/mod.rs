@@ -343,6 +343,9 @@ impl Actor {
         let env = &self.host.resources.env;
         self.machine.core.context.memory_shortage = env.memory.recent_shortage(|| env.clock.monotonic());
         self.machine.turn(now, day, &mut self.inputs, &mut self.host);
+        if relay::recall_deferred_requests(&mut self.machine.core, &mut self.inputs) {
+            self.machine.turn(now, day, &mut self.inputs, &mut self.host);
+        }
         while self.host.advance_relay(&self.machine.core, &mut self.inputs) {
             self.machine.turn(now, day, &mut self.inputs, &mut self.host);
         }

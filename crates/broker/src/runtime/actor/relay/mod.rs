@@ -167,6 +167,18 @@ impl Relay {
     }
 }
 
+/// Moves the requests that a new master has deferred back to `inputs` if it is already handing over, so that they are
+/// relayed instead of refused. Returns whether there were any.
+pub(super) fn recall_deferred_requests(core: &mut Core, inputs: &mut Inputs) -> bool {
+    if !core.ha.term_state.deferred.has_queries() || !core.ha.is_in_planned_handover() {
+        return false;
+    }
+    for query in core.ha.term_state.deferred.take_queries().into_iter().rev() {
+        inputs.push_first(Event::Request { id: query.request_id, client: query.client, command: query.command });
+    }
+    true
+}
+
 impl ActorHost {
     /// Takes a request that this broker must not handle now, and returns whether it did.
     pub(super) fn relay_if_needed(&mut self, core: &Core, id: RequestId, from: &Client, command: &mut Command) -> bool {

@@ -53,7 +53,7 @@ pub(crate) struct BrokerState<'a> {
     pub slave_links: &'a [SlaveLink],
     /// `slaveReadEnable`, without which a master sends no consumer to a slave.
     pub slaves_serve_reads: bool,
-    /// Whether any send is waiting for its message to be flushed or replicated.
+    /// Whether any response waits for a flush, or for the slaves to get a message or a change of metadata.
     pub has_waiting_producers: bool,
     /// Whether the slaves have fetched the final metadata of this master during a handover.
     pub metadata_replicated: bool,
