@@ -158,11 +158,10 @@ impl Driver {
         owned_socket(&mut self.socket)?.outbound.append(commands, self.connection.counters());
         let is_socket_full = self.write(context)?;
         let pause_bytes = self.connection.transport().limits().outbox_pause_bytes;
-        let read_state = if draining || (is_socket_full && queued_bytes > pause_bytes) {
-            ReadState::Paused
-        } else {
-            self.read(context)?
-        };
+        // A connection that forwards requests keeps reading. Its server pauses too while responses wait, so neither
+        // side would ever resume.
+        let is_backlogged = is_socket_full && queued_bytes > pause_bytes && !self.connection.has_unlimited_calls();
+        let read_state = if draining || is_backlogged { ReadState::Paused } else { self.read(context)? };
         if read_state == ReadState::Progress {
             return Ok(true);
         }

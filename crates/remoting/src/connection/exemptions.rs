@@ -116,7 +116,7 @@ impl Connection {
         self.shared.exemptions.has_unlimited_calls.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn has_unlimited_calls(&self) -> bool {
+    pub(crate) fn has_unlimited_calls(&self) -> bool {
         self.shared.exemptions.has_unlimited_calls.load(Ordering::Relaxed)
     }
 }

@@ -14,6 +14,7 @@ use mqcontainer_protocol::ids::BrokerIdentity;
 use mqcontainer_protocol::{forwarded, json, long_poll};
 use mqcontainer_remoting::{CallError, Client, Connection, ConnectionId, Provenance, PushError, Request, Service};
 
+use super::link::Load;
 use super::period::Scope;
 use super::{HeldRequest, LinkId};
 use crate::basics::error::Error;
@@ -70,7 +71,7 @@ pub(super) enum Outcome {
     /// A request that was sent over `connection` has ended. It is `returned` if it certainly had no effect.
     Ended {
         connection: ConnectionId,
-        is_poll: bool,
+        load: Load,
         returned: Option<Box<HeldRequest>>,
     },
 }
@@ -160,6 +161,7 @@ impl Calls {
     /// a call too, so that the master can return it.
     pub(super) fn send(self: &Arc<Self>, link: LinkId, master: &Arc<MasterConnection>, mut request: HeldRequest) {
         let is_poll = request.is_poll();
+        let load = request.load();
         let timeout = RESPONSE_TIMEOUT + long_poll::poll_time(&request.command).unwrap_or_default();
         let connection = master.0.clone();
         let keeps_open = (!is_poll).then(|| Arc::clone(master));
@@ -181,7 +183,7 @@ impl Calls {
             }
             let returned = respond_or_return(request, async { call?.await }.await).map(Box::new);
             drop(keeps_open);
-            calls.report(link, Outcome::Ended { connection: connection.id(), is_poll, returned }).await;
+            calls.report(link, Outcome::Ended { connection: connection.id(), load, returned }).await;
         });
     }
 

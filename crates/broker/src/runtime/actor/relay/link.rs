@@ -1,7 +1,7 @@
 //! A link: the requests of one client connection on their way to the master.
 //!
 //! A link keeps them in order. It turns to another broker only after every request that it has sent, other than a
-//! poll, has been answered or returned.
+//! poll or a query, has been answered or returned.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +22,17 @@ const RETRY_MILLIS: i64 = 1_000;
 
 /// How long requests are held after a refusal. It may be permanent, and clients need time to try another broker.
 const HOLD_AFTER_REFUSAL_MILLIS: i64 = 500;
+
+/// Further requests stay held while a link has this many bytes at the master. Admission control lets a client have more
+/// in flight than fits in a connection's outbox.
+const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
+
+/// The number and size of the requests for whose responses a link waits.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Load {
+    pub(super) requests: usize,
+    pub(super) bytes: usize,
+}
 
 pub(super) struct Link {
     id: LinkId,
@@ -44,8 +55,7 @@ enum State {
 
 struct OpenState {
     connection: Arc<MasterConnection>,
-    /// The number of requests at the master, not counting polls.
-    in_flight: usize,
+    in_flight: Load,
     /// Whether the master has returned a request. It then returns all later ones on this connection.
     has_returned: bool,
 }
@@ -73,9 +83,11 @@ impl Link {
 
     pub(super) fn on_opened(&mut self, now: Moment, result: Result<MasterConnection, OpenError>) {
         self.state = match result {
-            Ok(connection) => {
-                State::Open(OpenState { connection: Arc::new(connection), in_flight: 0, has_returned: false })
-            }
+            Ok(connection) => State::Open(OpenState {
+                connection: Arc::new(connection),
+                in_flight: Load::default(),
+                has_returned: false,
+            }),
             Err(error) => {
                 let hold_until = hold_end_after(&error, self.id.scope, now, self.hold_until.unwrap_or(now));
                 self.hold_until = Some(hold_until);
@@ -86,17 +98,25 @@ impl Link {
         };
     }
 
-    pub(super) fn on_ended(&mut self, connection: ConnectionId, is_poll: bool, is_returned: bool) {
+    pub(super) fn on_ended(&mut self, connection: ConnectionId, load: Load, is_returned: bool) {
         if let State::Open(open) = &mut self.state
             && open.connection.0.id() == connection
         {
-            open.in_flight -= usize::from(!is_poll);
+            open.in_flight.requests -= load.requests;
+            open.in_flight.bytes -= load.bytes;
             open.has_returned |= is_returned;
         }
     }
 
-    /// Moves the held requests toward `target`, and returns those that this broker must handle itself.
-    pub(super) fn advance(&mut self, now: Moment, target: Target, calls: &Arc<Calls>) -> Vec<HeldRequest> {
+    /// Moves the held requests toward `target`, and returns those that this broker must handle itself. A wait
+    /// for a master that begins now lasts until `hold_end`.
+    pub(super) fn advance(
+        &mut self,
+        now: Moment,
+        target: Target,
+        hold_end: Moment,
+        calls: &Arc<Calls>,
+    ) -> Vec<HeldRequest> {
         if self.client.is_closed() {
             // A poll would take messages that nobody receives.
             self.held.retain(|_, request| !request.is_poll());
@@ -107,15 +127,19 @@ impl Link {
             && !open.connection.0.is_closed()
         {
             self.hold_until = None;
-            for request in std::mem::take(&mut self.held).into_values() {
-                open.in_flight += usize::from(!request.is_poll());
+            while open.in_flight.bytes < IN_FLIGHT_BYTES_MAX
+                && let Some((_, request)) = self.held.pop_first()
+            {
+                let load = request.load();
+                open.in_flight.requests += load.requests;
+                open.in_flight.bytes += load.bytes;
                 calls.send(self.id, &open.connection, request);
             }
             return Vec::new();
         }
-        let is_overdue = now >= *self.hold_until.get_or_insert(now.plus(self.id.scope.hold_millis()));
+        let is_overdue = now >= *self.hold_until.get_or_insert(hold_end);
         if let State::Open(open) = &self.state {
-            match open.in_flight {
+            match open.in_flight.requests {
                 0 => calls.retire(Arc::clone(&open.connection)),
                 _ if is_overdue => open.connection.0.close("a former master does not respond to relayed requests"),
                 _ => return Vec::new(),
@@ -158,7 +182,7 @@ impl Link {
 
     /// Returns whether the link has no requests left and does not have to keep its client registered.
     pub(super) fn is_finished(&self) -> bool {
-        let is_idle = self.held.is_empty() && !matches!(&self.state, State::Open(open) if open.in_flight > 0);
+        let is_idle = self.held.is_empty() && !matches!(&self.state, State::Open(open) if open.in_flight.requests > 0);
         is_idle && (self.id.scope == Scope::Creation || self.target == Target::Here || self.client.is_closed())
     }
 }

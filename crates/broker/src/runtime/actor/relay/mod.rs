@@ -29,10 +29,11 @@ use crate::messages::event::Event;
 pub(crate) use calls::Report;
 use calls::{Calls, OpenError, Outcome};
 use heartbeats::Heartbeats;
-use link::Link;
+use link::{Link, Load};
 use mqcontainer_protocol::codes::{own, request};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::ids::Moment;
+use mqcontainer_protocol::requests::{Port, Requirement};
 use mqcontainer_protocol::{forwarded, long_poll};
 use mqcontainer_remoting::{Connection, ConnectionId, ReplySlot};
 use period::{Period, Scope, Target};
@@ -60,6 +61,20 @@ impl HeldRequest {
     fn is_poll(&self) -> bool {
         long_poll::poll_time(&self.command).is_some()
     }
+
+    /// Returns what the request adds to its link while it is at the master. Polls and queries can take long, and
+    /// later requests do not depend on them.
+    fn load(&self) -> Load {
+        match self.is_poll() || is_query(self.command.code) {
+            true => Load::default(),
+            false => Load { requests: 1, bytes: self.for_master.ext.held_bytes() + self.for_master.body.len() },
+        }
+    }
+}
+
+/// Returns whether a relayed request only reads messages, queue bounds or consumer lists.
+fn is_query(code: i32) -> bool {
+    Port::Broker.policy(code).is_some_and(|policy| matches!(policy.needs, Requirement::Nothing | Requirement::Ends))
 }
 
 /// The state of a connection over which another replica relays to this broker.
@@ -143,9 +158,9 @@ impl Relay {
                 }
                 self.changed.insert(id);
             }
-            Outcome::Ended { connection, is_poll, returned } => {
+            Outcome::Ended { connection, load, returned } => {
                 if let Some(link) = self.links.get_mut(&id) {
-                    link.on_ended(connection, is_poll, returned.is_some());
+                    link.on_ended(connection, load, returned.is_some());
                     self.changed.insert(id);
                 }
                 if let Some(request) = returned {
@@ -242,7 +257,8 @@ impl ActorHost {
         let mut released = Vec::new();
         for id in std::mem::take(changed) {
             let Some(link) = links.get_mut(&id) else { continue };
-            released.extend(link.advance(now, period.target(id.scope), calls));
+            let hold_end = id.scope.hold_end(now, core.ha.term_state.master_seen_at);
+            released.extend(link.advance(now, period.target(id.scope), hold_end, calls));
             if link.is_finished() {
                 links.remove(&id);
             }

@@ -10,6 +10,15 @@ use crate::handlers::ha::requirements::Mastership;
 /// successor within another 30 s. The rest is for clients that miss a round.
 const RELAY_MILLIS: i64 = 120_000;
 
+/// How long after the loss of its master a replica holds requests for the next one.
+const HOLD_MILLIS: i64 = 5_000;
+
+/// The shortest time that a new link gets to reach a master.
+const HOLD_MILLIS_MIN: i64 = 1_000;
+
+/// A slave that has just started asks for its master every second, and Java's admin tools wait 5 s.
+const CREATION_HOLD_MILLIS: i64 = 2_000;
+
 /// How long the links have to register their clients with a new master before its consumer lists are used.
 const REGISTRATION_MILLIS: i64 = 1_000;
 
@@ -23,12 +32,12 @@ pub(super) enum Scope {
 }
 
 impl Scope {
-    /// Returns how long requests wait for a master.
-    pub(super) fn hold_millis(self) -> i64 {
+    /// Returns when a wait for a master that begins now ends. `master_seen_at` is when this replica last was a master or
+    /// followed one. If that is long ago, the wait is short, so that consumers and tools can read from this replica.
+    pub(super) fn hold_end(self, now: Moment, master_seen_at: Option<Moment>) -> Moment {
         match self {
-            Scope::Messaging => 5_000,
-            // A slave that has just started asks for its master every second, and Java's admin tools wait 5 s.
-            Scope::Creation => 2_000,
+            Scope::Messaging => master_seen_at.unwrap_or(now).plus(HOLD_MILLIS).max(now.plus(HOLD_MILLIS_MIN)),
+            Scope::Creation => now.plus(CREATION_HOLD_MILLIS),
         }
     }
 }
@@ -161,6 +170,12 @@ mod tests {
         period.on_unsupported();
         assert_eq!(observe(period, 3, Slave, Some("b")), Target::Here);
         assert_eq!(observe(period, 4, Slave, Some("c")), Target::Master("c".into()));
+    }
+
+    #[test]
+    fn a_new_client_waits_only_briefly_for_a_master_that_is_long_gone() {
+        assert_eq!(Scope::Messaging.hold_end(Moment(10), Some(Moment(0))), Moment(HOLD_MILLIS));
+        assert_eq!(Scope::Messaging.hold_end(Moment(60_000), Some(Moment(0))), Moment(60_000 + HOLD_MILLIS_MIN));
     }
 
     #[test]
