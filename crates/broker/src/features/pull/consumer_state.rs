@@ -1,11 +1,12 @@
 //! Consumer state: consumer offsets, suspended pulls, filters and the credit of limited groups.
 //!
-//! The types in `ConsumerState` must not refer to other parts of the broker's state, such as connected clients, topics,
+//! The types in `ConsumerState` must not contain other parts of the broker's state, such as connected clients, topics,
 //! delay levels or the broker's role. The only waiting requests that they may hold are suspended pulls.
 
 use mqcontainer_protocol::ids::QueueOffset;
 
 use super::long_poll::{PendingPulls, Pull};
+use crate::tables::clients::registry::Consumers;
 use crate::tables::filter::sql::FilterCache;
 use crate::tables::offsets::ConsumerOffsets;
 use crate::tables::offsets::added_queues::AddedQueues;
@@ -34,9 +35,17 @@ pub struct ConsumerState {
 }
 
 impl ConsumerState {
-    /// Removes and returns the offset reset that `pull` has to deliver to its consumer, if there is one.
-    pub(crate) fn take_reset(&mut self, pull: &Pull) -> Option<QueueOffset> {
-        let own = self.broadcast_resets.take(pull.connection, &pull.topic, &pull.group, pull.queue);
+    /// Removes and returns the offset reset that `pull` has to deliver to its consumer, if there is one. A relayed
+    /// consumer gets it once, whichever of its connections it was meant for.
+    pub(crate) fn take_reset(&mut self, pull: &Pull, consumers: &Consumers) -> Option<QueueOffset> {
+        let mut own = None;
+        if !self.broadcast_resets.by_connection().is_empty() {
+            for connection in
+                consumers.other_connections(&pull.group, pull.connection).into_iter().chain([pull.connection])
+            {
+                own = self.broadcast_resets.take(connection, &pull.topic, &pull.group, pull.queue).or(own);
+            }
+        }
         self.offsets.take_reset(&pull.topic, &pull.group, pull.queue).or(own)
     }
 }

@@ -175,7 +175,7 @@ pub(crate) fn consumer_connection(clients: &Clients, command: &Command) -> Resul
 
 pub(super) fn connected_consumers(clients: &Clients, group: &str) -> Option<ConsumerConnection> {
     clients.consumers.get(group).map(|group| ConsumerConnection {
-        connection_set: connections(&group.members),
+        connection_set: connections(clients, &group.members),
         consume_from_where: group.consume_from_where,
         consume_type: group.consume_type,
         message_model: group.message_model,
@@ -188,7 +188,7 @@ pub(crate) fn producer_connection(clients: &Clients, command: &Command) -> Resul
     let name = ProducerGroupRequest::decode(&command.ext)?.producer_group;
     let members = clients.producers.members(name);
     let members = members.ok_or_else(|| Error::Failed { reason: format!("the producer group[{name}] not exist") })?;
-    Ok(ok_json(&ProducerConnection { connection_set: connections(members) }))
+    Ok(ok_json(&ProducerConnection { connection_set: connections(clients, members) }))
 }
 
 /// Handles GET_ALL_PRODUCER_INFO.
@@ -200,8 +200,9 @@ pub(crate) fn producer_table(clients: &Clients) -> Command {
         remote_ip: member.remote.to_string(),
         version: member.version,
     };
-    let groups = clients.producers.iter();
-    let data = groups.map(|(group, members)| (group.to_owned(), members.values().map(info).collect()));
+    let data = clients.producers.iter().map(|(group, members)| {
+        (group.to_owned(), clients.consumers.distinct(members).map(|(_, member)| info(member)).collect())
+    });
     ok_json(&ProducerTable { data: data.collect() })
 }
 
@@ -214,12 +215,12 @@ fn tps_over_last_minute(stats: &Stats, series: &str, key: &str) -> f64 {
     stats.find(series, key).map_or(0.0, |series| series.read().stats_minute.tps)
 }
 
-fn connections(members: &ClientsByConnection) -> Vec<Connection> {
+fn connections(clients: &Clients, members: &ClientsByConnection) -> Vec<Connection> {
     let connection = |member: &Member| Connection {
         client_addr: member.remote.to_string(),
         client_id: member.client_id.to_string(),
         language: member.language,
         version: member.version,
     };
-    members.values().map(connection).collect()
+    clients.consumers.distinct(members).map(|(_, member)| connection(member)).collect()
 }

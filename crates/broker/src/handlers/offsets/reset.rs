@@ -155,7 +155,7 @@ impl OffsetResets<'_> {
         let broadcasting =
             self.clients.consumers.last_known(group).filter(|it| it.message_model == MessageModel::Broadcasting);
         let members: Vec<_> = broadcasting.iter().flat_map(|it| it.members.keys().copied()).collect();
-        let broadcast_consumers = broadcasting.map(|_| members.len());
+        let broadcast_consumers = broadcasting.map(|it| self.clients.consumers.distinct(&it.members).count());
         if let Err(error) = self.consumer_state.broadcast_resets.add(&topic_group, &members, offsets) {
             return error.to_response().into();
         }
@@ -170,7 +170,7 @@ impl OffsetResets<'_> {
             table.insert(message_queue(self.context, topic, queue.0), offset.0);
         }
         for pull in self.consumer_state.pending_pulls.release_group(topic, group) {
-            match self.consumer_state.take_reset(&pull) {
+            match self.consumer_state.take_reset(&pull, &self.clients.consumers) {
                 Some(offset) => actions.push(Action::Reply {
                     to: pull.request_id,
                     response: offset_reset_response(self.context, &pull, offset),

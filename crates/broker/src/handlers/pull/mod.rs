@@ -136,7 +136,7 @@ impl PullHandler<'_> {
         }
         // A reset that was passed to the successor must not take effect here as well.
         if !self.ha.term_state.is_frozen()
-            && let Some(offset) = self.consumer_state.take_reset(&pull)
+            && let Some(offset) = self.consumer_state.take_reset(&pull, &self.clients.consumers)
         {
             actions.push(Action::Reply { to, response: offset_reset_response(self.context, &pull, offset) });
             return Ok(());

@@ -284,6 +284,38 @@ impl Consumers {
         self.relayed.contains(&connection)
     }
 
+    /// Iterates over the members of a producer or consumer group, without the further connections that relays add for
+    /// a client.
+    pub(crate) fn distinct<'a>(
+        &'a self,
+        members: &'a ClientsByConnection,
+    ) -> impl Iterator<Item = (&'a ConnectionId, &'a Member)> {
+        let direct = members.iter().filter(|(connection, _)| !self.is_relayed(**connection));
+        let mut listed: BTreeSet<_> = direct.map(|(_, member)| &member.client_id).collect();
+        members
+            .iter()
+            .filter(move |(connection, member)| !self.is_relayed(**connection) || listed.insert(&member.client_id))
+    }
+
+    /// Returns the other connections, direct or relayed, of the broadcasting consumer on `connection`.
+    ///
+    /// Broadcasting consumers may share a client id. Each sends heartbeats to every replica, so an id stands for one
+    /// consumer only if it has exactly one direct connection. Otherwise the result is empty.
+    pub(crate) fn other_connections(&self, group: &str, connection: ConnectionId) -> Vec<ConnectionId> {
+        if self.relayed.is_empty() {
+            return Vec::new();
+        }
+        let Some(group) = self.get(group).filter(|group| group.message_model == MessageModel::Broadcasting) else {
+            return Vec::new();
+        };
+        let Some(own) = group.members.get(&connection) else { return Vec::new() };
+        let namesakes = group.members.iter().filter(|(_, it)| it.client_id == own.client_id && it.user == own.user);
+        let mut connections: Vec<_> = namesakes.map(|(connection, _)| *connection).collect();
+        let is_one_consumer = connections.iter().filter(|other| !self.is_relayed(**other)).count() == 1;
+        connections.retain(|other| is_one_consumer && *other != connection);
+        connections
+    }
+
     /// Removes consumers whose heartbeats have timed out. Returns their groups and their connections.
     pub(crate) fn expire(&mut self, now: Moment) -> (Vec<Arc<str>>, Vec<ConnectionId>) {
         let expired = expired_members(self.members_from(""), now).into_iter();

@@ -194,3 +194,23 @@ fn check_client_config_validates_the_filter_expression() {
     );
     check("enablePropertyFilter = true", "XPATH", "a", (1, "the supported types are TAG and SQL92"));
 }
+
+#[test]
+fn relayed_connections_belong_to_a_broadcasting_consumer_only_if_its_id_is_unique() {
+    let mut broker = TestBroker::new();
+    let heartbeat = r#"{"clientID":"a","consumerDataSet":[{"groupName":"g","messageModel":"BROADCASTING"}]}"#;
+    let mut join = |connection, is_relayed| {
+        if is_relayed {
+            broker.machine.core.clients.consumers.mark_as_relayed(ConnectionId(connection));
+        }
+        broker.send_from(connection, command(HEART_BEAT, &[], heartbeat));
+        let consumers = &broker.machine.core.clients.consumers;
+        let listed = consumers.distinct(&consumers.get("g").unwrap().members).map(|(connection, _)| connection.0);
+        let others = consumers.other_connections("g", ConnectionId(1)).into_iter().map(|connection| connection.0);
+        (Vec::from_iter(listed), Vec::from_iter(others))
+    };
+    assert_eq!(join(1, true), (vec![1], vec![]));
+    assert_eq!(join(2, true), (vec![1], vec![]));
+    assert_eq!(join(3, false), (vec![3], vec![2, 3]));
+    assert_eq!(join(4, false), (vec![3, 4], vec![]));
+}
