@@ -22,6 +22,12 @@ use crate::tables::clients::lock_quorum::VoteOutcome;
 /// How long to wait for another broker's vote. Java uses the same timeout. It also applies to forwarded unlocks.
 const VOTE_TIMEOUT_MILLIS: u64 = 1_000;
 
+/// Returns whether the other brokers of the group vote on locks. In an elected group, only the master grants any: a
+/// slave would refuse the vote, or relay it back.
+fn locks_on_replicas(context: &BrokerContext) -> bool {
+    context.config.group.strict_lock && !context.config.uses_elections()
+}
+
 /// Handles LOCK_BATCH_MQ: locks the available queues and responds with the requested queues that the client now holds.
 pub(crate) fn lock_queues(
     clients: &mut Clients,
@@ -40,7 +46,7 @@ pub(crate) fn lock_queues(
     );
     let total_replicas = context.config.replication.total as usize;
     let quorum = total_replicas / 2 + 1;
-    if !context.config.group.strict_lock || lock_request.only_this_broker || quorum == 1 {
+    if !locks_on_replicas(context) || lock_request.only_this_broker || quorum == 1 {
         actions.push(Action::Reply { to: request_id, response: ok_json(&LockResponse { locked: granted }) });
         return Ok(());
     }
@@ -96,7 +102,7 @@ pub(crate) fn unlock_queues(
     actions: &mut Vec<Action>,
 ) -> Result<Command, Error> {
     let lock_request: LockRequest = decode_body(command)?;
-    if context.config.group.strict_lock && !lock_request.only_this_broker {
+    if locks_on_replicas(context) && !lock_request.only_this_broker {
         unlock_everywhere(clients, ha, context, &lock_request, actions);
     } else {
         clients.locks.unlock(&lock_request.consumer_group, &lock_request.client_id, &lock_request.mq_set);
