@@ -1,4 +1,4 @@
-//! What a replica adds to the requests that it relays to its master, and which requests those are.
+//! What a replica adds to the requests that it relays to its master.
 //!
 //! A request's mark is its remark, which no signature covers, so the caller's own signature stays valid. Anyone can
 //! set a mark, and it may therefore only restrict a request. Only `own::OPEN_RELAY`, which needs a replica's
@@ -28,11 +28,6 @@ pub fn mark(request: &mut Command, caller: IpAddr) {
 /// Returns the address of the client for which `request` claims to be forwarded.
 pub fn caller(request: &Command) -> Option<IpAddr> {
     request.remark.as_deref()?.strip_prefix(PREFIX)?.parse().ok()
-}
-
-/// Returns whether a former master relays the requests with this code after a handover.
-pub fn applies_after_handover(code: i32) -> bool {
-    Handling::of(code) == Handling::Relayed
 }
 
 /// Returns whether consumers divide their queues by the response to this request.

@@ -22,6 +22,7 @@ use mqcontainer_replication::link::security::LinkSecurity;
 use mqcontainer_replication::link::tcp::Listener;
 use mqcontainer_replication::resync::{is_log_discard_pending, needs_resync, raft_state_file};
 use mqcontainer_replication::slaves_file::{Restore, SlavesFile};
+use mqcontainer_store::file_names::RECENT_MASTER;
 use mqcontainer_store::owner::StoreOwner;
 use mqcontainer_store::{ArchiveAccess, CommitOffsetSource, DiskShares, Progress, SpaceLimits, Store};
 use tokio::sync::watch;
@@ -372,6 +373,8 @@ pub fn open_with_archive(
     let mut core = Core::new(Arc::clone(config), store.view(), &loaded, now, seed)
         .map_err(|(file, error)| unreadable_error(&config_dir, file, &error))?;
     core.ha.group.awaits_only_offsets = awaits_only_offsets;
+    core.ha.term_state.was_master_before_start =
+        config.uses_elections() && disk.exists(&config.store.root.join(RECENT_MASTER));
     if starts_as_master {
         start_leading(&mut core, &mut store, is_epoch_unsaved);
     }

@@ -74,6 +74,7 @@ table! {
     // How the last run ended.
     BOOT_MARKER        = "raftLife",                Backup::Omitted, Restore::Removed;
     LOG_LOSS_MARKER    = "inDoubt",                 Backup::Omitted, Restore::Removed;
+    RECENT_MASTER      = "recentMaster",            Backup::Omitted, Restore::Removed;
     ABORT              = "abort",                   Backup::Omitted, Restore::Removed;
     DURABLE_OFFSET     = "durable",                 Backup::Omitted, Restore::Removed;
     TRUSTED_TIME       = "trustedTime",             Backup::Omitted, Restore::Removed;

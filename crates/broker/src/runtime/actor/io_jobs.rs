@@ -12,6 +12,7 @@ use mqcontainer_config::Change;
 use mqcontainer_env::mailbox::Sender;
 use mqcontainer_env::{Computation, Disk, Job, JobLength, TaskKind};
 
+use super::relay::MarkerChange;
 use super::{ActorHost, TaskResult};
 use crate::engine::machine::PrePersistHook;
 use crate::messages::event::Event;
@@ -108,6 +109,25 @@ impl ActorHost {
             let mut guard = CompletionGuard::new(task_result_sender);
             let result = write(&*disk);
             guard.send(TaskResult::Event(to_event(result)));
+        });
+        self.unsubmitted_jobs.push_back((JobLength::Short, job));
+    }
+
+    /// Creates or removes the file that makes this replica relay after a restart.
+    pub(super) fn change_relay_marker(&mut self, path: PathBuf, change: MarkerChange) {
+        let (disk, task_result_sender) =
+            (Arc::clone(&self.resources.env.disk), self.resources.task_result_sender.clone());
+        let job = Box::new(move || {
+            let mut guard = CompletionGuard::new(task_result_sender);
+            let result = match change {
+                MarkerChange::Create => disk.replace(&path, b"", None),
+                MarkerChange::Remove => disk.remove(&path),
+            };
+            if let Err(error) = result {
+                tracing::warn!(path = %path.display(), %error,
+                    "cannot record whether this replica was recently the master; this affects only its relaying after a restart");
+            }
+            guard.send(TaskResult::RelayMarkerChanged);
         });
         self.unsubmitted_jobs.push_back((JobLength::Short, job));
     }

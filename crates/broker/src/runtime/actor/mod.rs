@@ -97,6 +97,8 @@ pub(crate) enum TaskResult {
     PullEmpty { pull: Box<Pull>, read: ReadResult, slot: ReplySlot },
     /// A task of the relay has ended.
     Relay(Box<relay::Report>),
+    /// The job that creates or removes the file `recentMaster` has ended.
+    RelayMarkerChanged,
     /// A read has met a record that awaits repair.
     DamageFound,
     /// A store job on the I/O pool has ended.
@@ -349,6 +351,7 @@ impl Actor {
         while self.host.advance_relay(&self.machine.core, &mut self.inputs) {
             self.machine.turn(now, day, &mut self.inputs, &mut self.host);
         }
+        self.host.update_relay_marker(&self.machine.core);
         self.host.submit_jobs();
         self.host.update_postponement(&self.machine.core);
         self.host.publish_log_state(&self.machine);
@@ -501,6 +504,11 @@ impl ActorHost {
             }
             TaskResult::Relay(report) => {
                 self.relay.on_report(self.now().steady, *report);
+                None
+            }
+            TaskResult::RelayMarkerChanged => {
+                self.jobs_in_flight -= 1;
+                self.relay.on_marker_changed();
                 None
             }
             // Every turn looks at the store's list of damage.

@@ -100,9 +100,12 @@ impl Actor {
         // Running jobs still hold the store's files, so they must finish before the broker restarts.
         while self.host.jobs_in_flight > 0 {
             match self.host.resources.task_results.recv().await {
-                Some(TaskResult::Job(_) | TaskResult::JobPanicked | TaskResult::FileEncoded { .. }) => {
-                    self.host.jobs_in_flight -= 1
-                }
+                Some(
+                    TaskResult::Job(_)
+                    | TaskResult::JobPanicked
+                    | TaskResult::FileEncoded { .. }
+                    | TaskResult::RelayMarkerChanged,
+                ) => self.host.jobs_in_flight -= 1,
                 Some(TaskResult::Event(event)) if is_write_completion(&event) => self.host.jobs_in_flight -= 1,
                 Some(_) => {}
                 None => break,

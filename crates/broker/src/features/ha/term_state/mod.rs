@@ -56,6 +56,8 @@ pub(crate) struct TermStateTransfer {
     pub(crate) pending_writes: BTreeSet<RequestId>,
     /// When this broker last was a master or replicated from one.
     pub(crate) master_seen_at: Option<Moment>,
+    /// Whether this replica was the master shortly before its previous incarnation ended.
+    pub(crate) was_master_before_start: bool,
     /// When an election last made this broker the master.
     pub(crate) promoted_at: Option<Moment>,
 }

@@ -1,9 +1,10 @@
 //! The relay, through which a replica passes requests to its master.
 //!
 //! Clients keep using a former master until they next fetch their routes. From the start of a planned handover, that
-//! broker therefore holds the requests that need a master, and then relays them to its successor (`period.rs`). Any
-//! slave relays the creation of topics and groups. Each client connection has its own connection to the master
-//! (`link.rs`, `calls.rs`), over which the client is also registered there (`heartbeats.rs`).
+//! broker therefore holds the requests that need a master, and then relays them to its successor (`period.rs`). A
+//! recent master also relays after a restart (`marker.rs`), and any slave relays the creation of topics and groups. Each
+//! client connection has its own connection to the master (`link.rs`, `calls.rs`), over which the client is also
+//! registered there (`heartbeats.rs`). `protocol/requests.rs` says which requests are relayed.
 //!
 //! Invariants:
 //! - The core has not begun to execute a relayed request, and a request is sent again only if the master returned it.
@@ -13,6 +14,7 @@
 mod calls;
 mod heartbeats;
 mod link;
+mod marker;
 mod period;
 
 use std::sync::Arc;
@@ -30,12 +32,15 @@ pub(crate) use calls::Report;
 use calls::{Calls, OpenError, Outcome};
 use heartbeats::Heartbeats;
 use link::{Link, Load};
-use mqcontainer_protocol::codes::{own, request};
+use marker::Marker;
+pub(super) use marker::MarkerChange;
+use mqcontainer_protocol::codes::own;
 use mqcontainer_protocol::command::Command;
-use mqcontainer_protocol::ids::Moment;
-use mqcontainer_protocol::requests::{Port, Requirement};
+use mqcontainer_protocol::ids::{Moment, Now};
+use mqcontainer_protocol::requests::{Handling, Port, Requirement};
 use mqcontainer_protocol::{forwarded, long_poll};
 use mqcontainer_remoting::{Connection, ConnectionId, ReplySlot};
+use mqcontainer_store::file_names::RECENT_MASTER;
 use period::{Period, Scope, Target};
 
 /// The interval at which all links are checked for timeouts and closed connections.
@@ -88,6 +93,7 @@ enum Incoming {
 pub(super) struct Relay {
     calls: Arc<Calls>,
     period: Period,
+    marker: Marker,
     heartbeats: Heartbeats,
     /// The connection limit bounds this table and `incoming`.
     links: HashMap<LinkId, Link>,
@@ -101,9 +107,12 @@ pub(super) struct Relay {
 
 impl Relay {
     pub(super) fn new(core: &Core, resources: &ActorResources) -> Relay {
+        let now = Now::new(resources.env.clock.now_millis(), resources.env.clock.monotonic()).steady;
+        let was_master = core.ha.term_state.was_master_before_start;
         Relay {
             calls: Calls::new(core.context.config.identity.clone(), resources),
-            period: Period::default(),
+            period: if was_master { Period::after_restart(now) } else { Period::default() },
+            marker: Marker::new(now, was_master),
             heartbeats: Heartbeats::default(),
             links: HashMap::new(),
             incoming: HashMap::new(),
@@ -120,6 +129,10 @@ impl Relay {
     /// Stops holding and relaying, because the broker is shutting down.
     pub(super) fn stop(&mut self) {
         self.period.stop();
+    }
+
+    pub(super) fn on_marker_changed(&mut self) {
+        self.marker.on_changed();
     }
 
     pub(super) fn on_connection_closed(&mut self, connection: ConnectionId) {
@@ -200,18 +213,18 @@ impl ActorHost {
         if !self.relay.released.is_empty() && self.relay.released.remove(&id) {
             return false;
         }
-        match command.code {
-            own::OPEN_RELAY => {
-                let Err(error) = self.accept_link(core, id, command) else { return false };
-                self.refuse(id, &error);
-                return true;
-            }
-            _ if !core.context.config.uses_elections() => return false,
-            request::HEART_BEAT | request::UNREGISTER_CLIENT => {
-                self.copy_registration(id, command);
-                return false;
-            }
-            _ => {}
+        if command.code == own::OPEN_RELAY {
+            let Err(error) = self.accept_link(core, id, command) else { return false };
+            self.refuse(id, &error);
+            return true;
+        }
+        if !core.context.config.uses_elections() {
+            return false;
+        }
+        let handling = Handling::of(command.code);
+        if handling == Handling::Both {
+            self.copy_registration(id, command);
+            return false;
         }
         if let Some(incoming) = self.relay.incoming.get_mut(&from.connection) {
             if *incoming == Incoming::Accepting && core.ha.mastership(&core.context) == Mastership::Serving {
@@ -224,14 +237,14 @@ impl ActorHost {
         if !self.relay.is_in_use() && !core.ha.is_in_planned_handover() {
             return false;
         }
-        if forwarded::applies_to(command.code) {
+        if handling == Handling::Forwarded {
             // The core itself asks to forward a creation once this broker is a slave.
             let must_wait = core.ha.is_in_planned_handover() && forwarded::caller(command).is_none();
             return must_wait && self.hold(id, Scope::Creation, command);
         }
         let is_answered_here = forwarded::depends_on_consumer_list(command.code)
-            && !self.relay.period.master_knows_consumers(core.context.time.steady);
-        forwarded::applies_after_handover(command.code) && !is_answered_here && self.hold(id, Scope::Messaging, command)
+            && !self.relay.period.relays_consumer_lists(core.context.time.steady);
+        handling == Handling::Relayed && !is_answered_here && self.hold(id, Scope::Messaging, command)
     }
 
     /// Responds to the creation of a topic or group with the master's response.
@@ -244,7 +257,7 @@ impl ActorHost {
 
     /// Advances the links after a turn. Returns whether it has given requests back to the core, in `inputs`.
     pub(super) fn advance_relay(&mut self, core: &Core, inputs: &mut Inputs) -> bool {
-        if !self.relay.is_in_use() && !core.ha.is_in_planned_handover() {
+        if !self.relay.is_in_use() && !self.relay.period.is_pending() && !core.ha.is_in_planned_handover() {
             return false;
         }
         let now = core.context.time.steady;
@@ -271,6 +284,16 @@ impl ActorHost {
             inputs.push_first(Event::Request { id, client, command });
         }
         has_released
+    }
+
+    /// Keeps the file `recentMaster` in line with the broker's role.
+    pub(super) fn update_relay_marker(&mut self, core: &Core) {
+        let context = &core.context;
+        if context.config.uses_elections()
+            && let Some(change) = self.relay.marker.observe(context.time.steady, !context.is_slave())
+        {
+            self.change_relay_marker(context.config.store.root.join(RECENT_MASTER), change);
+        }
     }
 
     /// Updates the period, and returns whether a target has changed. Every registered client gets a link to a new

@@ -8,7 +8,7 @@ use crate::handlers::ha::requirements::Mastership;
 
 /// How long a former master relays. A client fetches its route within 30 s, and sends its first heartbeat to the
 /// successor within another 30 s. The rest is for clients that miss a round.
-const RELAY_MILLIS: i64 = 120_000;
+pub(super) const RELAY_MILLIS: i64 = 120_000;
 
 /// How long after the loss of its master a replica holds requests for the next one.
 const HOLD_MILLIS: i64 = 5_000;
@@ -53,10 +53,16 @@ pub(super) enum Target {
     Master(Arc<str>),
 }
 
-/// The period from the start of a handover until clients have followed it.
+/// The period from the start of a handover, or from the restart of a recent master, until clients have followed the
+/// role.
 #[derive(Debug, Default)]
 pub(super) struct Period {
     ends_at: Option<Moment>,
+    /// The end of a period that begins as soon as this restarted replica finds a master. Until then it holds nothing,
+    /// because its group may be down, and a refused client can try another broker.
+    pending_until: Option<Moment>,
+    /// Whether this replica has not served since its start, and so may know only some of the consumers.
+    has_restarted: bool,
     master: Target,
     master_since: Moment,
     /// Whether `master` does not know OPEN_RELAY.
@@ -67,6 +73,10 @@ pub(super) struct Period {
 }
 
 impl Period {
+    pub(super) fn after_restart(now: Moment) -> Period {
+        Period { pending_until: Some(now.plus(RELAY_MILLIS)), has_restarted: true, ..Period::default() }
+    }
+
     /// Records the broker's role and the address of its master. Returns whether a target has changed.
     pub(super) fn observe(&mut self, now: Moment, mastership: Mastership, upstream: Option<&str>) -> bool {
         let was_active = self.is_active();
@@ -82,6 +92,11 @@ impl Period {
             (Mastership::Slave, Some(address)) => Target::Master(address.into()),
             _ => Target::Unknown,
         };
+        self.has_restarted &= mastership != Mastership::Serving;
+        self.pending_until = self.pending_until.filter(|end| now < *end && master != Target::Here);
+        if matches!(master, Target::Master(_)) {
+            self.ends_at = self.ends_at.max(self.pending_until.take());
+        }
         let has_moved = master != self.master;
         if has_moved {
             self.master = master;
@@ -96,6 +111,10 @@ impl Period {
         self.ends_at.is_some()
     }
 
+    pub(super) fn is_pending(&self) -> bool {
+        self.pending_until.is_some()
+    }
+
     pub(super) fn target(&self, scope: Scope) -> Target {
         match scope {
             Scope::Messaging if !self.is_active() || self.is_unsupported => Target::Here,
@@ -103,10 +122,11 @@ impl Period {
         }
     }
 
-    /// Returns whether the master has had time to learn of this broker's consumers. A consumer that got an incomplete
-    /// list would take the queues of the others.
-    pub(super) fn master_knows_consumers(&self, now: Moment) -> bool {
-        matches!(self.master, Target::Master(_)) && now.since(self.master_since) >= REGISTRATION_MILLIS
+    /// Returns whether the master's consumer lists are at least as complete as this broker's. A consumer that got an
+    /// incomplete list would take the queues of the others.
+    pub(super) fn relays_consumer_lists(&self, now: Moment) -> bool {
+        self.has_restarted
+            || matches!(self.master, Target::Master(_)) && now.since(self.master_since) >= REGISTRATION_MILLIS
     }
 
     /// Records that the current master accepts no relayed messaging.
@@ -146,8 +166,8 @@ mod tests {
     #[test]
     fn messaging_follows_the_master_until_the_period_ends() {
         let period = &mut relaying_to_b();
-        assert!(!period.master_knows_consumers(Moment(3)));
-        assert!(period.master_knows_consumers(Moment(2 + REGISTRATION_MILLIS)));
+        assert!(!period.relays_consumer_lists(Moment(3)));
+        assert!(period.relays_consumer_lists(Moment(2 + REGISTRATION_MILLIS)));
         assert_eq!(observe(period, RELAY_MILLIS - 1, Slave, Some("c")), Target::Master("c".into()));
         assert_eq!(observe(period, RELAY_MILLIS, Slave, Some("c")), Target::Here);
         assert_eq!(period.target(Scope::Creation), Target::Master("c".into()));
@@ -176,6 +196,26 @@ mod tests {
     fn a_new_client_waits_only_briefly_for_a_master_that_is_long_gone() {
         assert_eq!(Scope::Messaging.hold_end(Moment(10), Some(Moment(0))), Moment(HOLD_MILLIS));
         assert_eq!(Scope::Messaging.hold_end(Moment(60_000), Some(Moment(0))), Moment(60_000 + HOLD_MILLIS_MIN));
+    }
+
+    #[test]
+    fn a_restarted_master_relays_once_it_has_found_its_successor() {
+        let period = &mut Period::after_restart(Moment(0));
+        assert_eq!(observe(period, 1, Slave, None), Target::Here);
+        assert_eq!(observe(period, 2, Slave, Some("b")), Target::Master("b".into()));
+        assert!(period.relays_consumer_lists(Moment(2)));
+        assert_eq!(observe(period, 3, Slave, None), Target::Unknown);
+        assert_eq!(observe(period, RELAY_MILLIS, Slave, Some("c")), Target::Here);
+    }
+
+    #[test]
+    fn a_restart_is_forgotten_after_the_period_or_a_new_term_as_master() {
+        for (millis, mastership) in [(RELAY_MILLIS, Slave), (1, Serving)] {
+            let period = &mut Period::after_restart(Moment(0));
+            observe(period, millis, mastership, None);
+            assert!(!period.is_pending());
+            assert_eq!(observe(period, millis, Slave, Some("b")), Target::Here);
+        }
     }
 
     #[test]
