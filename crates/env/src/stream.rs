@@ -1,19 +1,22 @@
 //! The TCP or TLS stream used by all servers and clients.
 
 use std::io::{self, IoSlice};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 
 use crate::Resolver;
+
+/// How long `connect_from` waits for a connection from the preferred source address.
+const PREFERRED_SOURCE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Buffer space reserved for one lookahead read.
 const LOOKAHEAD_BYTES: usize = 256;
@@ -81,6 +84,26 @@ impl Stream {
     pub async fn connect(address: impl ToString) -> io::Result<Stream> {
         let address = address.to_string();
         Resolver::system().connect(&address, Stream::connect_resolved).await
+    }
+
+    /// Like [`Stream::connect`], but from the local address `source` if the peer can be reached from there.
+    ///
+    /// # Errors
+    /// See [`Resolver::connect`].
+    #[doc(hidden)]
+    pub async fn connect_from(source: IpAddr, address: &str) -> io::Result<Stream> {
+        let attempt = |remote| async move {
+            let connecting = async {
+                let socket = if source.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+                socket.bind(SocketAddr::new(source, 0))?;
+                socket.connect(remote).await
+            };
+            match tokio::time::timeout(PREFERRED_SOURCE_TIMEOUT, connecting).await {
+                Ok(Ok(socket)) => Ok(Stream::new(socket, remote)),
+                _ => Stream::connect_resolved(remote).await,
+            }
+        };
+        Resolver::system().connect(address, attempt).await
     }
 
     /// Connects to one IP address.
