@@ -276,6 +276,11 @@ impl HaState {
             return if requires_nonempty_peer_log { Err(EMPTY_RESYNC_SOURCE_ERROR.to_owned()) } else { Ok(None) };
         };
         let cache: EpochEntryCache = json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?;
+        // The address may come from a handshake, and lead to another broker or to this one.
+        let member = self.group.pre_online.as_ref().and_then(PreOnline::queried_member);
+        if cache.broker_name != context.identity.name || member.is_some_and(|member| member.0 != cache.broker_id) {
+            return Err(format!("broker {} of {} responds at that address", cache.broker_id, cache.broker_name));
+        }
         let member_log = LogSummary::from(&cache);
         self.slaves_ahead.early_reports.insert(BrokerId(cache.broker_id), member_log.clone());
         let LogSummary { epochs: member_epochs, end: member_end } = member_log;

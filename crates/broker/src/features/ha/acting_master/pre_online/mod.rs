@@ -226,6 +226,10 @@ impl PreOnline {
         self.merged_members.insert(member);
     }
 
+    pub(crate) fn queried_member(&self) -> Option<BrokerId> {
+        self.current_exchange.map(|(member, _)| member)
+    }
+
     /// Returns the slaves whose logs the master has compared with its own.
     #[must_use]
     pub(crate) fn compared_slaves(&self) -> &BTreeSet<BrokerId> {
