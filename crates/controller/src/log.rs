@@ -33,11 +33,16 @@ use super::status::AppendStats;
 /// Delay before an unacknowledged entry is sent again or a failed write is retried.
 const RETRY_MILLIS: i64 = 300;
 
+/// The highest index to which a leader skips. It leaves room below the highest that an entry may have.
+const SKIPPED_INDEX_MAX: i64 = i64::MAX / 4;
+
 /// What a leader knows of a follower's log.
 #[derive(Clone, Copy, Debug, Default)]
 struct FollowerProgress {
     /// The newest entry that is on the follower's disk.
     saved: LogEnd,
+    /// The first entry that this leader sent to the follower. An earlier one may be from another history.
+    first_sent: Option<LogEnd>,
     /// The entry that was last sent to the follower, and the time of sending.
     in_flight: Option<(LogEnd, Moment)>,
 }
@@ -214,7 +219,11 @@ impl Log {
 
     /// Appends the current state of the groups as a new entry.
     pub(super) fn append(&mut self) {
-        let position = LogEnd { epoch: self.member().term(), end: self.end() + 1 };
+        self.append_after(self.end());
+    }
+
+    fn append_after(&mut self, index: PhysicalOffset) {
+        let position = LogEnd { epoch: self.member().term(), end: index + 1 };
         self.set_newest_entry(Snapshot::new(position, &self.groups));
         self.uncommitted.push((position.end, self.now));
         for follower in self.followers.keys().copied().collect::<Vec<_>>() {
@@ -312,8 +321,15 @@ impl Log {
             // position that the follower reported earlier.
             self.handle_event(Event::FollowerLinkOpened { member, term });
         }
-        if saved.epoch == term && saved <= self.newest_entry.position {
+        let first_sent = self.followers.get(&member).and_then(|follower| follower.first_sent);
+        let is_own_entry = first_sent.is_some_and(|first| (first..=self.newest_entry.position).contains(&saved));
+        if is_own_entry {
             self.handle_event(Event::Matched { member, term, end: saved.end });
+        } else if saved.epoch == term && (self.end().0..SKIPPED_INDEX_MAX).contains(&saved.end.0) {
+            // This leader has not sent that entry, so it comes from an earlier group that had the same term. The
+            // follower accepts only a higher index, and would otherwise bring the old state back by an election.
+            tracing::warn!(%member, "another Controller has the state of an earlier group, and now receives this group's");
+            self.append_after(saved.end);
         }
         self.replicate(member);
     }
@@ -326,6 +342,7 @@ impl Log {
             .in_flight
             .is_some_and(|(in_flight, at)| follower.saved < in_flight && self.now.since(at) < RETRY_MILLIS);
         if follower.saved < self.newest_entry.position && !is_awaiting_ack {
+            follower.first_sent.get_or_insert(self.newest_entry.position);
             follower.in_flight = Some((self.newest_entry.position, self.now));
             self.send(member, Payload::Snapshot(self.newest_entry.bytes.clone()));
         }

@@ -64,6 +64,22 @@ fn two_wiped_nodes_resync_from_the_survivor() {
     }
 }
 
+#[test]
+fn a_node_of_an_earlier_group_with_the_same_term_takes_the_running_groups_state() {
+    for seed in 0..5 {
+        // With one seed, both groups elect the same leader in the same term. The earlier one has more entries.
+        let mut earlier = World::with_group(3, seed, &["", ""]);
+        earlier.run_until("all nodes converge", World::has_converged);
+        let mut world = World::new(3, seed);
+        let follower = (world.leader().unwrap() + 1) % 3;
+        world.kill(follower);
+        world.nodes[follower].file = earlier.nodes[follower].file.take();
+        world.start(follower);
+        world.run_until("all nodes converge", World::has_converged);
+        assert!(world.groups().is_empty(), "seed {seed}");
+    }
+}
+
 /// Lets the leader and one follower acknowledge a change while the third node is down, restores that follower or the
 /// leader from a copy, and checks that it elects no leader with the third node. `after_copy` runs between the copy and
 /// the failure of the third node, and gets the node that will be restored.
