@@ -5,8 +5,13 @@
 use bytes::BytesMut;
 use libfuzzer_sys::fuzz_target;
 use mqcontainer::protocol::auto_switch::{MasterFrame, SlaveFrame};
+use mqcontainer::protocol::body::log_sample::LogSample;
 
 fuzz_target!(|bytes: &[u8]| {
+    if let Some(sample) = LogSample::decode(bytes) {
+        assert_eq!(sample.encode(), bytes);
+        sample.compare(&sample);
+    }
     if let Ok(Some(frame)) = MasterFrame::decode(&mut BytesMut::from(bytes)) {
         let mut encoded = Vec::new();
         let body = frame.clone().encode(&mut encoded);

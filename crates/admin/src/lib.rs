@@ -60,6 +60,8 @@ mod reader;
 mod removal;
 mod resend_record;
 mod reset;
+#[doc(hidden)]
+pub mod resync;
 mod retention;
 mod retention_change;
 mod send_timeout;

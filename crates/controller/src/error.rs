@@ -4,6 +4,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use mqcontainer_protocol::body::resync::UNRELATED_LOG_FIELD;
 use mqcontainer_protocol::codes::response;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::HeaderError;
@@ -108,8 +109,8 @@ pub(super) enum Error {
     DuplicateId { id: i64, address: String },
     #[error(
         "the commit log of this replica is unrelated to the one that {0} has now, so the replica keeps it and gets no \
-         role. To keep the group's log, touch give-way in this replica's storePathRootDir and restart it. To keep \
-         this one, stop all brokers of this name, run mqcontainer broker forget --all, and start this one first"
+         role. Choose a log with \"mqcontainer broker resync {0} --keep ADDRESS\", where the address is this \
+         replica's or the master's"
     )]
     UnrelatedLog(String),
     /// The values are the limit and what it counts.
@@ -175,6 +176,9 @@ impl Error {
         let mut response = Command { code, remark: Some(self.to_string()), ..Command::default() };
         if let Error::DuplicateId { id, .. } = self {
             DuplicateId { id: BrokerId(*id) }.encode(&mut response.ext);
+        }
+        if let Error::UnrelatedLog(_) = self {
+            response.ext.set_text(UNRELATED_LOG_FIELD, "true");
         }
         response
     }

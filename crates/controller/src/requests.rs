@@ -288,6 +288,9 @@ impl LeaderHandler<'_> {
             group.clear_master();
         }
         if group.replicas.is_empty() {
+            // The ids will be assigned again, and these heartbeats would describe the logs of their former holders.
+            liveness.heartbeats.clear();
+            liveness.newcomers.clear();
             self.groups.remove(name);
         }
         Ok(Command::default())

@@ -89,6 +89,11 @@ pub mod own {
     /// Makes a container spread the masters of its cluster evenly (headers/placement.rs).
     pub const REBALANCE_MASTERS: i32 = 990_469;
 
+    /// Asks a replica whether its commit log is the one that its group uses (body/resync.rs).
+    pub const GET_LOG_STANDING: i32 = 990_470;
+    /// Makes a replica quarantine its store, restart and copy its group's log (body/resync.rs).
+    pub const RESYNC: i32 = 990_471;
+
     /// Starts, stops or queries the verification of a replica's commit log (body/verify.rs).
     pub const VERIFY_STORE: i32 = 990_460;
 

@@ -14,6 +14,10 @@
 //!   master -> slave    epoch i32 | offset i64 | length i32 | bytes
 //! A static master that was restored from a copy ends its list of epochs with an entry that 0.1.0 skips:
 //!   master -> slave    .. | -1 i32 | end of the restored log i64
+//! A master that offers samples (body/log_sample.rs) puts the entry `-2 i32 | 0 i64` after its epochs, which older
+//! releases skip. The slave may then ask for one before its first report:
+//!   slave  -> master   -2 i32 | offset i64
+//!   master -> slave    -2 i32 | offset i64 | length i32 | the sample before that offset
 //! In a DLedger group the handshakes have version 2 and more fields (the leader's precede its list of epochs):
 //!   follower -> leader   .. | term i32
 //!   leader -> follower   .. | term i32 | remoting port u16 | address 16 bytes (IPv6, or IPv4-mapped)
@@ -51,6 +55,10 @@ const CONFIRM_OFFSET_MARKER: i32 = -1;
 
 /// The number of the entry in a master's list of epochs that carries the end of its restored log.
 const RESTORED_END_MARKER: i32 = -1;
+
+/// Value of the epoch field that marks the offer of a sample of the log, the request for one, and the response.
+#[doc(hidden)]
+pub const SAMPLE_MARKER: i32 = -2;
 
 /// Size of a slave's handshake in bytes, without the term.
 pub const HELLO_BYTES: usize = 24;
@@ -236,6 +244,21 @@ impl Hello {
 }
 
 impl Welcome {
+    /// Announces that the master answers requests for samples. Call it before [`Welcome::announce_restored_end`].
+    #[doc(hidden)]
+    pub fn offer_samples(&mut self) {
+        // An older release would take the first entry for an epoch, whatever its number.
+        if !self.epochs.is_empty() {
+            self.epochs.push(Epoch { number: SAMPLE_MARKER, start: PhysicalOffset(0) });
+        }
+    }
+
+    /// Returns whether the master answers requests for samples.
+    #[doc(hidden)]
+    pub fn offers_samples(&self) -> bool {
+        self.epochs.iter().any(|entry| entry.number == SAMPLE_MARKER)
+    }
+
     /// Announces that the master was restored from a copy, and began to lead when its log ended at `end`. The entry is
     /// not an epoch: its number does not increase, so every release skips it when it builds the master's epochs.
     pub fn announce_restored_end(&mut self, end: PhysicalOffset) {

@@ -328,6 +328,8 @@ broker_table! {
         own::EXPLAIN_ACCESS                      | Any           | Control | Nothing  | Local;
         CLEAN_EXPIRED_CONSUMEQUEUE               | ClusterUpdate | Control | Nothing  | Local;
         DELETE_EXPIRED_COMMITLOG                 | ClusterUpdate | Control | Nothing  | Local;
+        own::GET_LOG_STANDING                    | ClusterUpdate | Control | Nothing  | Local;
+        own::RESYNC                              | ClusterUpdate | Control | Nothing  | Local;
         own::CLEAR_FINDINGS                      | ClusterUpdate | Control | Nothing  | Local;
 
         // Users and policies. The handler of SYNC_USERS also requires a super user.

@@ -184,7 +184,7 @@ impl Epochs {
     ///
     /// Logs that share no epoch and start at different offsets cannot be compared, so the result is `None`. If the
     /// leader's epochs start later, the follower then resyncs. Otherwise an operator must intervene
-    /// (`LinkCloseReason::NoCommonEpoch`).
+    /// (`LinkCloseReason::UnrelatedLog`).
     #[must_use]
     pub fn consistent_point_with_elected(
         &self,

@@ -339,7 +339,7 @@ fn close_reason_without_common_epoch(log: &LogState, leader_epochs: &Epochs) -> 
         (Some(own_oldest), Some(leader_oldest)) if own_oldest.start < leader_oldest.start => {
             LinkCloseReason::FollowerMustResync { end: log.end, first: leader_oldest.start }
         }
-        _ => LinkCloseReason::NoCommonEpoch,
+        _ => LinkCloseReason::UnrelatedLog,
     }
 }
 
@@ -527,7 +527,7 @@ mod tests {
         // The leader's epochs start before the follower's, so retention at the leader does not explain the mismatch.
         let trimmed_log = log_with(100, &[(1, 60)]);
         let result = follower(&trimmed_log).on_welcome(Moment(1), &welcome(&[(3, 0)]), &trimmed_log).map(drop);
-        assert_eq!(result, Err(LinkCloseReason::NoCommonEpoch));
+        assert_eq!(result, Err(LinkCloseReason::UnrelatedLog));
         // A gap after a link's first frame is a protocol error and must not cause the log to be discarded.
         member.on_connected(Moment(3), &own_log);
         member.on_welcome(Moment(3), &welcome(&[(1, 0), (3, 8_000)]), &own_log).unwrap();

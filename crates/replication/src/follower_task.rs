@@ -5,21 +5,25 @@
 //! the leader's response. The welcome lists the leader's epochs (the ranges of the log that each leader wrote).
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use mqcontainer_env::mailbox;
 use mqcontainer_env::{Env, Stream};
+use mqcontainer_protocol::body::log_sample::History;
 use mqcontainer_protocol::ha::{Dialect, LeaderInfo, Welcome};
-use mqcontainer_protocol::ids::{BrokerId, Moment};
+use mqcontainer_protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use mqcontainer_protocol::raft::Term;
+use mqcontainer_store::View;
 use tokio::sync::watch;
 
 use super::LinkEvent;
 use super::alarm::Alarm;
 use super::epochs::Epochs;
 use super::follower::{Follower, Step};
+use super::history::LogReader;
 use super::link::fallback::FallbackQuery;
 use super::link::local::LocalLink;
 use super::link::security::{LinkKind, LinkSecurity};
@@ -64,6 +68,8 @@ pub struct FollowerTask<T> {
     pub broker_label: Arc<str>,
     /// Clock and tasks.
     pub env: Env,
+    /// Read access to the local log.
+    pub reader: LogReader,
     /// The state of the local log, as published by the broker.
     pub log_state: watch::Receiver<LogState>,
     /// Mailbox for sending link events to the broker.
@@ -82,6 +88,8 @@ pub struct FollowerTask<T> {
     pub link_kind: LinkKind,
     /// Finds the leader's second address. A DLedger member has only the one in `dLegerPeers`.
     pub fallback_query: Option<FallbackQuery>,
+    /// The local address to connect from. A configured master queries its slave at the source of the link.
+    pub source: Option<IpAddr>,
 }
 
 /// Why a link ended.
@@ -107,6 +115,17 @@ enum DisconnectReason {
 struct Link {
     frames: FrameSource,
     reports: ReportSink,
+}
+
+impl Link {
+    /// `buffer` holds the bytes of the first frame that were read during the handshake.
+    fn over_tcp(stream: Stream, dialect: Dialect, buffer: BytesMut) -> Link {
+        let (reader, writer) = stream.into_split();
+        Link {
+            frames: FrameSource::Tcp(tcp::FrameSource::new(reader, dialect, buffer)),
+            reports: ReportSink::Tcp(tcp::ReportSink::new(writer, dialect)),
+        }
+    }
 }
 
 impl<T> FollowerTask<T> {
@@ -158,6 +177,10 @@ impl<T> FollowerTask<T> {
                 // whether to do so.
                 DisconnectReason::Closed(LinkCloseReason::LeaderLogShorter { .. }) => {
                     self.notify_broker(LinkEvent::Truncate { to: state.min_offset, term: None }).await?;
+                }
+                DisconnectReason::Closed(LinkCloseReason::UnrelatedLog) => {
+                    follower.postpone_reconnect(self.now());
+                    self.notify_broker(LinkEvent::UnrelatedLog { term: leader.term }).await?;
                 }
                 DisconnectReason::Closed(LinkCloseReason::LeaderRestored { from }) => {
                     self.notify_broker(LinkEvent::LeaderRestored { from: *from }).await?;
@@ -225,15 +248,16 @@ impl<T> FollowerTask<T> {
             let state = self.log_state.borrow_and_update().clone();
             let hello = follower.on_connected(self.now(), &state);
             let accepted = local_link.connect(hello).await?;
-            self.reconcile_log(follower, &accepted.welcome).await?;
-            let link =
+            let mut link =
                 Link { frames: FrameSource::Local(accepted.frames), reports: ReportSink::Local(accepted.reports) };
+            self.reconcile_log(follower, &accepted.welcome, &mut link).await?;
             // `Dialect::Ours` is mqcontainer's native wire protocol, as opposed to Java's. `reign` holds the leader's
             // term and address.
             return Ok((link, Dialect::Ours, accepted.welcome.reign));
         }
         let address = leader.address.as_deref().ok_or(DisconnectReason::NoLeader)?;
-        let mut stream = open_stream(&self.security, self.link_kind, address, self.fallback_query.as_ref()).await?;
+        let mut stream =
+            open_stream(&self.security, self.link_kind, self.source, address, self.fallback_query.as_ref()).await?;
         let state = self.log_state.borrow_and_update().clone();
         let hello = follower.on_connected(self.now(), &state);
         let idle_timeout = Duration::from_millis(self.options.idle_timeout_millis.unsigned_abs());
@@ -245,8 +269,8 @@ impl<T> FollowerTask<T> {
                 tokio::time::timeout(idle_timeout, auto_switch::handshake(stream, controller_mode, term)).await;
             let (welcome, frames, reports) =
                 handshake.map_err(|_| LinkCloseReason::IdleTimeout { millis: self.options.idle_timeout_millis })??;
-            self.reconcile_log(follower, &welcome).await?;
-            let link = Link { frames: FrameSource::AutoSwitch(frames), reports: ReportSink::AutoSwitch(reports) };
+            let mut link = Link { frames: FrameSource::AutoSwitch(frames), reports: ReportSink::AutoSwitch(reports) };
+            self.reconcile_log(follower, &welcome, &mut link).await?;
             // The broker treats this master like an mqcontainer leader, because both send epochs.
             return Ok((link, Dialect::Ours, welcome.reign));
         }
@@ -261,32 +285,56 @@ impl<T> FollowerTask<T> {
         let handshake = tokio::time::timeout(idle_timeout, handshake).await;
         let response =
             handshake.map_err(|_| LinkCloseReason::IdleTimeout { millis: self.options.idle_timeout_millis })??;
-        let (dialect, buffer, leader_info) = match response {
+        match response {
             HandshakeResponse::Native(welcome) => {
-                self.reconcile_log(follower, &welcome).await?;
-                (Dialect::Ours, bytes::BytesMut::new(), welcome.reign)
+                let mut link = Link::over_tcp(stream, Dialect::Ours, BytesMut::new());
+                self.reconcile_log(follower, &welcome, &mut link).await?;
+                Ok((link, Dialect::Ours, welcome.reign))
             }
             HandshakeResponse::Java(_) if leader.term.is_some() => {
-                return Err(LinkCloseReason::TermMismatch { link_term: leader.term, current_term: None }.into());
+                Err(LinkCloseReason::TermMismatch { link_term: leader.term, current_term: None }.into())
             }
             HandshakeResponse::Java(buffer) => {
                 follower.on_java_response(self.now(), &state);
                 self.adopt_epochs(Epochs::default(), None).await?;
                 // A Java master announces no end, but it sends a new slave none of its finished files either.
                 self.notify_broker(LinkEvent::Backlog { end: state.end }).await?;
-                (Dialect::Java, buffer, None)
+                Ok((Link::over_tcp(stream, Dialect::Java, buffer), Dialect::Java, None))
             }
+        }
+    }
+
+    /// Fails if the local log has another history than the leader's. By their epochs, they match up to `common_end`.
+    async fn check_history(
+        &mut self,
+        common_end: PhysicalOffset,
+        log: &LogState,
+        link: &mut Link,
+    ) -> Result<(), DisconnectReason> {
+        let is_unrelated = if common_end > log.min_offset {
+            let millis = self.options.idle_timeout_millis;
+            let comparison = self.reader.compare_with_leader(common_end, &mut link.reports, &mut link.frames);
+            let history = tokio::time::timeout(Duration::from_millis(millis.unsigned_abs()), comparison).await;
+            history.map_err(|_| LinkCloseReason::IdleTimeout { millis })?? == History::Different
+        } else {
+            // The leader would replace the whole log. Its election is no reason, because another group may have held it.
+            common_end < log.end && !self.reader.on_pool(View::has_only_term_markers).await?
         };
-        let (reader, writer) = stream.into_split();
-        let frames = FrameSource::Tcp(tcp::FrameSource::new(reader, dialect, buffer));
-        let reports = ReportSink::Tcp(tcp::ReportSink::new(writer, dialect));
-        Ok((Link { frames, reports }, dialect, leader_info))
+        if is_unrelated { Err(LinkCloseReason::UnrelatedLog.into()) } else { Ok(()) }
     }
 
     /// Truncates the local log to the part that it shares with the leader, and adopts the leader's epochs.
-    async fn reconcile_log(&mut self, follower: &mut Follower, welcome: &Welcome) -> Result<(), DisconnectReason> {
+    async fn reconcile_log(
+        &mut self,
+        follower: &mut Follower,
+        welcome: &Welcome,
+        link: &mut Link,
+    ) -> Result<(), DisconnectReason> {
         let state = self.log_state.borrow_and_update().clone();
         let result = follower.on_welcome(self.now(), welcome, &state)?;
+        if welcome.offers_samples() {
+            self.check_history(result.truncate_to.unwrap_or(state.end), &state, link).await?;
+        }
         let epochs = Epochs::new(welcome.epochs.iter().copied());
         let term = welcome.reign.map(|leader_info| leader_info.term);
         let Some(to) = result.truncate_to else { return self.finish_handshake(epochs, welcome).await };
@@ -385,10 +433,17 @@ impl<T> FollowerTask<T> {
 async fn open_stream(
     security: &LinkSecurity,
     kind: LinkKind,
+    source: Option<IpAddr>,
     address: &str,
     fallback_query: Option<&FallbackQuery>,
 ) -> Result<Stream, DisconnectReason> {
-    let connecting = async { security.secure_outgoing(kind, address, Stream::connect(address).await?).await };
+    let connecting = async {
+        let stream = match source {
+            Some(source) => Stream::connect_from(source, address).await?,
+            None => Stream::connect(address).await?,
+        };
+        security.secure_outgoing(kind, address, stream).await
+    };
     let failure = match with_connect_timeout(connecting).await {
         Ok(stream) => return Ok(stream),
         Err(failure) => failure,

@@ -13,13 +13,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use mqcontainer_env::mailbox::{self, Receiver};
 use mqcontainer_env::{
-    AcceptedConnection, Acceptor, ConnectionLimit, Env, HandshakeLimiter, Permit, PoolShare, Stream, TaskKind, WhenFull,
+    AcceptedConnection, Acceptor, ConnectionLimit, Env, HandshakeLimiter, Permit, Stream, TaskKind, WhenFull,
 };
 use mqcontainer_protocol::auto_switch::SlaveFrame;
-use mqcontainer_protocol::ha::{Dialect, Hello, LeaderInfo, Report, TransferHeader, Welcome};
+use mqcontainer_protocol::ha::{
+    Dialect, FrameError, Hello, LeaderInfo, Report, SAMPLE_MARKER, TransferHeader, Welcome,
+};
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
 use mqcontainer_protocol::raft::{MemberId, Term};
-use mqcontainer_store::{ReadError, ReadMode, View};
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
@@ -27,6 +28,7 @@ use tokio::sync::watch;
 use super::LinkEvent;
 use super::alarm::Alarm;
 use super::failing_followers::FailingFollowers;
+use super::history::LogReader;
 use super::link::fallback::Fallback;
 use super::link::security::{LinkKind, LinkSecurity};
 use super::link::tcp::{self, FollowerHello, Listener};
@@ -72,9 +74,7 @@ pub struct LeaderTask {
     /// Clock and tasks.
     pub env: Env,
     /// Read access to the commit log.
-    pub view: View,
-    /// This broker's quota of the blocking thread pool, for reading parts of the log that are not in memory.
-    pub io_share: PoolShare,
+    pub reader: LogReader,
     /// The state of the log, as published by the broker.
     pub log_state: watch::Receiver<LogState>,
     /// Mailbox for sending link events to the broker.
@@ -118,8 +118,6 @@ enum DisconnectReason {
     Closed(#[from] LinkCloseReason),
     #[error(transparent)]
     Link(#[from] LinkError),
-    #[error("the log cannot be read: {0}")]
-    Read(String),
     #[error("the broker has stopped")]
     BrokerStopped,
 }
@@ -364,6 +362,7 @@ impl LeaderTask {
         let leader_info = hello.term.map(|term| LeaderInfo { term, requests: self.request_address });
         // `reign` tells the follower this leader's term and request address.
         let mut welcome = Welcome { end: log.end, epochs: log.epochs.list().to_vec(), reign: leader_info };
+        welcome.offer_samples();
         if let Some(end) = log.restored_end.filter(|_| log.term.is_none()) {
             welcome.announce_restored_end(end);
         }
@@ -428,22 +427,6 @@ impl LeaderTask {
 
     fn now(&self) -> Moment {
         self.env.clock.monotonic().into()
-    }
-
-    /// Reads up to `max` bytes of the log. Returns `None` if they have been deleted.
-    async fn read_log(&self, at: PhysicalOffset, max: usize) -> Result<Option<Bytes>, DisconnectReason> {
-        match self.view.read_log_bytes(at, max, ReadMode::CacheOnly) {
-            Ok(bytes) => return Ok(bytes),
-            Err(ReadError::WouldBlock) => {}
-            Err(error) => return Err(DisconnectReason::Read(error.to_string())),
-        }
-        let view = self.view.clone();
-        let read = self.io_share.run(move || view.read_log_bytes(at, max, ReadMode::Blocking)).await;
-        match read {
-            Ok(Ok(bytes)) => Ok(bytes),
-            Ok(Err(error)) => Err(DisconnectReason::Read(error.to_string())),
-            Err(pool_full) => Err(DisconnectReason::Read(pool_full.to_string())),
-        }
     }
 }
 
@@ -511,12 +494,24 @@ impl ActiveSession<'_> {
             };
             tokio::select! {
                 biased;
-                report = reports.next() => self.on_report(report?, &state).await?,
+                report = reports.next() => match report? {
+                    Report { epoch: SAMPLE_MARKER, end } => self.queue_sample(end, frames).await?,
+                    report => self.on_report(report, &state).await?,
+                },
                 sent = frames.flush(), if !frames.is_idle() => sent?,
                 changed = log.changed(), if frames.is_idle() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
                 () = alarm.wait(now, until) => {}
             }
         }
+    }
+
+    /// Answers a request for a sample, which is valid only before the follower's first report.
+    async fn queue_sample(&self, end: PhysicalOffset, frames: &mut FrameSink) -> Result<(), LinkError> {
+        if self.is_announced_to_broker || !frames.is_idle() {
+            return Err(FrameError::Greeting.into());
+        }
+        frames.put(self.leader.reader.sample_frame(end).await?, None);
+        Ok(())
     }
 
     /// Reads the next frame from the log and queues it for sending.
@@ -528,11 +523,13 @@ impl ActiveSession<'_> {
         frames: &mut FrameSink,
     ) -> Result<(), DisconnectReason> {
         let (epoch, at, body) = match step {
-            Step::Send { epoch, at, max } => match self.leader.read_log(at, max).await? {
-                Some(body) => (epoch, at, body),
-                // Retention has just deleted these bytes. The next call of `Sender::step` reports the error.
-                None => return Ok(()),
-            },
+            Step::Send { epoch, at, max } => {
+                match self.leader.reader.read(move |view, mode| view.read_log_bytes(at, max, mode)).await? {
+                    Some(body) => (epoch, at, body),
+                    // Retention has just deleted these bytes. The next call of `Sender::step` reports the error.
+                    None => return Ok(()),
+                }
+            }
             Step::Heartbeat { epoch, at } => (epoch, at, Bytes::new()),
             Step::Wait { .. } => return Ok(()),
         };

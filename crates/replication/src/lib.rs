@@ -21,6 +21,7 @@
 //!
 //! Invariants:
 //! - A follower appends only at the end of its log.
+//! - A follower changes nothing if the records of both logs contradict their epochs ([`history`]).
 //! - A follower reports only bytes that it has appended (and fsynced, with SYNC_FLUSH) and whose epoch is on disk.
 //! - A report acknowledges only bytes that were sent on the same link.
 //! - A replica counts only once toward the required acknowledgements, however many links it has.
@@ -37,6 +38,7 @@ pub mod epochs;
 mod failing_followers;
 pub mod follower;
 pub mod follower_task;
+pub mod history;
 pub mod leader_task;
 pub mod link;
 pub mod progress;
@@ -115,6 +117,11 @@ pub enum LinkEvent {
         term: Term,
         /// Where the leader's log begins.
         leader_start: PhysicalOffset,
+    },
+    /// The leader's log has another history than the follower's, which stays unchanged.
+    UnrelatedLog {
+        /// The term of the link; `None` with a static master and slave.
+        term: Option<Term>,
     },
     /// A static master was restored from a copy that lacks a part of this slave's log. The slave keeps that part.
     LeaderRestored {

@@ -176,12 +176,9 @@ pub enum LinkCloseReason {
         /// The address of the slave that connected first.
         first: SocketAddr,
     },
-    /// The two logs have no common epoch.
-    #[error(
-        "the logs have no epoch in common: empty the store of the slave; in a DLedger group, remove the member and \
-         add it again"
-    )]
-    NoCommonEpoch,
+    /// The two logs have different records where they should be equal, or nothing in common.
+    #[error("the commit logs have different histories")]
+    UnrelatedLog,
     /// The follower's store rejected an append of the received bytes, or a truncation.
     #[error("the received data could not be appended; see the broker's log output")]
     WriteRejected,

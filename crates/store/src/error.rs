@@ -224,7 +224,7 @@ pub enum AppendError {
     /// The truncation would remove data that the replication group (the master and its replicas) has committed.
     #[error(
         "the log would be truncated to {to}, but its group has committed everything below {committed}: one of the \
-         members has lost committed messages; this one keeps them and stops"
+         members has lost committed messages; this one keeps them"
     )]
     TruncateBelowCommitted {
         /// The requested truncation offset.

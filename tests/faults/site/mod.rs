@@ -25,9 +25,6 @@ use crate::support::{DEADLINE, TestClient, TestResult, broker_table, free_port, 
 
 pub const BROKER_NAMES: [&str; 3] = ["controlled", "group", "pair"];
 const BROKER_COUNT: usize = 8;
-/// A restored master queries its slave at the source address of the slave's connection, which on loopback is always
-/// 127.0.0.1. The slave's host therefore needs that address.
-const ADDRESSES: &str = "[hosts]\na.address = '127.0.0.2'\nb.address = '127.0.0.1'\n";
 const WITHOUT_TLS: &str =
     "[tls]\nenable = false\nha.enable = false\nserver.mode = \"permissive\"\nha.mode = \"permissive\"\n";
 
@@ -62,8 +59,7 @@ impl Site {
     }
 
     fn create(uses_tls: bool) -> TestResult<Site> {
-        let cluster =
-            Cluster::builder(Mode::Controller).settings(ADDRESSES).settings(&broker_tables()).ordinary_files().build();
+        let cluster = Cluster::builder(Mode::Controller).settings(&broker_tables()).ordinary_files().build();
         let site = Site { uses_tls, namesrvs: cluster.hosts.iter().map(Host::namesrv).collect(), cluster };
         // Step 1.
         let ips = Vec::from_iter(site.cluster.hosts.iter().map(Host::ip)).join(",");

@@ -196,7 +196,7 @@ async fn a_slave_of_an_empty_master_keeps_its_data_until_an_operator_requests_a_
     pair.until_readyz(503, "broker 1 does not replicate from this master").await;
     let (_, body) = pair.running.http_get("/readyz").await?;
     assert_eq!(
-        body.lines().filter(|line| line.contains("give-way")).count(),
+        body.lines().filter(|line| line.contains("mqcontainer broker resync")).count(),
         2,
         "both brokers must explain how to request a resync: {body}"
     );
@@ -214,6 +214,24 @@ async fn a_slave_of_an_empty_master_keeps_its_data_until_an_operator_requests_a_
     let quarantined: Vec<_> = fs::read_dir(pair.store.join("set-aside"))?.collect::<Result<_, _>>()?;
     assert!(quarantined.len() == 1 && quarantined[0].path().join("commitlog").is_dir(), "{quarantined:?}");
     pair.send_and_replicate(20..25).await?;
+    pair.running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slave_in_the_same_process_does_not_continue_another_log_with_equal_epochs() -> TestResult<()> {
+    let (pair, other) = (ColocatedPair::start().await?, ColocatedPair::start().await?);
+    pair.send_and_replicate(0..3).await?;
+    pair.remove_master().await?;
+    other.send_and_replicate(0..6).await?;
+    other.remove_master().await?;
+    fs::copy(pair.store.join("epochFileCheckpoint"), other.store.join("epochFileCheckpoint"))?;
+    fs::remove_dir_all(&pair.store)?;
+    fs::rename(&other.store, &pair.store)?;
+    other.running.stop().await;
+    pair.add_master().await?;
+    pair.until_readyz(503, "the commit log of this replica is unrelated").await;
+    pair.until_has_messages(&pair.slave, 3).await;
     pair.running.stop().await;
     Ok(())
 }

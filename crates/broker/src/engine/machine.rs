@@ -28,8 +28,9 @@ use mqcontainer_store::{Append, AppendItem, Job, JobDone, Priority, Store};
 
 use super::core::Core;
 use super::retention_pins::oldest_pending_messages;
+use crate::basics::error::Error;
 use crate::basics::request::{Client, RequestId};
-use crate::engine::ha::replication::slave::{ReplicationError, apply_replication};
+use crate::engine::ha::replication::slave::apply_replication;
 use crate::features::ha::repair::scans::Completed;
 use crate::features::pull::consumer_state::ConsumerState;
 use crate::features::send::SendState;
@@ -287,12 +288,7 @@ impl Machine {
                 let (core, store) = (&mut self.core, &mut self.store);
                 let (result, _) = host
                     .run_log_write(LogWrite::Replicated, || apply_replication((core, store), now, link_event, actions));
-                if let Err(error) = result {
-                    self.rejected_writes += 1;
-                    if let ReplicationError::Fatal(reason) = error {
-                        self.failure = Some(reason);
-                    }
-                }
+                self.rejected_writes += u64::from(result.is_err());
             }
             Input::Replication(link_event) => self.core.handle(now, Event::Replication(link_event), actions),
             Input::JobPanicked => self.failure = Some("a store job panicked; see the log".to_owned()),
@@ -567,6 +563,17 @@ impl Machine {
                 self.core.update_controller_addresses();
                 self.store.reconfigure(&config.store);
                 self.store.set_space_limits(mqcontainer_store::SpaceLimits::of(&config));
+            }
+            Action::Resync { to } => {
+                let response = match self.store.request_resync() {
+                    Ok(()) => {
+                        self.failure =
+                            Some("a resync was requested: the broker restarts with an empty store".to_owned());
+                        Command::default()
+                    }
+                    Err(error) => Error::Failed { reason: error.to_string() }.to_response(),
+                };
+                host.execute(&self.core, Action::Reply { to, response });
             }
             Action::Fail { reason } => self.failure = Some(reason),
             Action::Persist { file, content } => {

@@ -233,6 +233,11 @@ pub enum Action {
         /// The end of the committed data (exclusive).
         end: PhysicalOffset,
     },
+    /// Marks the store for a resync, responds, and stops this broker so that the container restarts it.
+    Resync {
+        /// The request to respond to.
+        to: RequestId,
+    },
     /// Stops this broker with a fatal error.
     Fail {
         /// The cause of the failure.

@@ -93,6 +93,8 @@ pub struct StartedBroker {
     pub raft_status: tokio::sync::watch::Receiver<Option<RaftStatus>>,
     /// Whether the broker is currently replicating from another broker.
     pub is_following: tokio::sync::watch::Receiver<bool>,
+    /// Whether the broker keeps a log that it cannot continue from its master's.
+    pub is_diverged: tokio::sync::watch::Receiver<bool>,
     /// The link through which slaves in the same process replicate from the broker.
     pub local_link: LocalLink,
     /// The broker's replication tasks. They end with the broker, which also closes the HA port.

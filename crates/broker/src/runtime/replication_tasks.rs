@@ -1,7 +1,7 @@
 //! A broker's replication tasks. They fetch the commit log and metadata from its upstream (the master or leader that it
 //! replicates from), and serve its commit log to followers (slaves or other DLedger members).
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use mqcontainer_env::{Env, TaskKind};
 use mqcontainer_protocol::ids::BrokerId;
 use mqcontainer_replication::LinkEvent;
 use mqcontainer_replication::follower_task::{FollowerTask, LeaderEndpoint};
+use mqcontainer_replication::history::LogReader;
 use mqcontainer_replication::leader_task::{LeaderTask, Sessions};
 use mqcontainer_replication::link::fallback::Fallback;
 use mqcontainer_replication::link::local::LocalLink;
@@ -49,8 +50,9 @@ impl ReplicationTaskSpawner<'_> {
         if self.starts_as_slave() {
             self.spawn_metadata_sync(users);
         }
-        self.spawn_log_follower();
-        self.spawn_log_server(view, listener)
+        let reader = LogReader { view, io_share: self.resources.io_share.clone() };
+        self.spawn_log_follower(reader.clone(), &listener);
+        self.spawn_log_server(reader, listener)
     }
 
     fn starts_as_slave(&self) -> bool {
@@ -88,21 +90,23 @@ impl ReplicationTaskSpawner<'_> {
     /// Spawns the task that replicates the commit log. With elections, the task copies from the leader. Otherwise a
     /// slave copies from its master, and a master that must catch up before it goes online (pre-online) copies from a
     /// replica that is ahead.
-    fn spawn_log_follower(&self) {
+    fn spawn_log_follower(&self, reader: LogReader, listener: &Listener) {
         let replication = &self.resources.replication;
         let is_pre_online = *self.resources.status.online.borrow() != OnlineStatus::Online;
         if self.config.uses_elections() {
-            let follower = self.new_follower(replication.leader.subscribe(), LeaderEndpoint::clone);
+            let follower = self.new_follower(reader, replication.leader.subscribe(), LeaderEndpoint::clone);
             self.spawn(TaskKind::Replication, follower.run());
         } else if self.starts_as_slave() || is_pre_online {
-            let follower = self.new_follower(replication.upstream.subscribe(), MasterAddresses::replication_endpoint);
-            self.spawn(TaskKind::Replication, follower.run());
+            let follower =
+                self.new_follower(reader, replication.upstream.subscribe(), MasterAddresses::replication_endpoint);
+            self.spawn(TaskKind::Replication, FollowerTask { source: bound_address(listener), ..follower }.run());
         }
     }
 
     /// Creates the task that replicates the commit log. `leader_endpoint_of` extracts the address from `source`.
     fn new_follower<T>(
         &self,
+        reader: LogReader,
         source: watch::Receiver<T>,
         leader_endpoint_of: fn(&T) -> LeaderEndpoint,
     ) -> FollowerTask<T> {
@@ -111,12 +115,14 @@ impl ReplicationTaskSpawner<'_> {
             env: self.env.clone(),
             log_state: self.resources.replication.log_state.subscribe(),
             link_events: self.link_events.clone(),
+            reader,
             leader_source: source,
             leader_endpoint_of,
             options: link_options(self.config),
             id: self.initial_id(),
             security: self.security.clone(),
             link_kind: if self.config.dledger.is_some() { LinkKind::DledgerReplication } else { LinkKind::Replication },
+            source: None,
             fallback_query: self.config.dledger.is_none().then(|| {
                 ha_fallback::query(self.resources.peers.client.clone(), self.resources.replication.upstream.subscribe())
             }),
@@ -124,13 +130,12 @@ impl ReplicationTaskSpawner<'_> {
     }
 
     /// Spawns the task that serves the commit log to followers, and returns the link for followers in this process.
-    fn spawn_log_server(&self, view: View, listener: Listener) -> LocalLink {
+    fn spawn_log_server(&self, reader: LogReader, listener: Listener) -> LocalLink {
         let (local_link, local_connections) = LocalLink::new();
         let leader_task = Arc::new(LeaderTask {
             broker_label: Arc::clone(&self.resources.broker_label),
             env: self.env.clone(),
-            view,
-            io_share: self.resources.io_share.clone(),
+            reader,
             log_state: self.resources.replication.log_state.subscribe(),
             link_events: self.link_events.clone(),
             options: link_options(self.config),
@@ -142,6 +147,12 @@ impl ReplicationTaskSpawner<'_> {
         self.spawn(TaskKind::Replication, leader_task.run(listener, local_connections));
         local_link
     }
+}
+
+/// Returns the address to which the broker's ports are bound, unless they listen on all addresses.
+fn bound_address(listener: &Listener) -> Option<IpAddr> {
+    let Listener::Port(port) = listener else { return None };
+    Some(port.local_addr().ok()?.ip()).filter(|ip| !ip.is_unspecified())
 }
 
 /// Derives the options of replication links from a broker's configuration.

@@ -123,6 +123,8 @@ pub(crate) struct StatusSenders {
     pub(crate) registration: watch::Sender<RegistrationInfo>,
     /// Whether this broker is currently replicating from another.
     pub(crate) is_following: watch::Sender<bool>,
+    /// Whether this replica keeps a log that it cannot continue from its master's.
+    pub(crate) is_diverged: watch::Sender<bool>,
     /// Whether this slave is the acting master, or is still finishing deliveries that it began in that role.
     pub(crate) is_acting_master: watch::Sender<bool>,
     /// Whether the broker is online or pre-online (still catching up with its group).
@@ -139,6 +141,7 @@ impl StatusSenders {
         StatusSenders {
             registration: watch::Sender::new(core.registration_info()),
             is_following: watch::Sender::new(false),
+            is_diverged: watch::Sender::new(false),
             is_acting_master: watch::Sender::new(false),
             online: watch::Sender::new(core.ha.online_status()),
             raft: watch::Sender::new(core.ha.raft_status()),

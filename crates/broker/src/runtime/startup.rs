@@ -234,6 +234,7 @@ pub async fn start(
         online_status: resources.status.online.subscribe(),
         raft_status: resources.status.raft.subscribe(),
         is_following: resources.status.is_following.subscribe(),
+        is_diverged: resources.status.is_diverged.subscribe(),
         local_link,
         replication_tasks: env.tasks,
         join_handle: spawn_actor(Machine::new(store, core), resources),

@@ -21,6 +21,8 @@ pub mod lock;
 #[doc(hidden)]
 pub mod log_copy;
 #[doc(hidden)]
+pub mod log_sample;
+#[doc(hidden)]
 pub mod maintenance;
 pub mod oversized;
 pub mod pop;
@@ -29,6 +31,8 @@ pub mod queue_ends;
 pub mod register;
 #[doc(hidden)]
 pub mod reload;
+#[doc(hidden)]
+pub mod resync;
 pub mod route;
 pub mod static_topic;
 pub mod stats;

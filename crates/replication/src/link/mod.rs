@@ -45,6 +45,9 @@ pub enum LinkError {
     /// The peer sent an invalid frame.
     #[error(transparent)]
     Frame(#[from] FrameError),
+    /// The local commit log cannot be read.
+    #[error("the log cannot be read: {0}")]
+    Read(String),
 }
 
 /// The leader's receiver of offset reports.

@@ -49,6 +49,10 @@ impl OpenFiles {
         OpenFiles { disk, limit: limit.max(8), table: Mutex::default() }
     }
 
+    pub(crate) fn disk(&self) -> &dyn Disk {
+        &*self.disk
+    }
+
     /// Fsyncs a directory, which makes its entries durable.
     pub(crate) fn sync_dir(&self, dir: &Path) -> Result<(), Error> {
         self.disk.sync_dir(dir).map_err(Error::io("sync", dir))

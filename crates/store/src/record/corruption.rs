@@ -32,7 +32,7 @@ const HEADER_BYTES: usize = 88;
 /// Byte offset of the body CRC within a record. The following constants locate other fields in the same way.
 const CRC_AT: usize = 8;
 const QUEUE_OFFSET_AT: usize = 20;
-const PHYSICAL_OFFSET_AT: usize = 28;
+pub(crate) const PHYSICAL_OFFSET_AT: usize = 28;
 pub(crate) const SYS_FLAG_AT: usize = 36;
 
 /// The replacement for a corrupt record.

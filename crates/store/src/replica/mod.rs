@@ -11,5 +11,6 @@
 //!   which recovery can open.
 
 pub(super) mod quarantine;
+pub(super) mod sample;
 pub(super) mod stream;
 pub(super) mod truncate;

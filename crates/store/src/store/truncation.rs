@@ -52,6 +52,15 @@ impl Store {
         Ok(dir)
     }
 
+    /// Creates the resync marker, so that the next start quarantines the whole store. Blocks on disk I/O.
+    ///
+    /// # Errors
+    /// The marker cannot be written.
+    pub fn request_resync(&self) -> Result<(), Error> {
+        let marker = self.shared.options.store.resync_marker();
+        self.shared.files.disk().replace(&marker, b"", None).map_err(Error::io("write", &marker))
+    }
+
     fn request_truncation(&mut self, to: PhysicalOffset, quarantine: Option<Quarantine>) -> Result<(), AppendError> {
         if let Some(reason) = self.write_failure() {
             return Err(AppendError::StoreFailed(reason.to_owned()));
@@ -62,13 +71,17 @@ impl Store {
         if self.is_truncating() {
             return Err(AppendError::Busy);
         }
+        let committed = self.committed();
+        if (0..committed.0).contains(&to.0) && !self.shared.options.may_truncate_committed {
+            // A restart takes the commit offset from the checkpoint, and must refuse this truncation too.
+            if self.maintenance.checkpoint().confirm_offset < committed.0 {
+                self.maintenance.request_new_checkpoint();
+            }
+            return Err(AppendError::TruncateBelowCommitted { to, committed });
+        }
         let (first, end) = (self.shared.log.start(), self.written());
         if to < first || to > end {
             return Err(AppendError::TruncateOutOfRange { to, first, end });
-        }
-        let committed = self.committed();
-        if to < committed && !self.shared.options.may_truncate_committed {
-            return Err(AppendError::TruncateBelowCommitted { to, committed });
         }
         self.reset_replication_stream();
         self.truncation = Some(Truncation::Requested { to, quarantine });

@@ -9,6 +9,7 @@ mod findings;
 mod messages;
 mod queues;
 mod retention;
+mod sample;
 mod timers;
 
 use std::ops::{ControlFlow, Range};

@@ -22,6 +22,7 @@
 //! Invariant: the broker holds no port, lock or registration while it waits for a restart, or after its lifecycle task
 //! has ended. When a serving broker fails, the state changes to Failed just before these resources are released.
 
+mod divergence;
 mod serve;
 mod start;
 mod stop;

@@ -6,7 +6,7 @@ use mqcontainer_broker::{Members, OnlineStatus, StartedBroker};
 use tokio::sync::watch;
 
 use super::stop::{failure_reason, stop_replication};
-use super::{DUPLICATE_MASTER_STARTS_MAX, LifecycleTask, RunningBroker, StopReason};
+use super::{DUPLICATE_MASTER_STARTS_MAX, LifecycleTask, RunningBroker, StopReason, divergence};
 use crate::cluster::local_masters;
 use crate::cluster::registration::DuplicateMaster;
 use crate::container::dledger::group_member;
@@ -30,6 +30,11 @@ impl LifecycleTask {
         self.shared.placement_changed.notify_one();
         let mut is_online = self.is_online();
         self.update_upstream();
+        let mut divergence = Box::pin(divergence::watch(
+            Arc::clone(&self.shared),
+            Arc::clone(&self.config),
+            started.is_diverged.clone(),
+        ));
         let failure = loop {
             tokio::select! {
                 biased;
@@ -91,6 +96,7 @@ impl LifecycleTask {
                 Ok(()) = local_masters.changed() => self.update_upstream(),
                 // The broker itself changes `upstream` when a master contacts it.
                 Ok(()) = upstream_changes.changed() => self.update_upstream(),
+                never = &mut divergence => match never {},
             }
         };
         self.keep_updated_config(&started);

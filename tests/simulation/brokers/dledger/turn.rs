@@ -32,8 +32,6 @@ use super::member::{FollowTarget, RunningBroker, member_at};
 const DAY: i64 = 1;
 /// Limit on the actions of one turn. A broker that reaches it is assumed to be in an endless loop.
 const ACTIONS_MAX: usize = 100_000;
-/// Part of the failure reason of a member that would have to truncate committed data. This must never happen.
-const COMMITTED_LOSS_REASON: &str = "one of the members has lost committed messages";
 
 /// Values of the `keeps_previous` parameter of `replace_file`.
 const KEEP_BACKUP: bool = true;
@@ -261,10 +259,11 @@ impl RunningBroker {
         let (was_leader, mut effects) = (self.is_leader(), TurnEffects::new(self));
         self.requests_waiting = 0;
         self.machine.turn(now, DAY, &mut self.inputs, &mut effects);
-        effects.failed = self.machine.take_failure().map(|reason| {
-            let lost_committed_data = reason.contains(COMMITTED_LOSS_REASON);
-            Failure { reason, lost_committed_data }
-        });
+        // A member diverges if it would have to truncate committed data, which must never happen.
+        effects.failed = match self.machine.core.ha.divergence_reason() {
+            Some(reason) => Some(Failure { reason: reason.to_owned(), lost_committed_data: true }),
+            None => self.machine.take_failure().map(|reason| Failure { reason, lost_committed_data: false }),
+        };
         self.was_leader_before_turn = was_leader;
         (self.target, self.source) = (effects.target, effects.source);
         self.replication_status = self.machine.core.ha.catch_up_status(&self.machine.core.context);

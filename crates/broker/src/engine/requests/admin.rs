@@ -21,6 +21,7 @@ use crate::handlers::admin::{
 };
 use crate::handlers::clients::broker_to_client::{consume_directly, forward_consumer_status, forward_running_info};
 use crate::handlers::ha::replication::admin::exchange_ha_info;
+use crate::handlers::ha::replication::resync::resync;
 use crate::handlers::metadata::{groups, topics};
 use crate::handlers::pop::assignment;
 use crate::handlers::retention;
@@ -95,6 +96,8 @@ impl Core {
                 Ok(exchange_ha_info(&mut self.ha, &mut self.responses, &self.context, command, actions)?.into())
             }
             request::RESET_MASTER_FLUSH_OFFSET => Ok(self.ha.reset_master_flush_offset(&self.context, command)?.into()),
+            own::GET_LOG_STANDING => Ok(self.ha.log_standing(&self.metadata, &self.context, command)?.into()),
+            own::RESYNC => resync(&self.metadata, &self.context, to, command, actions),
             own::FORGET_SLAVE => Ok(self.ha.forget_slave(&self.context, command)?.into()),
             own::TRANSFER_LEADERSHIP => Ok(self.ha.transfer_leadership(&self.context, command)?.into()),
             request::NOTIFY_BROKER_ROLE_CHANGED => Ok(self.ha.on_role_change_notification().into()),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use mqcontainer_config::Broker;
 use mqcontainer_protocol::body::log_copy::{Digest, LogCopy, ReadLogRequest};
+use mqcontainer_protocol::body::resync::Standing;
 use mqcontainer_protocol::body::verify::{VerifyAction, VerifyRequest};
 use mqcontainer_protocol::codes::{own, response};
 use mqcontainer_protocol::command::Command;
@@ -24,6 +25,8 @@ use crate::features::ha::repair::schedule::{Fetched, Situation, Step};
 use crate::messages::action::{Action, AfterCall};
 
 const CALL_TIMEOUT_MILLIS: u64 = 3_000;
+
+const DIVERGED: &str = "a diverged replica exchanges no records until a log has been chosen";
 
 /// Returns the position below which Java may have written a log. A configured master files such data under epoch 1.
 pub(crate) fn java_history_end(config: &Broker, epochs: &Epochs) -> PhysicalOffset {
@@ -100,6 +103,11 @@ impl HaState {
         self.group.slaves.ids().count().max(self.repair.slaves_at_start).max(configured)
     }
 
+    /// Returns whether equal epochs do not prove that this log has the same records as the group's.
+    fn may_have_other_history(&self, context: &BrokerContext) -> bool {
+        self.standing(context) == Standing::Diverged && !self.links.is_behind_retention
+    }
+
     /// Shortens a range to the epoch in which it starts.
     fn within_epoch(&self, range: Range<PhysicalOffset>) -> Range<PhysicalOffset> {
         let epoch_end = self.log.epoch_log.epochs().epoch_end_at(range.start);
@@ -114,6 +122,9 @@ impl HaState {
         digest: Option<Digest>,
         actions: &mut Vec<Action>,
     ) {
+        if self.may_have_other_history(context) {
+            return self.complete_fetch(context, Err(DIVERGED.to_owned()));
+        }
         let epochs = self.log.epoch_log.epochs();
         // Without an epoch, as under a Java master, no common history can be proved.
         let Some(epoch) = epochs.newest_before(range.start + 1).or(epochs.list().first().copied()) else {
@@ -197,6 +208,9 @@ impl HaState {
         if request.cluster_name != context.identity.cluster || request.broker_name != context.identity.name {
             return Err(Error::InvalidParameter { reason: format!("this is a replica of {}", context.identity.name) });
         }
+        if self.may_have_other_history(context) {
+            return Err(Error::Failed { reason: DIVERGED.to_owned() });
+        }
         let epochs = self.log.epoch_log.epochs();
         let start = request.range.start;
         let (log_start, log_end) = context.view.log_range();
@@ -242,7 +256,7 @@ fn skip(context: &BrokerContext, finding: &DamagedRange) {
     context.view.skip_finding(finding.id);
 }
 
-fn decode<T: DeserializeOwned>(command: &Command) -> Result<T, Error> {
+pub(super) fn decode<T: DeserializeOwned>(command: &Command) -> Result<T, Error> {
     serde_json::from_slice(&command.body.to_bytes())
         .map_err(|error| Error::InvalidParameter { reason: error.to_string() })
 }

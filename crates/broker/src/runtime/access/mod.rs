@@ -141,9 +141,9 @@ impl UserService {
     pub(crate) fn require_super_user_if_needed(&self, command: &Command) -> Result<(), Error> {
         match command.code {
             request::UPDATE_BROKER_CONFIG => self.authorize_address_change(command),
-            // These return the messages of all topics, or choose the caller's address. ACL 1.0 has already limited them
-            // to admin accounts.
-            own::READ_ARCHIVE | own::READ_LOG | own::OPEN_RELAY
+            // These return or remove the messages of all topics, or choose the caller's address. ACL 1.0 has already
+            // limited them to admin accounts.
+            own::READ_ARCHIVE | own::READ_LOG | own::OPEN_RELAY | own::GET_LOG_STANDING | own::RESYNC
                 if self.config.access.authenticates && !self.is_from_super_user(command) =>
             {
                 Err(Error::SuperUserRequired)

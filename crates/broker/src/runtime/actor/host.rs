@@ -139,6 +139,7 @@ impl Host for ActorHost {
             | Action::AdoptQueueEnds { .. }
             | Action::ClearQueueEnds
             | Action::Reconfigure { .. }
+            | Action::Resync { .. }
             | Action::Fail { .. } => unreachable!("the machine carries out this action itself"),
         }
     }

@@ -1,6 +1,7 @@
 //! Publishing of the broker's replication state to the container and to its links (replication connections to other
 //! brokers).
 
+use mqcontainer_protocol::body::resync::Standing;
 use mqcontainer_replication::LinkEvent;
 use tokio::sync::watch;
 
@@ -39,15 +40,16 @@ impl ActorHost {
         }
     }
 
-    /// Publishes changes of the log state to the replication links. Also publishes two flags: whether this broker
-    /// replicates from another broker, and whether it is the acting master. After the broker stops acting as master,
-    /// the second flag stays set until the deliveries of delayed messages that it began have finished.
+    /// Publishes changes of the log state to the replication links. Also publishes whether this broker replicates,
+    /// whether it has diverged, and whether it is the acting master. After the broker stops acting as master,
+    /// that flag stays set until the deliveries of delayed messages that it began have finished.
     pub(super) fn publish_log_state(&mut self, machine: &Machine) {
         let publish_flag = |sender: &watch::Sender<bool>, value| {
             sender.send_if_modified(|current| std::mem::replace(current, value) != value)
         };
         publish_flag(&self.resources.status.is_following, machine.core.ha.is_following());
-        let Core { ha, schedule, .. } = &machine.core;
+        let Core { ha, schedule, context, .. } = &machine.core;
+        publish_flag(&self.resources.status.is_diverged, ha.standing(context) == Standing::Diverged);
         let is_acting_master = ha.group.is_acting_master()
             || *self.resources.status.is_acting_master.borrow() && !schedule.delays.is_idle();
         publish_flag(&self.resources.status.is_acting_master, is_acting_master);

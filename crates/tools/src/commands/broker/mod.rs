@@ -6,6 +6,7 @@ mod findings;
 mod lost_host;
 pub(super) mod masters;
 mod replicas;
+mod resync;
 mod verify;
 
 use clap::{Args, Subcommand};
@@ -61,6 +62,8 @@ enum Action {
     },
     /// Check the commit logs of all replicas of a running broker, and repair them from each other
     Verify(verify::Verify),
+    /// Choose between the conflicting commit logs of a broker name, or make one replica copy its master's again
+    Resync(resync::Arguments),
     /// Stop reporting the damage and losses that the replicas of a broker name have found so far; deletes no data
     ClearFindings {
         /// The broker name
@@ -116,6 +119,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         Action::Drain(arguments) => drain::drain(arguments, admin, out).await,
         Action::Resume { name } => drain::resume(&name, admin, out).await,
         Action::Verify(arguments) => verify::verify(arguments, admin, out).await,
+        Action::Resync(arguments) => resync::run(arguments, admin, out).await,
         Action::ClearFindings { name } => findings::clear(&name, admin, out).await,
     }
 }

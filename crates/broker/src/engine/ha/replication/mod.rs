@@ -73,6 +73,7 @@ impl Core {
                 self.handle_raft_event(now, mqcontainer_raft::Event::LogGap { term, leader_start }, actions);
             }
             LinkEvent::Backlog { end } => self.ha.catch_up.on_backlog(end),
+            LinkEvent::UnrelatedLog { term } => self.ha.on_unrelated_log(&self.context, term),
             LinkEvent::LeaderRestored { from } => self.ha.on_master_restored(&self.context, from),
             LinkEvent::LogsCompared { term, leader_end } => self.on_log_compared(now, term, leader_end, actions),
             // A master accepts a slave's epochs only while it is pre-online and catches up from that slave.

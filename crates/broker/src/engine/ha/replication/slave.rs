@@ -8,7 +8,7 @@
 //! No truncation removes a record without quarantining it, that is, copying it to a separate directory first. A replica
 //! learns the confirmed offset later than its leader and saves it later still, so it can never prove that a record was
 //! not acknowledged. The mode decides whether the log is truncated at all:
-//! - In DLedger mode, the log is truncated, unless this member knows that the data is committed. The member then fails.
+//! - In DLedger mode, the log is truncated, unless this member knows that the data is committed. It has then diverged.
 //! - In Controller mode, the log is truncated. But if the truncation would remove the whole log, and its store times
 //!   span more than a minute, the log is kept: this replica has diverged from its leader.
 //! - In master-slave mode, the data is quarantined and truncated only if the master can have lost it in a power
@@ -66,13 +66,8 @@ pub enum ReplicationDecision {
 }
 
 /// The failure of an append or truncation. The replication link must be re-established.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ReplicationError {
-    /// The request may succeed on the next attempt.
-    Retryable,
-    /// The broker cannot continue.
-    Fatal(String),
-}
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicationError;
 
 impl Core {
     /// Tells the store how far its first copy of the leader's log must go, or that the copy is complete.
@@ -198,24 +193,21 @@ pub fn apply_replication(
                 core.decide_replication(ReplicationRequest::Append { epoch, at }, &local)
             {
                 tracing::info!(broker = %core.context.label, %at, epoch, reason, "refused data from the leader; replication will be retried");
-                return Err(ReplicationError::Retryable);
+                return Err(ReplicationError);
             }
             // A link passes frames on until it learns that one was refused. An empty store would accept any of them that
             // begins a file, and the log would lack the leader's older files.
             if !starts_log && at > store.received() {
-                return Err(ReplicationError::Retryable);
+                return Err(ReplicationError);
             }
             let Some((at, bytes)) = strip_overlap(store, at, bytes) else {
-                core.ha.mark_diverged(
-                    &core.context,
-                    core.ha.describe_divergence(&core.context, at..local.end, TOO_MUCH_LOST),
-                );
-                return Err(ReplicationError::Retryable);
+                core.ha.on_master_lacks(&core.context, at..local.end, TOO_MUCH_LOST);
+                return Err(ReplicationError);
             };
             core.update_first_copy(store);
             if let Err(error) = store.append_replicated(at, bytes, now.wall) {
                 tracing::warn!(broker = %core.context.label, %at, %error, "cannot append data from the leader; replication will be retried");
-                return Err(ReplicationError::Retryable);
+                return Err(ReplicationError);
             }
             core.handle(now, Event::Replication(link_event), actions);
             Ok(())
@@ -225,7 +217,7 @@ pub fn apply_replication(
         // but any later data has not, so it is quarantined first. The next link then reports the gap again.
         LinkEvent::LogGap { term, leader_start }
             if core.ha.dledger_member().is_some_and(|member| member.is_following_in(term))
-                && (store.committed().max(store.view().log_range().0)..store.written()).contains(&leader_start) =>
+                && (store.view().log_range().0..store.written()).contains(&leader_start) =>
         {
             truncate(core, store, now, leader_start)
         }
@@ -280,21 +272,21 @@ fn truncate(core: &mut Core, store: &mut Store, now: Now, to: PhysicalOffset) ->
             }
         }),
         ReplicationDecision::Diverge => {
-            let reason = core.ha.describe_divergence(&core.context, to..end, TOO_MUCH_LOST);
-            core.ha.mark_diverged(&core.context, reason);
-            return Err(ReplicationError::Retryable);
+            core.ha.on_master_lacks(&core.context, to..end, TOO_MUCH_LOST);
+            return Err(ReplicationError);
         }
         ReplicationDecision::Refuse(reason) => {
             tracing::warn!(broker = %core.context.label, %to, reason, "refused to truncate the commit log");
-            return Err(ReplicationError::Retryable);
+            return Err(ReplicationError);
         }
     };
     result.map_err(|error| {
-        tracing::warn!(broker = %core.context.label, %to, %error, "cannot truncate the commit log");
-        match error {
-            AppendError::TruncateBelowCommitted { .. } => ReplicationError::Fatal(error.to_string()),
-            _ => ReplicationError::Retryable,
+        if let AppendError::TruncateBelowCommitted { .. } = error {
+            core.ha.on_master_lacks(&core.context, to..end, "The group had committed some of that");
+        } else {
+            tracing::warn!(broker = %core.context.label, %to, %error, "cannot truncate the commit log");
         }
+        ReplicationError
     })
 }
 

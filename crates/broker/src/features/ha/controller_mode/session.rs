@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use mqcontainer_config::{Broker, ControllerMode};
 use mqcontainer_protocol::body::controller::SyncStateSet;
+use mqcontainer_protocol::body::resync::UNRELATED_LOG_FIELD;
 use mqcontainer_protocol::codes::{request as code, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::controller::{
@@ -158,6 +159,8 @@ pub(super) struct ControllerSession {
     last_incarnation_report: IncarnationReport,
     /// When the newest heartbeat that the leader has accepted or rejected was sent.
     last_judged_heartbeat_at: Moment,
+    /// Whether the leader rejected that heartbeat because the group has another commit log.
+    pub has_unrelated_log: bool,
     /// The reason why the last request failed.
     last_error: Option<String>,
     /// Whether the log has said that an address in `controllerAddr` belongs to another kind of server, or refuses
@@ -206,6 +209,7 @@ impl ControllerSession {
             last_report: ReplicaReport::default(),
             last_incarnation_report: IncarnationReport::default(),
             last_judged_heartbeat_at: now,
+            has_unrelated_log: false,
             last_error: None,
             has_warned_of_misconfiguration: false,
         }
@@ -445,6 +449,7 @@ impl ControllerSession {
         self.recipients.on_leader_response(controller_index, is_steady);
         (self.leader, self.last_error) = (Some(controller_index), None);
         self.last_judged_heartbeat_at = self.last_judged_heartbeat_at.max(sent_at);
+        self.has_unrelated_log = false;
         Some(SessionUpdate::Assigned(Box::new(Assignment {
             epoch: Term(header.master_epoch),
             master: header.master_id.zip(header.master_address.map(Arc::from)),
@@ -478,6 +483,7 @@ impl ControllerSession {
             return None;
         }
         (self.leader, self.last_judged_heartbeat_at) = (Some(controller_index), sent_at);
+        self.has_unrelated_log = rejection.ext.get(UNRELATED_LOG_FIELD).is_some();
         let reason = rejection.remark.as_deref().unwrap_or("no remark");
         if DuplicateId::decode(&rejection.ext).is_ok_and(|duplicate| Some(duplicate.id) == self.id) {
             tracing::warn!(broker = %self.broker_identity, reason, "another process has this replica's id; applying for a new id");

@@ -26,8 +26,8 @@
 //! - Data, truncations and epochs from a replication link of another term are rejected.
 //! - A send succeeds only if it is committed in the term in which it was appended. Otherwise its outcome is reported as
 //!   unknown.
-//! - Committed records are never truncated. A member that would have to truncate them stops with an error, and the
-//!   other brokers of the container keep running.
+//! - Committed records are never truncated. A member that would have to truncate them keeps its log, and reports
+//!   that it has diverged.
 //!
 //! This module knows nothing about sockets or how Raft messages are transported.
 

@@ -118,9 +118,9 @@ impl DivergenceDetector {
         if handshakes.divergence_reason.is_none() && handshakes.count >= HANDSHAKES_MAX {
             handshakes.divergence_reason = Some(format!(
                 "broker {slave} does not replicate from this master, whose commit log ends at {local_end}: its \
-                 commit log is different or longer. Its log output says what this master lacks. Decide which \
-                 broker's data to keep, then touch give-way in the storePathRootDir of the other one and restart \
-                 that broker. If broker {slave} is permanently gone, restart this master"
+                 commit log is different or longer. Its log output says what this master lacks. Choose a log with \
+                 \"mqcontainer broker resync\", or touch give-way in the storePathRootDir of the broker whose log \
+                 you give up, and restart it. If broker {slave} is permanently gone, restart this master"
             ));
         }
         if handshakes.may_stop_waiting {

@@ -4,10 +4,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mqcontainer_protocol::ids::{Millis, Moment, PhysicalOffset};
+use mqcontainer_protocol::body::resync::SURVEY_INTERVAL;
+use mqcontainer_protocol::ids::{Millis, Moment, PhysicalOffset, millis};
 use mqcontainer_replication::leader_task::Traffic;
 use mqcontainer_replication::progress::{FollowerIdentity, Progress, Session, SessionId};
 use mqcontainer_replication::rate::Rate;
+
+/// The number of diverged replicas without a registration that a broker reports.
+const UNLISTED_REPLICAS_MAX: usize = 16;
+
+/// Such a replica is forgotten after it has been silent for this many of its intervals.
+const UNLISTED_REPLICA_INTERVALS: i64 = 3;
 
 /// The state of the replication links to the other members of a broker's group.
 #[derive(Debug, Default)]
@@ -40,9 +47,23 @@ pub struct ReplicationLinks {
     pub has_announced_stop: bool,
     /// The time until which a broker that is shutting down waits for its followers.
     pub shutdown_deadline: Option<Moment>,
+    /// The addresses of diverged replicas that no NameServer lists, and until when each is reported.
+    unlisted_replicas: BTreeMap<String, Moment>,
 }
 
 impl ReplicationLinks {
+    /// Records a diverged replica that no NameServer lists, because the Controller gives it no role.
+    pub(crate) fn on_unlisted_replica(&mut self, now: Moment, address: String) {
+        self.unlisted_replicas.retain(|known, until| now < *until && *known != address);
+        if self.unlisted_replicas.len() < UNLISTED_REPLICAS_MAX {
+            self.unlisted_replicas.insert(address, now.plus(UNLISTED_REPLICA_INTERVALS * millis(SURVEY_INTERVAL)));
+        }
+    }
+
+    pub(crate) fn unlisted_replicas(&self, now: Moment) -> impl Iterator<Item = &str> {
+        self.unlisted_replicas.iter().filter(move |(_, until)| now < **until).map(|(address, _)| address.as_str())
+    }
+
     /// Records that a follower's link has closed.
     pub(crate) fn on_closed(&mut self, session: SessionId, progress: &mut Progress) {
         self.traffic.remove(&session);

@@ -5,6 +5,7 @@
 
 pub(crate) mod admin;
 mod restored_master;
+pub(crate) mod resync;
 pub mod slave;
 
 use std::collections::BTreeMap;
@@ -33,6 +34,10 @@ use crate::messages::action::{Action, AfterCall};
 impl HaState {
     /// Starts a new epoch at the log's `end`, now that the store has been promoted and accepts messages.
     pub(crate) fn on_started_leading(&mut self, context: &BrokerContext, end: PhysicalOffset) {
+        if context.config.uses_elections() {
+            // The replicas with the other log report the conflict from now on.
+            self.links.divergence_reason = None;
+        }
         if self.controller_replica().is_some() {
             return self.open_epoch(context, end);
         }
@@ -146,9 +151,15 @@ impl HaState {
     /// Marks this slave as diverged, because the master has deleted the part of the log that the slave needs next.
     pub(crate) fn on_log_gap(&mut self, context: &BrokerContext, leader_start: PhysicalOffset) {
         self.links.is_behind_retention = true;
-        let marker_path = context.config.store.resync_marker();
-        self.mark_diverged(context, format!("diverged: the master's commit log starts at {leader_start}, after the end of this slave's, so replication has \
-             stopped. To resync: touch {}, and restart this broker", marker_path.display()));
+        let reason = format!(
+            "diverged: the master's commit log starts at {leader_start}, after the end of this slave's, so replication \
+             has stopped. To copy the master's log, run \"mqcontainer broker resync {} --replica {}\", or touch {} and \
+             restart this broker",
+            context.identity.name,
+            context.config.client_endpoint(),
+            context.config.store.resync_marker().display()
+        );
+        self.mark_diverged(context, reason);
     }
 
     fn record_contact(&mut self, now: Millis) {

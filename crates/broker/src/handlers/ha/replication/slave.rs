@@ -4,9 +4,11 @@
 use std::ops::Range;
 
 use mqcontainer_protocol::ids::{Millis, PhysicalOffset};
+use mqcontainer_protocol::raft::Term;
 use mqcontainer_quorum::ALL_VOTERS_REMEDY;
 use mqcontainer_store::QuarantineKind;
 
+use super::resync::{UNRELATED_LOG, describe_divergence};
 use crate::basics::context::BrokerContext;
 use crate::features::ha::HaState;
 use crate::features::ha::replication::catch_up::{CatchUpStatus, UpstreamStatus};
@@ -55,6 +57,9 @@ impl HaState {
         if self.dledger_member().is_some_and(|member| member.raft_status().needs_all_voters) {
             return Some(format!("has no leader: the running members may lack messages, so {ALL_VOTERS_REMEDY}"));
         }
+        if let Some(reason) = self.describe_rejected_log(context) {
+            return Some(reason);
+        }
         if let Some(reason) = self.describe_removal().or_else(|| self.describe_unapplied_peers(context)) {
             return Some(reason);
         }
@@ -73,28 +78,23 @@ impl HaState {
     /// Marks the log as diverged, because the master was restored from a copy that lacks it from `from` on.
     pub(crate) fn on_master_restored(&mut self, context: &BrokerContext, from: PhysicalOffset) {
         let cause = "The master was restored from a copy";
-        self.mark_diverged(context, self.describe_divergence(context, from..context.view.log_range().1, cause));
+        self.on_master_lacks(context, from..context.view.log_range().1, cause);
     }
 
-    pub(crate) fn describe_divergence(
-        &self,
-        context: &BrokerContext,
-        missing: Range<PhysicalOffset>,
-        cause: &str,
-    ) -> String {
-        let Range { start: to, end } = missing;
-        let marker_path = context.config.store.resync_marker();
-        let remedy = match self.controller_replica() {
-            Some(_) => "stop all brokers of this name, run mqcontainer broker forget --all, and start this one first",
-            None => "stop the master, touch give-way in its storePathRootDir, and start it",
-        };
-        format!(
-            "diverged: the master lacks the commit log from {to} on, but this replica's continues to {end}. \
-             {cause}, so this replica keeps its data, serves reads and stops replicating. \
-             If the master's disk or path is wrong, correct it. To keep the master's data: touch {marker_path}, and \
-             restart this broker. To keep this replica's data: {remedy}",
-            marker_path = marker_path.display(),
-        )
+    /// Marks the log as diverged, because it keeps a part that the master lacks.
+    pub(crate) fn on_master_lacks(&mut self, context: &BrokerContext, missing: Range<PhysicalOffset>, cause: &str) {
+        let Range { start, end } = missing;
+        let finding =
+            format!("the master lacks the commit log from {start} on, but this replica's continues to {end}. {cause}");
+        self.mark_diverged(context, describe_divergence(context, &finding));
+    }
+
+    /// Handles a link's finding that the two logs have different histories. A starting master may find that too, when
+    /// it tries to fetch from a slave. That slave reports it once the master leads.
+    pub(crate) fn on_unrelated_log(&mut self, context: &BrokerContext, link_term: Option<Term>) {
+        if context.is_slave() && self.is_following_in(link_term) {
+            self.mark_diverged(context, describe_divergence(context, UNRELATED_LOG));
+        }
     }
 
     /// Returns the last known state of the broker from which this one replicates.

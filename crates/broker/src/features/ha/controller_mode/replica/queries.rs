@@ -190,6 +190,20 @@ impl Replica {
         })
     }
 
+    /// Returns whether the Controller gives this replica no role, because the group has another commit log.
+    pub(crate) fn has_unrelated_log(&self) -> bool {
+        self.session.has_unrelated_log
+    }
+
+    /// Returns whether the Controller has admitted this replica to a group that has no master.
+    pub(crate) fn awaits_election(&self) -> bool {
+        self.assignment.as_ref().is_some_and(|assignment| assignment.master.is_none())
+    }
+
+    pub(crate) fn has_java_controller(&self) -> bool {
+        self.session.is_java_controller()
+    }
+
     /// Returns the number of replicas that the Controller knows, unless it is one that does not report it.
     pub(crate) fn replica_count(&self) -> Option<usize> {
         self.assignment.as_ref()?.replica_count

@@ -1,6 +1,11 @@
 //! Tests of which appends and truncations a broker accepts from a replication link. Each letter is one message.
 
+use std::os::unix::fs::FileExt;
+
 use bytes::Bytes;
+use mqcontainer_protocol::body::log_sample::{History, SAMPLE_RECORDS_MAX};
+use mqcontainer_protocol::body::resync::ResyncRequest;
+use mqcontainer_protocol::codes::own;
 use mqcontainer_protocol::ids::{Millis, Moment, PhysicalOffset};
 use mqcontainer_protocol::raft::{MemberId, Membership, Message, Term};
 use mqcontainer_replication::LinkEvent;
@@ -45,18 +50,22 @@ fn new_slave() -> TestBroker {
     TestBroker::new().restart_with_config("brokerRole = \"SLAVE\"\nbrokerId = 1")
 }
 
-/// Returns a DLedger member that follows a leader in `TERM`, and has that leader's three messages.
-fn dledger_follower(leader: &Master) -> TestBroker {
-    let mut follower = TestBroker::new().restart_with_config(
-        "enableDLegerCommitLog = true\ndLegerSelfId = \"n0\"\n\
-         dLegerPeers = \"n0-127.0.0.1:40911;n1-127.0.0.1:40921;n2-127.0.0.1:40931\"",
-    );
+const DLEDGER: &str = "enableDLegerCommitLog = true\ndLegerSelfId = \"n0\"\n\
+                       dLegerPeers = \"n0-127.0.0.1:40911;n1-127.0.0.1:40921;n2-127.0.0.1:40931\"";
+
+fn follow_leader(follower: &mut TestBroker) {
     // A member without saved state ignores heartbeats for a while after it starts.
     follower.advance_millis(60_000);
     let membership = Membership::initial((0..3).map(MemberId));
     let message = Message::Heartbeat { term: TERM, sent: Moment(0), committed: PhysicalOffset(0), membership };
     follower.handle_event(Event::Raft(mqcontainer_raft::Event::Message { from: MemberId(1), message }));
     follower.complete_raft_state_writes();
+}
+
+/// Returns a DLedger member that follows a leader in `TERM`, and has that leader's three messages.
+fn dledger_follower(leader: &Master) -> TestBroker {
+    let mut follower = TestBroker::new().restart_with_config(DLEDGER);
+    follow_leader(&mut follower);
     follower.handle_link_event(leader.transfer(0..3, Some(TERM)));
     assert_eq!(follower.machine.store.written(), leader.offsets[3]);
     follower
@@ -140,13 +149,66 @@ fn has_quarantine(broker: &TestBroker) -> bool {
 }
 
 #[test]
-fn a_dledger_member_stops_rather_than_truncate_committed_messages() {
+fn a_dledger_member_refuses_to_truncate_committed_messages_even_after_a_crash() {
     let leader = Master::with_messages("abc");
-    let mut follower = dledger_follower(&leader);
-    follower.machine.store.commit(leader.offsets[2]);
-    follower.handle_link_event(LinkEvent::Truncate { to: leader.offsets[1], term: Some(TERM) });
-    assert_eq!(follower.machine.store.written(), leader.offsets[3]);
-    assert!(follower.machine.take_failure().is_some_and(|reason| reason.contains("committed")));
+    let to = leader.offsets[1];
+    let events: [&dyn Fn() -> LinkEvent; 2] =
+        [&|| LinkEvent::Truncate { to, term: Some(TERM) }, &|| LinkEvent::LogGap { term: TERM, leader_start: to }];
+    for event in events {
+        let mut follower = dledger_follower(&leader);
+        follower.machine.store.commit(leader.offsets[2]);
+        for run in 0..2 {
+            follower.handle_link_event(event());
+            assert_eq!(follower.machine.store.written(), leader.offsets[3], "run {run}");
+            assert!(follower.machine.core.ha.divergence_reason().is_some_and(|it| it.contains("broker resync")));
+            assert_eq!(follower.machine.take_failure(), None);
+            follower = follower.restart_with_config(DLEDGER);
+            follow_leader(&mut follower);
+        }
+    }
+}
+
+#[test]
+fn a_sample_spans_files_and_leaves_out_damaged_records() {
+    const FILE_BYTES: i64 = 1 << 20;
+    let mut broker = broker_with_topic("");
+    let mut ends = Vec::new();
+    while broker.machine.store.written().0 <= FILE_BYTES {
+        send(&mut broker, "t", &"x".repeat(1_800), &[]);
+        ends.push(broker.machine.store.written());
+    }
+    let [.., end_in_first_file, end] = ends[..] else { unreachable!() };
+    let view = broker.machine.store.view();
+    let sample = |before| view.sample_before(before, ReadMode::Blocking).unwrap();
+    let intact = sample(end);
+    assert_eq!((intact.0.len(), intact.end()), (SAMPLE_RECORDS_MAX, Some(end)));
+    assert_eq!(sample(PhysicalOffset(FILE_BYTES + 1)), intact);
+    assert_eq!(sample(PhysicalOffset(FILE_BYTES)).end(), Some(end_in_first_file));
+    assert_eq!([i64::MIN, 0, 1].map(|before| sample(PhysicalOffset(before)).0.len()), [0, 0, 1]);
+
+    let path = broker.machine.core.context.config.store.commit_log.join(format!("{FILE_BYTES:020}"));
+    std::fs::File::options().write(true).open(path).unwrap().write_all_at(b"damage", 500).unwrap();
+    assert_eq!(sample(end).end(), Some(end_in_first_file));
+    assert_eq!(sample(end).compare(&intact), History::Common);
+}
+
+#[test]
+fn a_replica_refuses_a_resync_that_was_planned_for_another_state() {
+    let Master { mut broker, .. } = Master::with_messages("a");
+    let config = std::sync::Arc::clone(&broker.machine.core.context.config);
+    let name = config.identity.name.as_str();
+    for (name, replaces_group_log, only_if_unused, is_accepted) in [
+        ("other", true, false, false),
+        (name, false, false, false),
+        (name, true, true, false),
+        (name, true, false, true),
+    ] {
+        let request = ResyncRequest { broker_name: name.to_owned(), replaces_group_log, only_if_unused };
+        let response = broker.call(own::RESYNC, &[], &serde_json::to_string(&request).unwrap());
+        let effects =
+            [response.code == 0, config.store.resync_marker().exists(), broker.machine.take_failure().is_some()];
+        assert_eq!(effects, [is_accepted; 3], "{request:?}");
+    }
 }
 
 #[test]

@@ -1,0 +1,49 @@
+//! `mqcontainer broker resync`.
+
+use clap::{ArgGroup, Args};
+use mqcontainer_admin::AdminClient;
+use mqcontainer_admin::resync::Resync;
+use mqcontainer_protocol::body::resync::LogStanding;
+use serde_json::json;
+
+use super::Confirmation;
+use crate::commands::{Error, Output};
+
+#[derive(Args)]
+#[command(group(ArgGroup::new("choice").required(true)))]
+pub(super) struct Arguments {
+    /// The broker name
+    name: String,
+    /// Keep the log of this replica; those with a conflicting log quarantine their stores and copy it
+    #[arg(long, value_name = "HOST:PORT", group = "choice")]
+    keep: Option<String>,
+    /// Make only this replica quarantine its store and copy the master's log
+    #[arg(long, value_name = "HOST:PORT", group = "choice")]
+    replica: Option<String>,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let Arguments { name, keep, replica, confirmation } = arguments;
+    let resync = Resync { name: &name, brokers: admin, coordinators: admin };
+    let address = keep.as_deref().or(replica.as_deref()).unwrap_or_default();
+    let survey = resync.survey(address, /* is_caller */ false).await?;
+    let plan = if keep.is_some() { survey.keep_subject() } else { survey.resync_subject() }?;
+    survey.errors.iter().for_each(|error| out.warn_incomplete(error));
+    let mut steps = vec![format!("keep the log of {name} at {}", describe(&plan.kept))];
+    steps.extend(plan.resynced.iter().map(|replica| format!("move the store of {} to set-aside", describe(replica))));
+    if confirmation.allows(&steps.join(", and "), out)? {
+        resync.apply(&plan).await?;
+        out.note(format_args!(
+            "{name} keeps the log of {}. To wait until it has been copied, run \"mqcontainer status --wait 10m\".",
+            plan.kept.address
+        ));
+    }
+    let resynced = Vec::from_iter(plan.resynced.iter().map(|replica| &replica.address));
+    out.print_action_as_json(&json!({ "name": name, "kept": plan.kept.address, "resynced": resynced }))
+}
+
+fn describe(replica: &LogStanding) -> String {
+    format!("{} (log end {})", replica.address, replica.log_end)
+}
