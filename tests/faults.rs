@@ -23,6 +23,7 @@ mod faults {
     pub mod site;
     pub mod soak;
     pub mod store_files;
+    pub mod unrelated_logs;
     pub mod unusual_files;
 
     // Code that several of the suites above share.
