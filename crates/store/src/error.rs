@@ -53,7 +53,7 @@ pub enum Error {
     /// A file's size differs from the configured size.
     #[error(
         "{} has {actual} bytes, but {expected} are configured ({key}); set {key} to the value that the store was \
-         written with, or move the file away if it is a leftover",
+         written with. If only this file differs, replace it with an intact copy; see docs/operations/disasters.md",
         path.display()
     )]
     FileSize {
@@ -69,8 +69,8 @@ pub enum Error {
     /// The commit log is missing, although the consume queues or the checkpoint refer to messages in it.
     #[error(
         "{} has no commit log files, but {} and {} were built from a commit log: mount its disk or correct \
-         storePathCommitLog. To resync from another broker of this name: touch {}. To start empty: remove {} and {} \
-         too",
+         storePathCommitLog. To resync from another broker of this name: touch {}. Only if no replica or backup \
+         has the messages, start empty: remove {} and {} too",
         log.display(), queues.display(), checkpoint.display(), resync_marker.display(), queues.display(), checkpoint.display()
     )]
     MissingCommitLog {
@@ -84,6 +84,20 @@ pub enum Error {
         /// from another broker.
         resync_marker: PathBuf,
     },
+    /// The commit log ends before the position up to which it is known to have been flushed.
+    #[error(
+        "{} is missing or incomplete: the commit log had reached offset {durable_end}. Put the complete files back. \
+         Otherwise, keep the other replicas running, and run \"mqcontainer restore --in-place --broker {broker}\"; the \
+         broker then fetches what they have, and gives up the rest", path.display()
+    )]
+    ShortCommitLog {
+        /// The first file that is known to lack data.
+        path: PathBuf,
+        /// The position that the log had reached.
+        durable_end: PhysicalOffset,
+        /// The broker, as `--broker` selects it.
+        broker: String,
+    },
     /// The quarantine directory holds too many logs, so an operator must review and remove some. When a replica must
     /// discard commit log data to match its master, it keeps a copy in that directory.
     #[error("{} holds {kept} quarantined logs: inspect them and remove those that are no longer needed", path.display())]
@@ -95,8 +109,8 @@ pub enum Error {
     },
     /// A file is missing from the middle of the commit log.
     #[error(
-        "{} is missing between the files of the commit log; restore it from a backup, or move all older files away \
-         to continue without their messages", path.display()
+        "{} is missing between the files of the commit log; copy it from another replica, or restore a backup. \
+         Only if neither has it, move all older files away to continue without their messages", path.display()
     )]
     MissingFile {
         /// The file that should be there.
@@ -210,8 +224,8 @@ pub enum AppendError {
     },
     /// The truncation offset lies outside the log.
     #[error(
-        "the log spans {first} to {end} and cannot be truncated to {to}: give this broker an empty store so that it \
-         resyncs"
+        "the log spans {first} to {end} and cannot be truncated to {to}: to quarantine it and resync, touch \
+         give-way in storePathRootDir and restart this broker"
     )]
     TruncateOutOfRange {
         /// The requested truncation offset.

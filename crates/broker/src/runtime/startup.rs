@@ -33,6 +33,7 @@ use super::actor::{
     Actor, ActorResources, LocalLinks, PeerResources, RaftResources, ReplicationResources, StatusSenders,
 };
 use super::archive::{ArchiveResources, Caller, RemotePeers};
+use super::epoch_file;
 use super::ha_fallback;
 use super::handle::{ActorSenders, Exit, Handle, StartedBroker};
 use super::readers::{ReaderThreads, Readers};
@@ -339,6 +340,11 @@ pub fn open_with_archive(
     let store_owner = StoreOwner::of(config);
     // Check ownership before modifying anything. The store checks again once it holds the lock.
     mqcontainer_store::owner::check(&**disk, &config.store, &store_owner)?;
+    if !needs_resync(&**disk, config)
+        && let Some(short_log) = mqcontainer_store::ShortLog::check(&**disk, config)?
+    {
+        short_log.accept(&**disk, &config.store)?;
+    }
     // The boot marker shows whether the host has rebooted since the last start and may have lost unflushed data.
     let boot_marker = BootMarker::inspect(&**disk, config);
     if config.dledger.is_some() {
@@ -453,7 +459,7 @@ fn store_options(config: &Broker, disk: &dyn Disk, seed: u64) -> mqcontainer_sto
         drops_unarchived_on_full_disk: config.archive.drops_on_full_disk,
         writes_checksums: config.writes_checksums(),
         // An unreadable epoch file is reported later, unless a resync removes it.
-        java_history_end: java_history_end(config, &read_epochs(config, disk).unwrap_or_default()),
+        java_history_end: java_history_end(config, &epoch_file::load(disk, &config.epoch_file()).unwrap_or_default()),
         jitter: seed.to_le_bytes()[0],
         ..mqcontainer_store::Options::new(config.store.clone(), config.delay_levels.clone())
     }
@@ -577,8 +583,7 @@ fn load_epochs(
 ) -> Result<(Epochs, bool), StartError> {
     let path = config.epoch_file();
     let to_error = |reason: String| StartError::EpochOrSlavesFile { path: path.display().to_string(), reason };
-    let backup = path.with_added_extension("bak");
-    let mut epochs = read_epochs(config, disk)?;
+    let mut epochs = epoch_file::load(disk, &path).map_err(to_error)?;
     let (log_start, log_end) = store.view().log_range();
     // Drop epochs that start beyond the end of the log, because their data was lost.
     epochs.truncate(log_end + 1);
@@ -590,7 +595,7 @@ fn load_epochs(
         epochs.trim_before(log_start);
         let mut with_new_epoch = epochs.clone();
         with_new_epoch.begin(Epoch { number: epochs.next_number(epoch_seed), start: log_end });
-        match disk.replace(&path, with_new_epoch.to_file().as_bytes(), Some(&backup)) {
+        match epoch_file::save(disk, &path, &with_new_epoch.to_file()) {
             Ok(()) => epochs = with_new_epoch,
             Err(error) if is_disk_full(&error) => {
                 tracing::warn!(path = %path.display(), %error, "the new epoch is not saved yet; the broker only serves reads until the disk has free space");
@@ -600,25 +605,6 @@ fn load_epochs(
         }
     }
     Ok((epochs, false))
-}
-
-fn read_epochs(config: &Broker, disk: &dyn Disk) -> Result<Epochs, StartError> {
-    let path = config.epoch_file();
-    let to_error = |reason: String| StartError::EpochOrSlavesFile { path: path.display().to_string(), reason };
-    let backup = path.with_added_extension("bak");
-    let read = |path: &Path| match disk.exists(path) {
-        false => Ok(None),
-        true => {
-            let content = disk.read(path).map_err(|error| to_error(error.to_string()))?;
-            Epochs::from_file(&String::from_utf8_lossy(&content)).map(Some).map_err(|error| to_error(error.to_string()))
-        }
-    };
-    Ok(match read(&path) {
-        Ok(Some(epochs)) => epochs,
-        Ok(None) => read(&backup)?.unwrap_or_default(),
-        // mqcontainer replaces this file atomically, but Java does not and may leave it incomplete.
-        Err(error) => read(&backup)?.ok_or(error)?,
-    })
 }
 
 #[cfg(test)]

@@ -27,6 +27,9 @@ use mqcontainer_protocol::json;
 /// Name of the marker file inside the marker directory.
 const FILE_NAME: &str = "broker.json";
 
+/// The inode number that a restore records. No file has it.
+const RESTORED_INODE: u64 = 0;
+
 /// Returns the marker directory of the store at `root`.
 pub(crate) fn marker_dir(root: &Path) -> PathBuf {
     root.join(file_names::OWNER)
@@ -120,6 +123,11 @@ pub fn is_copy(disk: &dyn Disk, store: &StoreOptions) -> bool {
     read_marker(disk, &store.root).is_some_and(|marker| disk.inode(&store.lock()).ok() != Some(marker.lock_inode))
 }
 
+/// Returns whether `mqcontainer restore` has marked the store, and no broker has opened it since.
+pub(crate) fn is_restored(disk: &dyn Disk, store: &StoreOptions) -> bool {
+    read_marker(disk, &store.root).is_some_and(|marker| marker.lock_inode == RESTORED_INODE)
+}
+
 /// Checks that `opener` may open the store, without changing anything.
 ///
 /// # Errors
@@ -189,9 +197,7 @@ pub(crate) fn check_and_record_owner(
 /// Gives the store to `owner`, whoever had it before, and makes [`is_copy`] true until a broker has opened it. The store
 /// must be locked.
 pub fn mark_as_copy(disk: &dyn Disk, store: &StoreOptions, owner: &StoreOwner) -> Result<(), Error> {
-    // No file has this inode number.
-    let lock_inode = 0;
-    let marker = new_marker(None, owner, lock_inode, 0);
+    let marker = new_marker(None, owner, RESTORED_INODE, 0);
     let mut dirs = store_dirs(disk, store).into_iter().filter(|store_dir| store_dir.should_write_marker);
     dirs.try_for_each(|store_dir| write_marker(disk, &store_dir.marker_root, &marker))
 }

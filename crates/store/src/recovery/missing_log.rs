@@ -10,6 +10,7 @@ use std::path::Path;
 
 use mqcontainer_config::StoreOptions;
 use mqcontainer_env::{DirEntry, Disk};
+use mqcontainer_protocol::record::BLANK_SIZE;
 
 use crate::checkpoint::Checkpoint;
 use crate::error::Error;
@@ -24,7 +25,12 @@ pub fn check_log_not_missing(disk: &dyn Disk, store: &StoreOptions) -> Result<()
     let log_dir = &store.commit_log;
     let is_log_file =
         |entry: &DirEntry| !entry.is_dir && entry.len > 0 && layout::parse_offset_name(&entry.name).is_some();
-    let has_log = disk.list(log_dir).map_err(Error::io("list", log_dir))?.iter().any(is_log_file);
+    let mut files = disk.list(log_dir).map_err(Error::io("list", log_dir))?;
+    files.retain(is_log_file);
+    let has_log = match files.as_slice() {
+        [only] => !is_unused_successor(disk, store, only)?,
+        files => !files.is_empty(),
+    };
     if has_log || !checkpoint_has_messages(disk, store)? && !has_queue_entries(disk, &store.consume_queue())? {
         return Ok(());
     }
@@ -34,6 +40,20 @@ pub fn check_log_not_missing(disk: &dyn Disk, store: &StoreOptions) -> Result<()
         checkpoint: store.checkpoint(),
         resync_marker: store.resync_marker(),
     })
+}
+
+/// Returns whether `file` was only created in advance, while the log ended within an earlier file.
+fn is_unused_successor(disk: &dyn Disk, store: &StoreOptions, file: &DirEntry) -> Result<bool, Error> {
+    let checkpoint = Checkpoint::load(disk, &store.checkpoint())?;
+    let end = checkpoint.queues_flushed_up_to.0;
+    let ends_earlier =
+        layout::parse_offset_name(&file.name) > Some(end) && !end.unsigned_abs().is_multiple_of(file.len);
+    if checkpoint.extension.is_none() || !ends_earlier {
+        return Ok(false);
+    }
+    let (path, mut header) = (store.commit_log.join(&file.name), [0; BLANK_SIZE]);
+    disk.open_to_read(&path).and_then(|file| file.read_exact_at(0, &mut header)).map_err(Error::io("read", &path))?;
+    Ok(header == [0; BLANK_SIZE])
 }
 
 /// Returns whether the checkpoint indicates stored messages. A non-zero commit log offset is not enough: an empty

@@ -21,10 +21,12 @@ mod missing_log;
 mod plan;
 mod repair;
 pub(super) mod scan;
+mod short_log;
 pub(super) mod tables;
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
+use mqcontainer_config::StoreOptions;
 use mqcontainer_env::{Disk, LockGuard};
 
 use super::commit_log::checksummed_tail;
@@ -32,6 +34,7 @@ use super::error::Error;
 use super::options::Options;
 
 pub use missing_log::check_log_not_missing;
+pub use short_log::ShortLog;
 
 /// Progress of opening a store. Other threads can read it while recovery runs.
 #[derive(Debug, Default)]
@@ -130,6 +133,14 @@ pub(super) fn write_abort_file(options: &Options, disk: &dyn Disk, uses_checksum
         content = format!("{content}\n{boot_id}");
     }
     disk.replace(&path, content.as_bytes(), None).map_err(Error::io("write", &path))
+}
+
+/// Makes `has_lost_power` true until a recovery has finished, with a boot id that no machine has.
+fn record_power_loss(store: &StoreOptions, disk: &dyn Disk) -> Result<(), Error> {
+    let path = store.abort();
+    let content = if disk.exists(&path) { disk.read(&path).map_err(Error::io("read", &path))? } else { Vec::new() };
+    let first_line = content.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    disk.replace(&path, &[first_line, b"\nunknown"].concat(), None).map_err(Error::io("write", &path))
 }
 
 /// Returns whether the machine has rebooted since the `abort` file was written, so that data that was not fsynced may

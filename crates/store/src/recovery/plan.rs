@@ -112,9 +112,9 @@ pub(super) fn full_replay_plan(disk_state: &DiskState) -> Plan {
     Plan { start: PhysicalOffset(disk_state.log_start), expected_offset_sum: None, is_log_empty: false }
 }
 
-/// Returns the start of the file that holds the byte before `position`.
+/// Returns the start of the existing file that is nearest to the byte before `position`.
 fn segment_start_before(disk_state: &DiskState, position: PhysicalOffset) -> i64 {
-    let previous_byte = (position.0 - 1).max(disk_state.log_start);
+    let previous_byte = (position.0.min(disk_state.files_end) - 1).max(disk_state.log_start);
     previous_byte - previous_byte.rem_euclid(disk_state.segment_bytes)
 }
 
@@ -196,6 +196,8 @@ mod tests {
         assert_plan(&clean, 300, None);
         clean.max_position_in_queues = Some(PhysicalOffset(299));
         assert_plan(&clean, 200, None);
+        clean.max_position_in_queues = Some(PhysicalOffset(550));
+        assert_plan(&clean, 300, None);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::path::Path;
 use mqcontainer_config::Broker;
 use mqcontainer_env::{Disk, other_owner_if_root, raise_file_limit};
 use mqcontainer_protocol::ids::Millis;
+use mqcontainer_store::ShortLog;
 use mqcontainer_store::file_names::REPLICA_ID;
 use mqcontainer_store::owner::{self, StoreOwner};
 use mqcontainer_store::stored_archive::bucket_dir;
@@ -318,10 +319,13 @@ fn check_in_place(disk: &dyn Disk, target: &Target<'_>, arguments: &RestoreArgum
         Some(_) => &[REPLICA_ID],
         None => &[],
     };
-    let description = match former_name {
+    let mut description = match former_name {
         Some(former_name) => format!("give the store of {former_name} in {} to {name}", store.root.display()),
         None => format!("mark the store of {name} as restored"),
     };
+    if let Some(ShortLog { path, .. }) = ShortLog::find(disk, store)? {
+        description += &format!(", although {} is missing or incomplete", path.display());
+    }
     Ok(InPlaceChange { description, files_to_remove, former_bucket_url })
 }
 

@@ -91,8 +91,7 @@ impl ActorHost {
     /// state can never be loaded in its place.
     pub(super) fn save_raft_state(&mut self, hard_state: HardState) {
         let (path, content) = (self.resources.raft.state_file.clone(), hard_state.to_file().into_bytes());
-        let backup_path = None;
-        self.replace_file(path, content, backup_path, move |result| {
+        self.replace_file(path, content, move |result| {
             Event::Raft(match result {
                 Ok(()) => mqcontainer_raft::Event::Saved { hard_state },
                 Err(reason) => mqcontainer_raft::Event::SaveFailed { reason },

@@ -16,6 +16,7 @@ use super::relay::MarkerChange;
 use super::{ActorHost, TaskResult};
 use crate::engine::machine::PrePersistHook;
 use crate::messages::event::Event;
+use crate::runtime::epoch_file;
 use crate::tables::metadata::persistence::MetadataFile;
 
 impl ActorHost {
@@ -75,25 +76,24 @@ impl ActorHost {
     /// Writes the epoch file, which records which master wrote each part of the commit log.
     pub(super) fn save_epochs(&mut self, content: String) {
         let path = self.resources.replication.epoch_file.clone();
-        let backup = path.with_added_extension("bak");
-        self.replace_file(path, content.into_bytes(), Some(backup), |result| Event::EpochsSaved { result });
+        let write = move |disk: &dyn Disk| epoch_file::save(disk, &path, &content).map_err(|error| error.to_string());
+        self.queue_write(write, |result| Event::EpochsSaved { result });
     }
 
     /// Writes the list of this master's slaves.
     pub(super) fn save_slaves(&mut self, content: String) {
         let path = self.resources.replication.slaves_file.clone();
-        self.replace_file(path, content.into_bytes(), None, |result| Event::SlaveListSaved { result });
+        self.replace_file(path, content.into_bytes(), |result| Event::SlaveListSaved { result });
     }
 
-    /// Replaces a file atomically, keeping the previous version at `backup` if one is given.
+    /// Replaces a file atomically.
     pub(super) fn replace_file(
         &mut self,
         path: PathBuf,
         content: Vec<u8>,
-        backup: Option<PathBuf>,
         to_event: impl FnOnce(Result<(), String>) -> Event + Send + 'static,
     ) {
-        let write = move |disk: &dyn Disk| disk.replace(&path, &content, backup.as_deref());
+        let write = move |disk: &dyn Disk| disk.replace(&path, &content, None);
         self.queue_write(move |disk| write(disk).map_err(|error| error.to_string()), to_event);
     }
 
