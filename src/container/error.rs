@@ -47,7 +47,7 @@ pub enum StoreDirError {
     /// The directory belongs to another broker.
     #[error(transparent)]
     Foreign(mqcontainer_store::Error),
-    /// The store's commit log is not at the configured location.
+    /// The store's commit log is not at the configured location, or its end is missing.
     #[error(transparent)]
     Log(mqcontainer_store::Error),
     /// Two brokers are configured with the same directory.

@@ -249,6 +249,7 @@ pub(super) fn build(
         archive_times: archive.times,
         brokers,
         cluster_host: document.cluster_host.clone(),
+        listed_hosts: document.listed_hosts.clone(),
         declarations,
         defaults,
         written_keys: WrittenKeys::new(document),

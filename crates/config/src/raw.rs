@@ -107,6 +107,8 @@ pub struct Document {
     pub hosts: Option<RawTable>,
     /// The host for which a cluster file has been expanded.
     pub(crate) cluster_host: Option<ClusterHost>,
+    /// The names of all hosts of that file.
+    pub(crate) listed_hosts: Vec<String>,
     /// `[container]`.
     pub container: Option<RawTable>,
     /// `[http]`.

@@ -33,6 +33,7 @@ use mqcontainer_env::{Env, Output, StatusFile, ignores_hangup, with_write_access
 use mqcontainer_observe::logs;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use super::supervisor::store_dirs::check_host_name;
 use super::{Container, StartError, State};
 use notifications::Phase;
 pub(crate) use reporter::Announcer;
@@ -140,6 +141,9 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
     let status_file = StatusFile::create(&options.roles).inspect_err(|error| {
         tracing::warn!(%error, "cannot publish the status, so `mqcontainer health` and mqshutdown miss this process");
     });
+    if let Err(reason) = check_host_name(&config, env).await {
+        return report_start_failure(&reason);
+    }
     let startup_config = config.clone();
     let started_at = env.clock.monotonic();
     let container = match Container::start(config, host_env, env).await {

@@ -60,6 +60,11 @@ impl ProcessStatusSource {
         *self.cluster_host.lock() = file.cluster_host.clone();
     }
 
+    /// Returns this host's name in its cluster file.
+    pub(crate) fn host_name(&self) -> Option<String> {
+        self.cluster_host.lock().as_ref().map(|host| host.name.clone())
+    }
+
     /// Returns the number by which admin tools recognize the brokers of this process.
     pub(crate) fn incarnation(&self) -> i64 {
         self.container.incarnation.unwrap_or_default()

@@ -19,6 +19,7 @@
 
 pub(super) mod display_name;
 pub(super) mod lifecycle;
+mod own_address;
 mod ports;
 mod registration;
 mod restart;

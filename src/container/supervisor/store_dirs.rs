@@ -1,25 +1,30 @@
 //! Checks of the brokers' store directories that need no open store.
 //!
-//! They detect a directory shared by two brokers, a missing commit log, and an "overlooked store": a broker was given a
-//! new directory although its messages are in another one. A store is overlooked, for example, when its path contains
-//! the broker id and the id has changed.
+//! They detect a directory shared by two brokers, a missing or short commit log, and an "overlooked store": a broker was
+//! given a new directory although its messages are in another one. That happens when its path contains the broker id or
+//! the name of its host, and that has changed.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use mqcontainer_config::{Config, Role};
-use mqcontainer_env::Disk;
+use mqcontainer_env::{Disk, Env};
 use mqcontainer_protocol::topic_name;
 use mqcontainer_replication::resync::needs_resync;
-use mqcontainer_store::check_log_not_missing;
 use mqcontainer_store::file_names::{COMMIT_LOG, CONSUME_QUEUES, LOCK};
 use mqcontainer_store::owner::StoreOwner;
 use mqcontainer_store::owner::{self, may_open, read_marker};
+use mqcontainer_store::{ShortLog, check_log_not_missing};
 
 use crate::container::error::StoreDirError;
 
 /// Maximum number of subdirectories inspected in one directory.
 const DIR_ENTRIES_MAX: usize = 1_000;
+
+/// How long the start of a process waits for [`check_host_name`]. A hung disk must stall only its own brokers.
+const HOST_NAME_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the problems with the configured store directories that can be detected without opening the stores.
 #[must_use]
@@ -36,8 +41,13 @@ pub fn check_store_dirs(config: &Config, disk: &dyn Disk) -> Vec<StoreDirError> 
         // scratch.
         if !needs_resync(disk, broker) {
             problems.extend(check_log_not_missing(disk, store).err().map(StoreDirError::Log));
+            problems.extend(ShortLog::check(disk, broker).err().map(StoreDirError::Log));
         }
-        problems.extend(check_for_overlooked_store(disk, broker, &other_roots).err());
+        problems.extend(
+            check_for_overlooked_store(disk, broker, &other_roots)
+                .err()
+                .or_else(|| find_store_of_unlisted_host(disk, config, broker)),
+        );
         let dirs = [store.root.clone(), store.commit_log.clone(), store.consume_queue()];
         let find_claim = |path: &PathBuf| claimed_dirs.iter().find(|(other, _)| is_same_dir(disk, path, other));
         if let Some((path, (other_path, other))) = dirs.iter().find_map(|path| Some((path, find_claim(path)?))) {
@@ -79,10 +89,7 @@ pub(super) fn check_for_overlooked_store(
     parents.dedup();
     let candidates = parents.iter().flat_map(|dir| subdirs(disk, dir));
     let is_used = |dir: &Path| other_roots.iter().chain([&store.root]).any(|other| is_same_dir(disk, dir, other));
-    let mut unused_stores = candidates.filter(|dir| {
-        let has_messages = holds_messages(disk, &dir.join(COMMIT_LOG), &dir.join(CONSUME_QUEUES));
-        has_messages && belongs_to(disk, dir, broker) && !is_used(dir) && is_unlocked(disk, dir)
-    });
+    let mut unused_stores = candidates.filter(|dir| !is_used(dir) && is_idle_store_of(disk, dir, broker));
     let Some(dir_with_messages) = unused_stores.next() else { return Ok(()) };
     let (root, broker_name) = (store.root.clone(), broker.identity.name.clone());
     let is_master = matches!(broker.role, Role::AsyncMaster | Role::SyncMaster);
@@ -92,6 +99,68 @@ pub(super) fn check_for_overlooked_store(
     }
     tracing::warn!(broker = %broker.identity, "{error}");
     Ok(())
+}
+
+/// Checks that the host of a cluster file leaves no store behind under a former name. This precedes the start of all
+/// servers, because a NameServer or Controller would create the directory to which the operator must move the old one.
+///
+/// # Errors
+/// The reason why the process must not start.
+pub(crate) async fn check_host_name(config: &Config, env: &Env) -> Result<(), String> {
+    let Some(host) = &config.cluster_host else { return Ok(()) };
+    let (config, disk) = (config.clone(), Arc::clone(&env.disk));
+    let find = move || config.brokers.iter().find_map(|broker| find_store_of_unlisted_host(&*disk, &config, broker));
+    let pool_share = env.pool.create_share(1, 1);
+    match tokio::time::timeout(HOST_NAME_CHECK_TIMEOUT, pool_share.run(find)).await {
+        Ok(Ok(None)) => {}
+        Ok(Ok(Some(error))) => {
+            return Err(format!("{error}. If the host was renamed to {}, rename all its directories too", host.name));
+        }
+        Ok(Err(_)) | Err(_) => {
+            tracing::warn!("a disk does not respond, so stores under a former host name go unnoticed")
+        }
+    }
+    Ok(())
+}
+
+/// If the broker's directory does not exist, looks for its store at the same path with the name of a host that the cluster
+/// file no longer lists. No role is exempt, because all hosts may have been renamed at once.
+fn find_store_of_unlisted_host(
+    disk: &dyn Disk,
+    config: &Config,
+    broker: &mqcontainer_config::Broker,
+) -> Option<StoreDirError> {
+    let root = &broker.store.root;
+    let host = config.cluster_host.as_ref().filter(|_| !disk.exists(root))?.name.as_str();
+    // No host has a dot in its name, so a directory such as `a.old` was set aside on purpose.
+    let is_unlisted = |name: &str| !name.contains('.') && config.listed_hosts.iter().all(|listed| listed != name);
+    let mut candidates = Vec::new();
+    for dir in root.ancestors().skip(usize::from(root.ends_with(&broker.identity.name))) {
+        let (Some(own_name), Ok(rest)) = (file_name(dir), root.strip_prefix(dir)) else { continue };
+        for (at, _) in own_name.match_indices(host) {
+            let (prefix, suffix) = (&own_name[..at], &own_name[at + host.len()..]);
+            let mut siblings = subdirs(disk, &parent_dir(dir));
+            siblings.retain(|sibling| {
+                file_name(sibling)
+                    .and_then(|name| name.strip_prefix(prefix)?.strip_suffix(suffix))
+                    .is_some_and(is_unlisted)
+            });
+            candidates.extend(siblings.iter().map(|sibling| sibling.join(rest)));
+        }
+    }
+    let full = candidates.into_iter().find(|dir| is_idle_store_of(disk, dir, broker))?;
+    Some(StoreDirError::Overlooked { root: root.clone(), full, broker: broker.identity.name.clone() })
+}
+
+/// Returns whether `dir` holds messages of `broker`, and no broker has it open.
+fn is_idle_store_of(disk: &dyn Disk, dir: &Path, broker: &mqcontainer_config::Broker) -> bool {
+    holds_messages(disk, &dir.join(COMMIT_LOG), &dir.join(CONSUME_QUEUES))
+        && belongs_to(disk, dir, broker)
+        && is_unlocked(disk, dir)
+}
+
+fn file_name(path: &Path) -> Option<&str> {
+    path.file_name()?.to_str()
 }
 
 fn parent_dir(root: &Path) -> PathBuf {

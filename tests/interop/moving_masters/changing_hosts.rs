@@ -86,6 +86,8 @@ fn add_host(cluster: &mut Cluster) {
 fn retire_host(cluster: &mut Cluster, mode: Mode) {
     cluster.host("a").run("maintenance on").ok();
     cluster.host_mut("a").stop();
+    // The hosts share this machine, where a later empty one would take these stores for its own under a former name.
+    fs::remove_dir_all(&cluster.host("a").data_dir).unwrap();
     cluster.remove_host("a");
     set_lists(cluster, &["b", "c", "d"]);
     if mode == Mode::Controller {

@@ -73,6 +73,9 @@ pub struct Config {
     pub brokers: Vec<Broker>,
     /// The host, if the file is a cluster file.
     pub cluster_host: Option<super::ClusterHost>,
+    /// The names of all hosts of a cluster file.
+    #[doc(hidden)]
+    pub listed_hosts: Vec<String>,
     /// The locations at which the brokers are declared, used to advise operators who add or remove a broker.
     pub(crate) declarations: BrokerDeclarations,
     /// `[defaults]`, kept for brokers that are added at run time.

@@ -129,6 +129,7 @@ impl ClusterFile {
             proxy: placed(&self.proxies),
             brokers: self.groups.iter().filter_map(|group| placed(&group.replicas)).collect(),
             cluster_host: Some(ClusterHost { name: host.name.clone(), file_digest: self.digest.clone() }),
+            listed_hosts: self.host_names().map(str::to_owned).collect(),
             ..Document::default()
         };
         servers::derive_host_keys(&mut document, host, host_env);

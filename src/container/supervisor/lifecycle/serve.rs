@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use mqcontainer_broker::{Members, OnlineStatus, StartedBroker};
 use tokio::sync::watch;
 
@@ -10,6 +11,7 @@ use super::{DUPLICATE_MASTER_STARTS_MAX, LifecycleTask, RunningBroker, StopReaso
 use crate::cluster::local_masters;
 use crate::cluster::registration::DuplicateMaster;
 use crate::container::dledger::group_member;
+use crate::container::supervisor::own_address;
 use crate::container::supervisor::registration::{apply_address_changes, registration};
 use crate::container::supervisor::status::State;
 
@@ -35,6 +37,7 @@ impl LifecycleTask {
             Arc::clone(&self.config),
             started.is_diverged.clone(),
         ));
+        let mut address_conflict = self.watch_own_address();
         let failure = loop {
             tokio::select! {
                 biased;
@@ -42,10 +45,14 @@ impl LifecycleTask {
                 task_result = &mut started.join_handle => break Some(
                     failure_reason(task_result).unwrap_or_else(|| "the broker stopped unexpectedly".to_owned())
                 ),
+                reason = &mut address_conflict => break Some(reason),
                 // The broker's topics or configuration have changed.
                 Ok(()) = started.registrations.changed() => {
                     let previous_config = self.keep_updated_config(&started);
                     apply_address_changes(&self.shared, &ports, &previous_config, &self.config).await;
+                    if previous_config.client_endpoint() != self.config.client_endpoint() {
+                        address_conflict = self.watch_own_address();
+                    }
                     if let Some(member) = &mut dledger_member {
                         member.update_peers(&self.shared.env, &self.config).await;
                     }
@@ -105,6 +112,10 @@ impl LifecycleTask {
             StopReason::Requested => self.log_stopped(failure_reason(started.join_handle.await)),
             stop_reason => stop_reason,
         }
+    }
+
+    fn watch_own_address(&self) -> BoxFuture<'static, String> {
+        Box::pin(own_address::conflict(Arc::clone(&self.shared), Arc::clone(&self.config)))
     }
 
     /// Returns the reason why the broker must not serve if a NameServer has reported another master with its name, and

@@ -17,6 +17,7 @@ use super::{LifecycleTask, RunningBroker, StopReason};
 use crate::cluster::escape;
 use crate::container::dledger::group_member::DledgerMember;
 use crate::container::dledger::{first_start, peers};
+use crate::container::supervisor::own_address;
 use crate::container::supervisor::ports::{BrokerPorts, StartupGate};
 use crate::container::supervisor::registration::{empty_master_unready_reason, registration};
 use crate::container::supervisor::startup::{self, start_broker};
@@ -30,6 +31,7 @@ impl LifecycleTask {
         let progress = Arc::new(Progress::default());
         self.state.send_replace(State::Starting { progress: Arc::clone(&progress) });
         self.resolve_config().await.map_err(StopReason::Failed)?;
+        own_address::check(&self.shared, &self.config).await.map_err(StopReason::Failed)?;
         let gate = StartupGate::new(&self.config, &progress, &self.shared);
         let weight = usize::try_from(self.config.limits.cpu_weight).unwrap_or(1);
         let env = Env { tasks: self.shared.env.tasks.with_cpu_share(weight), ..self.shared.env.clone() };
