@@ -46,5 +46,5 @@ pub mod testing;
 
 pub use founding::could_found_group;
 pub use log::{LogExtent, ReplicatedLog};
-pub use member::{ALL_VOTERS_REMEDY, DUPLICATE_REMEDY};
+pub use member::{ALL_VOTERS_REMEDY, DUPLICATE_REMEDY, LOST_MAJORITY_REMEDY};
 pub use member::{Effect, Member, RaftStatus};

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use mqcontainer_config::{Broker, Dledger, Peer};
 use mqcontainer_env::{Disk, Env};
 use mqcontainer_protocol::raft::{MemberId, Membership, Term};
+use mqcontainer_quorum::LOST_MAJORITY_REMEDY;
 use mqcontainer_raft::HardState;
 use mqcontainer_store::file_names::{RAFT_PEERS, RAFT_STATE};
 
@@ -193,6 +194,9 @@ fn describe_mismatch(configured: &Dledger, group: &Membership) -> Option<String>
         text += &format!(" {} only in the group: still voting.", list(&only_in_group));
     }
     text += " If the file is right, reload all members with it. Otherwise, correct dLegerPeers.";
+    if 2 * only_in_group.len() >= group.voters.len() {
+        text += &format!(" Note that {LOST_MAJORITY_REMEDY}.");
+    }
     Some(text)
 }
 

@@ -71,7 +71,8 @@ async fn risk(replacement: &Replacement) -> Option<String> {
     Some(format!("{key} replaces {working}, which works, with {failing}, to which connections fail"))
 }
 
-async fn try_each(addresses: &[String]) -> Vec<bool> {
+/// Returns whether each address accepts connections.
+pub(super) async fn try_each(addresses: &[String]) -> Vec<bool> {
     let attempts = Vec::from_iter(addresses.iter().map(|address| accepts_connections(address)));
     join_all(attempts).await
 }

@@ -9,7 +9,7 @@ use mqcontainer_config::{Broker, Config};
 use mqcontainer_protocol::ids::BrokerIdentity;
 
 use super::plan::{self, Plan, RunningBroker, Step, Work, are_replicas};
-use super::{Reloader, RouteVerdict, addresses, routes};
+use super::{Reloader, RouteVerdict, addresses, majority, routes};
 use crate::container::BrokerStatus;
 
 /// How long a NameServer or replica may take to respond.
@@ -28,6 +28,10 @@ impl Reloader {
     ) -> Result<Plan, String> {
         // Only the steps that depend on the NameServers wait for them, because they may be down.
         let draft = plan::plan(process, running, file)?;
+        let majority_checks = Vec::from_iter(running.iter().filter_map(|old| {
+            Some(majority::check(old, file.brokers.iter().find(|new| new.identity == old.config.identity)?))
+        }));
+        join_all(majority_checks).await.into_iter().collect::<Result<(), String>>()?;
         let mut subjects: BTreeMap<&str, &Broker> = BTreeMap::new();
         for step in &draft.steps {
             let subject = match &step.work {

@@ -19,6 +19,7 @@ mod addresses;
 mod apply;
 mod cluster;
 mod departure;
+mod majority;
 mod oldest_messages;
 mod pending;
 mod plan;

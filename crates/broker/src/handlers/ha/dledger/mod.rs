@@ -10,6 +10,7 @@ pub(crate) mod shutdown;
 use mqcontainer_protocol::ids::BrokerId;
 use mqcontainer_protocol::raft::{MemberId, Term};
 use mqcontainer_protocol::requests::Requirement;
+use mqcontainer_quorum::LOST_MAJORITY_REMEDY;
 use mqcontainer_quorum::LogExtent;
 use mqcontainer_replication::progress::FollowerIdentity;
 use mqcontainer_store::{Append, AppendError, Appended};
@@ -57,6 +58,17 @@ impl HaState {
                 "is not a member of its DLedger group; stop it, or add {} to the files of the other members",
                 member.me()
             )
+        })
+    }
+
+    /// On a member without a leader whose `dLegerPeers` keeps no majority of the voters, says what to do.
+    pub(crate) fn describe_lost_majority(&self, context: &BrokerContext) -> Option<String> {
+        let config = context.config.dledger.as_ref()?;
+        let raft = self.dledger_member()?.raft();
+        let voters = &raft.membership().voters;
+        let omitted = voters.iter().filter(|voter| config.peer(voter.0).is_none()).count();
+        (raft.leader().is_none() && omitted > 0 && 2 * omitted >= voters.len()).then(|| {
+            format!("has no leader, and its dLegerPeers omits {omitted} of the voters; {LOST_MAJORITY_REMEDY}")
         })
     }
 

@@ -54,6 +54,9 @@ impl HaState {
 
     /// Describes a wait of this replica that only an operator can end, as a phrase that follows the broker's name.
     pub(crate) fn waits_for_operator(&self, context: &BrokerContext) -> Option<String> {
+        if let Some(reason) = self.describe_lost_majority(context) {
+            return Some(reason);
+        }
         if self.dledger_member().is_some_and(|member| member.raft_status().needs_all_voters) {
             return Some(format!("has no leader: the running members may lack messages, so {ALL_VOTERS_REMEDY}"));
         }
