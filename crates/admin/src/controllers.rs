@@ -18,6 +18,7 @@ use super::{AdminClient, Error, ReplicaGroup};
 const CONTROLLER_PORT: u16 = 9878;
 
 /// The leader of a group of Controllers, found by [`AdminClient::controller`].
+#[derive(Clone)]
 pub struct Controller {
     admin: AdminClient,
     address: String,

@@ -66,6 +66,7 @@ mod retention;
 mod retention_change;
 mod send_timeout;
 mod stores;
+mod survivors;
 mod topic_kind;
 mod topics;
 #[doc(hidden)]
@@ -111,6 +112,7 @@ pub use {
     reader::range::ReadRange,
     removal::Removal,
     retention::{lite_retention_warning, parse_max_size, parse_retention},
+    survivors::{ForgetEffect, LogEnd, LostReplicas},
     topic_kind::MESSAGE_TYPE,
     viewer::Viewer,
 };

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Finding, FindingKind, Health, Subject};
-use crate::Broker;
 use crate::brokers::host_of;
+use crate::{Broker, ForgetEffect, LostReplicas};
 
 impl Health {
     /// Replaces the findings that only say that servers of a dead host are down with one finding for that host.
@@ -33,7 +33,8 @@ impl Health {
     /// Returns the replicas that are missing or do not respond.
     #[doc(hidden)]
     pub fn failed_brokers(&self) -> impl Iterator<Item = &Broker> {
-        self.brokers.iter().filter(|state| state.is_down()).map(|state| &state.broker).chain(&self.missing_brokers)
+        let stopped = self.missing_brokers.iter().filter(|broker| !self.waiting_brokers.contains(broker));
+        self.brokers.iter().filter(|state| state.is_down()).map(|state| &state.broker).chain(stopped)
     }
 
     /// Returns advice that names the replicas whose outage `finding` reports, if any are known.
@@ -60,11 +61,16 @@ impl Health {
 
     fn responds_on(&self, host: &str) -> bool {
         self.brokers.iter().any(|state| !state.is_down() && state.broker.host() == host)
+            || self.waiting_brokers.iter().any(|broker| broker.host() == host)
             || self.namesrvs.iter().any(|server| server.brokers.is_some() && host_of(&server.address) == host)
     }
 
     fn dead_host(&self, host: &str, findings: &[&Finding]) -> Finding {
+        let lost = self.controlled.iter().filter_map(|known| LostReplicas::on_host(known, host));
+        let effects = Vec::from_iter(lost.map(|lost| lost.effect));
+        let blocks_election = effects.contains(&ForgetEffect::AllowsElection);
         if let [only] = findings
+            && !blocks_election
             && self.hosts_behind(only).len() == 1
         {
             return (*only).clone();
@@ -84,8 +90,8 @@ impl Health {
             names_by_effect.into_iter().map(|(effect, names)| format!("{effect} {}", Vec::from_iter(names).join(", "))),
         );
         let kind = findings.iter().map(|finding| finding.kind).fold(FindingKind::Warning, Ord::max);
-        let mut next_step = "Start or replace the host.".to_owned();
-        if self.has_controllers {
+        let mut next_step = "Start or replace the host (docs/operations/disasters.md).".to_owned();
+        if blocks_election || effects.contains(&ForgetEffect::Harmless) {
             next_step += &format!(" If it will not return, run \"mqcontainer broker forget-host {host}\".");
         }
         Finding {

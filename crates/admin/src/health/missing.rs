@@ -1,17 +1,53 @@
 //! The brokers that the NameServers miss, and the machines whose failure explains a finding.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use mqcontainer_protocol::body::controller::ReplicasInfo;
+use mqcontainer_protocol::headers::operations::runtime_key;
 
 use super::{Finding, Health, Report, Subject, rules};
-use crate::Broker;
+use crate::client::concurrently;
+use crate::membership::Membership;
+use crate::{AdminClient, Broker};
+
+/// How long a missing replica may take to respond. Most are down, and must not delay the report of that for long.
+const MISSING_REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl AdminClient {
+    /// Returns the reports of the replicas that run, although their broker name has no registered replica.
+    pub(super) async fn fetch_waiting_replicas(&self, membership: &Membership) -> Vec<Report> {
+        let admin = self.clone().with_timeout(MISSING_REPLICA_TIMEOUT);
+        let missing = membership.missing_names().flat_map(|broker| &membership.missing_replicas[&broker.name]);
+        let queries = Vec::from_iter(missing.map(|broker| admin.fetch_report(broker)));
+        let mut reports = concurrently(queries).await;
+        reports.retain(|report| report.config.get("brokerName") == Some(&report.broker.name));
+        reports
+    }
+}
 
 impl Health {
+    /// Notes the replicas that run without being registered, and reports what they need from an operator.
+    pub(super) fn add_waiting_replicas(&mut self, reports: &[Report]) {
+        for report @ Report { broker, .. } in reports {
+            self.waiting_brokers.push(broker.clone());
+            let waits_for: Option<String> = report.statistic(runtime_key::WAITS_FOR);
+            self.add_findings(waits_for.map(|reason| Finding::problem(broker, format!("{broker} {reason}"))));
+        }
+    }
+
     /// Reports a broker name that a NameServer remembers, but that has no registered replica. `controlled` is what a
     /// Controller knows about it.
     pub(super) fn add_missing_name(&mut self, name: &str, missing: &[Broker], controlled: Option<&ReplicasInfo>) {
-        let description = if let Some(replicas) = controlled.filter(|replicas| replicas.master_broker_id.is_none()) {
+        let waiting = missing.iter().filter(|replica| self.waiting_brokers.contains(replica));
+        let waiting = Vec::from_iter(waiting.map(|replica| replica.address.as_str())).join(" and ");
+        let description = if !waiting.is_empty() {
+            self.missing_replicas += missing.len();
+            format!(
+                "{name} has no master, so its messages are unavailable; it runs at {waiting}, where /readyz says what \
+                 it waits for, and \"mqcontainer broker show {name}\" compares the logs"
+            )
+        } else if let Some(replicas) = controlled.filter(|replicas| replicas.master_broker_id.is_none()) {
             self.missing_replicas += rules::all_replicas(replicas).count();
             describe_name_without_master(name)
         } else {

@@ -60,9 +60,12 @@ pub struct Health {
     #[serde(skip)]
     #[doc(hidden)]
     pub missing_replicas: usize,
-    /// Whether a broker has reported that it runs in Controller mode.
+    /// What the Controllers know about each broker name.
     #[serde(skip)]
-    has_controllers: bool,
+    controlled: Vec<ReplicasInfo>,
+    /// Those of the `missing_brokers` that respond. They register once they have a role.
+    #[serde(skip)]
+    waiting_brokers: Vec<Broker>,
 }
 
 impl Health {
@@ -240,16 +243,18 @@ impl AdminClient {
         if membership.groups.is_empty() && membership.missing_replicas.is_empty() {
             health.add_findings([Finding::problem(Subject::Cluster, "no broker is registered")]);
         }
-        let reports = concurrently(membership.registered().map(|broker| self.fetch_report(broker)).collect()).await;
+        let reports = concurrently(membership.registered().map(|broker| self.fetch_report(broker)).collect());
+        let (reports, waiting) = tokio::join!(reports, self.fetch_waiting_replicas(&membership));
+        health.add_waiting_replicas(&waiting);
         // The loss of a NameServer is reported above.
         let permissions = self.write_permissions().await.value;
         let mut replicas = BTreeMap::new();
-        for (addresses, users) in reports_by_controllers(&reports) {
-            health.has_controllers = true;
+        for (addresses, users) in reports_by_controllers(reports.iter().chain(&waiting)) {
             let controllers = self.fetch_controllers_report(&addresses, &users).await;
             health.add_findings(rules::check_controllers(&controllers, &users));
             replicas.extend(controllers.replicas.unwrap_or_default());
         }
+        health.controlled = replicas.values().cloned().collect();
         for reports in reports.chunk_by(|a, b| a.broker.name == b.broker.name) {
             let name = &reports[0].broker.name;
             let controlled = replicas.remove(name);
@@ -379,7 +384,7 @@ impl AdminClient {
 }
 
 /// Groups the reports of Controller-mode brokers by the sorted addresses of their Controllers.
-fn reports_by_controllers(reports: &[Report]) -> BTreeMap<Vec<String>, Vec<&Report>> {
+fn reports_by_controllers<'a>(reports: impl IntoIterator<Item = &'a Report>) -> BTreeMap<Vec<String>, Vec<&'a Report>> {
     let mut by_controllers: BTreeMap<_, Vec<&Report>> = BTreeMap::new();
     for report in reports {
         let mut addresses = configured_controllers(&report.config);

@@ -288,8 +288,8 @@ fn the_advice_for_an_outage_names_the_missing_replica() {
 #[test]
 fn a_dead_host_is_one_problem_that_hides_no_other() {
     let dead_host = "the servers on host dead are down or unreachable; messages are unavailable on b; one or more \
-                     replicas are missing from a. Start or replace the host. \"mqcontainer doctor\" lists each of \
-                     its servers.";
+                     replicas are missing from a. Start or replace the host (docs/operations/disasters.md). \
+                     \"mqcontainer doctor\" lists each of its servers.";
     let full_disk = "the disk of a (host:0) is 95% full, so it accepts no messages";
     assert_eq!(problems_after_failures_on("dead"), [dead_host, full_disk]);
     assert_eq!(problems_after_failures_on("host").len(), 5, "the master responds on this host");

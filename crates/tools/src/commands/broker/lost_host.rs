@@ -1,75 +1,133 @@
 //! `mqcontainer broker forget-host`, which makes the Controllers forget the replicas of a lost host.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
-use mqcontainer_admin::{AdminClient, Broker, Controller, ReplicaGroup};
-use mqcontainer_protocol::body::controller::ReplicaIdentity;
+use futures_util::future::join_all;
+use mqcontainer_admin::{AdminClient, Broker, Controller, ForgetEffect, LostReplicas};
+use mqcontainer_protocol::body::controller::ReplicasInfo;
 use mqcontainer_protocol::codes::response;
-use mqcontainer_protocol::host_port::HostPort;
 use serde_json::json;
 
 use super::Confirmation;
+use super::replicas::DEFAULT_CLUSTER;
 use crate::commands::{Error, Output, format};
 
 #[derive(Args)]
 pub(super) struct ForgetHost {
     /// The brokerIP1 that the host had
     address: String,
+    /// Any of the Controllers [default: those that the running replicas use]
+    #[arg(long, value_name = "HOST:PORT")]
+    controller: Option<String>,
     #[command(flatten)]
     confirmation: Confirmation,
 }
 
-/// The replicas of one broker name that can be forgotten without losing a message.
-struct LostReplicas {
-    master: Broker,
+/// A broker name as its Controller knows it.
+struct ControlledName {
+    cluster: String,
     controller: Controller,
-    ids: Vec<i64>,
+    known: ReplicasInfo,
 }
 
 pub(super) async fn forget(arguments: ForgetHost, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
-    let ForgetHost { address, confirmation } = arguments;
-    let membership = admin.membership(None).await?;
-    for error in membership.errors() {
-        out.warn_incomplete(error);
-    }
-    let mut lost = Vec::new();
-    for group in &membership.groups {
-        match find(group, &address, admin).await {
-            Ok(replicas) if !replicas.ids.is_empty() => lost.push(replicas),
-            Ok(_) | Err(mqcontainer_admin::Error::NoController { .. }) => {}
-            Err(error) => out.warn_incomplete(format_args!("skipped {}: {error}", group.primary.name)),
+    let ForgetHost { address, controller, confirmation } = arguments;
+    let names = controlled_names(controller.as_deref(), admin, out).await?;
+    let mut lost = BTreeMap::new();
+    let mut without_master = Vec::new();
+    for (name, ControlledName { known, .. }) in &names {
+        let Some(LostReplicas { ids, effect }) = LostReplicas::on_host(known, &address) else { continue };
+        match effect {
+            ForgetEffect::StillInSync => out.warn_incomplete(format_args!(
+                "skipped {name}: its replica is still in the SyncStateSet; try again when the replacement has caught up"
+            )),
+            ForgetEffect::NoSuccessor => out.warn_incomplete(format_args!(
+                "skipped {name}: no member of its SyncStateSet runs; start one, or compare the logs with \"mqcontainer \
+                 broker show {name}\" and give up the newer messages with \"broker forget {name} --id ID\""
+            )),
+            ForgetEffect::Harmless | ForgetEffect::AllowsElection => {
+                without_master.extend((effect == ForgetEffect::AllowsElection).then_some(name.as_str()));
+                lost.insert(name, ids);
+            }
         }
     }
-    let total: usize = lost.iter().map(|replicas| replicas.ids.len()).sum();
-    let count = format::count(total, "stopped replica");
-    if total > 0 && !confirmation.allows(&format!("forget {count} on {address}"), out)? {
+    let count = format::count(lost.values().map(Vec::len).sum::<usize>(), "stopped replica");
+    let mut action = format!("forget {count} on {address}");
+    if !without_master.is_empty() {
+        action += &format!(", and give up the messages of {} that only this host has", without_master.join(", "));
+    }
+    if !lost.is_empty() && !confirmation.allows(&action, out)? {
         return Ok(());
     }
-    for LostReplicas { master, controller, ids } in &lost {
-        // The master comes first, because a repeated command does not find what the Controller has forgotten.
+    for (name, ids) in &lost {
+        forget_replicas(name, &names[*name], ids, admin).await?;
+    }
+    let forgotten = Vec::from_iter(lost.iter().map(|(name, ids)| json!({ "name": name, "ids": ids })));
+    out.show(&forgotten, |out| out.line(format!("Forgot {count} on {address}.")))
+}
+
+async fn forget_replicas(
+    name: &str,
+    controlled: &ControlledName,
+    ids: &[i64],
+    admin: &AdminClient,
+) -> Result<(), Error> {
+    // The master comes first, because a repeated command does not find what the Controller has forgotten.
+    if controlled.known.master_broker_id.is_some() {
+        let group = admin.replica_group(name).await?;
         for id in ids {
-            match admin.forget_slave(master, *id).await {
+            match admin.forget_slave(group.master()?, *id).await {
                 Ok(()) | Err(mqcontainer_admin::Error::Rejected { code: response::REQUEST_CODE_NOT_SUPPORTED, .. }) => {
                 }
                 Err(error) => return Err(error.into()),
             }
         }
-        let includes_living = false;
-        controller.forget(&master.cluster, &master.name, ids, includes_living).await?;
     }
-    let forgotten = Vec::from_iter(lost.iter().map(|it| json!({ "name": it.master.name, "ids": it.ids })));
-    out.show(&forgotten, |out| out.line(format!("Forgot {count} on {address}.")))
+    let includes_living = false;
+    Ok(controlled.controller.forget(&controlled.cluster, name, ids, includes_living).await?)
 }
 
-async fn find(group: &ReplicaGroup, host: &str, admin: &AdminClient) -> Result<LostReplicas, mqcontainer_admin::Error> {
-    let controller = admin.controller_of(group).await?;
-    let master = group.master()?.clone();
-    let known = controller.replicas(&[&master.name]).await?.remove(&master.name);
-    let is_lost = |replica: &ReplicaIdentity| !replica.alive && HostPort::split(&replica.broker_address).host() == host;
-    if known.iter().flat_map(|it| &it.in_sync_replicas).any(is_lost) {
-        let reason = "its replica is still in the SyncStateSet; try again when the replacement has caught up";
-        return Err(mqcontainer_admin::Error::Unavailable(reason.to_owned()));
+/// Returns the names in Controller mode that the NameServers know, and the names without a master that only their
+/// Controllers know.
+async fn controlled_names(
+    controller_address: Option<&str>,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<BTreeMap<String, ControlledName>, Error> {
+    let given = match controller_address {
+        Some(address) => Some(admin.controller(address).await?),
+        None => None,
+    };
+    let groups = admin.known_groups().await?;
+    // The lost host can make each of these wait for a timeout.
+    let results = join_all(groups.iter().map(async |group| {
+        let Broker { name, cluster, .. } = &group.primary;
+        let controller = match &given {
+            Some(controller) => controller.clone(),
+            None => admin.controller_of(group).await?,
+        };
+        let known = controller.replicas(&[name]).await?.remove(name).unwrap_or_default();
+        Ok(ControlledName { cluster: cluster.clone(), controller, known })
+    }))
+    .await;
+    let mut names = BTreeMap::new();
+    for (group, result) in groups.iter().zip(results) {
+        match result {
+            Ok(controlled) => drop(names.insert(group.primary.name.clone(), controlled)),
+            Err(mqcontainer_admin::Error::NoController { .. }) => {}
+            Err(error) => out.warn_incomplete(format_args!("skipped {}: {error}", group.primary.name)),
+        }
     }
-    let replicas = known.iter().flat_map(|it| &it.not_in_sync_replicas);
-    let ids = replicas.filter(|replica| is_lost(replica)).map(|replica| replica.broker_id).collect();
-    Ok(LostReplicas { master, controller, ids })
+    if let Some(controller) = given.or_else(|| names.values().next().map(|it| it.controller.clone())) {
+        // Java and 0.1.0 Controllers describe only the names for which they are asked.
+        let all = controller.replicas(&[]).await.unwrap_or_default();
+        for (name, known) in all.into_iter().filter(|(_, known)| known.master_broker_id.is_none()) {
+            let cluster = DEFAULT_CLUSTER.to_owned();
+            names.entry(name).or_insert(ControlledName { cluster, controller: controller.clone(), known });
+        }
+    } else if groups.is_empty() {
+        return Err(Error::Failed("the NameServers know no broker; name a --controller".to_owned()));
+    }
+    Ok(names)
 }

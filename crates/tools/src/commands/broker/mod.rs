@@ -10,7 +10,7 @@ mod resync;
 mod verify;
 
 use clap::{Args, Subcommand};
-use mqcontainer_admin::{AdminClient, BrokerHealth, Remaining};
+use mqcontainer_admin::{AdminClient, BrokerHealth, LogEnd, Remaining};
 use serde::Serialize;
 
 use self::replicas::Replica;
@@ -100,6 +100,8 @@ struct Details {
     brokers: Vec<BrokerHealth>,
     /// The replicas that the Controller knows. The list is empty outside Controller mode.
     replicas: Vec<Replica>,
+    /// Without a master, where the logs of the running replicas end, the most recent first.
+    logs: Vec<LogEnd>,
     remaining: Option<Remaining>,
 }
 
@@ -138,14 +140,19 @@ async fn brokers(name: Option<&str>, admin: &AdminClient, out: &mut Output) -> R
     Ok(brokers)
 }
 
-async fn show(name: String, controller: Option<&str>, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+async fn show(
+    name: String,
+    controller_address: Option<&str>,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
     let group = admin.replica_group(&name).await;
-    let controller = match (controller, &group) {
+    let controller = match (controller_address, &group) {
         (Some(address), _) => admin.controller(address).await,
         (None, Ok(group)) => admin.controller_of(group).await,
         (None, Err(error @ mqcontainer_admin::Error::BrokerMissing { .. })) => {
-            out.note("In Controller mode, name a --controller to list the replicas.");
-            return Err(error.clone().into());
+            let known = replicas::known_group(&name, admin).await.ok_or_else(|| error.clone())?;
+            admin.controller_of(&known).await
         }
         (None, Err(error)) => return Err(replicas::unregistered(error)),
     };
@@ -154,6 +161,14 @@ async fn show(name: String, controller: Option<&str>, admin: &AdminClient, out: 
         Err(mqcontainer_admin::Error::NoController { .. }) => Ok(Vec::new()),
         Err(error) => Err(error),
     };
+    let logs = match group.as_ref().is_ok_and(|group| group.master().is_ok()) {
+        true => Vec::new(),
+        false => replicas::log_ends(&name, replicas.as_deref().unwrap_or_default(), admin, out).await,
+    };
+    if let (Err(error), Err(_), [], None) = (&group, &replicas, logs.as_slice(), controller_address) {
+        out.note("In Controller mode, name a --controller to list the replicas.");
+        return Err(error.clone().into());
+    }
     let master = group.and_then(|group| group.master().cloned());
     let remaining = match &master {
         Ok(master) => admin.remaining_on(master).await,
@@ -163,6 +178,7 @@ async fn show(name: String, controller: Option<&str>, admin: &AdminClient, out: 
         is_writable: master.is_ok() && admin.write_permissions().await.value.is_writable(&name),
         brokers: brokers(Some(&name), admin, out).await?,
         replicas: replicas.map_err(|error| out.warn_incomplete(error)).unwrap_or_default(),
+        logs,
         remaining: remaining.map_err(|error| out.warn_incomplete(error)).ok(),
         name,
     };
@@ -175,6 +191,7 @@ async fn show(name: String, controller: Option<&str>, admin: &AdminClient, out: 
         out.line(format!("Writable:  {}", if details.is_writable { "yes" } else { "no" }))?;
         out.section(&status::broker_table(&details.brokers))?;
         out.section(&replica_table)?;
+        out.section(&replicas::log_table(&details.logs))?;
         details.remaining.iter().try_for_each(|remaining| out.section(&drain::table(remaining)))
     })
 }

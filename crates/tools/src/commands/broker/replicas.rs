@@ -1,8 +1,10 @@
 //! `mqcontainer broker elect` and `mqcontainer broker forget`, which ask the Controller. `forget` also makes the
 //! NameServers forget a missing broker name, and a master forget a slave.
 
+use std::cmp::Reverse;
+
 use clap::{Args, value_parser};
-use mqcontainer_admin::{AdminClient, Controller, ReplicaGroup};
+use mqcontainer_admin::{AdminClient, Controller, LogEnd, ReplicaGroup};
 use mqcontainer_protocol::body::controller::ReplicaIdentity;
 use mqcontainer_protocol::codes::response;
 use serde::Serialize;
@@ -13,7 +15,7 @@ use crate::commands::output::Table;
 use crate::commands::{Error, Output};
 
 /// The cluster of a broker that has no `brokerClusterName`.
-const DEFAULT_CLUSTER: &str = "DefaultCluster";
+pub(super) const DEFAULT_CLUSTER: &str = "DefaultCluster";
 
 // A broker name and the way to its Controller.
 #[derive(Args)]
@@ -82,6 +84,37 @@ pub(super) async fn known_to(controller: &Controller, name: &str) -> Result<Vec<
     Ok(replicas)
 }
 
+/// Returns the replicas of a broker name that the NameServers know, including those that are not registered now.
+pub(super) async fn known_group(name: &str, admin: &AdminClient) -> Option<ReplicaGroup> {
+    admin.known_groups().await.ok()?.into_iter().find(|group| group.primary.name == name)
+}
+
+/// Returns where the logs of the running replicas end, the most recent first.
+pub(super) async fn log_ends(name: &str, controlled: &[Replica], admin: &AdminClient, out: &mut Output) -> Vec<LogEnd> {
+    let group = known_group(name, admin).await;
+    let mut addresses = Vec::from_iter(controlled.iter().map(|replica| replica.address.as_str()));
+    addresses.extend(group.iter().flat_map(ReplicaGroup::members).map(|replica| replica.address.as_str()));
+    addresses.sort_unstable();
+    addresses.dedup();
+    let mut ends = Vec::new();
+    for result in admin.log_ends(name, &addresses).await {
+        match result {
+            Ok(end) => ends.push(end),
+            Err(error) => out.warn_incomplete(format_args!("one log cannot be compared: {error}")),
+        }
+    }
+    ends.sort_by_key(|end| Reverse((end.epoch, end.offset)));
+    ends
+}
+
+pub(super) fn log_table(ends: &[LogEnd]) -> Table {
+    let mut table = Table::new(&["ADDRESS", ">EPOCH", ">LOG END"]);
+    for LogEnd { address, epoch, offset } in ends {
+        table.row(&[address, &epoch.map_or_else(|| "-".to_owned(), |epoch| epoch.to_string()), offset]);
+    }
+    table
+}
+
 /// Explains that the Controllers cannot be found through a replica.
 pub(super) fn unregistered(error: &mqcontainer_admin::Error) -> Error {
     Error::Failed(format!("{error}; if it has no master in Controller mode, name a --controller"))
@@ -117,7 +150,13 @@ impl ControlledGroup {
         let controller = match (controller, &registered) {
             (Some(address), _) => admin.controller(&address).await?,
             (None, Ok(group)) => admin.controller_of(group).await?,
-            (None, Err(error)) => return Err(unregistered(error)),
+            (None, Err(error)) => {
+                let group = known_group(&name, admin).await.ok_or_else(|| unregistered(error))?;
+                admin.controller_of(&group).await.map_err(|cause| match cause {
+                    mqcontainer_admin::Error::Unreachable { .. } => unregistered(error),
+                    cause => cause.into(),
+                })?
+            }
         };
         let cluster = cluster.or(registered.ok().map(|group| group.primary.cluster));
         let replicas = known_to(&controller, &name).await?;
