@@ -25,7 +25,8 @@ pub enum OpenError {
         source: io::Error,
     },
     /// The Controller's state file is corrupt.
-    #[error("{} is corrupt ({reason}): delete it, and the Controller copies the state from the other members of its group", path.display())]
+    #[error("{} is corrupt ({reason}): move it away while the other Controllers run, and this one copies their \
+         state. If none has it, start a new group as described in docs/deployment/controllers.md", path.display())]
     Corrupt {
         /// The state file.
         path: PathBuf,
@@ -33,8 +34,8 @@ pub enum OpenError {
         reason: String,
     },
     /// The log left by a Java Controller cannot be read.
-    #[error("{}, the log of a Java Controller: {source}; move it away, and this Controller copies the state from the \
-         other members of its group", path.display())]
+    #[error("{}, the log of a Java Controller: {source}; move it away once the other Controllers run with their state, \
+         and this one copies it", path.display())]
     JavaLog {
         /// The directory of the Java log.
         path: PathBuf,

@@ -77,7 +77,7 @@ impl HardState {
     ///
     /// # Errors
     /// Returns [`HardStateFileError`] if the content is invalid. The member then no longer knows how it voted and could
-    /// vote twice in one term, so it must not participate. The operator removes it from the group and adds it again.
+    /// vote twice in one term, so it must not participate. Without the file, it starts like a replaced member.
     pub fn from_file(text: &str) -> Result<HardState, HardStateFileError> {
         let error = HardStateFileError;
         let (lines, stored_crc) = text.rsplit_once("crc=").ok_or(error("no line with a CRC"))?;

@@ -16,8 +16,8 @@ pub enum StateFileError {
         reason: String,
     },
     /// The file with a DLedger member's Raft term and vote is corrupt.
-    #[error("{}: {reason}; without it this member could vote twice in a term: take it out of the group, empty its \
-         store, and add it again", path.display())]
+    #[error("{}: {reason}; keep the other members running, and remove only this file. This member then keeps its \
+         messages, and its vote counts only in a unanimous election until it has caught up", path.display())]
     Corrupt {
         /// The path of the file.
         path: PathBuf,
