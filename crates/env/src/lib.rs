@@ -62,10 +62,10 @@ pub use child_process::TemporaryDir;
 pub use child_process::{ChildPriority, ChildProcess, claim_port, raise_file_limit};
 pub use clock::sleep_or_pending;
 pub use clock::{Clock, SystemClock};
-pub use disk::is_disk_full;
 pub use disk::{
     DeviceId, DirEntry, Disk, DiskSpace, File, Freeing, Inodes, LockGuard, OpenMode, PoolId, SpacePool, Volume,
 };
+pub use disk::{is_disk_full, is_file_damaged};
 pub use entropy::{Entropy, SystemEntropy};
 pub use fd_usage::FdUsage;
 pub use home_dir::{is_same_file, passwd_home};

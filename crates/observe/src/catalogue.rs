@@ -281,6 +281,12 @@ families! {
     STORE_DAMAGED_RANGES = "mqcontainer_store_damaged_ranges" Gauge Broker ["state"]
         "Damaged ranges of the commit log that are neither repaired nor cleared; state is awaiting_repair, unrepaired \
          or conflict.";
+    STORE_DAMAGED_FILES = "mqcontainer_store_damaged_files" Gauge Broker ["state"]
+        "Files at which readers wait; state is unreadable for the commit log, or rebuilding for queues and the index.";
+    STORE_FAILED_READS = "mqcontainer_store_failed_reads" Gauge Broker []
+        "Failed reads of the store's files since the broker started or the findings were cleared.";
+    STORE_REBUILT_FILES = "mqcontainer_store_rebuilt_files" Gauge Broker []
+        "Queue, index and timer files that were rebuilt since the broker started or the findings were cleared.";
     STORE_CLEARED_RANGES = "mqcontainer_store_cleared_damaged_ranges" Gauge Broker []
         "Ranges of the commit log that are still damaged, but were cleared or were found by an older release.";
     STORE_REPAIRED_RECORDS = "mqcontainer_store_repaired_records" Gauge Broker []

@@ -24,6 +24,7 @@ use mqcontainer_env::{Disk, OpenMode};
 use mqcontainer_protocol::ids::{Millis, PhysicalOffset};
 
 use super::error::Error;
+use super::files::faults::read_if_exists;
 
 /// The file is one memory page long, because Java maps one page.
 const FILE_BYTES: usize = 4096;
@@ -149,10 +150,7 @@ impl Checkpoint {
 
     /// Loads the checkpoint, or returns an empty one if the file does not exist.
     pub fn load(disk: &dyn Disk, path: &Path) -> Result<Checkpoint, Error> {
-        if !disk.exists(path) {
-            return Ok(Checkpoint::default());
-        }
-        Ok(Checkpoint::from_bytes(&disk.read(path).map_err(Error::io("read", path))?))
+        Ok(read_if_exists(disk, path)?.map(|bytes| Checkpoint::from_bytes(&bytes)).unwrap_or_default())
     }
 
     /// Writes the file in place, as Java does. That is safe because the file is a single page, and a torn write loses

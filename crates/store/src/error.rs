@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use mqcontainer_env::is_disk_full;
+use mqcontainer_env::{is_disk_full, is_file_damaged};
 use mqcontainer_protocol::ids::PhysicalOffset;
 
 use super::identity::ForeignStore;
@@ -28,6 +28,22 @@ pub enum Error {
     AwaitingRepair {
         /// The start of the damage.
         position: PhysicalOffset,
+    },
+    /// A read of the commit log failed. The error may pass, or another replica may supply the bytes.
+    #[error("cannot read {} at commit log offset {position}: {source}; see docs/operations/damaged-records.md", path.display())]
+    Unreadable {
+        /// The commit log file.
+        path: PathBuf,
+        /// The start of the read.
+        position: PhysicalOffset,
+        /// The operating system's error.
+        source: io::Error,
+    },
+    /// A consume queue or the index is damaged.
+    #[error("{} is damaged or incomplete, and awaits its rebuild from the commit log", path.display())]
+    AwaitingRebuild {
+        /// The file or directory.
+        path: PathBuf,
     },
     /// A file system call failed.
     #[error("cannot {action} {}: {source}", path.display())]
@@ -152,7 +168,12 @@ impl Error {
     /// Returns whether the read must be repeated after a repair.
     #[must_use]
     pub fn is_awaiting_repair(&self) -> bool {
-        matches!(self, Error::AwaitingRepair { .. })
+        matches!(self, Error::AwaitingRepair { .. } | Error::Unreadable { .. } | Error::AwaitingRebuild { .. })
+    }
+
+    /// Returns whether the fault lies with the file, so that a new file would not have it.
+    pub(crate) fn is_file_damaged(&self) -> bool {
+        matches!(self, Error::Io { source, .. } if is_file_damaged(source))
     }
 
     /// Returns whether the disk was full, which may clear by itself.
@@ -299,6 +320,11 @@ pub enum ReadError {
 }
 
 impl ReadError {
+    /// Converts the error of a blocking read of local files, which never has to wait.
+    pub(crate) fn into_failure(self) -> Result<(), Error> {
+        if let ReadError::Failed(error) = self { Err(error) } else { Ok(()) }
+    }
+
     /// Returns whether the read must be repeated after a repair.
     #[must_use]
     pub fn is_awaiting_repair(&self) -> bool {

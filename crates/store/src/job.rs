@@ -102,6 +102,8 @@ pub(super) enum Work {
     Compare { copy: LogCopy, truncations: u64, is_following: bool },
     /// Resolve the findings that no longer hold, and save the list of damage.
     Recheck,
+    /// Repeat the failed reads of the log, and take a step in the rebuild of damaged queue files and of the index.
+    ExamineFaults,
     /// Run one batch of timer wheel work.
     TimerStep(Box<TimerStep>),
     /// Run one step of the archive's work.
@@ -160,6 +162,7 @@ pub(super) enum WorkResult {
         effects: RepairEffects,
         result: Result<(), Error>,
     },
+    ExamineFaults,
     TimerStep(Box<TimerStepResult>),
     Archive(StepResult),
     Stop(Result<(), Error>),
@@ -192,7 +195,9 @@ impl Job {
                 | Work::DeleteTopics { .. }
                 | Work::ApplyFloors
         );
-        if visits_queues && self.shared.queues.created_count() > SHORT_JOB_QUEUES_MAX {
+        if matches!(self.work, Work::ExamineFaults)
+            || visits_queues && self.shared.queues.created_count() > SHORT_JOB_QUEUES_MAX
+        {
             JobLength::Long
         } else {
             JobLength::Short
@@ -218,6 +223,7 @@ impl Job {
             Work::Truncate { .. } => "truncate log",
             Work::Compare { .. } => "compare log",
             Work::Recheck => "recheck damage",
+            Work::ExamineFaults => "examine faults",
             Work::TimerStep(_) => "turn timer wheel",
             Work::Archive(_) => "archive",
             Work::Stop(_) => "stop",
@@ -308,6 +314,10 @@ impl Job {
                 effects.has_sync_failed = result.is_err() && log.has_sync_failed();
                 WorkResult::Recheck { effects, result }
             }
+            Work::ExamineFaults => {
+                shared.repair_target().examine_faults(disk);
+                WorkResult::ExamineFaults
+            }
             Work::TimerStep(step) => WorkResult::TimerStep(Box::new(step.run(shared.wheel_parts(), disk))),
             Work::Archive(step) => WorkResult::Archive(run_archive_step(shared, disk, &step)),
             Work::Stop(stop) => WorkResult::Stop(stop.run(shared, disk)),
@@ -325,6 +335,12 @@ fn truncate_store(
 ) -> Result<TruncationResult, Error> {
     let Shared { options, log, queues, index, .. } = shared;
     let end = truncate::record_boundary(log, to)?;
+    if end < log.dispatched() {
+        // A damaged queue can be rebuilt only while the log still has all its records.
+        let find_ends =
+            || queues.all().iter().try_for_each(|queue| queues.first_offset_at_or_after(queue, end).map(drop));
+        shared.repair_target().with_rebuilds(disk, find_ends)?;
+    }
     // Readers must notice the truncation before any byte changes.
     shared.truncate(end);
     let result = truncate::truncate(&options.store, log, queues, index, disk, end, checkpoint)?;

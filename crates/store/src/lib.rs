@@ -161,4 +161,4 @@ pub use retention::disk_usage::OldestPendingMessages;
 pub use retention::disk_usage::PinSearch;
 pub use retention::floor_search::{FloorLimits, FoundFloor};
 pub use store::{Event, Store};
-pub use view::{Usage, View};
+pub use view::{FileFaults, Usage, View};

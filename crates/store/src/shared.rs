@@ -113,8 +113,15 @@ impl Shared {
     }
 
     pub(super) fn repair_target(&self) -> RepairTarget<'_> {
-        let Shared { options, tombstones, deleted_topics, .. } = self;
-        RepairTarget { options, reader: self.log_reader(), tombstones, deleted_topics, lite_deletions: OnceCell::new() }
+        let Shared { options, index, tombstones, deleted_topics, .. } = self;
+        RepairTarget {
+            options,
+            reader: self.log_reader(),
+            index,
+            tombstones,
+            deleted_topics,
+            lite_deletions: OnceCell::new(),
+        }
     }
 
     pub(super) fn wheel_parts(&self) -> WheelParts<'_> {
@@ -125,6 +132,11 @@ impl Shared {
             disk_status: &self.disk_status,
             published: &self.timers,
         }
+    }
+
+    /// Returns whether consumers can meet an unreadable log file or a damaged queue file.
+    pub(super) fn has_fault_for_consumers(&self) -> bool {
+        self.log.unreadable.count() + self.queues.damaged.count() > 0
     }
 
     /// Publishes a truncation to readers. Called before the files are changed.

@@ -137,8 +137,13 @@ fn add_findings(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) 
     for (state, ranges) in damage {
         out.add(&series::STORE_DAMAGED_RANGES, Some(owner), &[state], to_sample(ranges));
     }
+    for (state, files) in [("unreadable", findings.unreadable_files), ("rebuilding", findings.files_awaiting_rebuild)] {
+        out.add(&series::STORE_DAMAGED_FILES, Some(owner), &[state], to_sample(files));
+    }
     let values = [
         (&series::STORE_CLEARED_RANGES, findings.cleared_ranges),
+        (&series::STORE_FAILED_READS, findings.failed_reads),
+        (&series::STORE_REBUILT_FILES, findings.rebuilt_files),
         (&series::STORE_REPAIRED_RECORDS, findings.repaired_records),
         (&series::STORE_REPAIRS, findings.repaired_since_start),
         (&series::STORE_QUARANTINED_MESSAGES, findings.quarantined_messages),

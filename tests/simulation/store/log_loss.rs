@@ -46,9 +46,9 @@ fn power_loss_is_still_detected_after_a_failed_start() {
     let log = world.disk.open(&path("commitlog/00000000000000000000"), OpenMode::Existing).unwrap();
     // Tear the second record by zeroing one of its sectors.
     log.zero(1_024, 512).unwrap();
-    // A queue file of the wrong size fails the first start, and is then removed.
+    // A queue file that is too long fails the first start, and is then removed.
     let stray_file = path("consumequeue/t/0/00000000000000000320");
-    world.disk.open(&stray_file, OpenMode::Create { len: 1 }).unwrap();
+    world.disk.open(&stray_file, OpenMode::Create { len: 1_000 }).unwrap();
     assert!(world.try_open().is_err());
     world.disk.delete_durably(&stray_file);
     world.open();

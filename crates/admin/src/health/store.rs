@@ -38,6 +38,7 @@ pub fn describe_store_findings(store: &StoreFindings, replica: &dyn Display, nam
         let finding = Finding::new(kind, Subject::BrokerName(name.to_owned()), format!("{replica} {predicate}"));
         findings.push(Finding { next_step: Some(next_step), ..finding });
     };
+    describe_file_faults(store, &verify, &clear, &mut add);
     if store.unrepaired_ranges > 0 {
         add(
             FindingKind::Problem,
@@ -102,7 +103,40 @@ pub fn describe_store_findings(store: &StoreFindings, replica: &dyn Display, nam
             format!("Check the disk, look for more damage with {verify}, then run {clear}."),
         );
     }
+    findings.sort_by_key(|finding| finding.kind != FindingKind::Problem);
     findings
+}
+
+/// Passes the kind, the predicate and the next step of each finding about unreadable or rebuilt files to `add`.
+fn describe_file_faults(
+    store: &StoreFindings,
+    verify: &str,
+    clear: &str,
+    mut add: impl FnMut(FindingKind, String, String),
+) {
+    let check_disk = || format!("Check the disk, look for more damage with {verify}, then run {clear}.");
+    if store.unreadable_files > 0 {
+        let files = count(store.unreadable_files, "commit log file");
+        add(
+            FindingKind::Problem,
+            format!("cannot read part of {files}, where consumers wait for another replica's copy"),
+            "Check the disk, and start any absent replica (docs/operations/damaged-records.md).".to_owned(),
+        );
+    } else if store.failed_reads > 0 {
+        let reads = count(store.failed_reads, "failed read");
+        add(FindingKind::Warning, format!("has had {reads}, so its disk may be failing"), check_disk());
+    }
+    let derived = |files| count(files, "queue, index or timer file");
+    if store.files_awaiting_rebuild > 0 {
+        add(
+            FindingKind::Problem,
+            format!("is rebuilding {} from its commit log, and readers wait", derived(store.files_awaiting_rebuild)),
+            "The rebuild is automatic. If it does not end, the broker's log says why.".to_owned(),
+        );
+    } else if store.rebuilt_files > 0 {
+        let predicate = format!("has rebuilt {} after damage or loss", derived(store.rebuilt_files));
+        add(FindingKind::Warning, predicate, check_disk());
+    }
 }
 
 /// Names the newest of the quarantine directories.
@@ -127,6 +161,9 @@ mod tests {
             (StoreFindings { unrepaired_ranges: 1, repaired_records: 1, ..none() }, vec![Problem, Warning]),
             (StoreFindings { cleared_ranges: 1, inherited_ranges: 1, ..none() }, vec![Warning]),
             (StoreFindings { quarantined_messages: 1, ..none() }, vec![Warning]),
+            (StoreFindings { unreadable_files: 1, failed_reads: 3, ..none() }, vec![Problem]),
+            (StoreFindings { files_awaiting_rebuild: 1, failed_reads: 1, ..none() }, vec![Problem, Warning]),
+            (StoreFindings { rebuilt_files: 1, ..none() }, vec![Warning]),
             (StoreFindings { unexpired_files_deleted: 1, ..none() }, vec![Warning]),
         ] {
             let findings = describe_store_findings(&store, &"a", "a");

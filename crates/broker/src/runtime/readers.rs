@@ -502,9 +502,8 @@ fn has_memory_for(view: &View, pull: &Pull, recipient: &Connection) -> bool {
 
 fn to_broker_error(error: ReadError) -> Error {
     match error {
-        ReadError::Failed(
-            mqcontainer_store::Error::Archive { .. } | mqcontainer_store::Error::AwaitingRepair { .. },
-        ) => Error::Busy { reason: error.to_string() },
+        ReadError::Failed(mqcontainer_store::Error::Archive { .. }) => Error::Busy { reason: error.to_string() },
+        _ if error.is_awaiting_repair() => Error::Busy { reason: error.to_string() },
         _ => Error::Read { reason: error.to_string() },
     }
 }

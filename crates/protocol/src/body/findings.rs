@@ -29,4 +29,12 @@ pub struct StoreFindings {
     pub quarantine_dirs: Vec<String>,
     /// Unexpired commit log files that were deleted because a disk was nearly full.
     pub unexpired_files_deleted: u64,
+    /// Commit log files of which a part cannot be read now.
+    pub unreadable_files: u64,
+    /// Consume queue files that are being rebuilt from the commit log now. The index counts as one more.
+    pub files_awaiting_rebuild: u64,
+    /// Reads that have failed. A restart also resets this number.
+    pub failed_reads: u64,
+    /// Consume queue, index and timer files that were rebuilt. A restart also resets this number.
+    pub rebuilt_files: u64,
 }

@@ -50,9 +50,9 @@ pub struct VerifyProgress {
     pub checked_bytes: u64,
     /// The size of the part of the log that the verification covers.
     pub total_bytes: u64,
-    /// The number of records repaired since the verification started.
+    /// The number of records repaired and of files rebuilt since the verification started.
     pub repaired: u64,
-    /// The current number of damaged ranges, whenever they were found.
+    /// The current number of damaged ranges and files, whenever they were found.
     pub unrepaired: u64,
     /// The current number of records that differ from another replica's.
     pub conflicts: u64,

@@ -81,17 +81,17 @@ impl CommitLog {
     /// # Errors
     /// [`Error::AwaitingRepair`] if the reader must neither use nor skip the record yet.
     pub(crate) fn check_record(&self, bytes: &[u8], position: PhysicalOffset) -> Result<bool, Error> {
-        self.check_expected_record(bytes, position, |_| true)
+        self.admit(self.condition_at(bytes, position, |_| true), position..position + bytes.len().max(1) as i64)
     }
 
-    /// Like `check_record`, but a record for which `is_expected` is false is damaged too.
-    pub(crate) fn check_expected_record(
+    /// Judges the bytes to which a queue entry points. A record for which `is_expected` is false counts as damaged.
+    pub(crate) fn condition_at(
         &self,
         bytes: &[u8],
         position: PhysicalOffset,
         is_expected: impl FnOnce(&RecordView<'_>) -> bool,
-    ) -> Result<bool, Error> {
-        let condition = match record::parse_at(bytes, position, BodyCrc::Trust) {
+    ) -> Condition {
+        match record::parse_at(bytes, position, BodyCrc::Trust) {
             RecordParseResult::Record(record) if replaces_messages(&record) => Condition::Placeholder,
             RecordParseResult::Record(record)
                 if record.bytes.len() == bytes.len()
@@ -101,8 +101,7 @@ impl CommitLog {
                 self.condition_of(&record)
             }
             _ => Condition::Damaged,
-        };
-        self.admit(condition, position..position + bytes.len().max(1) as i64)
+        }
     }
 
     /// Lists any damage, and returns whether a reader may use the range. Fails like `check_record`.

@@ -23,6 +23,7 @@ use super::checksummed_tail::Note;
 use super::segments::CommitLog;
 use crate::checkpoint::Checkpoint;
 use crate::error::Error;
+use crate::files::faults::read_if_exists;
 use crate::files::file_names;
 use crate::read_mode::ReadMode;
 use crate::record::checksum::{self, TRAILER_BYTES};
@@ -115,10 +116,9 @@ impl ChecksummedFile {
     }
 
     fn read(&self, disk: &dyn Disk) -> Result<Saved, Error> {
-        if !disk.exists(&self.path) {
+        let Some(content) = read_if_exists(disk, &self.path)? else {
             return Ok(Saved::default());
-        }
-        let content = disk.read(&self.path).map_err(Error::io("read", &self.path))?;
+        };
         if let Some(saved) = Saved::decode(&content) {
             return Ok(saved);
         }

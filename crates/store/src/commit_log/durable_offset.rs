@@ -13,6 +13,7 @@ use mqcontainer_env::Disk;
 use mqcontainer_protocol::ids::PhysicalOffset;
 
 use crate::error::Error;
+use crate::files::faults::read_if_exists;
 use crate::files::file_names;
 
 /// The offset is saved at least once per this many fsynced bytes.
@@ -32,10 +33,9 @@ pub fn save(disk: &dyn Disk, path: &Path, position: PhysicalOffset) -> Result<()
 
 /// Returns the saved offset, or 0 if the file is missing or corrupt.
 pub fn load(disk: &dyn Disk, path: &Path) -> Result<PhysicalOffset, Error> {
-    if !disk.exists(path) {
+    let Some(content) = read_if_exists(disk, path)? else {
         return Ok(PhysicalOffset(0));
-    }
-    let content = disk.read(path).map_err(Error::io("read", path))?;
+    };
     let Some((position, crc)) = content.split_first_chunk::<8>() else { return Ok(PhysicalOffset(0)) };
     let is_valid = crc == crc32fast::hash(position).to_be_bytes();
     Ok(PhysicalOffset(if is_valid { i64::from_be_bytes(*position) } else { 0 }))

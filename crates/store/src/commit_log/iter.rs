@@ -107,7 +107,14 @@ pub(crate) fn walk_pieces(
 /// Reads a window of bytes at `position`. Returns `None` if fewer than `needed` bytes remain in the file or the log.
 fn read_window(log: &CommitLog, position: PhysicalOffset, needed: usize) -> Result<Option<Bytes>, Error> {
     let end = log.written();
-    match log.read_up_to(position, end, needed.max(WINDOW_BYTES), ReadMode::Blocking) {
+    let len = needed.max(WINDOW_BYTES);
+    let read = log.read_up_to(position, end, len, ReadMode::Blocking).or_else(|error| {
+        // The records before an unreadable block can still be visited.
+        let block = log.first_unreadable_block(position..position + len as i64);
+        let end = block.filter(|block| *block - position >= needed as i64).ok_or(error)?;
+        log.read_up_to(position, end, len, ReadMode::Blocking)
+    });
+    match read {
         Ok(bytes) => Ok(bytes.filter(|bytes| bytes.len() >= needed)),
         Err(ReadError::Failed(error)) => Err(error),
         Err(ReadError::WouldBlock) => Ok(None),

@@ -14,6 +14,8 @@ use crate::record::{self, RecordParseResult};
 const ZERO_BYTES_MAX: usize = 4 << 20;
 /// The log is searched in windows of this many bytes.
 const WINDOW_BYTES: usize = 1 << 20;
+/// A backward search first looks this far.
+const LOOK_BACK_BYTES: i64 = 16 << 10;
 
 /// Finds where the log resumes after corruption at `position`: at a valid record or the blank of the same file, or in a
 /// later file. Returns `None` if nothing up to `end` is valid.
@@ -74,6 +76,19 @@ pub(crate) fn end_if_one_bit_is_flipped(
         }
     }
     Ok(None)
+}
+
+/// Returns the start of a valid record or blank shortly before `position`, or else the start of its file.
+pub(crate) fn find_valid_before(log: &CommitLog, position: PhysicalOffset) -> Result<PhysicalOffset, Error> {
+    let file_start = PhysicalOffset(log.file_start(position));
+    let mut distance = LOOK_BACK_BYTES;
+    while position - file_start > distance {
+        match find_in_file(log, position + -distance, log.file_end(position))? {
+            Some(found) if found <= position => return Ok(found),
+            _ => distance *= 4,
+        }
+    }
+    Ok(file_start)
 }
 
 /// Returns the position of the first valid record or blank in `from..file_end`.

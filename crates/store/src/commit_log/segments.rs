@@ -23,8 +23,10 @@ use parking_lot::Mutex;
 
 use super::checksummed::ChecksummedRanges;
 use super::damage::DamageList;
+use super::damage::unreadable::UnreadableFiles;
 use super::tail_cache::TailCache;
 use crate::error::{Error, ReadError};
+use crate::files::faults::{DISK_BLOCK_BYTES, Faults};
 use crate::files::layout;
 use crate::files::open_files::{FileId, OpenFiles};
 use crate::read_mode::ReadMode;
@@ -54,6 +56,7 @@ pub(crate) struct CommitLog {
     /// See [`crate::Options::java_history_end`].
     java_history_end: AtomicI64,
     pub(crate) damage: DamageList,
+    pub(crate) unreadable: UnreadableFiles,
     pub(crate) checksummed: ChecksummedRanges,
     /// Base offset of the newest file created. The lock is held while a file is being created.
     newest_created_base: Mutex<Option<i64>>,
@@ -69,6 +72,7 @@ impl CommitLog {
         CommitLog {
             files,
             damage: DamageList::new(dir.clone()),
+            unreadable: UnreadableFiles::default(),
             dir,
             segment_bytes,
             start: AtomicI64::new(start),
@@ -147,6 +151,7 @@ impl CommitLog {
         assert!(start >= self.start(), "retention only moves forward");
         self.start.store(start.0, Ordering::Release);
         self.damage.remove_within(PhysicalOffset(0)..start);
+        self.unreadable.remove(0..start.0);
     }
 
     pub(crate) fn set_written(&self, written: PhysicalOffset) {
@@ -158,6 +163,7 @@ impl CommitLog {
     pub(crate) fn truncate_readable_range(&self, end: PhysicalOffset) {
         self.set_written(end);
         self.tail_cache.clear();
+        self.unreadable.remove(self.file_start(end)..i64::MAX);
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.flushed.fetch_min(end.0, Ordering::AcqRel);
         self.dispatched.fetch_min(end.0, Ordering::AcqRel);
@@ -325,6 +331,7 @@ impl CommitLog {
             (None, ReadMode::Blocking) => match self.open_segment(base) {
                 // Retention or a truncation deleted the file after the range check above.
                 Err(_) if position < self.start() || self.truncations() != truncations => return Ok(false),
+                Err(Error::Io { source, .. }) => return Err(self.on_read_failed(position, buffer.len(), source)),
                 other => other?,
             },
         };
@@ -343,8 +350,37 @@ impl CommitLog {
         match read {
             Ok(true) => Ok(true),
             Ok(false) => Err(ReadError::WouldBlock),
-            Err(error) => Err(Error::io("read", &self.path_of(base))(error).into()),
+            Err(error) => Err(self.on_read_failed(position, buffer.len(), error)),
         }
+    }
+
+    #[cold]
+    fn on_read_failed(&self, position: PhysicalOffset, len: usize, source: io::Error) -> ReadError {
+        let base = self.file_start(position);
+        let error = Error::Unreadable { path: self.path_of(base), position, source };
+        if self.unreadable.add(base, position..position + len as i64) {
+            tracing::error!(%error, "a read of the commit log has failed; readers wait until a retry succeeds or another replica supplies a copy. Check the disk");
+            self.faults().count_failed_read();
+            self.faults().request_job();
+        }
+        error.into()
+    }
+
+    pub(crate) fn faults(&self) -> &Faults {
+        &self.files.faults
+    }
+
+    /// Returns the disk block that contains `position`.
+    pub(crate) fn block_of(&self, position: PhysicalOffset) -> Range<PhysicalOffset> {
+        let start = position + -((position.0 - self.file_start(position)) % DISK_BLOCK_BYTES as i64);
+        start..(start + DISK_BLOCK_BYTES as i64).min(self.file_end(position))
+    }
+
+    /// Reads the disk blocks that `range` touches, and returns the start of the first that fails.
+    pub(crate) fn first_unreadable_block(&self, range: Range<PhysicalOffset>) -> Option<PhysicalOffset> {
+        std::iter::successors(Some(self.block_of(range.start).start), |start| Some(self.block_of(*start).end))
+            .take_while(|start| *start < range.end)
+            .find(|start| self.read_up_to(*start, self.written(), DISK_BLOCK_BYTES, ReadMode::Blocking).is_err())
     }
 
     /// Reads at most `len_max` bytes at `position`, stopping at `end` or at the end of the file.

@@ -18,6 +18,7 @@ use mqcontainer_protocol::ids::{Millis, PhysicalOffset};
 use parking_lot::Mutex;
 
 use crate::error::Error;
+use crate::files::faults::read_if_exists;
 use crate::files::layout;
 
 /// Maximum number of listed topics. Each takes about 60 bytes of a file that is rewritten in full. Beyond the limit,
@@ -52,7 +53,7 @@ struct State {
 impl DeletedTopics {
     /// Loads the list from disk.
     pub(crate) fn load(disk: &dyn Disk, path: PathBuf) -> Result<DeletedTopics, Error> {
-        let content = if disk.exists(&path) { disk.read(&path).map_err(Error::io("read", &path))? } else { Vec::new() };
+        let content = read_if_exists(disk, &path)?.unwrap_or_default();
         let topics = String::from_utf8_lossy(&content).lines().filter_map(parse).collect();
         let state = Mutex::new(State { topics, is_dirty: false });
         Ok(DeletedTopics { path, state, write_lock: Mutex::default() })

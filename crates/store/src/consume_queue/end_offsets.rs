@@ -27,6 +27,7 @@ use super::queue::Queue;
 use super::table::QueueTable;
 use crate::disk_space::reserve;
 use crate::error::Error;
+use crate::files::faults::read_if_exists;
 use crate::files::layout;
 
 /// A first line that marks the file as possibly incomplete: it may lack queues that this replica has never seen.
@@ -106,11 +107,10 @@ impl QueueEndsFile {
 
     /// Reads the file and sets the reported end of each queue listed in it.
     pub(crate) fn load(&self, disk: &dyn Disk, queues: &QueueTable, log_start: PhysicalOffset) -> Result<(), Error> {
-        if !disk.exists(&self.path) {
+        let Some(content) = read_if_exists(disk, &self.path)? else {
             self.is_partial.store(log_start.0 > 0, Ordering::Release);
             return Ok(());
-        }
-        let content = disk.read(&self.path).map_err(Error::io("read", &self.path))?;
+        };
         self.is_partial.store(content.starts_with(PARTIAL_HEADER.as_bytes()), Ordering::Release);
         for (end, queue, topic) in String::from_utf8_lossy(&content).lines().filter_map(parse_line) {
             queues.get_or_create(topic, queue, || topic.into()).set_reported_end(end);

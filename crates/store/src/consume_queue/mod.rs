@@ -11,9 +11,10 @@
 //!
 //! - Queue offsets have no gaps, and a queue does not restart from 0 when all its messages have expired.
 //! - An entry leaves the in-memory tail only after it is in the file, so a reader finds it in one or the other.
-//! - Queues are derived from the commit log, and recovery can rebuild them from it.
+//! - Queues are derived from the commit log, and are rebuilt from it by recovery, or when a read finds `damage`.
 //! - A topic's deletion is on disk before it is acknowledged, so recovery does not bring the topic back.
 
+pub(super) mod damage;
 pub(super) mod deleted_topics;
 pub(super) mod end_offsets;
 pub(super) mod expired_ends;
@@ -21,6 +22,7 @@ pub(super) mod lite_deletions;
 pub(super) mod lmq;
 pub(super) mod queue;
 pub(super) mod queue_files;
+mod read;
 pub(super) mod search;
 pub(super) mod sequence;
 pub(super) mod table;

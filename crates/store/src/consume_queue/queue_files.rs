@@ -6,16 +6,19 @@
 //! offset that has no message.
 
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use mqcontainer_env::{DirEntry, Disk, File, OpenMode};
 use mqcontainer_protocol::ids::{PhysicalOffset, QueueId};
 use mqcontainer_protocol::topic_name;
+use smallvec::SmallVec;
 
+use super::damage::are_in_order;
 use super::lmq::LMQ_QUEUE_ID;
 use super::queue::{ConsumeQueueEntry, LoadedQueue, QUEUE_ENTRY_BYTES, Queue};
-use super::search::{BLANK_SCAN_ENTRIES, Search, exponential_partition_point};
+use super::search::{BLANK_SCAN_ENTRIES, Search, exponential_partition_point, near_boundary};
 use super::table::{QueueTable, TopicQueues};
 use crate::error::{Error, ReadError};
 use crate::files::layout;
@@ -34,8 +37,31 @@ pub(crate) enum LmqFileSearch {
     AssumeSingleFile,
 }
 
-/// A loaded queue, and the queue offset after its stale entries if it has any.
-type QueueAndStaleEnd = (Arc<Queue>, Option<i64>);
+/// The result of loading one queue.
+enum QueueOnDisk {
+    Loaded {
+        queue: Arc<Queue>,
+        /// The queue offset after its stale entries, if it has any.
+        stale_end: Option<i64>,
+    },
+    Damaged(Box<DamagedQueue>),
+}
+
+/// A queue whose files cannot be used.
+pub(crate) struct DamagedQueue {
+    pub(crate) dir: PathBuf,
+    pub(crate) cause: Error,
+}
+
+/// The queues that need recovery's attention after loading.
+#[derive(Default)]
+pub(crate) struct LoadReport {
+    pub(crate) stale: Vec<StaleEntries>,
+    /// These were not loaded.
+    pub(crate) damaged: Vec<DamagedQueue>,
+    /// The first message of each of these begins a file, so the files before it may have been lost.
+    pub(crate) suspects: Vec<Arc<Queue>>,
+}
 
 /// A queue whose files hold entries after its loaded end.
 pub(crate) struct StaleEntries {
@@ -167,7 +193,7 @@ impl<'a> UnitPageReader<'a> {
 /// files.
 impl QueueTable {
     /// Loads all queues with their entries that point into `log_range`. Earlier entries have expired, and recovery
-    /// rebuilds later ones from the log. Returns the queues that had such later entries.
+    /// rebuilds later ones from the log.
     ///
     /// Topics are loaded in parallel, because each queue has its own directory and files, and there may be forty
     /// thousand queues.
@@ -176,58 +202,87 @@ impl QueueTable {
         disk: &dyn Disk,
         log_range: &Range<PhysicalOffset>,
         search: LmqFileSearch,
-    ) -> Result<Vec<StaleEntries>, Error> {
+    ) -> Result<LoadReport, Error> {
         self.clear();
         let topics = disk.list_dirs(&self.dir).map_err(Error::io("list", &self.dir))?;
         let results: Vec<_> = topics.iter().map(|_| OnceLock::new()).collect();
         disk.read_in_parallel(topics.len(), &|index| {
             results[index].get_or_init(|| self.load_topic(disk, &topics[index], log_range, search).map_err(Box::new));
         });
-        let (mut table, mut stale) = (self.table.write(), Vec::new());
+        let mut table = self.table.write();
+        let mut report = LoadReport::default();
+        let mut has_file_of_right_size = false;
         table.reserve(topics.len());
         for result in results.into_iter().filter_map(OnceLock::into_inner) {
-            for (queue, stale_end) in result.map_err(|error| *error)? {
+            for on_disk in result.map_err(|error| *error)? {
+                let (queue, stale_end) = match on_disk {
+                    QueueOnDisk::Loaded { queue, stale_end } => (queue, stale_end),
+                    QueueOnDisk::Damaged(damaged) => {
+                        report.damaged.push(*damaged);
+                        continue;
+                    }
+                };
+                has_file_of_right_size |= stale_end.is_some() || queue.first_file_start().is_some();
+                report.suspects.extend(queue.first_position_if_at_file_start().map(|_| Arc::clone(&queue)));
                 let queues: &mut TopicQueues = table.entry(Arc::clone(&queue.topic)).or_default();
                 if queues.is_empty() {
                     self.count_if_lmq(&queue.topic);
                 }
                 queues.add(&queue);
-                stale.extend(stale_end.map(|end| StaleEntries { queue, end }));
+                report.stale.extend(stale_end.map(|end| StaleEntries { queue, end }));
             }
         }
-        Ok(stale)
+        // Unless another queue shows that the configured size is right, a short file may not have been truncated.
+        let short_file = report.damaged.iter().position(|damaged| matches!(damaged.cause, Error::FileSize { .. }));
+        match short_file.filter(|_| !has_file_of_right_size) {
+            Some(index) => Err(report.damaged.swap_remove(index).cause),
+            None => Ok(report),
+        }
     }
 
-    /// Loads a topic's queues, each with the end of its stale entries if it has any.
+    /// Loads a topic's queues.
     fn load_topic(
         &self,
         disk: &dyn Disk,
         topic: &str,
         log_range: &Range<PhysicalOffset>,
         search: LmqFileSearch,
-    ) -> Result<Vec<QueueAndStaleEnd>, Error> {
+    ) -> Result<Vec<QueueOnDisk>, Error> {
         let name: Arc<str> = Arc::from(topic);
         // An empty placeholder queue lets loading use the same file helpers as normal reads.
         let new_placeholder = |id| Queue::new(Arc::clone(&name), id, 0);
         let load_queue = |mut reader: UnitPageReader<'_>, files: &[i64]| {
             let (bounds, stale_end) = self.find_bounds(&mut reader, files, log_range)?;
             let serial = self.next_serial.fetch_add(1, Ordering::Relaxed);
-            Ok::<_, Error>((Arc::new(Queue::loaded(Arc::clone(&name), reader.queue.id, serial, bounds)), stale_end))
+            let queue = Arc::new(Queue::loaded(Arc::clone(&name), reader.queue.id, serial, bounds));
+            Ok(QueueOnDisk::Loaded { queue, stale_end })
         };
         if search == LmqFileSearch::AssumeSingleFile && topic_name::is_lmq(topic) {
             let placeholder = new_placeholder(LMQ_QUEUE_ID);
             let mut reader = UnitPageReader::new(self, disk, &placeholder);
             if reader.open_partly_filled_first_file() {
-                return Ok(vec![load_queue(reader, &[0])?]);
+                return Ok(vec![load_queue(reader, &[0]).or_else(|cause| self.if_damaged(&placeholder, cause))?]);
             }
         }
         let (dir, mut queues) = (self.dir.join(topic), Vec::new());
         for id in disk.list_dirs(&dir).map_err(Error::io("list", &dir))?.iter().filter_map(|id| id.parse().ok()) {
             let placeholder = new_placeholder(QueueId(id));
-            let files = self.load_file_starts(disk, &placeholder)?;
-            queues.push(load_queue(UnitPageReader::new(self, disk, &placeholder), &files)?);
+            let files = self.load_file_starts(disk, &placeholder);
+            let loaded = files.and_then(|files| load_queue(UnitPageReader::new(self, disk, &placeholder), &files));
+            queues.push(loaded.or_else(|cause| self.if_damaged(&placeholder, cause))?);
         }
         Ok(queues)
+    }
+
+    /// Passes on the error of loading a queue, unless a rebuild remedies it.
+    fn if_damaged(&self, queue: &Queue, cause: Error) -> Result<QueueOnDisk, Error> {
+        match cause {
+            Error::FileSize { actual, expected, .. } if actual < expected => {}
+            Error::AwaitingRebuild { .. } => {}
+            _ if cause.is_file_damaged() => self.files.faults.count_failed_read(),
+            _ => return Err(cause),
+        }
+        Ok(QueueOnDisk::Damaged(Box::new(DamagedQueue { dir: self.queue_dir(queue), cause })))
     }
 
     /// Returns the bounds of a queue whose files begin at `file_starts`. If the files hold stale entries after the
@@ -248,6 +303,10 @@ impl QueueTable {
             let last_position =
                 Some(reader.read_unit(end - 1)?).filter(|last| !last.is_blank()).map(|last| last.physical_offset);
             let min = reader.boundary(oldest..end, |unit| unit.physical_offset < log_range.start)?.end;
+            let near_min = near_boundary(min, oldest..end).map(|offset| reader.read_unit(offset));
+            if !are_in_order(&near_min.collect::<Result<SmallVec<[_; 4]>, _>>()?) {
+                return Err(Error::AwaitingRebuild { path: self.queue_dir(reader.queue) });
+            }
             let min_physical = if min < end { reader.read_unit(min)?.physical_offset.0 } else { i64::MAX };
             bounds = LoadedQueue { first_file_start: Some(oldest), end, min, min_physical, last_position };
             has_stale_entries |= end < file_end && reader.read_unit(end)?.is_written();
@@ -266,7 +325,7 @@ impl QueueTable {
         let gap = file_starts.windows(2).rposition(|pair| pair[0] + self.entries_per_file != pair[1]);
         if let Some(gap) = gap {
             let unit = file_starts[gap] + self.entries_per_file;
-            tracing::warn!(topic = %queue.topic, queue = queue.id.0, unit, "a consume queue file is missing; older files of the queue are ignored");
+            tracing::warn!(topic = %queue.topic, queue = queue.id.0, unit, "a consume queue file is missing; the queue is rebuilt unless those messages have expired");
         }
         file_starts[gap.map_or(0, |gap| gap + 1)]
     }

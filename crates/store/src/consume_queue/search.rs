@@ -130,13 +130,29 @@ impl<'a> EntryReader<'a> {
         is_before: impl Fn(ConsumeQueueEntry) -> bool,
     ) -> Result<(i64, Option<ConsumeQueueEntry>), Error> {
         let found = search.boundary(offsets.clone(), |at| self.read_blocking(at), |entry| Ok(is_before(entry)))?.end;
+        self.check_boundary(found, &offsets)?;
         Ok((found, if found < offsets.end { self.read_blocking(found)? } else { None }))
+    }
+
+    /// Fails if a damaged entry has misled a search of `offsets`. The result then lies next to that entry, which is out of
+    /// order with its neighbors.
+    fn check_boundary(&self, found: i64, offsets: &Range<i64>) -> Result<(), Error> {
+        let near = near_boundary(found, self.queue.first_file_start().unwrap_or(offsets.start)..offsets.end);
+        self.queues
+            .read(self.queue, near.start, near.count(), ReadMode::Blocking)
+            .map(drop)
+            .or_else(ReadError::into_failure)
     }
 
     /// Returns the entry of the last message in `offsets`.
     pub(super) fn last_message(&mut self, offsets: Range<i64>) -> Result<Option<ConsumeQueueEntry>, Error> {
         skip_trailing_blanks(offsets, |at| self.read_blocking(at)).map(|(_, entry)| entry)
     }
+}
+
+/// Returns the two offsets on each side of `boundary`, as far as they lie in `offsets`.
+pub(super) fn near_boundary(boundary: i64, offsets: Range<i64>) -> Range<i64> {
+    offsets.start.max(boundary - 2)..offsets.end.min(boundary + 2)
 }
 
 /// Binary search: returns the first value in `low..high` for which `is_before` is false. The predicate must be true for
@@ -275,7 +291,7 @@ mod tests {
         for start in positions() {
             for end in positions().filter(|end| *end >= start) {
                 let log_range = PhysicalOffset(start)..PhysicalOffset(end);
-                let stale = queues.load(&SystemDisk, &log_range, LmqFileSearch::ListAll).unwrap();
+                let stale = queues.load(&SystemDisk, &log_range, LmqFileSearch::ListAll).unwrap().stale;
                 let range = queues.get("t", QueueId(0)).unwrap().range();
                 let expected = [start, end].map(|position| first_message_from(position).unwrap_or(MAX_OFFSET));
                 assert_eq!([range.min.0, range.max.0], expected, "{log_range:?}");

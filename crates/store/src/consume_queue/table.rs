@@ -21,15 +21,15 @@ use mqcontainer_protocol::ids::{PhysicalOffset, QueueId};
 use mqcontainer_protocol::{lite, topic_name};
 use parking_lot::{Mutex, RwLock};
 
+use super::damage::DamagedFiles;
 use super::end_offsets::QueueEndsFile;
 use super::queue::{ConsumeQueueEntry, OffsetSource, QUEUE_ENTRY_BYTES, Queue, QueueWrite, TailSelection, WriteLists};
 use super::search::{EntryReader, Search};
 use super::tail::Slabs;
 use crate::commit_log::damage::DamageList;
-use crate::error::{Error, ReadError};
+use crate::error::Error;
 use crate::files::layout;
 use crate::files::open_files::{FileId, OpenFiles};
-use crate::read_mode::ReadMode;
 
 /// A queue file that was written and needs an fsync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +108,7 @@ pub(crate) struct QueueTable {
     pub(super) lmq_count: AtomicUsize,
     /// Number of topics removed since the store was opened.
     removal_count: AtomicU64,
+    pub(crate) damaged: DamagedFiles,
 }
 
 impl QueueTable {
@@ -122,6 +123,7 @@ impl QueueTable {
             entries_per_file,
             next_serial,
             removal_count: AtomicU64::new(0),
+            damaged: DamagedFiles::default(),
             table,
             dirty_queues,
             long_tail_queues,
@@ -398,71 +400,6 @@ impl QueueTable {
 
     pub(crate) fn file_bytes(&self) -> u64 {
         self.entries_per_file.unsigned_abs() * QUEUE_ENTRY_BYTES as u64
-    }
-
-    /// Reads up to `count` entries starting at `from`. Returns fewer at the end of the queue. Returns none if `from` is
-    /// before the queue's first file, or if the queue is truncated during the read of its files.
-    pub(crate) fn read(
-        &self,
-        queue: &Queue,
-        from: i64,
-        count: usize,
-        read_mode: ReadMode,
-    ) -> Result<Vec<ConsumeQueueEntry>, ReadError> {
-        let locations = queue.locate_entries(from, count);
-        let mut entries = Vec::with_capacity(locations.in_files + locations.tail.len());
-        while entries.len() < locations.in_files {
-            let queue_offset = from + i64::try_from(entries.len()).unwrap_or(0);
-            let file_start = self.file_start(queue_offset);
-            let entries_left_in_file = usize::try_from(file_start + self.entries_per_file - queue_offset).unwrap_or(0);
-            let wanted = (locations.in_files - entries.len()).min(entries_left_in_file);
-            match self.read_file(queue, file_start, queue_offset - file_start, wanted, read_mode) {
-                Ok(more) => entries.extend(more),
-                // Retention deleted the file after `locate_entries`.
-                Err(ReadError::Failed(_)) if queue.first_file_start().is_some_and(|first| first > file_start) => {
-                    return Ok(vec![]);
-                }
-                Err(ReadError::Failed(_)) if queue.truncations() != locations.truncations => return Ok(vec![]),
-                Err(error) => return Err(error),
-            }
-        }
-        if locations.in_files > 0 && queue.truncations() != locations.truncations {
-            // The queue was truncated, so the files may now hold different entries.
-            return Ok(vec![]);
-        }
-        entries.extend(locations.tail);
-        Ok(entries)
-    }
-
-    pub(super) fn read_file(
-        &self,
-        queue: &Queue,
-        file_start: i64,
-        index_in_file: i64,
-        count: usize,
-        read_mode: ReadMode,
-    ) -> Result<Vec<ConsumeQueueEntry>, ReadError> {
-        let id = FileId::Queue(queue.serial, file_start);
-        let handle = match (self.files.cached(id), read_mode) {
-            (Some(handle), _) => handle,
-            (None, ReadMode::CacheOnly) => return Err(ReadError::WouldBlock),
-            (None, ReadMode::Blocking) => {
-                self.files.get_or_open(id, &self.path_of(queue, file_start), OpenMode::Existing)?
-            }
-        };
-        let mut bytes = vec![0; count * QUEUE_ENTRY_BYTES];
-        let file_offset = index_in_file.unsigned_abs() * QUEUE_ENTRY_BYTES as u64;
-        let read = match read_mode {
-            ReadMode::Blocking => handle.read_exact_at(file_offset, &mut bytes).map(|()| true),
-            ReadMode::CacheOnly => handle.try_read_exact_at(file_offset, &mut bytes),
-        };
-        match read {
-            Ok(true) => {
-                Ok(bytes.as_chunks::<QUEUE_ENTRY_BYTES>().0.iter().map(ConsumeQueueEntry::from_bytes).collect())
-            }
-            Ok(false) => Err(ReadError::WouldBlock),
-            Err(error) => Err(Error::io("read", &self.path_of(queue, file_start))(error).into()),
-        }
     }
 
     /// Writes entries to the queue's files and returns those files for a later fsync.

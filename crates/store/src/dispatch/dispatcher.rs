@@ -199,13 +199,32 @@ pub(crate) fn dispatch(
         }
         None => Dispatched::NotEnqueued,
     };
-    let rolled_back = sys_flag::transaction(record.sys_flag) == sys_flag::TRANSACTION_ROLLBACK;
-    // The index takes keys only in log order, so a placeholder gets the keys of the record that a repair restores.
-    if index.is_enabled() && (!rolled_back || corruption::is_lost_message_placeholder(record)) {
-        let key = |hash| Key { hash, physical_offset: record.physical_offset, store_time: record.store_timestamp };
-        index.push(key_hashes(record.topic, &props).map(key));
+    if index.is_enabled() && is_indexed(record) {
+        index.push(key_hashes(record.topic, &props).map(|hash| key_of(record, hash)));
     }
     Ok(dispatched)
+}
+
+/// The index takes keys only in log order, so a placeholder gets the keys of the record that a repair restores.
+fn is_indexed(record: &RecordView<'_>) -> bool {
+    sys_flag::transaction(record.sys_flag) != sys_flag::TRANSACTION_ROLLBACK
+        || corruption::is_lost_message_placeholder(record)
+}
+
+fn key_of(record: &RecordView<'_>, hash: i32) -> Key {
+    Key { hash, physical_offset: record.physical_offset, store_time: record.store_timestamp }
+}
+
+/// Returns the keys that dispatch adds to the index for a record.
+pub(crate) fn keys_of(record: &RecordView<'_>) -> SmallVec<[Key; 3]> {
+    let props = DispatchProperties::parse(record.properties);
+    key_hashes(record.topic, &props).filter(|_| is_indexed(record)).map(|hash| key_of(record, hash)).collect()
+}
+
+/// Returns the hashes that every index has for a record. Java before 5.5 does not index tags.
+pub(crate) fn required_key_hashes(record: &RecordView<'_>) -> SmallVec<[i32; 3]> {
+    let props = DispatchProperties { tags: None, ..DispatchProperties::parse(record.properties) };
+    key_hashes(record.topic, &props).filter(|_| is_indexed(record)).collect()
 }
 
 /// The tags code and index key hashes, precomputed from a message's properties.

@@ -8,6 +8,7 @@
 //! - The ownership marker is checked before recovery, so a wrong path cannot make a broker serve or truncate another
 //!   broker's log.
 
+pub(super) mod faults;
 pub mod file_names;
 pub mod layout;
 pub(super) mod open_files;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use mqcontainer_env::{Disk, File, OpenMode};
 use parking_lot::Mutex;
 
+use super::faults::Faults;
 use crate::error::Error;
 
 /// Identifies a file in the cache.
@@ -28,6 +29,7 @@ pub(crate) struct OpenFiles {
     disk: Arc<dyn Disk>,
     limit: usize,
     table: Mutex<Table>,
+    pub(crate) faults: Faults,
 }
 
 #[derive(Default)]
@@ -46,7 +48,7 @@ struct CachedFile {
 
 impl OpenFiles {
     pub(crate) fn new(disk: Arc<dyn Disk>, limit: usize) -> OpenFiles {
-        OpenFiles { disk, limit: limit.max(8), table: Mutex::default() }
+        OpenFiles { disk, limit: limit.max(8), table: Mutex::default(), faults: Faults::default() }
     }
 
     pub(crate) fn disk(&self) -> &dyn Disk {

@@ -17,6 +17,7 @@ use super::{Floors, Table, TopicFloor};
 use crate::commit_log::segments::CommitLog;
 use crate::consume_queue::queue::QueueFloor;
 use crate::consume_queue::table::QueueTable;
+use crate::files::faults::read_snapshot;
 use crate::files::file_names;
 use crate::read_mode::ReadMode;
 
@@ -59,7 +60,7 @@ impl Snapshot {
     }
 
     fn read(log: &CommitLog, disk: &dyn Disk, root: &Path) -> Option<Snapshot> {
-        let content = disk.read(&Snapshot::path(root)).ok()?;
+        let content = read_snapshot(disk, &Snapshot::path(root))?;
         let (json, checksum) = content.split_last_chunk()?;
         let snapshot: Snapshot = serde_json::from_slice(json).ok()?;
         (crc32fast::hash(json).to_be_bytes() == *checksum && snapshot.newest_record.is_in_log(log)).then_some(snapshot)

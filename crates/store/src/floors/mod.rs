@@ -166,7 +166,7 @@ impl Floors {
         }
     }
 
-    fn apply_to_queue(&self, queues: &QueueTable, queue: &Queue) -> Result<(), Error> {
+    pub(super) fn apply_to_queue(&self, queues: &QueueTable, queue: &Queue) -> Result<(), Error> {
         let floor = self.of(&queue.topic);
         let truncations = queue.truncations();
         if queue.floor().valid_up_to >= floor {

@@ -38,30 +38,41 @@ pub(crate) fn load_index(
         let path = dir.join(&entry.name);
         let name = entry.name.parse().unwrap_or(0);
         if entry.len != index.file_bytes() {
-            // The file was created with other size settings or never finished. Losing index data is acceptable, but
-            // misreading it is not.
-            tracing::warn!(path = %path.display(), bytes = entry.len, expected = index.file_bytes(), "deleting an index file of the wrong size; its keys can no longer be queried");
+            // The file was created with other size settings or never finished, or has been truncated.
+            tracing::warn!(path = %path.display(), bytes = entry.len, expected = index.file_bytes(), "deleting an index file of the wrong size; its keys are rebuilt from the commit log");
             remove_file(index, disk, name, &path)?;
             continue;
         }
-        let file = index.open(name, /* create */ false)?;
-        let mut bytes = [0; Header::BYTES];
-        file.read_exact_at(0, &mut bytes).map_err(Error::io("read", &path))?;
-        let mut header = Header::from_bytes(&bytes);
-        if crashed && files.is_empty() {
-            header = truncate_file(index, file.as_ref(), header, durable_end).map_err(Error::io("truncate", &path))?;
-            changed.push(name);
-        }
+        let truncate_at = (crashed && files.is_empty()).then_some(durable_end);
+        let header = match load_header(index, name, truncate_at) {
+            Err(error) if error.is_file_damaged() => {
+                tracing::error!(%error, "deleting an unreadable index file; its keys are rebuilt from the commit log. Check the disk");
+                index.open_files.faults.count_failed_read();
+                Header::default()
+            }
+            header => header?,
+        };
         if header.next_item_number <= 1 {
             remove_file(index, disk, name, &path)?;
-            changed.retain(|other| *other != name);
         } else {
+            changed.extend(truncate_at.map(|_| name));
             files.push(IndexFile { name, header });
         }
     }
     files.reverse();
     index.set_files(files);
     Ok(changed)
+}
+
+fn load_header(index: &Index, name: u64, truncate_at: Option<PhysicalOffset>) -> Result<Header, Error> {
+    let path = index.path_of(name);
+    let file = index.open(name, /* create */ false)?;
+    let mut bytes = [0; Header::BYTES];
+    file.read_exact_at(0, &mut bytes).map_err(Error::io("read", &path))?;
+    let header = Header::from_bytes(&bytes);
+    truncate_at.map_or(Ok(header), |end| {
+        truncate_file(index, file.as_ref(), header, end).map_err(Error::io("truncate", &path))
+    })
 }
 
 /// Truncates the index of a running store by removing the keys of records at or after `end`. Returns the names of the
@@ -92,7 +103,7 @@ pub(crate) fn truncate_index(
     Ok((changed, deleted))
 }
 
-fn remove_file(index: &Index, disk: &dyn Disk, name: u64, path: &Path) -> Result<(), Error> {
+pub(super) fn remove_file(index: &Index, disk: &dyn Disk, name: u64, path: &Path) -> Result<(), Error> {
     disk.remove(path).map_err(Error::io("delete", path))?;
     index.close(name);
     Ok(())

@@ -12,6 +12,7 @@
 
 mod file;
 pub(super) mod load;
+mod rebuild;
 mod slots;
 mod write;
 
@@ -30,6 +31,7 @@ use super::error::Error;
 use super::files::open_files::{FileId, OpenFiles};
 use file::{HEADER_BYTES, Header, Item, SLOT_BYTES, slot_of};
 
+use rebuild::Rebuild;
 pub(super) use write::IndexWriteResult;
 
 /// Maximum number of keys buffered in memory, at 24 bytes each. A write starts at half this number.
@@ -77,6 +79,7 @@ struct State {
     /// Commit log position of the newest indexed record, or -1 if there is none. Keys at or before this position are
     /// not added again.
     newest_physical_offset: i64,
+    rebuild: Option<Rebuild>,
 }
 
 /// The positions that a query found, with the store time and position of the newest indexed message.
@@ -121,6 +124,14 @@ impl Index {
         self.items_start() + u64::from(item_number.unsigned_abs()) * Item::BYTES as u64
     }
 
+    /// Returns the number of the newest item in the slot of `hash`.
+    fn read_slot(&self, file: &dyn File, hash: i32) -> io::Result<i32> {
+        let mut slot_bytes = [0; SLOT_BYTES as usize];
+        let slot = slot_of(hash, self.slot_count());
+        file.read_exact_at(HEADER_BYTES + u64::from(slot) * SLOT_BYTES, &mut slot_bytes)?;
+        Ok(i32::from_be_bytes(slot_bytes))
+    }
+
     fn read_item(&self, file: &dyn File, item_number: i32) -> io::Result<Item> {
         let mut bytes = [0; Item::BYTES];
         file.read_exact_at(self.item_offset(item_number), &mut bytes)?;
@@ -150,7 +161,7 @@ impl Index {
     /// Replaces the file list and discards all pending keys. Each file must hold at least one item.
     pub(super) fn set_files(&self, files: Vec<IndexFile>) {
         let newest = files.last().map_or(-1, |file| file.header.end_physical_offset);
-        *self.state.lock() = State { files, pending: Vec::new(), newest_physical_offset: newest };
+        *self.state.lock() = State { files, pending: Vec::new(), newest_physical_offset: newest, rebuild: None };
     }
 
     /// Returns the files with their headers, oldest first.
@@ -165,6 +176,10 @@ impl Index {
         let newest_in_files = files.last().map_or(-1, |file| file.header.end_physical_offset);
         state.newest_physical_offset = state.pending.last().map_or(newest_in_files, |key| key.physical_offset.0);
         state.files = files;
+        if let Some(rebuild) = &mut state.rebuild {
+            rebuild.next = rebuild.next.min(end);
+            rebuild.last = rebuild.last.min(end + -1);
+        }
     }
 
     pub(super) fn close(&self, name: u64) {
@@ -174,13 +189,9 @@ impl Index {
     /// Adds the keys of one record, unless the record is already indexed.
     pub(super) fn push(&self, keys: impl Iterator<Item = Key>) {
         let mut state = self.state.lock();
-        let newest = state.newest_physical_offset;
-        let before = state.pending.len();
-        state.pending.extend(keys.filter(|key| key.physical_offset.0 > newest));
-        if state.pending.len() > before
-            && let Some(last) = state.pending.last()
-        {
-            state.newest_physical_offset = last.physical_offset.0;
+        match &mut state.rebuild {
+            Some(rebuild) => rebuild.last = keys.last().map_or(rebuild.last, |key| key.physical_offset),
+            None => state.push(keys),
         }
     }
 
@@ -248,6 +259,9 @@ impl Index {
     ) -> Result<IndexLookup, Error> {
         let (files, mut lookup) = {
             let state = self.state.lock();
+            if state.rebuild.is_some() {
+                return Err(Error::AwaitingRebuild { path: self.dir.clone() });
+            }
             (state.files.clone(), state.query_pending(hash, max_positions, begin, end))
         };
         for file in files.iter().rev() {
@@ -255,7 +269,7 @@ impl Index {
                 break;
             }
             if file.header.overlaps(begin.0, end.0) {
-                let handle = self.open(file.name, false)?;
+                let handle = self.open(file.name, false).map_err(|error| self.on_read_failed(file, error))?;
                 let path = self.path_of(file.name);
                 let search_result = self.search_slot_chain(
                     handle.as_ref(),
@@ -265,7 +279,7 @@ impl Index {
                     max_positions,
                     &mut lookup.positions,
                 );
-                search_result.map_err(Error::io("read", &path))?;
+                search_result.map_err(|error| self.on_read_failed(file, Error::io("read", &path)(error)))?;
             }
             if file.header.begin_time < begin.0 {
                 break;
@@ -284,10 +298,7 @@ impl Index {
         max_positions: usize,
         found: &mut Vec<PhysicalOffset>,
     ) -> io::Result<()> {
-        let mut slot_bytes = [0; SLOT_BYTES as usize];
-        let slot = slot_of(hash, self.slot_count());
-        file.read_exact_at(HEADER_BYTES + u64::from(slot) * SLOT_BYTES, &mut slot_bytes)?;
-        let mut item_number = i32::from_be_bytes(slot_bytes);
+        let mut item_number = self.read_slot(file, hash)?;
         while item_number > 0 && item_number < self.item_number_limit() && found.len() < max_positions {
             let item = self.read_item(file, item_number)?;
             let time = header.begin_time + i64::from(item.seconds_since_begin) * 1000;
@@ -322,6 +333,17 @@ pub(super) fn tag_hash(topic: &str, tag: &str) -> i32 {
 }
 
 impl State {
+    fn push(&mut self, keys: impl Iterator<Item = Key>) {
+        let newest = self.newest_physical_offset;
+        let before = self.pending.len();
+        self.pending.extend(keys.filter(|key| key.physical_offset.0 > newest));
+        if self.pending.len() > before
+            && let Some(last) = self.pending.last()
+        {
+            self.newest_physical_offset = last.physical_offset.0;
+        }
+    }
+
     /// Runs the part of `Index::query` that searches the keys in memory.
     fn query_pending(&self, hash: i32, max_positions: usize, begin: Millis, end: Millis) -> IndexLookup {
         let matches = |key: &&Key| key.hash == hash && key.store_time >= begin && key.store_time <= end;

@@ -9,7 +9,7 @@ use mqcontainer_protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use super::LogReader;
 use super::gather::RecordGatherer;
 use crate::consume_queue::queue::{ConsumeQueueEntry, Queue, QueueRange};
-use crate::error::{Error, ReadError};
+use crate::error::ReadError;
 use crate::options::{LiveSettings, Options};
 use crate::read_mode::ReadMode;
 use crate::record::corruption;
@@ -145,8 +145,9 @@ impl LogReader<'_> {
             return Ok(ReadBatch::empty(GetStatus::OffsetFoundNull, range.min.max(from), range));
         }
         let selection = self.select_entries(request, &entries, &limits, options.hot_bytes(&limits.transfer));
-        let source = EntrySource { queue: &queue, from, entries: &entries, truncations: truncation_count_before };
-        let batch = self.load_records(selection, source, range, read_mode)?;
+        let source =
+            EntrySource { queue: &queue, from, entries: &entries, truncations: truncation_count_before, read_mode };
+        let batch = self.load_records(selection, source, range)?;
         if self.log.truncations() != truncation_count_before {
             // The log was truncated, so the entries may now point to different records.
             return Ok(ReadBatch::empty(GetStatus::OffsetFoundNull, from, queue.readable_range()));
@@ -191,14 +192,13 @@ impl LogReader<'_> {
         selection: Selection,
         mut source: EntrySource<'_>,
         range: QueueRange,
-        read_mode: ReadMode,
     ) -> Result<ReadBatch, ReadError> {
         let mut read = ReadResult::empty(GetStatus::NoMatchedMessage, selection.next, range);
         read.is_cold = selection.is_cold;
         let log = self.log;
         // Limit the allocation, because a corrupt entry may have any size.
         let expected_bytes = selection.bytes.min(PREALLOCATED_BYTES_MAX);
-        let mut gatherer = RecordGatherer::new(log, self.block_cache, read_mode, expected_bytes);
+        let mut gatherer = RecordGatherer::new(log, self.block_cache, source.read_mode, expected_bytes);
         let mut lengths = Vec::with_capacity(selection.entries.len());
         let mut remaining_entries = selection.entries.as_slice();
         while let Some((adjacent_entries, len)) = contiguous_prefix(remaining_entries, log.segment_bytes()) {
@@ -218,13 +218,16 @@ impl LogReader<'_> {
                     &mut lengths,
                 ) {
                     Ok(()) => {}
-                    Err(error) if lengths.is_empty() => return Err(error.into()),
+                    Err(error) if lengths.is_empty() || matches!(error, ReadError::WouldBlock) => return Err(error),
                     Err(_) => {
                         read.next = source.from;
                         break;
                     }
                 }
-            } else if lengths.is_empty() {
+            } else if log.truncations() == source.truncations {
+                for entry in adjacent_entries {
+                    self.check_mismatch(source.queue, source.advance_to(entry), entry, source.read_mode)?;
+                }
                 // Retention deleted the records in the meantime.
                 read.status = GetStatus::MessageWasRemoving;
             }
@@ -249,7 +252,7 @@ impl LogReader<'_> {
         source: &mut EntrySource<'_>,
         is_cold: bool,
         lengths: &mut Vec<usize>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), ReadError> {
         let checks_all = is_cold || !self.log.damage.is_idle();
         let (mut read_at, mut write_at) = (start, start);
         for entry in adjacent_entries {
@@ -258,7 +261,7 @@ impl LogReader<'_> {
             let is_trusted = !checks_all && !self.log.may_be_from_disk(entry.physical_offset);
             let is_readable = match is_trusted && corruption::is_well_formed(record, entry.physical_offset) {
                 true => Ok(true),
-                false => self.check_record_of(source.queue, source.advance_to(entry), entry, record),
+                false => self.check_record_of(source.queue, source.advance_to(entry), entry, record, source.read_mode),
             };
             if is_readable.inspect_err(|_| bytes.truncate(write_at))? {
                 lengths.push(end - read_at);
@@ -282,6 +285,7 @@ struct EntrySource<'a> {
     entries: &'a [ConsumeQueueEntry],
     /// The log's truncation count before the entries were read.
     truncations: u64,
+    read_mode: ReadMode,
 }
 
 impl EntrySource<'_> {

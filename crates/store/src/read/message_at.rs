@@ -98,7 +98,7 @@ impl LogReader<'_> {
         let after_body =
             log.read_up_to(position + claim.topic_at, end, TOPIC_BYTES_MAX, read_mode)?.unwrap_or_default();
         let Some(topic) = claim.topic(&after_body) else { return Ok(MessageLookup::NotFound) };
-        let entry = self.queue_entry(topic, claim.queue, claim.queue_offset, read_mode)?;
+        let entry = self.checked_entry(topic, claim.queue, claim.queue_offset, Some(position), read_mode)?;
         if entry.is_some_and(|entry| entry.physical_offset == position) {
             return Ok(log.record_at(position, read_mode)?.map_or(MessageLookup::NotFound, MessageLookup::Found));
         }

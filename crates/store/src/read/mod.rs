@@ -12,11 +12,13 @@
 //!
 //! - Any number of tasks may read while the store's owner writes. No lock is held across I/O.
 //! - No read passes a record that awaits repair. It ends before it, or fails with `Error::AwaitingRepair`.
+//! - No read passes an I/O error, or a queue entry that the log refutes (`entry_check`).
 //! - A cache-only read never waits for the disk. It fails with `ReadError::WouldBlock` instead.
 //! - Readers discard what they have read if the log was truncated meanwhile, which they detect by comparing the log's
 //!   truncation count before and after the read. A truncation also invalidates cached blocks.
 
 pub(super) mod block_cache;
+pub(super) mod entry_check;
 pub(super) mod estimate;
 mod gather;
 pub(super) mod get_message;
@@ -25,9 +27,10 @@ pub(super) mod message_at;
 pub(super) mod queue_scan;
 pub(super) mod time_search;
 
-use mqcontainer_protocol::ids::{Millis, QueueId, QueueOffset};
+use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer_protocol::topic_name;
 
+use super::commit_log::check::Condition;
 use super::commit_log::segments::CommitLog;
 use super::consume_queue::queue::{ConsumeQueueEntry, Queue, QueueRange};
 use super::consume_queue::table::QueueTable;
@@ -60,13 +63,29 @@ impl LogReader<'_> {
         offset: QueueOffset,
         read_mode: ReadMode,
     ) -> Result<Option<ConsumeQueueEntry>, ReadError> {
+        self.checked_entry(topic, queue, offset, None, read_mode)
+    }
+
+    /// Like `queue_entry`. An entry that points to `expected` needs no check against the log.
+    fn checked_entry(
+        &self,
+        topic: &str,
+        queue: QueueId,
+        offset: QueueOffset,
+        expected: Option<PhysicalOffset>,
+        read_mode: ReadMode,
+    ) -> Result<Option<ConsumeQueueEntry>, ReadError> {
         let Some(queue) = self.queues.get(topic, queue) else { return Ok(None) };
         let range = queue.readable_range();
         if offset < range.min || offset >= range.max {
             return Ok(None);
         }
         let entries = self.visible_entries(&queue, offset, 1, read_mode)?;
-        Ok(entries.first().copied().filter(|entry| !entry.is_blank()))
+        let entry = entries.first().copied().filter(|entry| !entry.is_blank());
+        if let Some(entry) = entry.filter(|entry| Some(entry.physical_offset) != expected) {
+            self.check_header(&queue, offset, &entry, read_mode)?;
+        }
+        Ok(entry)
     }
 
     /// Returns when a message was stored, or `None` if there is no such message.
@@ -101,16 +120,21 @@ impl LogReader<'_> {
         offset: QueueOffset,
         entry: &ConsumeQueueEntry,
         bytes: &[u8],
-    ) -> Result<bool, Error> {
+        read_mode: ReadMode,
+    ) -> Result<bool, ReadError> {
         let was_listed = self.log.damage.at(entry.physical_offset).is_some();
-        let result = self.log.check_expected_record(bytes, entry.physical_offset, |record| {
+        let condition = self.log.condition_at(bytes, entry.physical_offset, |record| {
             record.queue_offset == offset && record.queue_id == queue.id && *record.topic == *queue.topic
                 || topic_name::is_lmq(&queue.topic)
         });
+        if condition == Condition::Damaged {
+            self.check_mismatch(queue, offset, entry, read_mode)?;
+        }
+        let result = self.log.admit(condition, entry.range());
         if !was_listed && !matches!(result, Ok(true)) {
             tracing::warn!(topic = %queue.topic, queue = %queue.id, %offset, position = %entry.physical_offset, "cannot read a message because its commit log record is corrupt");
         }
-        result
+        Ok(result?)
     }
 
     /// Reads queue entries, with blanks for those below the floor. The queue's min offset may not exclude them yet. The
@@ -135,6 +159,7 @@ impl LogReader<'_> {
             entries.truncate(index);
         }
         let floor = self.floors.of(&queue.topic);
+        self.check_bounds(queue, from, &entries, floor)?;
         for entry in entries.iter_mut().take_while(|entry| (0..floor.0).contains(&entry.physical_offset.0)) {
             *entry = ConsumeQueueEntry::BLANK;
         }

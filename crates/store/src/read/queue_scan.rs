@@ -75,10 +75,14 @@ impl LogReader<'_> {
         let mut scan = QueueScan { entries: Vec::with_capacity(lengths.len()), next: first_offset };
         for (entry, len) in entries.iter().zip(lengths) {
             let bytes = records.split_to(len);
-            let is_readable = if len == 0 { Ok(false) } else { self.check_record_of(&queue, scan.next, entry, &bytes) };
+            let is_readable = match len {
+                0 if entry.is_blank() => Ok(false),
+                0 => self.check_mismatch(&queue, scan.next, entry, read_mode).map(|()| false),
+                _ => self.check_record_of(&queue, scan.next, entry, &bytes, read_mode),
+            };
             let record = match is_readable {
                 Ok(is_readable) => is_readable.then_some(bytes),
-                Err(error) if scan.entries.is_empty() => return Err(error.into()),
+                Err(error) if scan.entries.is_empty() || matches!(error, ReadError::WouldBlock) => return Err(error),
                 Err(_) => break,
             };
             scan.entries.push(ScanEntry {
@@ -105,7 +109,7 @@ impl LogReader<'_> {
                 Ok(scan) if scan.next > from => scan,
                 Ok(_) | Err(ReadError::WouldBlock) => return Ok(()),
                 // The repair applies the record.
-                Err(error) if error.is_awaiting_repair() => {
+                Err(ReadError::Failed(Error::AwaitingRepair { .. })) => {
                     QueueScan { entries: Vec::new(), next: from.max(self.queue_range(topic, QueueId(0)).min) + 1 }
                 }
                 Err(ReadError::Failed(error)) => return Err(error),

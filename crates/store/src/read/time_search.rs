@@ -41,6 +41,13 @@ impl LogReader<'_> {
         // is empty unless blank entries (placeholders without a message) lie between the two.
         let gap =
             Search::Binary.boundary(range.min.0..range.max.0, |offset| reader.read(offset, read_mode), is_before)?;
+        // A damaged entry that has misled the search lies next to the result.
+        for offset in [gap.start - 1, gap.end].map(QueueOffset).into_iter().filter(|offset| *offset >= range.min) {
+            if let Some(entry) = reader.read(offset.0, read_mode)?.filter(|entry| !entry.is_blank()) {
+                self.check_bounds(&queue, offset, &[entry], self.floors.of(topic))?;
+                self.check_header(&queue, offset, &entry, read_mode)?;
+            }
+        }
         let found = match boundary {
             Boundary::Lower => gap.end,
             Boundary::Upper => (gap.start - 1).max(range.min.0),

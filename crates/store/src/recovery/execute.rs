@@ -8,6 +8,7 @@
 //! mode, a log also has a commit offset, up to which enough replicas hold it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use mqcontainer_env::Disk;
@@ -16,7 +17,7 @@ use mqcontainer_protocol::record::{BLANK_SIZE, BodyCrc, RecordView};
 
 use super::plan::{self, DiskState, Plan};
 use super::repair::{ExpectedOffsets, OffsetCheck};
-use super::{Phase, Progress};
+use super::{Phase, Progress, damaged_queues};
 use crate::checkpoint::Checkpoint;
 use crate::commit_log::damage::{DamageKind, DamagedRange};
 use crate::commit_log::durable_offset;
@@ -65,6 +66,8 @@ pub(crate) struct RecoveredStore {
     pub(crate) unsynced_files: Vec<QueueFile>,
     /// Names of the index files that were written but not yet fsynced.
     pub(crate) unsynced_index_files: Vec<u64>,
+    /// The parts of the log that neither an index file nor the replay covers.
+    pub(crate) index_gaps: Vec<Range<PhysicalOffset>>,
     /// Position of the first message that this recovery lost to corruption.
     pub(crate) first_lost_position: Option<PhysicalOffset>,
     /// Whether the previous run ended with a machine crash or power loss.
@@ -91,6 +94,7 @@ pub(super) struct Recovery<'a> {
     queues_to_trim: Vec<Arc<Queue>>,
     unsynced_files: Vec<QueueFile>,
     unsynced_index_files: Vec<u64>,
+    index_gaps: Vec<Range<PhysicalOffset>>,
     /// For each log file that was read up to its end-of-file marker, maps the file's start offset to the end of that
     /// marker. The rest of the file is a hole.
     data_ends: BTreeMap<i64, PhysicalOffset>,
@@ -145,6 +149,7 @@ pub(crate) fn execute(
         queues_to_trim: Vec::new(),
         unsynced_files: Vec::new(),
         unsynced_index_files: Vec::new(),
+        index_gaps: Vec::new(),
         data_ends: BTreeMap::new(),
         tail_units: 0,
         is_out_of_space: false,
@@ -178,6 +183,7 @@ pub(crate) fn execute(
         checkpoint: recovery.checkpoint,
         unsynced_files: recovery.unsynced_files,
         unsynced_index_files: recovery.unsynced_index_files,
+        index_gaps: recovery.index_gaps,
         first_lost_position: recovery.first_lost_position,
         has_lost_power: disk_state.power_lost,
     })
@@ -217,7 +223,12 @@ impl Recovery<'_> {
         // `search` says how the files of light message queues are found.
         let mut search = plan::choose_lmq_file_search(self.disk_state, &plan);
         loop {
-            self.load_queues_and_index(&plan, search)?;
+            if !self.load_queues_and_index(&plan, search)? {
+                plan = plan::full_replay_plan(self.disk_state);
+                is_rebuilding = true;
+                search = LmqFileSearch::ListAll;
+                continue;
+            }
             let queues_complete = self.are_queues_complete(&plan);
             // `LmqFileSearch::AssumeSingleFile` may have overlooked queue files. Load again with a full search before
             // concluding that the queues must be rebuilt.
@@ -263,9 +274,16 @@ impl Recovery<'_> {
     }
 
     /// Loads the consume queue and index entries of the records before `plan.start`, where the replay begins.
-    fn load_queues_and_index(&mut self, plan: &Plan, search: LmqFileSearch) -> Result<(), Error> {
+    /// Returns `false` if it has discarded damaged queues instead.
+    fn load_queues_and_index(&mut self, plan: &Plan, search: LmqFileSearch) -> Result<bool, Error> {
         let log_start = PhysicalOffset(self.disk_state.log_start);
-        self.stale_entries = self.queues.load(self.disk, &(log_start..plan.start), search)?;
+        let mut report = self.queues.load(self.disk, &(log_start..plan.start), search)?;
+        report.damaged.extend(damaged_queues::with_lost_files(self.log, self.queues, &report.suspects)?);
+        if !report.damaged.is_empty() {
+            self.lower_checkpoint(log_start)?;
+            return damaged_queues::discard(self.queues, self.disk, &report.damaged).map(|()| false);
+        }
+        self.stale_entries = report.stale;
         self.queues_to_trim.clear();
         self.queues.ends_file.load(self.disk, self.queues, log_start)?;
         self.queues.include_awaited_blanks(&self.log.damage)?;
@@ -277,8 +295,9 @@ impl Recovery<'_> {
             let durable_end =
                 if self.disk_state.is_within_log_files(position) { position.max(plan.start) } else { plan.start };
             self.unsynced_index_files = load_index(self.index, self.disk, self.disk_state.crashed, durable_end)?;
+            self.index_gaps = self.index.gaps(plan.start);
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Returns whether the loaded queues seem complete: the sum of their max offsets equals the sum that the checkpoint

@@ -16,6 +16,7 @@
 //!   back.
 //! - The checkpoint is lowered before any data is removed, so that after a crash it does not claim removed data.
 
+mod damaged_queues;
 pub(super) mod execute;
 mod missing_log;
 mod plan;
@@ -32,6 +33,7 @@ use mqcontainer_env::{Disk, LockGuard};
 use super::commit_log::checksummed_tail;
 use super::error::Error;
 use super::options::Options;
+use crate::files::faults::read_if_exists;
 
 pub use missing_log::check_log_not_missing;
 pub use short_log::ShortLog;
@@ -147,10 +149,9 @@ fn record_power_loss(store: &StoreOptions, disk: &dyn Disk) -> Result<(), Error>
 /// be lost. A Java broker's file has no boot id. In that case, as in Java, all written data is assumed to be present.
 fn has_lost_power(options: &Options, disk: &dyn Disk) -> Result<bool, Error> {
     let path = options.store.abort();
-    if !disk.exists(&path) {
+    let Some(content) = read_if_exists(disk, &path)? else {
         return Ok(false);
-    }
-    let content = disk.read(&path).map_err(Error::io("read", &path))?;
+    };
     let content = String::from_utf8_lossy(&content);
     let boot_id = content.split_once('\n').map(|(_, boot_id)| boot_id);
     Ok(boot_id.is_some_and(|boot_id| disk.boot_id().is_some_and(|current_boot_id| current_boot_id != boot_id)))

@@ -41,6 +41,9 @@ pub(crate) struct Comparison<'a> {
 impl<'a> Comparison<'a> {
     pub(crate) fn run(&mut self) -> Result<Compared, Error> {
         let log = self.log();
+        if let Some(next) = self.restore_unreadable()? {
+            return Ok(Compared { next, conflicts: Vec::new() });
+        }
         let mut compared = Compared { next: self.copy.start, conflicts: Vec::new() };
         let end = log.written().min(log.file_end(self.copy.start));
         // The walk starts again after each write, which may have moved the boundaries between records.
@@ -57,12 +60,12 @@ impl<'a> Comparison<'a> {
         Ok(compared)
     }
 
-    fn log(&self) -> &'a CommitLog {
+    pub(super) fn log(&self) -> &'a CommitLog {
         self.target.reader.log
     }
 
     /// Returns the other replica's record at `position`, if its body is intact and it lies within this log.
-    fn other_at(&self, position: PhysicalOffset) -> Option<RecordView<'a>> {
+    pub(super) fn other_at(&self, position: PhysicalOffset) -> Option<RecordView<'a>> {
         match record::parse_at(self.copy.bytes_from(position), position, BodyCrc::Check) {
             RecordParseResult::Record(record) if self.log().contains(position, record.bytes.len()) => Some(record),
             _ => None,
@@ -144,7 +147,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    fn has_blank_at(&self, position: PhysicalOffset) -> bool {
+    pub(super) fn has_blank_at(&self, position: PhysicalOffset) -> bool {
         corruption::is_end_of_file_blank(self.copy.bytes_from(position), position, self.log().file_end(position))
             && self.copy.doubt_at(position).is_none()
     }

@@ -1,4 +1,4 @@
-//! Checks a part of the log against its checksums and queues, for a verification or for another replica.
+//! Checks a part of the log against its checksums, queues and index, for a verification or for another replica.
 
 use std::ops::{ControlFlow, Range};
 
@@ -41,7 +41,16 @@ impl RepairTarget<'_> {
         let mut findings = Vec::new();
         walk_pieces(log, start, log.written().min(log.file_end(start)), |piece| {
             let range = piece.range();
-            let level = self.doubt_about(&piece, dispatched, &mut findings)?;
+            let level = match self.doubt_about(&piece, dispatched, &mut findings) {
+                Err(Error::AwaitingRebuild { .. }) => Some(DoubtLevel::NotInQueue),
+                level => level?,
+            };
+            if let (Piece::Record(record), None) = (&piece, level)
+                && starts_at_record
+                && range.start < dispatched
+            {
+                self.check_keys(record)?;
+            }
             if !starts_at_record && range.start == start && matches!(piece, Piece::Unframed(_)) {
                 findings = vec![DamagedRange::new(DamageKind::Suspect, range.clone())];
             }
@@ -92,7 +101,10 @@ impl RepairTarget<'_> {
             return Ok(Some(DoubtLevel::Suspect));
         }
         let Piece::Record(record) = piece else { return Ok(None) };
-        let missing = if position < dispatched { self.missing_places(record)? } else { Vec::new() };
+        if position >= dispatched || self.check_entries(record)? {
+            return Ok(None);
+        }
+        let missing = self.missing_places(record)?;
         // A missing entry alone proves nothing, because Java deletes a topic without a trace in the log.
         if missing.first().is_some_and(|place| place.topic == record.topic) && self.is_in_other_place(record)? {
             findings.push(DamagedRange::new(DamageKind::Corrupt, range_of(record)));

@@ -7,6 +7,8 @@
 //!                      recheck: add the records to their queues, resolve the finding
 //! ```
 //!
+//! `unreadable` does the same for blocks that the disk cannot read. `queues` and `index` rebuild derived files from the log.
+//!
 //! Invariants:
 //!
 //! - A range is in the saved list of damage before it is overwritten, and until its queue entries are durable. A repair
@@ -16,15 +18,19 @@
 
 mod choice;
 pub(super) mod compare;
+mod index;
 pub(super) mod inspect;
-mod places;
+pub(super) mod places;
+mod queues;
 pub(super) mod recheck;
 mod set_aside;
+mod unreadable;
 
 use std::cell::OnceCell;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use mqcontainer_env::Disk;
 use mqcontainer_protocol::ids::PhysicalOffset;
 
 use super::consume_queue::deleted_topics::DeletedTopics;
@@ -32,17 +38,51 @@ use super::consume_queue::queue::Queue;
 use super::consume_queue::table::QueueFile;
 use super::consume_queue::tombstones::Tombstones;
 use super::dispatch::dispatcher::Arrival;
+use super::error::Error;
+use super::index::Index;
 use super::options::Options;
 use super::read::LogReader;
+
+/// One job reads about this much of the log for each fault, so that other maintenance can run in between.
+const STEP_BYTES: i64 = 32 << 20;
 
 /// The parts of the store that one step of a repair uses.
 pub(super) struct RepairTarget<'a> {
     pub(super) options: &'a Options,
     pub(super) reader: LogReader<'a>,
+    pub(super) index: &'a Index,
     pub(super) tombstones: &'a Tombstones,
     pub(super) deleted_topics: &'a DeletedTopics,
     /// The position of the newest deletion of each lite topic or parent topic. It is read when it is first needed.
     pub(super) lite_deletions: OnceCell<HashMap<String, PhysicalOffset>>,
+}
+
+impl RepairTarget<'_> {
+    /// Takes the next step for the unreadable log files, the damaged queue files and the index. Each logs its failure, and
+    /// stays listed for a retry.
+    pub(super) fn examine_faults(&self, disk: &dyn Disk) {
+        unreadable::probe(self.reader.log);
+        let _logged = self.rebuild_queue_file(disk);
+        self.rebuild_index(disk);
+    }
+
+    /// Runs a read that cannot wait for a job, and rebuilds the queue files that it finds damaged. No other job may be running.
+    pub(super) fn with_rebuilds<T>(&self, disk: &dyn Disk, read: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
+        let queues = self.reader.queues;
+        loop {
+            let rebuilds = queues.files.faults.rebuilds_total();
+            match read() {
+                Err(Error::AwaitingRebuild { .. }) => {}
+                result => return result,
+            }
+            while queues.damaged.count() > 0 {
+                self.rebuild_queue_file(disk)?;
+            }
+            if queues.files.faults.rebuilds_total() == rebuilds {
+                return read();
+            }
+        }
+    }
 }
 
 /// The changes of a repair job that the store's owner must account for, even if the job has failed.

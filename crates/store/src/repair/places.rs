@@ -18,14 +18,14 @@ use crate::error::Error;
 
 /// An offset of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place<'r> {
-    pub(super) topic: &'r str,
-    pub(super) queue: QueueId,
-    pub(super) offset: QueueOffset,
+pub(crate) struct Place<'r> {
+    pub(crate) topic: &'r str,
+    pub(crate) queue: QueueId,
+    pub(crate) offset: QueueOffset,
 }
 
 /// Returns the places that a record claims, starting with that in its own topic.
-pub(super) fn places_of<'r>(record: &RecordView<'r>) -> Vec<Place<'r>> {
+pub(crate) fn places_of<'r>(record: &RecordView<'r>) -> Vec<Place<'r>> {
     if !dispatcher::has_queue_offset(record) {
         return Vec::new();
     }

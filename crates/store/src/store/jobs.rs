@@ -128,7 +128,8 @@ impl Store {
                 (self.maintenance.is_job_running, self.retention.is_deleting_segments) = (false, false);
                 self.forget_deleted_files();
                 events.push(Event::SegmentsDeleted { segments: deleted, log_start: self.shared.log.start() });
-                if let Err(error) = result {
+                // The rebuild of a damaged queue also advances its min offset.
+                if let Some(error) = result.err().filter(|error| !error.is_awaiting_repair()) {
                     self.fail(error, &mut events);
                 }
             }
@@ -162,6 +163,7 @@ impl Store {
             }
             WorkResult::Compare { effects, result } => events.push(self.on_compared(effects, result)),
             WorkResult::Recheck { effects, result } => self.on_rechecked(effects, result),
+            WorkResult::ExamineFaults => self.on_faults_examined(),
             WorkResult::TimerStep(step_result) => self.on_wheel_step_done(*step_result, &mut events),
             WorkResult::Archive(result) => self.on_archive_step_done(result),
             WorkResult::Stop(Ok(())) => events.push(Event::Stopped),

@@ -209,7 +209,7 @@ impl Store {
             self.maintenance.last_tail_write = now.steady;
             return Some(Work::WriteTails(self.plan_tail_write(now, with_checkpoint)));
         }
-        self.shared.floors.has_unapplied().then_some(Work::ApplyFloors).or_else(|| self.take_repair_work())
+        self.shared.floors.has_unapplied().then_some(Work::ApplyFloors).or_else(|| self.take_repair_work(now.steady))
     }
 
     fn is_tail_write_due(&self, now: Moment) -> bool {
@@ -284,7 +284,7 @@ impl Store {
         let index = self.shared.index.has_full_batch().then(|| self.index_write_deadline());
         let has_uncheckpointed_data = self.reput.dispatched() > self.maintenance.checkpoint.queues_flushed_up_to;
         let checkpoint = has_uncheckpointed_data.then(|| self.checkpoint_deadline());
-        [tails, index, checkpoint].into_iter().flatten().min()
+        [tails, index, checkpoint, self.repair.retry_at].into_iter().flatten().min()
     }
 
     /// Plans a job that writes the buffered entries and keys. If `with_checkpoint` is set, the job also fsyncs all
@@ -400,6 +400,12 @@ impl Store {
         if let Err(error) = result {
             tracing::warn!(%error, "cannot delete the queues of a topic");
         }
+    }
+
+    /// Removes the index files that a rebuild has dropped from the set of files to fsync.
+    pub(super) fn forget_dropped_index_files(&mut self) {
+        let files = self.shared.index.files();
+        self.maintenance.unsynced_index_files.retain(|name| files.iter().any(|file| file.name == *name));
     }
 
     /// Removes deleted queue files from the set of files to fsync.

@@ -106,8 +106,10 @@ impl Store {
         }
         invalidate_timer_log_if_stale(store_options, queues, disk.as_ref(), recovered.end)?;
         report_earlier_quarantines(disk, &store_options.root, &shared.losses);
+        let index_gaps = recovered.index_gaps.clone();
         let mut store = Store::new(shared, recovered, device, lock, now.steady);
         store.load_tables(disk.as_ref(), now)?;
+        store.complete_index(disk.as_ref(), &index_gaps);
         progress.enter(Phase::Done);
         // Apply the limits on disk usage now, and make pending deliveries wait if the disk is too full. Otherwise all
         // scheduled messages that came due during the downtime would be written before the first disk usage check
@@ -190,9 +192,10 @@ impl Store {
         let shared = &*self.shared;
         let root = &shared.options.store.root;
         shared.clock.start(disk, root, now, self.reput.newest_time(), self.reput.dispatched(), self.written());
-        load_tombstones(&shared.tombstones, shared.log_reader())?;
+        let repair = shared.repair_target();
+        repair.with_rebuilds(disk, || load_tombstones(&shared.tombstones, shared.log_reader()))?;
         let worker = Worker::new(archive::load(&shared.archive, &shared.options, &shared.log, disk, now.wall)?);
         *shared.archive_worker.lock() = worker;
-        load_floors(shared.log_reader(), &shared.archive, disk, root)
+        repair.with_rebuilds(disk, || load_floors(shared.log_reader(), &shared.archive, disk, root))
     }
 }

@@ -1,7 +1,10 @@
 //! Schedules the jobs of a repair (`repair/`), and applies their results.
 
+use std::ops::Range;
+
+use mqcontainer_env::Disk;
 use mqcontainer_protocol::body::log_copy::LogCopy;
-use mqcontainer_protocol::ids::PhysicalOffset;
+use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
 
 use super::{Event, Store};
 use crate::consume_queue::queue::OffsetSource;
@@ -12,6 +15,12 @@ use crate::job::Work;
 use crate::repair::compare::Compared;
 use crate::repair::{ConfirmedJump, RepairEffects};
 
+/// A fault that lasts this long is persistent, so that another replica should lead.
+const PERSISTENT_FAULT_MILLIS: i64 = 3_000;
+/// The pause before a failed read or rebuild is repeated. It grows with the age of the fault.
+const RETRY_MILLIS_MIN: i64 = 1_000;
+const RETRY_MILLIS_MAX: i64 = 10_000;
+
 #[derive(Default)]
 pub(super) struct RepairState {
     requested: Option<RequestedComparison>,
@@ -19,6 +28,12 @@ pub(super) struct RepairState {
     pub(super) is_paused: bool,
     /// The repaired messages that the next call of `Store::reput` announces.
     pub(super) arrivals: Vec<Arrival>,
+    /// Since when consumers can meet an unreadable log file or a damaged queue file.
+    faulty_since: Option<Moment>,
+    /// When the listed faults are examined again.
+    pub(super) retry_at: Option<Moment>,
+    /// Whether the running job takes a step in the rebuild of the index.
+    is_rebuilding_index: bool,
 }
 
 struct RequestedComparison {
@@ -47,15 +62,55 @@ impl Store {
         damage.unknown_queue_ends_before().is_some() || damage.dispatch_limit(self.reput.dispatched()).is_some()
     }
 
-    pub(super) fn take_repair_work(&mut self) -> Option<Work> {
+    pub(super) fn take_repair_work(&mut self, now: Moment) -> Option<Work> {
         if self.stopping {
             return None;
         }
         if !self.repair.is_paused && self.shared.log.damage.has_work() {
             return Some(Work::Recheck);
         }
-        let RequestedComparison { copy, truncations } = self.repair.requested.take()?;
+        let Some(RequestedComparison { copy, truncations }) = self.repair.requested.take() else {
+            return self.take_fault_work(now);
+        };
         Some(Work::Compare { copy, truncations, is_following: self.is_following() })
+    }
+
+    fn take_fault_work(&mut self, now: Moment) -> Option<Work> {
+        let faults = &self.shared.files.faults;
+        if !faults.take_job_request() && self.repair.retry_at.is_none_or(|at| at > now) {
+            return None;
+        }
+        let since = self.repair.faulty_since.unwrap_or(now);
+        self.repair.faulty_since = self.shared.has_fault_for_consumers().then_some(since);
+        faults.set_persistent(now.since(since) >= PERSISTENT_FAULT_MILLIS);
+        self.repair.retry_at = Some(now.plus((now.since(since) / 2).clamp(RETRY_MILLIS_MIN, RETRY_MILLIS_MAX)));
+        self.repair.is_rebuilding_index = self.shared.index.can_rebuild_progress();
+        Some(Work::ExamineFaults)
+    }
+
+    pub(super) fn on_faults_examined(&mut self) {
+        self.maintenance.is_job_running = false;
+        self.forget_dropped_index_files();
+        // Recovery takes the keys before the checkpoint to be durable.
+        if self.repair.is_rebuilding_index {
+            self.maintenance.request_new_checkpoint();
+        }
+        if !self.shared.has_fault_for_consumers() {
+            self.shared.files.faults.set_persistent(false);
+            self.repair.faulty_since = None;
+            self.repair.retry_at.take_if(|_| !self.shared.index.is_rebuilding());
+        }
+    }
+
+    /// Starts a rebuild if index files are missing. In a small store, this first step completes it.
+    pub(super) fn complete_index(&mut self, disk: &dyn Disk, gaps: &[Range<PhysicalOffset>]) {
+        let target = self.shared.repair_target();
+        // Each error has been listed as a fault, and none keeps the store from serving.
+        if target.check_index_gaps(gaps).is_err() {
+            target.rebuild_index(disk);
+            self.forget_dropped_index_files();
+            self.maintenance.request_new_checkpoint();
+        }
     }
 
     pub(super) fn on_compared(&mut self, effects: RepairEffects, result: Result<Compared, Error>) -> Event {

@@ -29,6 +29,7 @@ use super::timer_log;
 use super::unit::{TimerLogOffset, TimerUnit};
 use crate::consume_queue::table::QueueTable;
 use crate::error::Error;
+use crate::files::faults::read_if_exists;
 
 /// Length of the file as Java creates it.
 const FILE_BYTES: usize = 4096;
@@ -147,7 +148,7 @@ impl TimerCheckpointFile {
         disk: &dyn Disk,
     ) -> Result<TimerCheckpointFile, Error> {
         let path = path(store);
-        let bytes = if disk.exists(&path) { disk.read(&path).map_err(Error::io("read", &path))? } else { Vec::new() };
+        let bytes = read_if_exists(disk, &path)?.unwrap_or_default();
         Ok(TimerCheckpointFile::decode(&bytes).unwrap_or_else(|| {
             let java = TimerCheckpoint::decode(&bytes).unwrap_or_default().0;
             TimerCheckpointFile { java, external_progress: java_progress(&java), ..TimerCheckpointFile::default() }

@@ -191,6 +191,7 @@ impl TimerScheduler {
             }
             Err(error @ Error::TimerLogCorrupt { .. }) => {
                 tracing::warn!(%error, "rebuilding the timer wheel from the commit log");
+                reader.log.faults().count_rebuild();
                 (self.wheel, self.is_corrupt, self.has_new_records) = (None, true, true);
                 Ok(None)
             }

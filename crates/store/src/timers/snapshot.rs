@@ -16,6 +16,7 @@ use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 
 use super::slots::{Slot, Slots};
 use super::unit::TimerLogOffset;
+use crate::files::faults::read_snapshot;
 use crate::files::file_names;
 
 /// Size of one write. The file is not built in a single buffer, because the allocator would retain a buffer of the
@@ -66,7 +67,7 @@ impl SnapshotHeader {
 
     /// Loads the snapshot if it exists and has this checksum.
     pub(super) fn load(checksum: u32, store: &StoreOptions, disk: &dyn Disk) -> Option<(SnapshotHeader, Slots)> {
-        let bytes = disk.read(&path(store)).ok().filter(|bytes| crc32fast::hash(bytes) == checksum)?;
+        let bytes = read_snapshot(disk, &path(store)).filter(|bytes| crc32fast::hash(bytes) == checksum)?;
         let mut rest = &bytes[..];
         let mut next_i64 = || rest.try_get_i64().ok();
         let (units, newest_message) = (

@@ -147,7 +147,14 @@ impl TimerLog {
             );
             let mut bytes = std::mem::take(&mut self.read_cache.1);
             bytes.resize(to_usize(to - from.0), 0);
-            self.with_file("read", from, |file, at| file.read_exact_at(at, &mut bytes))?;
+            match self.with_file("read", from, |file, at| file.read_exact_at(at, &mut bytes)) {
+                Err(error) if error.is_file_damaged() => {
+                    tracing::error!(%error, "cannot read the timer log, so it is rebuilt. Check the disk");
+                    self.files.faults.count_failed_read();
+                    return Err(self.corruption_error(position));
+                }
+                read => read?,
+            }
             found = unit_in(from, &bytes);
             self.read_cache = (from, bytes);
         }

@@ -18,11 +18,13 @@ impl View {
     pub fn clear_findings(&self) -> StoreFindings {
         let findings = self.findings_with(self.shared.losses.clear());
         self.acknowledge_damage();
+        self.shared.files.faults.clear_counts();
         findings
     }
 
     fn findings_with(&self, losses: LossCounts) -> StoreFindings {
         let damage = self.damage_status();
+        let faults = self.file_faults();
         StoreFindings {
             ranges_awaiting_repair: damage.awaiting_repair,
             unrepaired_ranges: damage.unrepaired,
@@ -35,6 +37,10 @@ impl View {
             quarantined_messages: losses.quarantined_messages,
             quarantine_dirs: losses.quarantine_dirs,
             unexpired_files_deleted: losses.unexpired_files_deleted,
+            unreadable_files: faults.unreadable,
+            files_awaiting_rebuild: faults.awaiting_rebuild,
+            failed_reads: self.shared.files.faults.failed_reads(),
+            rebuilt_files: self.shared.files.faults.rebuilds(),
         }
     }
 }

@@ -26,6 +26,7 @@ use super::disk_space::DiskShare;
 use super::error::ReadError;
 use super::read_mode::ReadMode;
 use super::shared::Shared;
+pub use damage::FileFaults;
 
 /// A handle for reading. Clones are cheap.
 #[derive(Clone)]

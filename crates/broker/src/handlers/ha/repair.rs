@@ -57,6 +57,7 @@ impl HaState {
             segment_bytes: view.segment_bytes(),
             expected_replicas: self.other_replica_count(context),
             wait_millis: millis(context.config.repair_wait()),
+            is_repairing_files: view.file_faults().is_progressing,
         };
         for step in self.repair.schedule.next_steps(&situation) {
             match step {
@@ -243,12 +244,19 @@ impl HaState {
         let mut damage = context.view.damage_status();
         // The logs still differ after an operator has cleared a conflict.
         damage.conflicts = context.view.findings().iter().filter(|it| it.kind == DamageKind::Conflict).count() as u64;
+        let files = context.view.file_faults();
+        damage.awaiting_repair += files.unreadable + files.awaiting_rebuild;
+        damage.repaired_total += files.rebuilt_total;
         Ok(ok_json(&self.repair.schedule.verify(context.time.steady, request, start..end, &damage)))
     }
 }
 
 fn skip(context: &BrokerContext, finding: &DamagedRange) {
-    if !matches!(finding.kind, DamageKind::Suspect | DamageKind::Conflict) {
+    if finding.kind == DamageKind::Unreadable {
+        tracing::error!(broker = %context.label, position = %finding.range.start, end = %finding.range.end,
+            "no reachable replica has a copy of an unreadable part of the commit log, so consumers wait. Start any \
+             replica that is down, or see docs/operations/damaged-records.md");
+    } else if !matches!(finding.kind, DamageKind::Suspect | DamageKind::Conflict) && context.view.may_skip(finding) {
         tracing::error!(broker = %context.label, position = %finding.range.start, end = %finding.range.end,
             "commit log corruption: no reachable replica has a copy, so consumers skip the affected messages. Start \
              any replica that is down; the repair continues");

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{DamageKind, DamageList, DamagedRange, FINDINGS_MAX, State};
 use crate::error::Error;
+use crate::files::faults::read_if_exists;
 
 #[derive(Default, Serialize, Deserialize)]
 struct Saved {
@@ -21,7 +22,7 @@ struct Saved {
 
 impl DamageList {
     pub(crate) fn load(&self, disk: &dyn Disk, path: &Path) -> Result<(), Error> {
-        let content = if disk.exists(path) { disk.read(path).map_err(Error::io("read", path))? } else { Vec::new() };
+        let content = read_if_exists(disk, path)?.unwrap_or_default();
         self.update(|state| {
             state.parse(&String::from_utf8_lossy(&content));
             state.findings.iter_mut().for_each(|finding| finding.is_from_earlier_run = true);

@@ -11,6 +11,7 @@
 //! skipped from the start.
 
 mod file;
+pub(crate) mod unreadable;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -27,7 +28,7 @@ use crate::record::corruption::REPLACEMENT_BYTES_MAX;
 /// Maximum number of findings. Further damage widens the nearest finding, and further doubts are not listed.
 const FINDINGS_MAX: usize = 1_024;
 /// How often a finding at one position may turn out to be a false alarm. After that it stays listed, because readers
-/// would otherwise wait there forever, for example if the damage is in their consume queue.
+/// would otherwise wait there forever.
 const FALSE_ALARMS_MAX: u8 = 3;
 
 /// What is wrong with a range of the log.
@@ -46,6 +47,8 @@ pub enum DamageKind {
     OutOfSequence,
     /// The queue of the record that follows the range lacks messages, which must have been within the range.
     Gap,
+    /// The disk cannot read the end of the range (`unreadable.rs`). Readers never skip it.
+    Unreadable,
 }
 
 impl DamageKind {
@@ -66,7 +69,7 @@ pub struct DamagedRange {
     pub range: Range<PhysicalOffset>,
     /// What is wrong.
     pub kind: DamageKind,
-    /// Whether readers have stopped waiting for a repair.
+    /// Whether readers have stopped waiting for a repair. For an unreadable range, it only slows the search for a copy.
     pub is_skipped: bool,
     /// Whether the damage is not new: an operator has cleared it, or an earlier run or another replica has met it.
     pub(crate) is_acknowledged: bool,
@@ -134,7 +137,11 @@ impl DamagedRange {
         match self.kind {
             DamageKind::Unidentified => ((self.range.end - self.range.start) / RECORD_SIZE_MIN as i64).max(1),
             DamageKind::OutOfSequence => 1,
-            DamageKind::Corrupt | DamageKind::Suspect | DamageKind::Conflict | DamageKind::Gap => 0,
+            DamageKind::Corrupt
+            | DamageKind::Suspect
+            | DamageKind::Conflict
+            | DamageKind::Gap
+            | DamageKind::Unreadable => 0,
         }
     }
 }

@@ -76,6 +76,13 @@ impl Queue {
         Replacement::InMemory { write_lists: state.mark_for_write_lists(), tail_growth }
     }
 
+    /// Returns the position of the first message if that begins a file, although the queue has had earlier messages.
+    pub(crate) fn first_position_if_at_file_start(&self) -> Option<PhysicalOffset> {
+        let state = self.state.lock();
+        let is_at_file_start = state.first_file_start == Some(state.min) && (1..state.max()).contains(&state.min);
+        is_at_file_start.then_some(PhysicalOffset(state.min_physical))
+    }
+
     /// Lowers the min offset to a blank that a repair may fill. The next retention run looks it up again.
     pub(crate) fn lower_min_to_blank(&self, offset: i64) {
         let mut state = self.state.lock();

@@ -18,6 +18,7 @@
 
 mod corrections;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -60,8 +61,13 @@ impl ConsumeQueueEntry {
     }
 
     /// Returns whether this entry was written. The file is all zeros after the last entry.
-    pub(super) fn is_written(&self) -> bool {
+    pub(crate) fn is_written(&self) -> bool {
         self.physical_offset.0 >= 0 && self.size > 0
+    }
+
+    /// Returns the part of the log that the entry points to, which must lie within the log.
+    pub(crate) fn range(&self) -> Range<PhysicalOffset> {
+        self.physical_offset..self.physical_offset + i64::from(self.size)
     }
 
     pub(crate) fn to_bytes(self) -> [u8; QUEUE_ENTRY_BYTES] {

@@ -38,7 +38,12 @@ impl<E: From<Completed>> Scan<E> for InspectionScan {
             return Err(ReadError::WouldBlock);
         }
         let start = self.0.start;
-        let window = match view.inspect_log(self.0.clone())? {
+        let inspected = match view.inspect_log(self.0.clone()) {
+            // The window is inspected again after the repair.
+            Err(error) if error.is_awaiting_repair() && view.file_faults().is_progressing => None,
+            inspected => inspected?,
+        };
+        let window = match inspected {
             Some(copy) => InspectedWindow { range: start..copy.end, digest: Digest::of(&copy.bytes) },
             // Retention or a truncation has intervened, which the schedule takes into account.
             None => InspectedWindow { range: start..start, digest: Digest::of(&[]) },

@@ -63,6 +63,8 @@ pub(crate) struct Situation<'a> {
     pub(crate) expected_replicas: usize,
     /// How long readers wait for a replica that cannot be reached.
     pub(crate) wait_millis: i64,
+    /// Whether the store is replacing unreadable blocks or rebuilding files, for which a verification waits.
+    pub(crate) is_repairing_files: bool,
 }
 
 #[derive(Debug, Default)]
@@ -230,6 +232,10 @@ impl Schedule {
         if let Some(WindowComparison { replica, range, digest }) = verification.comparisons.pop() {
             self.running = Some(Running::fetch(&replica, range.start, None, situation));
             return Some(Step::Fetch { replica, range, digest: Some(digest) });
+        }
+        if situation.is_repairing_files {
+            self.deadline = self.deadline.min(Some(situation.now.plus(RETRY_MILLIS)));
+            return None;
         }
         if !verification.has_windows_left() {
             verification.is_finished = self

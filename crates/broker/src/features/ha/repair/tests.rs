@@ -15,6 +15,7 @@ fn situation(now: Moment, findings: &[DamagedRange]) -> Situation<'_> {
         log_start: PhysicalOffset(0),
         segment_bytes: 1 << 20,
         expected_replicas: 2,
+        is_repairing_files: false,
         wait_millis: WAIT_MILLIS,
     }
 }
