@@ -108,6 +108,8 @@ struct Inode {
     has_writeback_error: bool,
     /// Pages that are not in the page cache.
     uncached_pages: BTreeSet<usize>,
+    /// Pages that fail every read and every partial write, until they are overwritten completely.
+    unreadable_pages: BTreeSet<usize>,
 }
 
 /// Returns the indexes of the memory pages that a byte range touches.
@@ -323,6 +325,22 @@ impl SimDisk {
         }
     }
 
+    /// Makes exactly those pages of a file unreadable that `range` touches.
+    pub fn set_unreadable(&self, path: &Path, range: Range<usize>) {
+        let mut state = self.lock_state();
+        let inode = state.names[path];
+        state.inodes.get_mut(&inode).unwrap().unreadable_pages = pages(range.start, range.len()).collect();
+    }
+
+    /// Shortens both the current and the durable content of a file.
+    pub fn truncate(&self, path: &Path, len: usize) {
+        let mut state = self.lock_state();
+        let inode = state.names[path];
+        let inode = state.inodes.get_mut(&inode).unwrap();
+        Arc::make_mut(&mut inode.current).truncate(len);
+        Arc::make_mut(&mut inode.durable).truncate(len);
+    }
+
     /// Deletes a file so that a power loss cannot bring it back.
     pub fn delete_durably(&self, path: &Path) {
         let mut state = self.lock_state();
@@ -472,6 +490,11 @@ impl State {
         }
         let (capacity, now) = (self.capacity_sectors, self.now_millis);
         let Some(inode) = self.inodes.get_mut(&inode) else { return Err(io::ErrorKind::NotFound.into()) };
+        let whole_pages = offset.div_ceil(PAGE_BYTES)..(offset + bytes_to_write) / PAGE_BYTES;
+        if inode.unreadable_pages.range(pages(offset, bytes_to_write)).any(|page| !whole_pages.contains(page)) {
+            return Err(io::Error::from_raw_os_error(EIO));
+        }
+        inode.unreadable_pages.retain(|page| !whole_pages.contains(page));
         for sector in offset / SECTOR_BYTES..(offset + bytes_to_write).div_ceil(SECTOR_BYTES) {
             if !inode.used.contains(&sector) {
                 if self.used_sectors >= capacity {
@@ -803,8 +826,11 @@ impl SimFile {
 impl File for SimFile {
     fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         let mut state = self.state()?;
-        let Inode { current, uncached_pages, .. } = state.inodes.get_mut(&self.inode).unwrap();
+        let Inode { current, uncached_pages, unreadable_pages, .. } = state.inodes.get_mut(&self.inode).unwrap();
         let start = usize::try_from(offset).unwrap();
+        if unreadable_pages.range(pages(start, buffer.len())).next().is_some() {
+            return Err(io::Error::from_raw_os_error(EIO));
+        }
         let found = current.get(start..start + buffer.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
         buffer.copy_from_slice(found);
         while let Some(page) = uncached_pages.range(pages(start, buffer.len())).next().copied() {

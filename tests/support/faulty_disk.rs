@@ -1,6 +1,7 @@
 //! A `Disk` implementation that injects faults for the files under one directory.
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, OnceLock};
@@ -9,6 +10,10 @@ use mqcontainer::env::{DeviceId, DirEntry, Disk, DiskSpace, File, LockGuard, Ope
 
 use super::DEADLINE;
 use super::host_disk::HostDisk;
+
+const BLOCK_BYTES: u64 = 4_096;
+/// Linux's error number for an I/O error.
+const EIO: i32 = 5;
 
 /// Switches for the faults that `FaultyDisk` injects.
 #[derive(Default)]
@@ -36,9 +41,33 @@ pub struct Faults {
     stuck_changed: Condvar,
     /// The number of calls that are currently blocked.
     blocked_calls: AtomicUsize,
+    /// The files and start offsets of the blocks that cannot be read.
+    unreadable: Mutex<Vec<(PathBuf, u64)>>,
 }
 
 impl Faults {
+    /// Makes the block at `offset` fail every read and every partial write, until it is overwritten completely or its file is
+    /// replaced.
+    pub fn make_unreadable(&self, path: PathBuf, offset: u64) {
+        self.unreadable.lock().unwrap().push((path, offset - offset % BLOCK_BYTES));
+    }
+
+    /// Undoes `make_unreadable`.
+    pub fn make_all_readable(&self) {
+        self.unreadable.lock().unwrap().clear();
+    }
+
+    fn on_overwritten(&self, path: &Path, range: Range<u64>) {
+        let is_within = |start: u64| range.start <= start && start + BLOCK_BYTES <= range.end;
+        self.unreadable.lock().unwrap().retain(|(file, start)| file != path || !is_within(*start));
+    }
+
+    fn check_readable(&self, path: &Path, offset: u64, len: usize) -> io::Result<()> {
+        let overlaps = |start: u64| start < offset + len as u64 && offset < start + BLOCK_BYTES;
+        let fails = self.unreadable.lock().unwrap().iter().any(|(file, start)| file == path && overlaps(*start));
+        if fails { Err(io::Error::from_raw_os_error(EIO)) } else { Ok(()) }
+    }
+
     /// Makes lock, write and fsync calls block, or releases them.
     pub fn set_stuck(&self, stuck: bool) {
         *self.stuck.lock().unwrap() = stuck;
@@ -88,6 +117,7 @@ impl Volume for FaultyVolume {
 }
 
 struct FaultyFile {
+    path: PathBuf,
     file: Arc<dyn File>,
     faults: Arc<Faults>,
 }
@@ -98,7 +128,7 @@ impl Disk for FaultyDisk {
         if !path.starts_with(&self.dir) {
             return Ok(file);
         }
-        Ok(Arc::new(FaultyFile { file, faults: Arc::clone(&self.faults) }))
+        Ok(Arc::new(FaultyFile { path: path.to_owned(), file, faults: Arc::clone(&self.faults) }))
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
@@ -113,6 +143,7 @@ impl Disk for FaultyDisk {
             std::thread::sleep(std::time::Duration::from_millis(300));
         }
         self.faults.replaces.fetch_add(path.starts_with(&self.dir).into(), Ordering::SeqCst);
+        self.faults.on_overwritten(path, 0..u64::MAX);
         SystemDisk.replace(path, content, backup_path)
     }
 
@@ -124,6 +155,7 @@ impl Disk for FaultyDisk {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
+        self.faults.on_overwritten(path, 0..u64::MAX);
         SystemDisk.remove(path)
     }
 
@@ -186,10 +218,12 @@ impl Disk for FaultyDisk {
 
 impl File for FaultyFile {
     fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.faults.check_readable(&self.path, offset, buffer.len())?;
         self.file.read_exact_at(offset, buffer)
     }
 
     fn try_read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<bool> {
+        self.faults.check_readable(&self.path, offset, buffer.len())?;
         Ok(!self.faults.is_cold.load(Ordering::SeqCst) && self.file.try_read_exact_at(offset, buffer)?)
     }
 
@@ -199,6 +233,8 @@ impl File for FaultyFile {
         if self.faults.writes_fail.load(Ordering::SeqCst) {
             return Err(io::Error::other("injected by the test"));
         }
+        self.faults.on_overwritten(&self.path, offset..offset + buffer.len() as u64);
+        self.faults.check_readable(&self.path, offset, buffer.len())?;
         self.file.write_all_at(offset, buffer)
     }
 

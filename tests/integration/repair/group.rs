@@ -8,8 +8,11 @@ use std::sync::Arc;
 
 use mqcontainer::Credentials;
 use mqcontainer::env::Env;
-use mqcontainer::protocol::codes::{request, response};
+use mqcontainer::protocol::body::findings::StoreFindings;
+use mqcontainer::protocol::body::verify::{VerifyAction, VerifyProgress, VerifyRequest, VerifyState};
+use mqcontainer::protocol::codes::{own, request, response};
 use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::headers::operations::runtime_key;
 use mqcontainer::protocol::headers::send::SendResponse;
 use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::message_id;
@@ -17,6 +20,7 @@ use mqcontainer::protocol::message_id;
 use super::{bodies, numbered};
 use crate::support::archive::metric;
 use crate::support::clock::SkippingClock;
+use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::requests::command;
 use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, free_port, member_tables, pull_command, send_command, until,
@@ -49,6 +53,7 @@ pub struct Replica {
     pub address: String,
     pub store: PathBuf,
     pub client: TestClient,
+    pub faults: Arc<Faults>,
     table: String,
     running: Option<TestContainer>,
 }
@@ -73,7 +78,14 @@ impl Group {
                 }
             };
             let client = TestClient::with_credentials(Some(Credentials::new("cluster", "the cluster's secret")));
-            Replica { address: format!("127.0.0.1:{port}"), store, client, table, running: None }
+            Replica {
+                address: format!("127.0.0.1:{port}"),
+                store,
+                client,
+                faults: Arc::default(),
+                table,
+                running: None,
+            }
         };
         let replicas = ports.iter().enumerate().map(replica).collect();
         let controller_table = format!(
@@ -101,7 +113,8 @@ impl Group {
         let replica = &mut self.replicas[number];
         let table = format!("{}limits.repair_wait = \"{}\"\n{}", replica.table, self.repair_wait, self.settings);
         let clock = Arc::clone(&self.clock);
-        replica.running = Some(self.hub.start_peer(&table, |env| Env { clock, ..env }).await?);
+        let disk = Arc::new(FaultyDisk { dir: replica.store.clone(), faults: Arc::clone(&replica.faults) });
+        replica.running = Some(self.hub.start_peer(&table, |env| Env { clock, disk, ..env }).await?);
         Ok(())
     }
 
@@ -244,6 +257,27 @@ impl Replica {
             !series.is_empty() && series.iter().all(|line| line.ends_with(" 0"))
         })
         .await;
+    }
+
+    pub async fn findings(&self) -> TestResult<StoreFindings> {
+        let response = self.call(command(request::GET_BROKER_RUNTIME_INFO, &[])).await?;
+        let info: serde_json::Value = serde_json::from_slice(&response.body.to_bytes())?;
+        Ok(serde_json::from_str(info["table"][runtime_key::STORE_FINDINGS].as_str().ok_or("no findings")?)?)
+    }
+
+    /// Runs a verification to its end.
+    pub async fn verify(&self) -> TestResult<VerifyProgress> {
+        let call = async |action| -> TestResult<VerifyProgress> {
+            let body = serde_json::to_vec(&VerifyRequest { action, bytes_per_second: 1 << 30 })?.into();
+            let response = self.call(Command { body, ..command(own::VERIFY_STORE, &[]) }).await?;
+            Ok(serde_json::from_slice(&response.body.to_bytes())?)
+        };
+        call(VerifyAction::Start).await?;
+        until("the verification ends", async || {
+            call(VerifyAction::Status).await.is_ok_and(|progress| progress.state == VerifyState::Finished)
+        })
+        .await;
+        call(VerifyAction::Status).await
     }
 
     pub fn first_log_file(&self) -> PathBuf {

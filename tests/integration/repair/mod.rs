@@ -4,6 +4,7 @@ mod absent_replica;
 mod every_mode;
 mod group;
 mod pending_work;
+mod unreadable;
 
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::record::{BodyCrc, records};

@@ -1,6 +1,8 @@
 //! Each service of the broker waits at a damaged record, and continues after its repair.
 
 use std::cell::RefCell;
+use std::fs;
+use std::io::Write;
 use std::time::Duration;
 
 use mqcontainer::protocol::codes::request;
@@ -20,6 +22,7 @@ use crate::support::{TestResult, create_topic_command, until};
 /// Delays of ten minutes, which pass only when a test advances the clock.
 const TIMER: Option<&str> = Some("TIMER_DELAY_SEC\u{1}600\u{2}");
 const DELAYED: Option<&str> = Some("DELAY\u{1}14\u{2}");
+const FIRST_FILE: &str = "00000000000000000000";
 const INVISIBLE_MILLIS: i64 = 600_000;
 const BEYOND_DELAYS: Duration = Duration::from_secs(700);
 
@@ -73,12 +76,17 @@ async fn receive(master: &Replica, pop: &Command, count: usize) -> Vec<String> {
     received.take()
 }
 
-async fn check_services_wait_for_the_repair(is_found_by_recovery: bool) -> TestResult<()> {
-    let mut group = Group::start(Mode::MasterSlave, 2, "").await?;
-    let master = &group.replicas[0];
+async fn create_lite_topic_and_group(master: &Replica) -> TestResult<()> {
     master.call(create_topic_command("chat", "LITE", 1)).await?;
     let body = br#"{"groupName":"lite","attributes":{"+lite.bind.topic":"chat"}}"#.to_vec().into();
     master.call(Command { body, ..command(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[]) }).await?;
+    Ok(())
+}
+
+async fn check_services_wait_for_the_repair(is_found_by_recovery: bool) -> TestResult<()> {
+    let mut group = Group::start(Mode::MasterSlave, 2, "").await?;
+    let master = &group.replicas[0];
+    create_lite_topic_and_group(master).await?;
     master.send_numbered("chat", Some("__LITE_TOPIC\u{1}intact\u{2}"), 1).await?;
     let commit = open_transaction(&master.client, &master.address).await?;
     let damaged = [
@@ -209,5 +217,66 @@ async fn a_skipped_timer_is_delivered_if_it_is_repaired_before_it_is_due() -> Te
     master.until_no_damage_is_listed().await;
     group.clock.advance(BEYOND_DELAYS);
     assert_eq!(master.consume("timers", 2).await, numbered(2));
+    group.stop().await
+}
+
+/// Gives every service work, and restarts the master so that it reads its files. Returns the commit of a transaction.
+async fn restart_with_pending_work(group: &mut Group) -> TestResult<Command> {
+    let master = &group.replicas[0];
+    create_lite_topic_and_group(master).await?;
+    let commit = open_transaction(&master.client, &master.address).await?;
+    master.send_numbered("chat", Some("__LITE_TOPIC\u{1}damaged\u{2}"), 3).await?;
+    for (topic, properties) in [("unread", None), ("delayed", DELAYED), ("timers", TIMER)] {
+        master.send_numbered(topic, properties, 3).await?;
+    }
+    master.evict_log_tail().await?;
+    group.stop_replica(0).await;
+    let master = &group.replicas[0];
+    master.faults.make_unreadable(master.store.join("timerlog").join(FIRST_FILE), 0);
+    group.start_replica(0).await?;
+    group.elect(0).await?;
+    let master = &group.replicas[0];
+    until("the timer wheel is rebuilt", async || master.findings().await.is_ok_and(|it| it.rebuilt_files == 1)).await;
+    Ok(commit)
+}
+
+async fn check_pending_work_completes(master: &Replica, commit: &Command) -> TestResult<()> {
+    until("the transaction is committed", async || master.call(commit.clone()).await.is_ok()).await;
+    assert_eq!(receive(master, &subscribe_to_lite_topics(master).await?, 3).await, numbered(3));
+    assert_eq!(receive(master, &pop("unread"), 3).await, numbered(3));
+    for topic in ["delayed", "timers"] {
+        assert_eq!(master.consume(topic, 3).await, numbered(3), "{topic}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn services_wait_until_an_io_error_passes() -> TestResult<()> {
+    let mut group = Group::start(Mode::MasterSlave, 1, "").await?;
+    let commit = restart_with_pending_work(&mut group).await?;
+    let master = &group.replicas[0];
+    master.faults.make_unreadable(master.first_log_file(), 0);
+    group.clock.advance(BEYOND_DELAYS);
+    until("a service has met the error", async || master.findings().await.is_ok_and(|it| it.unreadable_files == 1))
+        .await;
+    assert!(master.call(pop("unread")).await.is_err());
+    master.faults.make_all_readable();
+    check_pending_work_completes(master, &commit).await?;
+    group.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn services_continue_after_their_queues_are_rebuilt() -> TestResult<()> {
+    let mut group = Group::start(Mode::MasterSlave, 1, "").await?;
+    let commit = restart_with_pending_work(&mut group).await?;
+    let master = &group.replicas[0];
+    for topic in fs::read_dir(master.store.join("consumequeue"))? {
+        for queue in fs::read_dir(topic?.path())? {
+            fs::File::options().write(true).open(queue?.path().join(FIRST_FILE))?.write_all(&[0; 60])?;
+        }
+    }
+    group.clock.advance(BEYOND_DELAYS);
+    check_pending_work_completes(master, &commit).await?;
+    assert!(master.findings().await?.rebuilt_files >= 4);
     group.stop().await
 }
