@@ -67,6 +67,7 @@ fn replicas_resolve_each_other_before_they_need_to() -> TestResult<()> {
     with_dns("replicas_resolve_each_other_before_they_need_to", async |dns| {
         let mut cluster = Cluster::builder(Mode::Controller).hosts(4).host_names(&dns).settings(TWO_COPIES).build();
         cluster.edit("namesrv.hosts = ['d']\ncontroller.hosts = ['d']\ndefaults.hosts = ['a', 'b', 'c']");
+        cluster.edit(&format!("defaults.controllerAddr = '{}'", cluster.host("d").address("controller.listenPort")));
         for host in &cluster.hosts[..3] {
             dns.publish(&format!("{}.ha.test", host.name), &[host.ip().parse()?]);
             cluster.edit(&format!("defaults.on.{0}.brokerIP2 = '{0}.ha.test'", host.name));
