@@ -12,28 +12,9 @@ use serde::Serialize;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientIds {
     /// The distinct ids in ascending order, each with the number of members (connections) that use it.
-    sorted: Vec<(Arc<str>, MemberCount)>,
+    sorted: Vec<(Arc<str>, u32)>,
     /// The result of `ClientIds::json_body`, until the next change.
     cached_json: Option<Bytes>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct MemberCount {
-    direct: u32,
-    /// The members that a former master has registered.
-    relayed: u32,
-}
-
-impl MemberCount {
-    fn of_kind(&mut self, is_relayed: bool) -> &mut u32 {
-        if is_relayed { &mut self.relayed } else { &mut self.direct }
-    }
-
-    /// Returns how often the id is listed. A client that is also relayed counts once, because nobody would consume the
-    /// queues of its second entry.
-    fn listed(self) -> usize {
-        self.direct.max(1) as usize
-    }
 }
 
 /// The response body of GET_CONSUMER_LIST_BY_GROUP. It serializes like `ConsumerIdList`, but borrows the ids.
@@ -44,34 +25,22 @@ struct BorrowedIdList<'a> {
 }
 
 impl ClientIds {
-    /// Adds the id of a new member that has its own connection.
-    pub fn add(&mut self, id: &Arc<str>) {
-        let is_relayed = false;
-        self.add_member(id, is_relayed);
-    }
-
-    /// Reverses [`ClientIds::add`].
-    pub fn remove(&mut self, id: &str) {
-        let is_relayed = false;
-        self.remove_member(id, is_relayed);
-    }
-
     /// Adds the id of a new member.
-    pub(crate) fn add_member(&mut self, id: &Arc<str>, is_relayed: bool) {
+    pub fn add(&mut self, id: &Arc<str>) {
         self.cached_json = None;
         let index = self.search(id).unwrap_or_else(|index| {
-            self.sorted.insert(index, (Arc::clone(id), MemberCount::default()));
+            self.sorted.insert(index, (Arc::clone(id), 0));
             index
         });
-        *self.sorted[index].1.of_kind(is_relayed) += 1;
+        self.sorted[index].1 += 1;
     }
 
     /// Removes the id of a member that has left. The id stays as long as another member uses it.
-    pub(crate) fn remove_member(&mut self, id: &str, is_relayed: bool) {
+    pub fn remove(&mut self, id: &str) {
         let Ok(index) = self.search(id) else { return };
         self.cached_json = None;
-        *self.sorted[index].1.of_kind(is_relayed) -= 1;
-        if self.sorted[index].1 == MemberCount::default() {
+        self.sorted[index].1 -= 1;
+        if self.sorted[index].1 == 0 {
             self.sorted.remove(index);
         }
     }
@@ -94,9 +63,10 @@ impl ClientIds {
         self.cached_json.is_some()
     }
 
-    /// Returns the response body of GET_CONSUMER_LIST_BY_GROUP. As in Java, it lists an id once for each member.
+    /// Returns the response body of GET_CONSUMER_LIST_BY_GROUP. Unlike Java, it lists each id once. A client that is
+    /// relayed or changes its Proxy has two connections, and nobody would consume the queues of its second entry.
     pub(crate) fn json_body(&mut self) -> Bytes {
-        let ids = self.sorted.iter().flat_map(|(id, members)| std::iter::repeat_n(&**id, members.listed()));
+        let ids = self.sorted.iter().map(|(id, _)| &**id);
         let encode = || json::to_java(&BorrowedIdList { consumer_id_list: ids.collect() }).into();
         self.cached_json.get_or_insert_with(encode).clone()
     }
@@ -111,10 +81,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shared_id_is_listed_for_each_member_and_indexed_once() {
+    fn a_shared_id_is_listed_once_until_its_last_member_leaves() {
         let mut ids = ClientIds::default();
         ["b", "a", "c", "a"].into_iter().for_each(|id| ids.add(&id.into()));
-        assert_eq!(ids.json_body(), r#"{"consumerIdList":["a","a","b","c"]}"#);
+        assert_eq!(ids.json_body(), r#"{"consumerIdList":["a","b","c"]}"#);
         assert_eq!((ids.distinct_count(), ids.index_of("c"), ids.index_of("d")), (3, Some(2), None));
         ["a", "b"].into_iter().for_each(|id| ids.remove(id));
         assert_eq!(ids.json_body(), r#"{"consumerIdList":["a","c"]}"#);

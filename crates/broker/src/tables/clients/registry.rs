@@ -240,11 +240,10 @@ impl Consumers {
         let previous_id = consumer_group.members.insert(connection, member).map(|previous| previous.client_id);
         let joined = previous_id.as_ref() != Some(&client_id);
         if joined {
-            let is_relayed = self.relayed.contains(&connection);
             if let Some(previous_id) = previous_id {
-                consumer_group.client_ids.remove_member(&previous_id, is_relayed);
+                consumer_group.client_ids.remove(&previous_id);
             }
-            consumer_group.client_ids.add_member(&client_id, is_relayed);
+            consumer_group.client_ids.add(&client_id);
             self.memberships.0.insert((connection, Arc::clone(group)));
         }
         let topics_changed = heartbeat
@@ -257,7 +256,7 @@ impl Consumers {
     pub fn unregister(&mut self, name: &str, connection: ConnectionId) -> Option<Arc<str>> {
         let group = self.groups.get_mut(name)?;
         let member = group.members.remove(&connection)?;
-        group.client_ids.remove_member(&member.client_id, self.relayed.contains(&connection));
+        group.client_ids.remove(&member.client_id);
         if group.members.is_empty() {
             let emptied = self.groups.remove_entry(name);
             self.offline.extend(emptied.filter(|_| self.offline.len() < GROUPS_MAX));
