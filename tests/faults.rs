@@ -19,6 +19,7 @@ mod faults {
     pub mod maintenance;
     pub mod many_connections;
     pub mod moves;
+    pub mod proxy_consumers;
     pub mod queued_requests;
     pub mod shared_disk;
     pub mod site;

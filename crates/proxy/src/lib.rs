@@ -206,10 +206,10 @@ impl Proxy {
     pub async fn stop(self) {
         let serving_tasks = &self.shared.env.tasks;
         let _renew_result = tokio::time::timeout(SHUTDOWN_TIMEOUT, session::renew_before_shutdown(&self.shared)).await;
-        serving_tasks.cancel();
         if let Some(listener) = self.remoting {
             listener.close().await;
         }
+        serving_tasks.cancel();
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, serving_tasks.ended()).await.is_err() {
             tracing::warn!(
                 "the Proxy is stopping while calls are still waiting for broker responses; those calls will fail"

@@ -20,6 +20,13 @@ pub trait Greeter: Send + Sync {
         &self,
         connection: AcceptedConnection,
     ) -> Pin<Box<dyn Future<Output = Option<AcceptedConnection>> + Send + '_>>;
+
+    /// Runs when the port has stopped accepting connections. The open ones are served until the future completes, so
+    /// their clients can be sent elsewhere.
+    #[doc(hidden)]
+    fn dismiss_clients(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(async {})
+    }
 }
 
 impl fmt::Debug for dyn Greeter {

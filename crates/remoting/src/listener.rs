@@ -130,6 +130,9 @@ impl Port {
         // Close the port before draining (finishing the responses of open connections), so that new clients go
         // elsewhere and the port is free for its next owner.
         drop((registration, acceptor));
+        if let Some(greeter) = greeter {
+            greeter.dismiss_clients().await;
+        }
         self.open_connections.drain(self.transport.limits().drain).await;
     }
 

@@ -26,14 +26,36 @@ pub(super) async fn admit(shared: &Arc<Shared>, command: &Command, source: IpAdd
     let (access, name) = (&shared.access, RequestName::Code(command.code));
     let requester = access.authenticate(Signature::from_command(command), source, name).await?;
     if command.code == request::HEART_BEAT {
-        let rights = shared.compute_queue.run(heartbeat_rights(Arc::clone(shared), command.clone())).await;
-        let rights = rights.map_err(|error| access.refuse_for_unknown_rights(&requester, error.to_string()))?;
-        return access.authorize(&requester, rights).await;
+        return authorize_heartbeat(shared, &requester, command).await;
     }
     match rights(&shared.options.access, command, &shared.options.cluster) {
         Ok(rights) => access.authorize(&requester, rights).await,
         Err(error) => Err(access.refuse_for_unknown_rights(&requester, error.to_string())),
     }
+}
+
+/// Checks a heartbeat that the Proxy has built for the sender of another request, as if that user had signed it.
+pub(super) async fn admit_heartbeat_for(
+    shared: &Arc<Shared>,
+    sender: &Requester,
+    command: &Command,
+) -> Option<Requester> {
+    if !shared.access.requires_credentials() {
+        return Some(Requester::Unchecked);
+    }
+    // The other request may have been exempt from authentication.
+    sender.user()?;
+    authorize_heartbeat(shared, &sender.for_request(RequestName::Code(command.code), []), command).await.ok()
+}
+
+async fn authorize_heartbeat(
+    shared: &Arc<Shared>,
+    requester: &Requester,
+    command: &Command,
+) -> Result<Requester, Error> {
+    let rights = shared.compute_queue.run(heartbeat_rights(Arc::clone(shared), command.clone())).await;
+    let rights = rights.map_err(|error| shared.access.refuse_for_unknown_rights(requester, error.to_string()))?;
+    shared.access.authorize(requester, rights).await
 }
 
 /// Returns a computation that determines the rights that a heartbeat needs. This can be expensive, because the

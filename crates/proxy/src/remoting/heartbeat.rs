@@ -20,7 +20,7 @@ use crate::access::Requester;
 use crate::budget::{Budget, Charge};
 
 /// The maximum size of a heartbeat's body.
-const BODY_BYTES_MAX: usize = 4 << 20;
+pub(super) const BODY_BYTES_MAX: usize = 4 << 20;
 
 /// The maximum size of a heartbeat's header, which is stored too but does not count against the budget. Clients send a
 /// few hundred bytes.
@@ -35,7 +35,7 @@ pub(super) struct Heartbeat {
     pub(super) command: Command,
     /// The sender's identity for access control, under which the heartbeat is replayed to brokers.
     pub(super) requester: Requester,
-    /// Whether the Proxy has changed the body, which invalidates the client's signature.
+    /// Whether the Proxy has built or changed the body, so that it lacks a valid signature of the client.
     pub(super) is_edited: bool,
     content: Arc<Content>,
     /// The arrival time on the monotonic clock.
@@ -106,7 +106,9 @@ impl Heartbeat {
 
     /// Returns whether this heartbeat equals `previous` and arrived shortly after it.
     pub(super) fn is_duplicate_of(&self, previous: &Heartbeat) -> bool {
-        Arc::ptr_eq(&self.content, &previous.content) && self.received_at < previous.received_at + DEDUP_WINDOW
+        !previous.is_edited
+            && Arc::ptr_eq(&self.content, &previous.content)
+            && self.received_at < previous.received_at + DEDUP_WINDOW
     }
 
     /// Returns the subscribed topics of each consumer group, with the retry topic last.

@@ -132,11 +132,14 @@ impl Link {
             None => {
                 let service: Arc<dyn Service> =
                     Arc::new(BrokerToClient { relay: Arc::clone(&self.relay), master: master.clone() });
-                let connected = self
-                    .relay
-                    .broker_client
-                    .connect_for(&address, self.relay.client_connection.remote(), &service)
-                    .await;
+                let relay = &self.relay;
+                let connecting = relay.broker_client.connect_for(&address, relay.client_connection.remote(), &service);
+                let connected = relay
+                    .shared
+                    .routes
+                    .unless_replaced(&master, Box::pin(connecting))
+                    .await
+                    .ok_or_else(replaced_response)?;
                 let connection = connected.map_err(|error| failure_response(&self.relay, &error))?;
                 BrokerConnection { address, connection, heartbeat: Weak::new() }
             }
@@ -231,9 +234,7 @@ impl Link {
                         }),
                         refusal = shared.access.wait_until_revoked(&requester, Some(&master)) => Err(refusal),
                         // The broker would hold the poll until after the client's connection has closed.
-                        () = shared.env.tasks.cancelled() => {
-                            Ok(error_response(response::SERVICE_NOT_AVAILABLE, "this Proxy is stopping; try another one"))
-                        }
+                        () = relay.departure.interrupts(empty_poll) => Ok(relay.departure.end_poll(empty_poll).await),
                     };
                     // An access right may have been revoked just before the messages arrived.
                     let outcome = match outcome {

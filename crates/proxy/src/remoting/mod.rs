@@ -9,7 +9,8 @@
 //!
 //! Each client has a dedicated connection (a link) to each broker that it uses, so brokers see the client as if it had
 //! connected directly. Rebalancing, transaction check-backs, reply messages and `mqadmin consumerConnection` therefore
-//! need no support from the Proxy, and Proxies need no coordination.
+//! need no support from the Proxy, and Proxies need no coordination. `departure` and `arrival` move a consumer from one
+//! Proxy to another.
 //!
 //! Invariants:
 //! - Requests that name a broker, except pulls, are forwarded in arrival order, even if the client has disconnected in
@@ -19,6 +20,8 @@
 //! - Requests that change topics, groups or configuration are never forwarded.
 
 mod access;
+mod arrival;
+mod departure;
 mod destination;
 mod heartbeat;
 mod link;
@@ -38,6 +41,7 @@ use mqcontainer_remoting::{Client, Connection, ConnectionId, Greeter, Request, S
 use parking_lot::Mutex;
 
 use super::{Shared, grpc};
+use departure::Stop;
 use relay::Relay;
 
 /// The first bytes of the HTTP/2 preface. No remoting frame starts with them: read as a frame length, they exceed
@@ -51,7 +55,12 @@ pub(super) fn open(
     port_table: &PortTable,
 ) -> Result<OpenPort, mqcontainer_ports::Error> {
     let address = SocketAddr::new(shared.options.bind, shared.options.remoting_port);
-    let service = Arc::new(RemotingService { shared: Arc::clone(shared), link_client, relays: Mutex::default() });
+    let service = Arc::new(RemotingService {
+        shared: Arc::clone(shared),
+        link_client,
+        stop: Arc::default(),
+        relays: Mutex::default(),
+    });
     let admission = Admission::new(requests::Port::Broker, AdmissionLimits::default(), Arc::clone(&shared.env.clock));
     port_table.with_greeter(service.clone()).open(&shared.proxy_name, address, Some(&admission), service)
 }
@@ -60,6 +69,7 @@ struct RemotingService {
     shared: Arc<Shared>,
     /// The remoting client that opens the connections of all links, and expires their timed-out calls.
     link_client: Client,
+    stop: Arc<Stop>,
     /// The Proxy's state for each connected client.
     relays: Mutex<HashMap<ConnectionId, Arc<Relay>>>,
 }
@@ -68,7 +78,8 @@ impl Service for RemotingService {
     fn request(&self, Request { command, reply, connection }: Request) {
         let mut relays = self.relays.lock();
         let relay = relays.entry(connection.id());
-        let relay = Arc::clone(relay.or_insert_with(|| Relay::new(&self.shared, &self.link_client, connection)));
+        let relay =
+            Arc::clone(relay.or_insert_with(|| Relay::new(&self.shared, &self.link_client, &self.stop, connection)));
         drop(relays);
         relay.handle_request(command, reply);
     }
@@ -101,6 +112,11 @@ impl Greeter for RemotingService {
             grpc::spawn_connection(shared, AcceptedConnection { stream, permit });
             None
         })
+    }
+
+    fn dismiss_clients(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        let has_moving_clients = self.relays.lock().values().any(|relay| relay.departure.can_move());
+        Box::pin(self.stop.run(has_moving_clients))
     }
 }
 

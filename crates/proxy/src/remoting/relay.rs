@@ -19,10 +19,13 @@ use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::client::HeartbeatResponse;
 use mqcontainer_protocol::host_port::HostPort;
+use mqcontainer_protocol::long_poll::EmptyPoll;
 use mqcontainer_protocol::{json, topic_name};
 use mqcontainer_remoting::{Client, Connection, HedgedCalls, ReplySlot};
 use parking_lot::Mutex;
 
+use super::arrival::{self, Arrival};
+use super::departure::{Departure, Stop};
 use super::destination::{self, Destination};
 use super::heartbeat::Heartbeat;
 use super::link::{ForwardRequest, Link};
@@ -55,6 +58,7 @@ pub(super) struct Relay {
     pub(super) shared: Arc<Shared>,
     pub(super) broker_client: Client,
     pub(super) client_connection: Connection,
+    pub(super) departure: Departure,
     state: Mutex<State>,
     /// `None` unless a request is waiting for an access check or for the decoding of a heartbeat.
     backlog: Mutex<Option<Backlog>>,
@@ -79,6 +83,8 @@ struct State {
     /// The brokers in the routes that the client has received since its last heartbeat.
     routed_brokers: HashSet<String>,
     heartbeat: Option<Arc<Heartbeat>>,
+    /// Present until the client sends a heartbeat or unregisters. Pulls wait for its lock while the client is being asked.
+    arrival: Option<Arc<tokio::sync::Mutex<Arrival>>>,
     /// Whether `heartbeat` still has to be broadcast.
     is_heartbeat_new: bool,
     /// For each consumer group of `heartbeat`: its brokers, and the monotonic time at which that list expires.
@@ -94,13 +100,19 @@ struct State {
 type ResponseResult = Result<Command, Command>;
 
 impl Relay {
-    pub(super) fn new(shared: &Arc<Shared>, broker_client: &Client, client_connection: Connection) -> Arc<Relay> {
+    pub(super) fn new(
+        shared: &Arc<Shared>,
+        broker_client: &Client,
+        stop: &Arc<Stop>,
+        client_connection: Connection,
+    ) -> Arc<Relay> {
         let (shared, broker_client) = (Arc::clone(shared), broker_client.clone());
         Arc::new(Relay {
             shared,
             broker_client,
             client_connection,
-            state: Mutex::default(),
+            departure: Departure::new(stop),
+            state: Mutex::new(State { arrival: Some(Arc::default()), ..State::default() }),
             backlog: Mutex::default(),
             lookup_order: tokio::sync::Mutex::new(()),
         })
@@ -108,6 +120,13 @@ impl Relay {
 
     /// Checks a client request and forwards it to its destination.
     pub(super) fn handle_request(self: Arc<Self>, command: Command, reply: ReplySlot) {
+        if let Some(poll) = EmptyPoll::of(&command) {
+            self.departure.on_poll(&command);
+            if self.departure.has_begun() {
+                let relay = Arc::clone(&self);
+                return self.spawn(async move { reply.respond(relay.departure.end_poll(Some(poll)).await) });
+            }
+        }
         // A request may have to wait for its access check or for an update of the stored heartbeat. If the Proxy
         // requires no credentials, it leaves the access check to the broker.
         let may_wait = self.shared.access.requires_credentials()
@@ -118,7 +137,7 @@ impl Relay {
         }
         match may_wait {
             true => self.spawn_in_order(Arc::clone(&self).prepare_in_order(command, reply)),
-            false => self.port_table(ForwardRequest { command, reply, requester: Requester::Unchecked }),
+            false => self.dispatch(ForwardRequest { command, reply, requester: Requester::Unchecked }),
         }
     }
 
@@ -129,7 +148,7 @@ impl Relay {
             let frame_bytes = reply.request_bytes();
             let prepared = self.prepare(&command, frame_bytes).await;
             match prepared {
-                Ok(requester) => self.port_table(ForwardRequest { command, reply, requester }),
+                Ok(requester) => self.dispatch(ForwardRequest { command, reply, requester }),
                 Err(refusal) => reply.respond(*refusal),
             }
             next = self.next_from_backlog();
@@ -158,6 +177,9 @@ impl Relay {
                 .map_err(|error| Box::new(access::refusal(shared, &error)))?,
             false => Requester::Unchecked,
         };
+        if matches!(command.code, request::HEART_BEAT | request::UNREGISTER_CLIENT) {
+            self.state.lock().arrival = None;
+        }
         if command.code == request::HEART_BEAT {
             let last_heartbeat = self.heartbeat();
             let heartbeat =
@@ -178,7 +200,28 @@ impl Relay {
         Ok(requester)
     }
 
-    fn port_table(self: &Arc<Self>, forward_request: ForwardRequest) {
+    fn dispatch(self: &Arc<Self>, mut forward_request: ForwardRequest) {
+        let arrival = arrival::relies_on_heartbeat(&forward_request.command).then(|| self.state.lock().arrival.clone());
+        let Some(arrival) = arrival.flatten() else { return self.route(forward_request) };
+        let relay = Arc::clone(self);
+        self.spawn_in_order(async move {
+            arrival.lock().await.complete_pull(&relay, &mut forward_request.command, &forward_request.requester).await;
+            relay.route(forward_request);
+        });
+    }
+
+    /// Registers the client with a heartbeat that the Proxy has built, unless the client has spoken for itself meanwhile.
+    pub(super) fn register_provisionally(self: &Arc<Self>, heartbeat: Heartbeat) {
+        let (relay, requester) = (Arc::clone(self), heartbeat.requester.clone());
+        let mut state = self.state.lock();
+        if state.arrival.is_some() {
+            state.heartbeat = Some(Arc::new(heartbeat));
+            state.is_heartbeat_new = true;
+            self.spawn(async move { drop(relay.broadcast_heartbeat(&requester).await) });
+        }
+    }
+
+    fn route(self: &Arc<Self>, forward_request: ForwardRequest) {
         match destination::resolve(&forward_request.command) {
             Ok(Destination::Broker(broker)) => self.forward(&broker, forward_request),
             Ok(destination) => self.spawn_in_order(Arc::clone(self).look_up_or_broadcast(destination, forward_request)),
