@@ -73,7 +73,8 @@ fn run_program(class_path: &str, server: &Server, program: &str, arguments: &[&s
     assert_passes(command(class_path, server, program, arguments, jvm_flags), server);
 }
 
-fn command(class_path: &str, server: &Server, program: &str, arguments: &[&str], jvm_flags: &[&str]) -> Command {
+/// Returns the command that runs a Java test program as `program namesrvAddr arguments`.
+pub fn command(class_path: &str, server: &Server, program: &str, arguments: &[&str], jvm_flags: &[&str]) -> Command {
     let home = server.directory().join("client-home");
     fs::create_dir_all(&home).unwrap();
     let mut command = jvm(class_path);

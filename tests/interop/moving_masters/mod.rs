@@ -1,5 +1,6 @@
 //! What applications with stock clients see when masters move between three containers.
 
 mod changing_hosts;
+mod consumer_pauses;
 mod outage;
 mod rolling_restart;

@@ -68,9 +68,9 @@ fn measure(mode: Mode) {
     println!("{table}");
 }
 
-fn start_cluster(mode: Mode, balancer: &str) -> Cluster {
+pub(super) fn start_cluster(mode: Mode, balancer: &str) -> Cluster {
     let mut cluster = Cluster::builder(mode).proxies().build();
-    cluster.edit(&format!("proxy.remotingAccessAddr = {balancer:?}"));
+    cluster.edit(&format!("proxy.remotingAccessAddr = {balancer:?}\ndefaults.enablePropertyFilter = true"));
     if mode == Mode::Controller {
         // This is the value in docs/deployment/controller-mode.md.
         cluster.edit("defaults.controllerHeartBeatTimeoutMills = 2000");
@@ -84,7 +84,7 @@ fn start_cluster(mode: Mode, balancer: &str) -> Cluster {
 }
 
 /// Uses the settings for remoting clients in docs/deployment/load-balancers.md.
-fn start_haproxy(cluster: &Cluster, address: &str) -> KillOnDrop {
+pub(super) fn start_haproxy(cluster: &Cluster, address: &str) -> KillOnDrop {
     let mut config = format!(
         "global
     maxconn 256
