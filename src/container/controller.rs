@@ -61,6 +61,7 @@ impl Controller {
     /// Returns whether the Controller can serve brokers, and its line for `/readyz`.
     pub(super) fn readiness(&self) -> (bool, String) {
         let (config, Status { raft, is_catching_up, disk_error, .. }) = (&self.config, self.handle.status());
+        let obstacle = self.handle.founding_obstacle().map(|reason| format!("; it {reason}")).unwrap_or_default();
         let readiness = match (raft.leader, disk_error) {
             _ if !self.handle.is_running() => Err("is not running, see the log".to_owned()),
             (_, Some(reason)) => Err(format!("cannot write {reason}")),
@@ -84,7 +85,7 @@ impl Controller {
             )),
         };
         let (Ok(description) | Err(description)) = &readiness;
-        (readiness.is_ok(), format!("Controller {} {description}", config.display_name()))
+        (readiness.is_ok(), format!("Controller {} {description}{obstacle}", config.display_name()))
     }
 
     /// Returns the `controller` object of `/brokers`.

@@ -48,6 +48,7 @@ mod controller;
 mod deprecated;
 mod dledger;
 mod error;
+mod founding;
 mod http;
 mod masters;
 mod peer_names;
@@ -242,7 +243,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         env: Env { memory: memory_guard, ..env.clone() },
         port_table: port_table.clone(),
         registrar: registrar.clone(),
-        sole_namesrv_started_at: config.uses_only_embedded_namesrv().then(|| env.clock.monotonic()),
+        survey_client: Client::new(&CONTAINER_OWNER.into(), &transport, Arc::clone(&env.clock), &env.tasks, None),
         masters: LocalMasters::new(),
         dledger_transport: DledgerTransport::start(env, &link_security),
         link_security,

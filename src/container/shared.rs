@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use mqcontainer_admin::AdminClient;
 use mqcontainer_auth::SharedAccessTable;
@@ -30,8 +29,8 @@ pub(crate) struct Shared {
     pub(crate) port_table: PortTable,
     /// Registers the brokers with the NameServers.
     pub(crate) registrar: Registrar,
-    /// Start time (monotonic) of the embedded NameServer, if it is the only NameServer in use.
-    pub(crate) sole_namesrv_started_at: Option<Duration>,
+    /// Holds the connections of `founding`, whose failed attempts must not put `client` into a backoff.
+    pub(crate) survey_client: Client,
     /// The masters in this process, so that local slaves can find them.
     pub(crate) masters: LocalMasters,
     /// The TLS settings and credentials of replication links.
@@ -59,19 +58,7 @@ pub(crate) struct Shared {
     pub(crate) lifecycle_tasks: Tasks,
 }
 
-/// Time within which brokers in other processes register again with a restarted NameServer.
-const NAMESRV_WARMUP_MILLIS: u64 = 10_000;
-
 impl Shared {
-    /// Returns whether the NameServers' view of other brokers can be trusted. It cannot be trusted while the only
-    /// NameServer is the embedded one and has just started, because brokers of other processes may not have registered
-    /// yet.
-    pub(crate) fn namesrv_knows_other_brokers(&self) -> bool {
-        let age = |started_at| self.env.clock.monotonic().saturating_sub(started_at);
-        self.sole_namesrv_started_at
-            .is_none_or(|started_at| age(started_at) >= Duration::from_millis(NAMESRV_WARMUP_MILLIS))
-    }
-
     /// Returns the client with which `broker` calls other brokers.
     pub(crate) fn broker_client(&self, broker: &Broker) -> Client {
         self.client.with_credentials(self.security.credentials_for_brokers(&broker.access))

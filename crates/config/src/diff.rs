@@ -204,6 +204,7 @@ impl Broker {
         new.limits.open_files = self.limits.open_files;
         new.keep_ports_and_check_addresses(self, &mut [], &mut errors);
         new.peer_history.from_file.extend(&file.peer_history.from_file);
+        new.listed_replicas.clone_from(&file.listed_replicas);
         new.is_only_broker = file.is_only_broker;
         new.update_constraints.shares_file = file.update_constraints.shares_file;
         errors.into_result(Some(new))

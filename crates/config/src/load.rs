@@ -212,7 +212,8 @@ pub(super) fn build(
             let broker = build_broker(source, &defaults, &archive, host_env, diagnostics)?;
             declarations.insert(&broker.identity, source.declaration());
             let (is_standalone, is_only_broker) = (document.standalone_broker.is_some(), sources.len() == 1);
-            Some(Broker { is_standalone, is_only_broker, ..broker })
+            let listed_replicas = document.listed_replicas.get(&broker.identity.name).cloned().unwrap_or_default();
+            Some(Broker { listed_replicas, is_standalone, is_only_broker, ..broker })
         })
         .collect();
     let (container, namesrv) = process?;

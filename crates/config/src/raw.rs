@@ -109,6 +109,8 @@ pub struct Document {
     pub(crate) cluster_host: Option<ClusterHost>,
     /// The names of all hosts of that file.
     pub(crate) listed_hosts: Vec<String>,
+    /// The addresses of the replicas that a cluster file places on the other hosts, by broker name.
+    pub(crate) listed_replicas: std::collections::BTreeMap<String, Vec<String>>,
     /// `[container]`.
     pub container: Option<RawTable>,
     /// `[http]`.

@@ -51,16 +51,6 @@ pub enum OpenError {
         /// The members recorded in the file.
         members: String,
     },
-    /// This new Controller could elect a leader without the running group.
-    #[error(
-        "the running Controller at {address} does not know most members in controllerDLegerPeers, so they would form a \
-         second group; a group cannot grow, so remove the new Controllers, or start a new group as described in \
-         docs/deployment/controllers.md"
-    )]
-    SecondGroup {
-        /// The address of a member of the running group.
-        address: String,
-    },
 }
 
 /// The reason for rejecting a request. Its text becomes the remark of the response. The text of `Unsupported` copies

@@ -26,7 +26,7 @@
 //! - A master with a lease is replaced only when the lease has expired, the master has reported that it will never
 //!   write in its epoch again, or its process has certainly ended.
 //!
-//! All modules are pure except `service`, `outbound`, `first_start`, `storage` and `java_log`. The Controller must not
+//! All modules are pure except `service`, `outbound`, `founding`, `storage` and `java_log`. The Controller must not
 //! depend on broker internals or stores.
 
 #![cfg(target_os = "linux")]
@@ -37,7 +37,7 @@ mod admission;
 mod candidates;
 mod election;
 mod error;
-mod first_start;
+mod founding;
 mod groups;
 mod java_log;
 mod liveness;

@@ -19,6 +19,7 @@ use mqcontainer_protocol::ha::Epoch;
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
 use mqcontainer_protocol::raft::{Gossip, LogEnd, MemberId, Membership, Message, Term};
 use mqcontainer_quorum::epoch_log::EpochLog;
+use mqcontainer_quorum::founding::Obstacle;
 use mqcontainer_quorum::{Effect, LogExtent, Member, ReplicatedLog};
 use mqcontainer_raft::{Event, HardState, Options, Placement, Raft, SuspectedLogLoss};
 use mqcontainer_replication::epochs::{EpochSeed, Epochs};
@@ -35,6 +36,10 @@ const RETRY_MILLIS: i64 = 300;
 
 /// The highest index to which a leader skips. It leaves room below the highest that an entry may have.
 const SKIPPED_INDEX_MAX: i64 = i64::MAX / 4;
+
+/// How many terms a sole Controller skips when its group grows. The new members may have founded a group of their own
+/// while it was down, and the entries of the two must not pass as those of one term.
+const GROWTH_TERM_MARGIN: i32 = 1_000;
 
 /// What a leader knows of a follower's log.
 #[derive(Clone, Copy, Debug, Default)]
@@ -60,6 +65,8 @@ pub(super) struct Log {
     pub(super) disk_error: Option<(String, Moment)>,
     /// The size of the state file, as loaded or as last submitted for writing.
     pub(super) file_bytes: usize,
+    /// Why this Controller does not stand in the first election.
+    pub(super) founding_obstacle: Option<Obstacle>,
     replicated_log: ReplicatedLog,
     /// Actions that `replicated_log` has requested and that `apply_effects` has not carried out yet.
     effects: Vec<Effect>,
@@ -96,17 +103,20 @@ impl Log {
         seed: u64,
     ) -> Result<Log, OpenError> {
         let initial = initial_hard_state(config);
-        let (hard_state, newest_entry, groups) = match file {
+        let (mut hard_state, newest_entry, groups) = match file {
             Some(file) => {
                 Snapshot::from_file(file).map_err(|reason| OpenError::Corrupt { path: config.file(), reason })?
             }
             None => (initial.clone(), Snapshot::new(LogEnd::default(), &Groups::new()), Groups::new()),
         };
+        let me = MemberId(config.me);
+        if hard_state.membership.voters.iter().eq([&me]) && initial.membership.voters.len() > 1 {
+            grow_from_sole_member(&mut hard_state, &initial.membership);
+        }
         if hard_state.membership.voters != initial.membership.voters {
             let members: Vec<String> = hard_state.membership.voters.iter().map(ToString::to_string).collect();
             return Err(OpenError::MembershipMismatch { path: config.file(), members: members.join(", ") });
         }
-        let me = MemberId(config.me);
         let raft = Raft::new(Options::default(), me, hard_state.clone(), PhysicalOffset(0), now, seed);
         let mut replicated_log = ReplicatedLog::new(epoch_log_for(newest_entry.position));
         replicated_log.raft_member = Some(Member::new(raft, me, &config.group, now));
@@ -116,6 +126,7 @@ impl Log {
             append_stats: AppendStats::default(),
             disk_error: None,
             file_bytes: file.map_or(0, <[u8]>::len),
+            founding_obstacle: None,
             replicated_log,
             effects: Vec::new(),
             now,
@@ -203,6 +214,13 @@ impl Log {
         if let Some(member) = &mut self.replicated_log.raft_member {
             member.set_placement(Placement { is_in_maintenance, successor: None });
         }
+    }
+
+    pub(super) fn set_founding_obstacle(&mut self, obstacle: Option<Obstacle>) {
+        if let Some(member) = &mut self.replicated_log.raft_member {
+            member.set_may_found(obstacle.is_none());
+        }
+        self.founding_obstacle = obstacle;
     }
 
     /// Returns the follower to which a leader in maintenance hands over. It must have saved the newest entry, because no
@@ -430,6 +448,20 @@ impl Log {
 pub(super) fn initial_hard_state(config: &mqcontainer_config::Controller) -> HardState {
     let membership = Membership::initial(config.peers.iter().map(|peer| MemberId(peer.member)));
     HardState { membership, suspected_log_loss: Some(SuspectedLogLoss::AnyData), ..HardState::default() }
+}
+
+/// Adds all `configured` members to a group of one at once. That is safe, because no majority of the old group exists
+/// without this process. The votes of the empty members count only in a unanimous election, which this member wins.
+/// The change is saved with that election, so the operator can go back until then.
+fn grow_from_sole_member(hard_state: &mut HardState, configured: &Membership) {
+    tracing::info!(
+        members = configured.voters.len(),
+        "this Controller's group grows, and has no leader until all members run"
+    );
+    hard_state.membership.voters.clone_from(&configured.voters);
+    hard_state.membership.id.version += 1;
+    hard_state.term = Term(hard_state.term.0.saturating_add(GROWTH_TERM_MARGIN));
+    hard_state.voted_for = None;
 }
 
 /// Builds the epoch log, which tells Raft in which term each part of the log was written, from the newest entry. The

@@ -12,11 +12,13 @@ use std::collections::BTreeMap;
 use mqcontainer_protocol::codes::{own, request};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::controller::{ControllerMetadata, ReplicaInfoRequest};
+use mqcontainer_protocol::headers::founding::ControllerStateFlag;
 use mqcontainer_protocol::headers::lease::ReplicaReport;
 use mqcontainer_protocol::headers::placement::MaintenanceFields;
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset, millis};
 use mqcontainer_protocol::raft::{MemberId, Term};
 use mqcontainer_protocol::requests::Port;
+use mqcontainer_quorum::founding::Obstacle;
 use mqcontainer_raft::Event;
 
 use super::election::ElectionContext;
@@ -205,8 +207,10 @@ impl<R> Machine<R> {
     /// that a probe in progress is not mistaken for a later one.
     pub(super) fn reopen(&mut self, file: Option<&[u8]>, now: Moment, seed: u64) -> Result<(), OpenError> {
         let is_in_maintenance = self.log.is_in_maintenance();
+        let obstacle = self.founding_obstacle().cloned();
         *self = Machine { probe_count: self.probe_count, ..Machine::open(self.config.clone(), file, now, seed)? };
         self.set_maintenance(is_in_maintenance);
+        self.set_founding_obstacle(obstacle);
         Ok(())
     }
 
@@ -363,6 +367,19 @@ impl<R> Machine<R> {
         self.log.set_maintenance(is_on);
     }
 
+    /// Returns whether this Controller is empty and knows of no election.
+    pub(super) fn is_founding(&self) -> bool {
+        self.log.end().0 == 0 && self.log.member().raft().is_founding()
+    }
+
+    pub(super) fn founding_obstacle(&self) -> Option<&Obstacle> {
+        self.log.founding_obstacle.as_ref().filter(|_| self.is_founding())
+    }
+
+    pub(super) fn set_founding_obstacle(&mut self, obstacle: Option<Obstacle>) {
+        self.log.set_founding_obstacle(obstacle);
+    }
+
     fn reconfigure(&mut self, text: &str, reply: R) -> Output<R> {
         let (config, changes) = match self.config.update(text) {
             Ok(updated) => updated,
@@ -403,6 +420,9 @@ impl<R> Machine<R> {
         };
         let mut response = Command::default();
         header.encode(&mut response.ext);
+        if leader.is_none() && self.log.end().0 > 0 {
+            ControllerStateFlag { has_state: true }.encode(&mut response.ext);
+        }
         if self.log.is_in_maintenance() {
             MaintenanceFields { is_on: true, ..MaintenanceFields::default() }.encode(&mut response.ext);
         }

@@ -18,11 +18,12 @@ use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::namesrv::BrokerHeartbeatRequest;
 use mqcontainer_protocol::ids::Moment;
+use mqcontainer_quorum::founding::Obstacle;
 use mqcontainer_remoting::{Client, Connection, ReplySlot, Request, Service, Transport};
 use parking_lot::Mutex;
 
 use super::error::{Error, OpenError};
-use super::first_start;
+use super::founding;
 use super::machine::{Input, Machine, Output};
 use super::outbound::{self, PeerLink, ReachableBrokers};
 use super::peer_access::PeerAccess;
@@ -44,19 +45,19 @@ const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// A handle to a running Controller. It receives requests as a `Service`, which several ports may share.
 #[derive(Clone)]
 pub struct Handle {
-    /// The state machine. Only the Controller's task modifies it.
-    machine: Arc<Mutex<Machine<ReplySlot>>>,
+    /// The state machine. Only the Controller's task runs its turns.
+    pub(super) machine: Arc<Mutex<Machine<ReplySlot>>>,
     mailbox: Sender<Input<ReplySlot>>,
     /// True from a panic until the state machine has restarted.
     has_failed: Arc<AtomicBool>,
     peer_access: Arc<PeerAccess>,
-    env: Env,
+    pub(super) env: Env,
 }
 
 /// Reads the Controller's state file and starts its task. The caller binds the port.
 ///
 /// # Errors
-/// Returns an [`OpenError`] if the stored state cannot be opened, or if the Controller would form a second group.
+/// Returns an [`OpenError`] if the stored state cannot be opened.
 pub async fn start(
     config: &mqcontainer_config::Controller,
     security: &mqcontainer_config::Security,
@@ -74,15 +75,14 @@ pub async fn start(
     let owner = "controller".into();
     let client = Client::new(&owner, transport, Arc::clone(&env.clock), &env.tasks, None);
     let peer_client = client.with_credentials(security.credentials.clone());
-    if state_file_content.is_none() {
-        first_start::check(config, &peer_client).await?;
-    }
-    let machine = Machine::open(
+    let mut machine = Machine::open(
         config.clone(),
         state_file_content.as_deref(),
         env.clock.monotonic().into(),
         env.entropy.next_u64(),
     )?;
+    let must_survey = machine.is_founding() && config.peers.len() > 1;
+    machine.set_founding_obstacle(must_survey.then_some(Obstacle::SilentReplicas));
     let (mailbox, inputs) = mailbox::bounded(WAITING_INPUTS_MAX);
     let peer_access = Arc::new(PeerAccess::new(security, &env.entropy));
     let handle =
@@ -102,6 +102,13 @@ pub async fn start(
         config_changes: changes,
     };
     task.spawn(Box::pin(run_config_writer(task.pool_share.clone(), Arc::clone(&handle.env.disk), pending_changes)));
+    if must_survey {
+        let client = Client::new(&owner, transport, Arc::clone(&handle.env.clock), &handle.env.tasks, None);
+        task.spawn(Box::pin(founding::survey_peers(
+            handle.clone(),
+            client.with_credentials(security.credentials.clone()),
+        )));
+    }
     task.update_peer_links();
     drop(handle.env.tasks.spawn(TaskKind::Controller, &owner, task.run(inputs)));
     Ok(handle)
@@ -125,6 +132,11 @@ impl Handle {
     #[must_use]
     pub fn status(&self) -> Status {
         self.machine.lock().status(self.now())
+    }
+
+    /// Returns which other Controller this empty one is waiting for, with advice.
+    pub fn founding_obstacle(&self) -> Option<String> {
+        self.machine.lock().founding_obstacle().and_then(founding::explain)
     }
 
     /// Returns the configuration in force.

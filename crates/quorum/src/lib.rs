@@ -36,7 +36,7 @@
 mod agreement;
 mod desired_membership;
 pub mod epoch_log;
-mod founding;
+pub mod founding;
 pub mod log;
 pub mod member;
 mod preferences;
@@ -44,7 +44,6 @@ pub mod save_tracker;
 #[doc(hidden)]
 pub mod testing;
 
-pub use founding::could_found_group;
 pub use log::{LogExtent, ReplicatedLog};
 pub use member::{ALL_VOTERS_REMEDY, DUPLICATE_REMEDY, LOST_MAJORITY_REMEDY};
 pub use member::{Effect, Member, RaftStatus};

@@ -99,7 +99,7 @@ impl ReplicatedLog {
     }
 
     /// Returns `end` with the epoch of the log's last byte. Raft elections use this pair to compare the members' logs.
-    fn log_end(&self, end: PhysicalOffset) -> LogEnd {
+    pub fn log_end(&self, end: PhysicalOffset) -> LogEnd {
         let last_byte = PhysicalOffset(end.0 - 1);
         let epoch = if end.0 > 0 { self.epoch_log.epochs().number_at(last_byte).unwrap_or(0) } else { 0 };
         LogEnd { epoch: Term(epoch), end }

@@ -300,6 +300,11 @@ impl Member {
         self.is_fit_to_lead
     }
 
+    /// See [`Raft::set_may_found`].
+    pub fn set_may_found(&mut self, may_found: bool) {
+        self.raft.set_may_found(may_found);
+    }
+
     /// Tells Raft whether this member is in maintenance, and which member should lead next.
     pub fn set_placement(&mut self, placement: Placement) {
         self.raft.set_placement(placement);

@@ -79,6 +79,8 @@ pub struct Raft {
     /// protects a master-slave group that was just converted to Raft: one voter holds the former master's log, and
     /// would have to truncate it if the members with empty logs elected a leader among themselves.
     pub(super) bootstrap_until: Moment,
+    /// Whether this member may stand in the first election of its group. It votes and follows in any case.
+    pub(super) may_found: bool,
     pub(super) committed: PhysicalOffset,
     /// Offset up to which the local log is known to match that of this term's leader.
     pub(super) verified_end: PhysicalOffset,
@@ -153,6 +155,7 @@ impl Raft {
             election_at: if is_sole_voter { now } else { now.plus(wait) },
             extra_vote_wait_millis: 0,
             bootstrap_until,
+            may_found: true,
             recovery: LogLossRecovery::new(now, options.election_max_millis, ignore_leaders_until),
             committed,
             verified_end: PhysicalOffset(0),

@@ -78,12 +78,33 @@ pub(super) struct PreVoteResponse {
 }
 
 impl Raft {
+    /// Returns whether this member knows of no election in its group. Only a leader creates a membership of a later term.
+    #[must_use]
+    pub fn is_founding(&self) -> bool {
+        self.hard_state.membership.id.term == Term(0)
+    }
+
+    /// Sets whether this member may stand in the first election. Votes alone cannot show that a log exists outside the
+    /// group, so the caller has to look for one.
+    pub fn set_may_found(&mut self, may_found: bool) {
+        self.may_found = may_found;
+    }
+
+    fn must_not_stand(&self) -> bool {
+        self.is_founding() && !self.may_found
+    }
+
     /// Starts a pre-vote when the election timer expires, and resends vote requests when due.
     pub(super) fn tick_election(&mut self, now: Moment, log: LogEnd) {
         if !self.is_voter() {
             return;
         }
         if self.is_election_timed_out(now) {
+            if self.must_not_stand() {
+                self.state = State::Follower;
+                self.election_at = now.plus(self.rng.between(1, self.resend_interval_millis() + 1));
+                return;
+            }
             if matches!(&self.state, State::Candidate(tally) if !tally.has_rejection) {
                 self.extend_vote_timeout((2 * self.extra_vote_wait_millis).max(self.options.heartbeat_millis));
             }
@@ -168,7 +189,9 @@ impl Raft {
     /// voters could otherwise elect one of themselves, and that log would be truncated.
     fn has_won_pre_vote(&self, now: Moment, tally: &VoteTally, log: LogEnd) -> bool {
         let needs_unanimity = log.end == PhysicalOffset(0) && now < self.bootstrap_until;
-        self.is_elected_by(tally) && (!needs_unanimity || tally.is_unanimous(&self.saved_hard_state.membership))
+        !self.must_not_stand()
+            && self.is_elected_by(tally)
+            && (!needs_unanimity || tally.is_unanimous(&self.saved_hard_state.membership))
     }
 
     /// Returns whether a majority would vote for this member, but some of those voters may have lost acknowledged data.

@@ -264,6 +264,16 @@ impl Client {
         self.shared.peers.lock().remove(address);
     }
 
+    /// Lets the next call connect immediately, without disturbing a connection or an attempt that others are using.
+    #[doc(hidden)]
+    pub fn reset_backoff(&self, address: &str) {
+        if let Some(peer) = self.shared.peers.lock().get(address)
+            && let Ok(mut backoff) = peer.backoff.try_lock()
+        {
+            *backoff = ConnectBackoff::default();
+        }
+    }
+
     fn existing_connection(&self, address: &str) -> Option<Connection> {
         let peer = self.shared.peers.lock().get(address).cloned()?;
         peer.live_connection()

@@ -276,7 +276,6 @@ mod tests {
             network_addresses: Default::default(),
             zone: None,
             acting_master: Some(options),
-            queries_members: false,
             uses_elections: false,
             holds_data: false,
             period: Duration::from_secs(30),

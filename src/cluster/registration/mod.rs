@@ -50,8 +50,6 @@ pub struct Registration {
     pub zone: Option<String>,
     /// Heartbeat and member query settings. Present only with `enableSlaveActingMaster`.
     pub acting_master: Option<ActingMasterOptions>,
-    /// Whether to query the group's members even without `acting_master`, immediately and then every `period`.
-    pub queries_members: bool,
     /// Whether the group elects its master. Clients' routes then keep its queues during an election.
     pub uses_elections: bool,
     /// Whether the broker has data that a new, empty group with its name would hide. NameServers remember that.

@@ -71,7 +71,6 @@ fn registration(name: &str) -> Registration {
         network_addresses: Default::default(),
         zone: None,
         acting_master: None,
-        queries_members: false,
         uses_elections: false,
         holds_data: false,
         period: Duration::from_secs(30),

@@ -168,8 +168,10 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
         None => {
             let now = env.clock.monotonic();
             let mut brokers = container.supervisor().brokers();
-            let all_have_failed =
-                !brokers.is_empty() && brokers.iter().all(|broker| matches!(broker.state, State::Failed { .. }));
+            // The remedy for a master that waits for its data may need the NameServer of this process.
+            let all_have_failed = !brokers.is_empty()
+                && !container.supervisor().has_waiting_founder()
+                && brokers.iter().all(|broker| matches!(broker.state, State::Failed { .. }));
             // If all brokers have failed, the process is about to exit, so the banner must not announce a restart.
             for broker in brokers.iter_mut().filter(|_| all_have_failed) {
                 broker.state.cancel_restart();

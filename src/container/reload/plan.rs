@@ -218,6 +218,11 @@ fn check_controller_ids(process: &Config, file: &Config) -> Result<(), String> {
     if old_ids == new_ids {
         return Ok(());
     }
+    if old_ids.len() == 1 && old_ids.is_subset(&new_ids) {
+        return Err(
+            "a sole Controller gains members only at its start; restart this container with the new file".to_owned()
+        );
+    }
     Err(format!(
         "the Controllers must keep their ids {}; in [controller], list one host for each, and give a replacement its \
          predecessor's id with on.HOST.controllerDLegerSelfId",

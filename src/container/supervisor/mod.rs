@@ -111,6 +111,11 @@ impl Supervisor {
         let _wait_result = tokio::time::timeout(PRE_ONLINE_TIMEOUT, all_online).await;
     }
 
+    /// Returns whether a broker waits because its name may have data elsewhere.
+    pub(super) fn has_waiting_founder(&self) -> bool {
+        self.table.lock().brokers.values().any(|entry| entry.lifecycle.waits_to_found())
+    }
+
     /// Adds a broker and returns when it has started, even if it is still pre-online. If it fails to start, all its
     /// resources are released.
     ///

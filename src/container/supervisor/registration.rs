@@ -1,19 +1,16 @@
-//! A broker's NameServer registration: its content, and address changes at run time. This module also builds the status
-//! text for a master that started with an empty store and is not ready yet.
+//! A broker's NameServer registration: its content, and address changes at run time.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_broker::StartedBroker;
 use mqcontainer_broker::messages::action::RegistrationInfo;
-use mqcontainer_broker::{Members, StartedBroker};
 use mqcontainer_protocol::body::register::RegisterBrokerBody;
 use mqcontainer_protocol::body::topic::TopicConfigAndMapping;
-use mqcontainer_protocol::ids::BrokerIdentity;
 
 use crate::container::shared::Shared;
 
 use super::ports::BrokerPorts;
-use crate::cluster::registration::{ActingMasterOptions, Registrar, Registration, RegistrationUpdate};
+use crate::cluster::registration::{ActingMasterOptions, Registration, RegistrationUpdate};
 
 /// How long the response to REMOVE_BROKER waits for the NameServers to forget the broker.
 const FORGET_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,10 +43,8 @@ pub(crate) fn registration(
         network_addresses: config.network_addresses(),
         zone: config.zone().map(str::to_owned),
         acting_master: config.group.acting_master.then_some(acting_master_options),
-        // A master that started with an empty store asks the NameServers for the other brokers with its name.
-        queries_members: started.must_check_for_replicas,
         uses_elections: config.uses_elections(),
-        holds_data: false,
+        holds_data: info.has_held_data,
         period: config.registration.period,
         timeout: config.registration.timeout,
         force_register: config.registration.force,
@@ -84,18 +79,4 @@ pub(super) async fn apply_address_changes(
     if current.name_servers() != previous.name_servers() {
         shared.registrar.set_name_servers(current.name_servers()).await;
     }
-}
-
-/// Returns the reason why a master that started with an empty store is not ready yet: other brokers have the same
-/// broker name, and the master has not finished checking whether they hold messages that it lacks. Returns `None`
-/// otherwise.
-pub(super) fn empty_master_unready_reason(
-    identity: &BrokerIdentity,
-    started: &StartedBroker,
-    registrar: &Registrar,
-) -> Option<Arc<str>> {
-    let members = registrar.members();
-    let has_other_brokers = |Members(addresses): &Members| addresses.keys().any(|id| *id != identity.id);
-    let is_checking = started.must_check_for_replicas && members.borrow().get(identity).is_some_and(has_other_brokers);
-    is_checking.then(|| "started with an empty store and is checking the other brokers with its name".into())
 }

@@ -98,8 +98,7 @@ pub struct Serving {
     /// that loses its leader later stays registered.
     pub joining: Option<Arc<str>>,
     /// A divergence warning for operators, which describes the problem and how to resolve it. Set if the commit log
-    /// has, or may have, diverged from that of the master or a slave. Also set while a master that started with an
-    /// empty store checks whether other brokers of its group have data.
+    /// has, or may have, diverged from that of the master or a slave.
     #[cfg_attr(not(semver_checks), doc(hidden))]
     pub apart: Option<Arc<str>>,
 }

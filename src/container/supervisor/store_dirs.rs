@@ -70,7 +70,7 @@ pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a mqcontainer_conf
 /// stored under the same broker name. That unused directory is then probably the broker's real store, and the
 /// configured path is wrong. To start empty anyway, the operator creates the store directory first, which turns the
 /// error into a warning. Other roles always get only the warning, because they replicate the missing messages from
-/// their group. Only directories next to a configured store root are searched.
+/// their group. Only directories next to a configured store root are searched, and the same name one level up.
 ///
 /// # Errors
 /// Returns [`StoreDirError::Overlooked`] if the broker may not start. Its field `full` is the unused directory
@@ -87,7 +87,7 @@ pub(super) fn check_for_overlooked_store(
     let mut parents: Vec<PathBuf> = other_roots.iter().chain([&store.root]).map(|root| parent_dir(root)).collect();
     parents.sort();
     parents.dedup();
-    let candidates = parents.iter().flat_map(|dir| subdirs(disk, dir));
+    let candidates = parents.iter().flat_map(|dir| subdirs(disk, dir)).chain(without_host_dir(&store.root));
     let is_used = |dir: &Path| other_roots.iter().chain([&store.root]).any(|other| is_same_dir(disk, dir, other));
     let mut unused_stores = candidates.filter(|dir| !is_used(dir) && is_idle_store_of(disk, dir, broker));
     let Some(dir_with_messages) = unused_stores.next() else { return Ok(()) };
@@ -134,7 +134,7 @@ fn find_store_of_unlisted_host(
     let host = config.cluster_host.as_ref().filter(|_| !disk.exists(root))?.name.as_str();
     // No host has a dot in its name, so a directory such as `a.old` was set aside on purpose.
     let is_unlisted = |name: &str| !name.contains('.') && config.listed_hosts.iter().all(|listed| listed != name);
-    let mut candidates = Vec::new();
+    let mut candidates = Vec::from_iter(without_host_dir(root));
     for dir in root.ancestors().skip(usize::from(root.ends_with(&broker.identity.name))) {
         let (Some(own_name), Ok(rest)) = (file_name(dir), root.strip_prefix(dir)) else { continue };
         for (at, _) in own_name.match_indices(host) {
@@ -163,6 +163,11 @@ fn file_name(path: &Path) -> Option<&str> {
     path.file_name()?.to_str()
 }
 
+/// Returns `/data/broker` for `/data/host/broker`: where the store may have been before the cluster had several hosts.
+fn without_host_dir(root: &Path) -> Option<PathBuf> {
+    Some(root.parent()?.parent()?.join(root.file_name()?))
+}
+
 fn parent_dir(root: &Path) -> PathBuf {
     match root.parent() {
         Some(parent) if parent.as_os_str().is_empty() => PathBuf::from("."),
@@ -183,7 +188,7 @@ fn is_same_dir(disk: &dyn Disk, one: &Path, other: &Path) -> bool {
 }
 
 /// Returns whether the commit log starts with a record or any consume queue exists.
-fn holds_messages(disk: &dyn Disk, log: &Path, queues: &Path) -> bool {
+pub(super) fn holds_messages(disk: &dyn Disk, log: &Path, queues: &Path) -> bool {
     let entries = |dir: &Path| disk.list(dir).unwrap_or_default();
     let starts_with_record = |path: PathBuf| {
         let mut size = [0; 4];

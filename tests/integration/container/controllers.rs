@@ -307,17 +307,16 @@ async fn controllers_say_how_to_go_on_after_one_is_lost_and_another_is_moved() -
 async fn new_controllers_form_no_second_group_beside_a_running_one() -> TestResult<()> {
     let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let old = start(TempDir::new()?, &addresses[..1], 0).await?;
-    // On a stalled machine, the query of the running Controller can time out.
-    until("a new Controller refuses to start", || async {
-        let new = match start(TempDir::new().unwrap(), &addresses, 1).await {
-            Ok(new) => new,
-            Err(error) => return error.to_string().contains("would form a second group"),
-        };
-        new.stop().await;
-        false
-    })
-    .await;
-    old.stop().await;
-    start(TempDir::new()?, &addresses, 1).await?.stop().await;
+    let new = start(TempDir::new()?, &addresses, 1).await?;
+    until_endpoint_contains(&new, "/readyz", 503, "waits to copy the state of the Controller at").await;
+    let dir = old.stop().await;
+    until_endpoint_contains(&new, "/readyz", 503, "which has state").await;
+    let controllers = [start(dir, &addresses, 0).await?, new, start(TempDir::new()?, &addresses, 2).await?];
+    for running in &controllers {
+        until_endpoint_contains(running, "/readyz", 200, "in term").await;
+    }
+    for running in controllers {
+        running.stop().await;
+    }
     Ok(())
 }

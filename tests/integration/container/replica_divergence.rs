@@ -191,6 +191,11 @@ async fn a_slave_of_an_empty_master_keeps_its_data_until_an_operator_requests_a_
     until("the slave has the offset", || async { offset().await.is_ok_and(|offset| offset == Some(7)) }).await;
     pair.remove_master().await?;
     fs::remove_dir_all(&pair.store)?;
+    let refusal = pair.peer.add_broker(&pair.running.admin, &pair.running.file("a.conf")).await?;
+    assert!(refusal.remark.is_some_and(|remark| remark.contains("does not become master")));
+    // A store that has been in use does start.
+    fs::create_dir_all(pair.store.join("config"))?;
+    fs::write(pair.store.join("config/topics.json"), r#"{"topicConfigTable":{"other":{"topicName":"other"}}}"#)?;
     pair.add_master().await?;
     pair.until_readyz(503, "a_1 serving: diverged").await;
     pair.until_readyz(503, "broker 1 does not replicate from this master").await;
@@ -373,14 +378,14 @@ async fn a_master_whose_disk_was_replaced_is_not_ready_while_its_slave_has_the_o
     let backup_dir = tempfile::tempdir()?;
     let original_store = backup_dir.path().join("a");
     pair.restart_master(async |_, dir| Ok(fs::rename(dir.join("a"), &original_store)?)).await?;
-    until("the master reports that its slave has diverged", || async {
+    until("the master reports that its slave has the data", || async {
         let (status, body) = pair.master_container().http_get("/readyz").await.unwrap();
         assert_eq!(status, 503, "{body}");
-        body.contains("broker 1 does not replicate from this master")
+        body.contains("has newer data") && body.contains("give-way")
     })
     .await;
     pair.restart_master(async |_, dir| {
-        fs::remove_dir_all(dir.join("a"))?;
+        assert!(!dir.join("a").exists(), "the waiting master must not create a store");
         Ok(fs::rename(&original_store, dir.join("a"))?)
     })
     .await?;

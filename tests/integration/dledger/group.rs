@@ -299,6 +299,7 @@ pub async fn start(
     };
     let env = Env { tasks: Tasks::new(), ..env.clone() };
     let started = broker::start(Arc::clone(config), &env, Arc::new(Progress::default()), channels).await?;
+    started.handle.set_may_found(true).await;
     let service: Arc<dyn Service> = Arc::new(started.handle.clone());
     let port_table = PortTable::new(transport, &tasks);
     let request_port = port_table.open(&broker_label, SocketAddr::new(ip, config.ports.main), None, service)?;

@@ -25,7 +25,6 @@ fn registration(name: &str, data_version: i64, topics: &[&str]) -> Registration 
         network_addresses: Default::default(),
         zone: None,
         acting_master: None,
-        queries_members: false,
         uses_elections: false,
         holds_data: false,
         period: Duration::from_secs(10),
@@ -154,7 +153,6 @@ fn member(id: i64, is_pre_online: bool, old_name_servers: bool) -> Registration 
         id: BrokerId(id),
         address: format!("a{id}:1"),
         acting_master: Some(acting_master_options),
-        queries_members: false,
         uses_elections: false,
         holds_data: false,
         ..registration("a", 1, &topics)

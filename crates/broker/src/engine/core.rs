@@ -31,6 +31,7 @@ use crate::features::ha::acting_master::GroupState;
 use crate::features::ha::dledger::deferred_queries::DeferredQueries;
 use crate::features::ha::repair::Repair;
 use crate::features::ha::replication::catch_up::CatchUp;
+use crate::features::ha::replication::divergence::DivergenceDetector;
 use crate::features::ha::replication::links::ReplicationLinks;
 use crate::features::ha::replication::queue_ends::QueueEndsFetcher;
 use crate::features::ha::replication::slaves_ahead::SlavesAhead;
@@ -52,7 +53,6 @@ use crate::handlers::ha::acting_master::advance_pre_online;
 use crate::handlers::ha::dledger::metadata::{
     append_metadata_changes, finish_dispatched_deletions, is_recreating_topics, recreate_topic,
 };
-use crate::handlers::ha::replication::new_divergence_detector;
 use crate::handlers::ha::slave_sync::master::notify_table_watchers;
 use crate::handlers::ha::slave_sync::restore::offer_lost_entries;
 use crate::handlers::metadata::record_creation_latency;
@@ -181,7 +181,7 @@ impl Core {
         let log_end_at_startup = view.log_range().1;
         let group_state = GroupState::new(&config, (&loaded.slaves, loaded.awaited_slaves.as_ref()));
         let ha = HaState {
-            divergence: new_divergence_detector(&config, &group_state, log_end_at_startup),
+            divergence: DivergenceDetector::default(),
             slaves_ahead: SlavesAhead::default(),
             group: group_state,
             log: ReplicatedLog::new(EpochLog::new(loaded.epochs.clone(), loaded.slaves.epoch_seed(now, seed))),
@@ -424,6 +424,7 @@ impl Core {
             role: self.context.role,
             config: Arc::clone(&self.context.config),
             topics: self.metadata.topics.registration(permission),
+            has_held_data: self.metadata.has_held_data(&self.context.view),
         }
     }
 

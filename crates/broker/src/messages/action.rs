@@ -517,6 +517,8 @@ pub struct RegistrationInfo {
     pub config: Arc<Broker>,
     /// The topics to register.
     pub topics: RegisteredTopics,
+    /// Whether the broker has held data, which the NameServers remember for its name.
+    pub has_held_data: bool,
 }
 
 impl<E: Into<Action>> Effects<E> for Vec<Action> {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use mqcontainer_env::mailbox::{Sender, TrySendError, oneshot};
 use mqcontainer_env::{CpuUsage, Panicked, Tasks};
+use mqcontainer_protocol::headers::founding::FoundingFields;
 use mqcontainer_protocol::ids::BrokerIdentity;
 use mqcontainer_protocol::raft::{Content, MemberId};
 use mqcontainer_remoting::{Connection, Request, Service};
@@ -83,9 +84,6 @@ pub struct StartedBroker {
     pub retained_messages: i64,
     /// Publishes the topics to register and the current configuration after every change.
     pub registrations: tokio::sync::watch::Receiver<RegistrationInfo>,
-    /// Whether the broker is a master that started with an empty store. The container must then check for other brokers
-    /// with the same broker name, which may hold earlier data.
-    pub must_check_for_replicas: bool,
     /// Whether the broker is pre-online (still catching up with its group), online or diverged. It is not registered
     /// with NameServers while it is pre-online.
     pub online_status: tokio::sync::watch::Receiver<OnlineStatus>,
@@ -122,6 +120,8 @@ pub(crate) enum Control {
     Update(LiveUpdate),
     /// Says whether the broker should lead, and who should follow the current leader.
     SetPlacement(mqcontainer_raft::Placement),
+    /// Says whether the broker may win the first election of its group.
+    SetMayFound(bool),
     /// Requests the broker-wide metrics.
     BeginMetricsSnapshot(oneshot::Sender<SnapshotStart>),
     /// Requests the next chunk of per-topic and per-group metrics.
@@ -181,6 +181,19 @@ impl Handle {
     /// Returns false if the broker is too busy to accept the placement, so that the caller has to try again.
     pub fn try_set_placement(&self, placement: mqcontainer_raft::Placement) -> bool {
         !matches!(self.control.try_send(Control::SetPlacement(placement)), Err(TrySendError::Full(_)))
+    }
+
+    /// Returns what this replica would bring to the founding of its group, or `None` if it has stopped.
+    pub async fn founding_fields(&self) -> Option<FoundingFields> {
+        let (sender, receiver) = oneshot::channel();
+        let read = move |core: &Core| drop(sender.send(core.ha.founding_fields(&core.metadata, &core.context)));
+        self.send_control(Control::Inspect(Box::new(read))).await?;
+        receiver.await.ok()
+    }
+
+    /// Sets whether this replica may win the first election of its group.
+    pub async fn set_may_found(&self, may_found: bool) {
+        self.send_control(Control::SetMayFound(may_found)).await;
     }
 
     /// Returns the cluster name, broker name and broker id.

@@ -157,7 +157,8 @@ pub struct PeerChannels {
     pub disk_shares: DiskShares,
 }
 
-/// Starts a broker. `progress` reports how far the recovery of its store has come.
+/// Starts a broker. `progress` reports how far the recovery of its store has come. The broker stands in no first
+/// election before [`Handle::set_may_found`] allows it.
 ///
 /// # Errors
 /// [`StartError`]. No task or store lock of the broker remains after an error.
@@ -171,6 +172,7 @@ pub async fn start(
     let (mut store, mut core, device) = open_on_pool(&config, env, &io_share, progress, peers.archive.clone()).await?;
     let archive_stop = connect_archive_to_peers(&mut store, &core, &peers);
     store.share_disks(peers.disk_shares);
+    core.ha.set_may_found(false);
     core.context.ha_fallback = ha_fallback::offer(&config, &peers.listener, env);
     io_share.set_device(&device);
     let stored_users = access::load(&config, (env, &device), &peers.access).await??;
@@ -231,7 +233,6 @@ pub async fn start(
         handle: Handle::new(config.identity.clone(), senders, mailbox_limit(&config), &resources, users, disk_percent),
         retained_messages: store.view().retained_messages(is_user_topic),
         registrations: resources.status.registration.subscribe(),
-        must_check_for_replicas: core.ha.awaits_replicas_after_empty_start(),
         online_status: resources.status.online.subscribe(),
         raft_status: resources.status.raft.subscribe(),
         is_following: resources.status.is_following.subscribe(),

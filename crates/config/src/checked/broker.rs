@@ -79,6 +79,9 @@ pub struct Broker {
     /// Path of the broker's `.conf` file (from `include`, `brokerConfigPaths` or ADD_BROKER), or `None` if the broker
     /// is configured entirely in the TOML file.
     pub origin: Option<PathBuf>,
+    /// The addresses of the other replicas, if a cluster file lists them.
+    #[doc(hidden)]
+    pub listed_replicas: Vec<String>,
     /// The new `listenPort`, if it was changed at run time. The broker advertises it but keeps listening on `ports`.
     pub(crate) advertised_port: Option<u16>,
     /// Whether the process was started with this broker's own `.conf` file, and so hosts no other broker.
@@ -266,6 +269,7 @@ impl Broker {
             advertised_port: None,
             is_standalone: false,
             is_only_broker: false,
+            listed_replicas: Vec::new(),
             update_constraints: UpdateConstraints::default(),
             values,
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::hosts::Host;
 use super::servers::{Member, peer_list};
 use super::tables::{HOSTS_KEY, Placed, for_host};
 use crate::data_dirs::STORE_DIR;
@@ -48,6 +49,8 @@ pub(super) struct Group {
     /// The host of the master, if the file chooses it.
     pub master: Option<String>,
     pub replicas: Vec<Placed>,
+    /// The address for requests of each of `replicas`.
+    endpoints: Vec<String>,
     location: SourceLocation,
 }
 
@@ -86,6 +89,12 @@ impl Replica {
         } else {
             Mode::MasterSlave
         }
+    }
+
+    /// Returns the address for requests. Invalid keys are reported when the broker is built.
+    fn endpoint(&self) -> String {
+        let port = self.explicit.port(Section::Broker, "listenPort", &mut Errors::default());
+        self.placed.host.endpoint(port.unwrap_or(BROKER_PORT))
     }
 
     fn derive(&mut self, key: &str, value: RawValue) {
@@ -152,8 +161,14 @@ impl Group {
             }
             _ => None,
         };
+        let endpoints = replicas.iter().map(Replica::endpoint).collect();
         let replicas = replicas.into_iter().map(|replica| replica.placed).collect();
-        Some(Group { name, mode, master, replicas, location })
+        Some(Group { name, mode, master, replicas, endpoints, location })
+    }
+
+    pub(super) fn endpoints_except(&self, host: &Host) -> Vec<String> {
+        let others = self.replicas.iter().zip(&self.endpoints).filter(|(replica, _)| replica.host != *host);
+        others.map(|(_, endpoint)| endpoint.clone()).collect()
     }
 
     pub(super) fn is_elected(&self) -> bool {

@@ -130,6 +130,11 @@ impl ClusterFile {
             brokers: self.groups.iter().filter_map(|group| placed(&group.replicas)).collect(),
             cluster_host: Some(ClusterHost { name: host.name.clone(), file_digest: self.digest.clone() }),
             listed_hosts: self.host_names().map(str::to_owned).collect(),
+            listed_replicas: self
+                .groups
+                .iter()
+                .map(|group| (group.name.clone(), group.endpoints_except(host)))
+                .collect(),
             ..Document::default()
         };
         servers::derive_host_keys(&mut document, host, host_env);

@@ -18,6 +18,8 @@ pub mod broker_admin;
 pub mod client;
 pub mod container;
 pub mod controller;
+#[doc(hidden)]
+pub mod founding;
 pub mod group_admin;
 #[doc(hidden)]
 pub mod ha_fallback;

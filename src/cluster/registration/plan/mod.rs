@@ -9,8 +9,7 @@
 //!   still has its current topics.
 //! - A removed broker is unregistered and then forgotten.
 //! - With `enableSlaveActingMaster`, a broker also sends heartbeats to the NameServers where it is registered, and asks
-//!   for the members of its group (`members.rs`). These member queries run even while the broker is pre-online. A
-//!   broker with `Registration::queries_members` makes them without `enableSlaveActingMaster` too.
+//!   for the members of its group (`members.rs`). These member queries run even while the broker is pre-online.
 //!
 //! At most one registration, one heartbeat and one member query are in flight per NameServer and broker (see `state`).
 //! Changes made during a registration are sent when it completes, which coalesces many topic changes into few
@@ -153,9 +152,7 @@ impl BrokerEntry {
 
     /// Returns the interval of member queries, or `None` if the broker makes none.
     fn member_poll_interval(&self) -> Option<Duration> {
-        let registration = &self.payload.registration;
-        let interval = registration.acting_master.as_ref().map(|options| options.member_query_interval);
-        interval.or(registration.queries_members.then_some(registration.period))
+        self.acting_master_options().map(|options| options.member_query_interval)
     }
 
     fn is_pre_online(&self) -> bool {

@@ -23,6 +23,7 @@
 //! has ended. When a serving broker fails, the state changes to Failed just before these resources are released.
 
 mod divergence;
+mod founding;
 mod serve;
 mod start;
 mod stop;
@@ -69,6 +70,7 @@ pub(crate) struct LifecycleHandle {
     last_config: watch::Receiver<Arc<mqcontainer_config::Broker>>,
     upstream: watch::Receiver<MasterAddresses>,
     raft_status: watch::Receiver<Option<RaftStatusReceiver>>,
+    founding_obstacle: watch::Receiver<Option<Arc<str>>>,
     tasks: Tasks,
 }
 
@@ -86,6 +88,7 @@ impl LifecycleHandle {
         let (last_config, last_config_receiver) = watch::channel(Arc::clone(config));
         let (upstream, upstream_receiver) = watch::channel(MasterAddresses::default());
         let (raft_status, raft_status_receiver) = watch::channel(None);
+        let (founding_obstacle, founding_obstacle_receiver) = watch::channel(None);
         let tasks = shared.lifecycle_tasks.child();
         let task = LifecycleTask {
             shared: Arc::clone(shared),
@@ -98,6 +101,8 @@ impl LifecycleHandle {
             last_config,
             upstream: Arc::new(upstream),
             raft_status,
+            founding_obstacle,
+            is_restored: false,
             reported_master: None,
             duplicate_master_refusals: 0,
         };
@@ -109,6 +114,7 @@ impl LifecycleHandle {
             last_config: last_config_receiver,
             upstream: upstream_receiver,
             raft_status: raft_status_receiver,
+            founding_obstacle: founding_obstacle_receiver,
             tasks,
         }
     }
@@ -121,6 +127,11 @@ impl LifecycleHandle {
     /// Returns the broker's last settings, including the changes at run time. A restart after a failure keeps them.
     pub(super) fn last_config(&self) -> Arc<mqcontainer_config::Broker> {
         Arc::clone(&self.last_config.borrow())
+    }
+
+    /// Returns whether the broker waits because its name may have data elsewhere.
+    pub(super) fn waits_to_found(&self) -> bool {
+        self.founding_obstacle.borrow().is_some()
     }
 
     /// Returns the number of restarts after a failure.
@@ -206,6 +217,10 @@ struct LifecycleTask {
     last_config: watch::Sender<Arc<mqcontainer_config::Broker>>,
     upstream: Arc<watch::Sender<MasterAddresses>>,
     raft_status: watch::Sender<Option<RaftStatusReceiver>>,
+    /// Why the broker must not become the first master of its name.
+    founding_obstacle: watch::Sender<Option<Arc<str>>>,
+    /// Whether a start has found a restored or copied store.
+    is_restored: bool,
     /// The master addresses that the NameServers last reported.
     reported_master: Option<MasterAddresses>,
     /// Number of consecutive starts that failed because another master had the same broker name.

@@ -38,6 +38,7 @@ impl LifecycleTask {
             started.is_diverged.clone(),
         ));
         let mut address_conflict = self.watch_own_address();
+        let mut founding_obstacle = self.spawn_survey(&started);
         let failure = loop {
             tokio::select! {
                 biased;
@@ -81,6 +82,7 @@ impl LifecycleTask {
                         false => is_online = self.try_go_online(&started).await,
                     }
                 }
+                Ok(()) = founding_obstacle.changed(), if !is_online => is_online = self.try_go_online(&started).await,
                 Ok(()) = local_links.changed() => {
                     if let Some(member) = &dledger_member {
                         member.refresh_local_links();
@@ -173,6 +175,10 @@ impl LifecycleTask {
     /// Publishes what the broker is waiting for: the condition that keeps it pre-online or, for a DLedger member that
     /// is already online, a new leader. `None` means that it is not waiting.
     fn publish_pre_online_reason(&self, waiting_for: Option<Arc<str>>) {
+        let waiting_for = waiting_for.map(|reason| match &*self.founding_obstacle.borrow() {
+            Some(obstacle) => format!("{reason}; {obstacle}").into(),
+            None => reason,
+        });
         self.state.send_if_modified(|state| match state {
             State::Serving(serving) if serving.joining != waiting_for => {
                 serving.joining = waiting_for;

@@ -16,10 +16,10 @@ use super::stop::{stop_links, stop_replication};
 use super::{LifecycleTask, RunningBroker, StopReason};
 use crate::cluster::escape;
 use crate::container::dledger::group_member::DledgerMember;
-use crate::container::dledger::{first_start, peers};
+use crate::container::dledger::peers;
 use crate::container::supervisor::own_address;
 use crate::container::supervisor::ports::{BrokerPorts, StartupGate};
-use crate::container::supervisor::registration::{empty_master_unready_reason, registration};
+use crate::container::supervisor::registration::registration;
 use crate::container::supervisor::startup::{self, start_broker};
 use crate::container::supervisor::status::{Serving, State};
 
@@ -30,8 +30,9 @@ impl LifecycleTask {
         let started_at = self.now();
         let progress = Arc::new(Progress::default());
         self.state.send_replace(State::Starting { progress: Arc::clone(&progress) });
-        self.resolve_config().await.map_err(StopReason::Failed)?;
+        self.resolve_config().await;
         own_address::check(&self.shared, &self.config).await.map_err(StopReason::Failed)?;
+        self.prepare_founding(&progress).await?;
         let gate = StartupGate::new(&self.config, &progress, &self.shared);
         let weight = usize::try_from(self.config.limits.cpu_weight).unwrap_or(1);
         let env = Env { tasks: self.shared.env.tasks.with_cpu_share(weight), ..self.shared.env.clone() };
@@ -67,17 +68,13 @@ impl LifecycleTask {
             disk_shares: self.shared.disk_shares.clone(),
         };
         let startup = start_broker(&env, &self.label, (&self.config, &self.other_store_dirs), &progress, peer_channels);
-        let mut started = match startup.await {
+        let started = match startup.await {
             Ok(started) => started,
             Err(reason) => {
                 ports.close().await;
                 return Err(StopReason::Failed(reason));
             }
         };
-        // A master with an empty store checks for other brokers with its broker name, because they may hold messages
-        // that it lacks. The check is skipped if the only NameServer is the embedded one and has just started, because
-        // that NameServer cannot know those brokers yet.
-        started.must_check_for_replicas &= self.shared.namesrv_knows_other_brokers();
         if self.tasks.is_cancelled() {
             tokio::join!(ports.close(), started.handle.stop());
             stop_links(&started.replication_tasks).await;
@@ -100,8 +97,7 @@ impl LifecycleTask {
             recovered: progress.records(),
             messages: started.retained_messages,
             joining: waiting_for,
-            // `apart` warns operators that the commit log has, or may have, diverged from that of another broker.
-            apart: empty_master_unready_reason(&self.config.identity, &started, &self.shared.registrar),
+            apart: None,
         };
         log_start(&self.label, &serving);
         let is_pre_online = serving.joining.is_some();
@@ -116,11 +112,10 @@ impl LifecycleTask {
         Ok(RunningBroker { started, ports, members, dledger_member })
     }
 
-    /// Resolves the host names and the DLedger peers, and fails if it is not safe to start with those peers.
-    async fn resolve_config(&mut self) -> Result<(), String> {
+    /// Resolves the host names and the DLedger peers.
+    async fn resolve_config(&mut self) {
         self.config = startup::resolve_hosts(&self.config, self.shared.bind).await;
         self.config = peers::with_effective_peers(&self.shared.env, &self.config).await;
-        first_start::check(&self.shared, &self.config).await
     }
 
     /// Binds the client ports. A guard applies access control and quotas to each request on them. `users` is the table

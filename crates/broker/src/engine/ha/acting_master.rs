@@ -18,7 +18,6 @@ pub(crate) fn on_live_members_reported(
     members: Members,
     actions: &mut Vec<Action>,
 ) {
-    ha.update_awaited_replicas(context, &members, actions);
     if !context.config.group.acting_master {
         return;
     }

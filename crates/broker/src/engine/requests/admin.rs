@@ -101,7 +101,11 @@ impl Core {
             own::FORGET_SLAVE => Ok(self.ha.forget_slave(&self.context, command)?.into()),
             own::TRANSFER_LEADERSHIP => Ok(self.ha.transfer_leadership(&self.context, command)?.into()),
             request::NOTIFY_BROKER_ROLE_CHANGED => Ok(self.ha.on_role_change_notification().into()),
-            request::GET_BROKER_EPOCH_CACHE => Ok(self.ha.epoch_cache_response(&self.context).into()),
+            request::GET_BROKER_EPOCH_CACHE => {
+                let mut response = self.ha.epoch_cache_response(&self.context);
+                self.ha.founding_fields(&self.metadata, &self.context).encode(&mut response.ext);
+                Ok(response.into())
+            }
             request::GET_BROKER_CONFIG => Ok(broker_config::get_config(&self.config_version, &self.context).into()),
             request::GET_BROKER_RUNTIME_INFO => Ok(self.runtime_info().into()),
             request::GET_TOPIC_STATS_INFO => {

@@ -20,11 +20,10 @@ pub enum OnlineStatus {
     /// The broker is registered and serves clients.
     Online,
     /// The broker serves the data that it has, but its log has diverged from that of its master or of one of its
-    /// slaves. A master that started with an empty log also has this status until a registered slave connects, because
-    /// that slave may have older messages. A restored master with this status may refuse all clients
+    /// slaves. A restored master with this status may refuse all clients
     /// (`replication/slaves_ahead.rs`).
     Diverged {
-        /// A description of how the logs differ and how to resolve it, or of the slave that the master waits for.
+        /// A description of how the logs differ and how to resolve it.
         reason: String,
     },
 }

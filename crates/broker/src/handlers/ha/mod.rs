@@ -4,6 +4,7 @@
 pub(crate) mod acting_master;
 pub(crate) mod controller_mode;
 pub(crate) mod dledger;
+pub(crate) mod founding;
 pub(crate) mod placement;
 pub(crate) mod repair;
 pub mod replication;

@@ -392,6 +392,7 @@ impl Actor {
                 drop(response.send(group_view(&self.machine.core.ha, &self.machine.core.context)))
             }
             Control::SetPlacement(placement) => self.machine.core.ha.set_placement(placement),
+            Control::SetMayFound(may_found) => self.machine.core.ha.set_may_found(may_found),
             Control::Inspect(inspect) => inspect(&self.machine.core),
             Control::ConnectionClosed(connection) => self.on_connections_closed(&[connection.id()]),
         }

@@ -12,12 +12,16 @@ use crate::handlers::ha::requirements::Mastership;
 /// The longest postponement. Consumers need a master even if it cannot accept sends.
 const POSTPONEMENT_MILLIS_MAX: i64 = 1_000;
 
+/// How often a broker without data checks whether it has some. A new topic is registered at once anyway.
+const DATA_CHECK_INTERVAL_MILLIS: i64 = 1_000;
+
 #[derive(Default)]
 pub(super) struct Postponement {
     /// Whether this replica has followed a master since it last registered as one.
     has_predecessor: bool,
     /// Set while a registration is postponed.
     until: Option<Moment>,
+    next_data_check_at: Moment,
 }
 
 impl ActorHost {
@@ -38,8 +42,17 @@ impl ActorHost {
     /// Runs after every turn.
     pub(super) fn update_postponement(&mut self, core: &Core) {
         self.postponement.has_predecessor |= core.context.is_slave() && core.ha.is_following();
-        if self.postponement.until.is_some() {
+        if self.postponement.until.is_some() || self.has_unregistered_data(core) {
             self.publish_registration(core);
         }
+    }
+
+    fn has_unregistered_data(&mut self, core: &Core) -> bool {
+        let now = core.context.time.steady;
+        if now < self.postponement.next_data_check_at {
+            return false;
+        }
+        self.postponement.next_data_check_at = now.plus(DATA_CHECK_INTERVAL_MILLIS);
+        !self.resources.status.registration.borrow().has_held_data && core.metadata.has_held_data(&core.context.view)
     }
 }

@@ -33,8 +33,7 @@ pub struct ReplicationLinks {
     /// Whether the local log is known to match the leader's.
     pub logs_match: bool,
     /// If replication has stopped because the logs of master and slave have diverged, the explanation for the operator.
-    /// This broker may be either of the two. Also set while a master that started with an empty log waits for a slave
-    /// that may have older messages.
+    /// This broker may be either of the two.
     pub divergence_reason: Option<String>,
     /// Whether the master has deleted the part of the log that this slave needs next. The handshake still succeeds, so
     /// only data from a master ends this state.

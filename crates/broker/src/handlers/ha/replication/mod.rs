@@ -11,7 +11,7 @@ pub mod slave;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mqcontainer_config::{Broker, FlushDiskType, Role};
+use mqcontainer_config::FlushDiskType;
 use mqcontainer_protocol::ha::Dialect;
 use mqcontainer_protocol::ids::{BrokerId, Millis, PhysicalOffset};
 use mqcontainer_replication::ack::{self, ReplicaCounts};
@@ -24,11 +24,9 @@ use crate::basics::context::{BrokerContext, follower_id};
 use crate::basics::durability::Durability;
 use crate::basics::error::Error;
 use crate::features::ha::HaState;
-use crate::features::ha::acting_master::GroupState;
 use crate::features::ha::dledger::Member;
-use crate::features::ha::member_group::Members;
 use crate::features::ha::replication::QueueEndsEffect;
-use crate::features::ha::replication::divergence::{DivergenceDetector, is_behind_retention};
+use crate::features::ha::replication::divergence::is_behind_retention;
 use crate::messages::action::{Action, AfterCall};
 
 impl HaState {
@@ -323,13 +321,6 @@ impl HaState {
         })
     }
 
-    /// Returns whether this master started with an empty commit log and still waits for the other brokers of its group,
-    /// which may have older messages. It waits until the NameServers have listed them and they have connected.
-    #[must_use]
-    pub(crate) fn awaits_replicas_after_empty_start(&self) -> bool {
-        self.divergence.is_awaiting_members()
-    }
-
     /// Checks whether the handshake of a slave that is not replicating yet shows that its log has diverged from this
     /// master's. `end` is the offset from which the slave asks to replicate.
     pub(crate) fn check_handshake_for_divergence(
@@ -345,7 +336,7 @@ impl HaState {
         if is_behind_retention(end, log_start) {
             self.divergence.on_slave_behind_retention(slave);
         } else {
-            self.divergence.on_handshake(slave, end, log_end);
+            self.divergence.on_handshake(slave, log_end);
         }
         self.update_divergence(context);
     }
@@ -362,34 +353,14 @@ impl HaState {
         }
     }
 
-    /// Updates the brokers that a master with an empty commit log waits for, using the members that the NameServers
-    /// reported.
-    pub(crate) fn update_awaited_replicas(
-        &mut self,
-        context: &BrokerContext,
-        members: &Members,
-        actions: &mut Vec<Action>,
-    ) {
-        if !self.divergence.is_awaiting_members() {
-            return;
-        }
-        self.divergence.on_members(context.identity.id, members, &self.log.progress);
-        self.update_divergence(context);
-        // Report the online status even if it has not changed, because the container keeps this master
-        // unready until the first report.
-        self.group.reported_status = Some(self.online_status());
-        actions.extend(self.group.reported_status.clone().map(Action::SetOnlineStatus));
-    }
-
-    /// Sets `divergence_reason` to the reason why this master is not ready: a slave is ahead, has diverged or has yet
-    /// to connect. Clears the field otherwise.
+    /// Sets `divergence_reason` to the reason why this master is not ready: a slave is ahead or has diverged.
+    /// Clears the field otherwise.
     fn update_divergence(&mut self, context: &BrokerContext) {
         let refusal = self.slaves_ahead.refusal().map(|reason| format!("diverged: {reason}"));
         self.group.slaves.set_has_slave_ahead(refusal.is_some());
         match refusal.or_else(|| self.divergence.divergence_reason()) {
             Some(reason) => self.mark_diverged(context, reason),
-            // No warning is logged, because every new master-slave pair starts in this state.
-            None => self.links.divergence_reason = self.divergence.waiting_reason(),
+            None => self.links.divergence_reason = None,
         }
     }
 }
@@ -402,12 +373,4 @@ impl From<QueueEndsEffect> for Action {
             QueueEndsEffect::Clear => Action::ClearQueueEnds,
         }
     }
-}
-
-/// Creates the divergence detector of a broker whose commit log ends at `end` at startup. A master that starts with no
-/// messages, no known slaves and no pre-online phase may have lost its disk. Only such a master has to check whether
-/// other replicas hold older messages.
-pub(crate) fn new_divergence_detector(config: &Broker, group: &GroupState, end: PhysicalOffset) -> DivergenceDetector {
-    let is_master = config.dledger.is_none() && config.role != Role::Slave;
-    DivergenceDetector::new(is_master && !group.is_pre_online() && end.0 == 0 && group.slaves.ids().next().is_none())
 }

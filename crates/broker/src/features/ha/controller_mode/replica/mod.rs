@@ -92,6 +92,10 @@ pub struct Replica {
     /// The id of this incarnation.
     incarnation: i64,
     history: History,
+    /// Whether this replica is known to belong to a group that has had its first election.
+    has_joined: bool,
+    /// Whether it may be elected before that. If not, it reports itself as a learner, which every Controller passes over.
+    may_found: bool,
     /// The newest epoch in which this incarnation has led or has caught up with the master.
     synced_epoch: Term,
     /// What the whole SyncStateSet had when this replica last led. It outlasts a handover, so that the Controller
@@ -135,6 +139,8 @@ impl Replica {
             min_in_sync: config.replication.min_in_sync as usize,
             incarnation,
             history,
+            has_joined: false,
+            may_found: true,
             synced_epoch: Term(0),
             confirmed_end: None,
             reachability: Reachability::new(millis(mode.heartbeat_timeout)),
@@ -166,6 +172,10 @@ impl Replica {
     /// Sets whether this replica should be master only if no other can.
     pub(crate) fn set_maintenance(&mut self, is_on: bool) {
         self.session.set_maintenance(self.now, is_on);
+    }
+
+    pub(crate) fn set_may_found(&mut self, may_found: bool) {
+        self.may_found = may_found;
     }
 
     pub(crate) fn set_controllers(&mut self, addresses: &[String]) {
@@ -221,6 +231,7 @@ impl Replica {
         } else {
             Term(epoch).max(number(broker_state.epochs.last()))
         });
+        self.has_joined = !self.is_founding(written);
         let report = ReplicaReport {
             life: self.incarnation,
             known_epoch: epoch,
@@ -228,7 +239,7 @@ impl Replica {
             in_doubt: self.suspects_log_loss,
             unfit: is_disk_unhealthy,
             stopping: self.shutdown_deadline.is_some() && !is_master,
-            learner: self.mode.is_learner,
+            learner: self.mode.is_learner || !(self.has_joined || self.may_found),
         };
         let incarnation_report = IncarnationReport {
             lives: self.history.incarnations.clone(),

@@ -18,6 +18,15 @@ use crate::features::ha::controller_mode::{ALL_IN_SYNC_STATE_SET, ReplicaIds, Re
 use crate::features::ha::upstream::MasterAddresses;
 
 impl Replica {
+    /// Returns whether this replica, whose log ends at `written`, has yet to join an elected group. It has joined once it
+    /// is in the SyncStateSet, or has a log that the Controller can compare with the group's.
+    pub(crate) fn is_founding(&self, written: PhysicalOffset) -> bool {
+        let in_sync = self.assignment.as_ref().map_or(&[][..], |it| &it.sync_state_set.sync_state_set);
+        let is_in_sync = self.id().is_some_and(|id| in_sync.contains(&id.0));
+        let has_group = !in_sync.is_empty() || self.history.log_origin.is_some();
+        !(self.has_joined || is_in_sync || has_group && written.0 > 0)
+    }
+
     /// Returns the id that the Controller assigned to this replica.
     #[must_use]
     pub fn id(&self) -> Option<BrokerId> {
