@@ -1,5 +1,6 @@
 //! `mqcontainer broker`: shows and verifies brokers, and changes which of them run, lead and accept sends.
 
+mod afresh;
 mod container;
 mod drain;
 mod findings;
@@ -53,6 +54,8 @@ enum Action {
     Forget(replicas::Forget),
     /// Stop reporting the replicas of all broker names on a lost host, in Controller mode
     ForgetHost(lost_host::ForgetHost),
+    /// Give up a broker name's lost data, so that the remaining replicas may start without it
+    StartAfresh(afresh::StartAfresh),
     /// Stop new sends to a broker name, and show what remains on it
     Drain(drain::Drain),
     /// Let producers send to a drained broker name again
@@ -118,6 +121,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         Action::Rebalance { dry_run, .. } => masters::rebalance(dry_run, admin, out).await,
         Action::Forget(arguments) => replicas::forget(arguments, admin, out).await,
         Action::ForgetHost(arguments) => lost_host::forget(arguments, admin, out).await,
+        Action::StartAfresh(arguments) => afresh::start_afresh(arguments, admin, out).await,
         Action::Drain(arguments) => drain::drain(arguments, admin, out).await,
         Action::Resume { name } => drain::resume(&name, admin, out).await,
         Action::Verify(arguments) => verify::verify(arguments, admin, out).await,
