@@ -12,6 +12,8 @@ mod faults {
     pub mod crash;
     pub mod disasters;
     pub mod dns;
+    pub mod founding;
+    pub mod growth;
     pub mod hostile;
     pub mod hosts;
     pub mod idle_priority;
