@@ -178,6 +178,20 @@ fn the_expanded_file_is_equivalent_and_has_no_secret() {
 }
 
 #[test]
+fn the_examples_grow_into_each_other_with_the_same_directories() {
+    let example = |name: &str| load(&repository_file(&format!("examples/{name}.toml")), &env_of("a")).unwrap().0;
+    for (from, to) in [("single", "crossed"), ("crossed", "controller"), ("crossed", "dledger")] {
+        let (old, new) = (example(from), example(to));
+        assert_eq!(old.namesrv.unwrap().kv_config, new.namesrv.unwrap().kv_config);
+        for broker in &old.brokers {
+            let grown = new.brokers.iter().find(|it| it.identity.name == broker.identity.name).unwrap();
+            assert_eq!((&broker.store.root, broker.client_endpoint()), (&grown.store.root, grown.client_endpoint()));
+        }
+    }
+    assert_eq!(example("dledger").brokers[1].listed_replicas, ["10.0.0.2:10921", "10.0.0.3:10921"]);
+}
+
+#[test]
 fn the_digest_depends_only_on_the_written_settings() {
     let digest = |host: &str, tables: &str| on(host, tables).cluster_host.unwrap().file_digest;
     let store = "storePathRootDir = '/${env:MQCONTAINER_HOST}'\n";
