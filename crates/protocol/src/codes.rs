@@ -88,6 +88,8 @@ pub mod own {
     pub const GET_MAINTENANCE: i32 = 990_468;
     /// Makes a container spread the masters of its cluster evenly (headers/placement.rs).
     pub const REBALANCE_MASTERS: i32 = 990_469;
+    /// A replica's query for the condition of another one (body/condition.rs).
+    pub const GET_CONDITION: i32 = 990_490;
 
     /// Asks a replica whether its commit log is the one that its group uses (body/resync.rs).
     pub const GET_LOG_STANDING: i32 = 990_470;

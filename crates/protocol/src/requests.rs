@@ -367,6 +367,7 @@ broker_table! {
         GET_TIMER_METRICS                        | List          | Control | Nothing  | Local;
         NOTIFY_MIN_BROKER_ID_CHANGE              | ClusterUpdate | Control | Nothing  | Local;
         EXCHANGE_BROKER_HA_INFO                  | ClusterUpdate | Control | Nothing  | Local;
+        own::GET_CONDITION                       | ClusterGet    | Control | Nothing  | Local;
         GET_BROKER_HA_STATUS                     | ClusterGet    | Control | Nothing  | Local;
         RESET_MASTER_FLUSH_OFFSET                | ClusterUpdate | Control | Nothing  | Local;
         own::FORGET_SLAVE                        | ClusterUpdate | Control | Nothing  | Local;

@@ -51,7 +51,7 @@ const RULES: &[(Rights, &[i32])] = &[
     (&[("Group:*", "List")], &[201]),
     (&[("Topic:*", "List"), ("Group:*", "List")], &[402]),
     (&[(CLUSTER, "Get")], &[26, 28, 43, 45, 60, 204, 315, 317, 328, 907, 1007, 3004, 3005, 3009, 3010, 200_074]),
-    (&[(CLUSTER, "Get")], &[own::WATCH_TABLES, own::QUEUE_ENDS, own::GET_PROCESS_STATUS]),
+    (&[(CLUSTER, "Get")], &[own::WATCH_TABLES, own::QUEUE_ENDS, own::GET_PROCESS_STATUS, own::GET_CONDITION]),
     (&[(CLUSTER, "Update")], &[own::TRANSFER_LEADERSHIP]),
     (&[(CLUSTER, "Update")], &[25, 306, 316, 329, 905, 906, 908, 1008, 3001, 3002, 3003, 3006, 3007, 3008]),
     (&[(CLUSTER, "Update")], &[own::OPEN_RELAY]),

@@ -7,6 +7,8 @@
 
 pub mod access;
 pub mod assignment;
+#[doc(hidden)]
+pub mod condition;
 pub mod connection;
 pub mod consume_queue;
 pub mod controller;

@@ -162,6 +162,8 @@ header! {
 
 /// Keys that are added to the table of 28 GET_BROKER_RUNTIME_INFO.
 pub mod runtime_key {
+    /// The condition of the replica, as JSON (body/condition.rs).
+    pub const CONDITION: &str = "replicaCondition";
     /// The damage and losses of the store, as JSON (body/findings.rs). It is absent if there are none.
     pub const STORE_FINDINGS: &str = "storeFindings";
     /// Why a master rejects sends. It is empty if the master accepts them.

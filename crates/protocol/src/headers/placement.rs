@@ -22,6 +22,14 @@ header! {
 }
 
 header! {
+    /// Added to a replica's heartbeat for the Controller, since 0.1.4.
+    LackFlag = "LackFlag" {
+        /// Whether the replica lacks old messages, tables or intact records that another one has.
+        lacks_data: bool => "lacksData" or false,
+    }
+}
+
+header! {
     /// Added to the Controller leader's response to a heartbeat, since 0.1.3.
     SteadyFlag = "SteadyFlag" {
         /// Whether nothing suggests that the group's master is about to move, so that its replicas may send less.
