@@ -45,6 +45,9 @@ pub enum Error {
         /// The file or directory.
         path: PathBuf,
     },
+    /// The log lacks unexpired messages, which the next master may have.
+    #[error("this broker lacks older messages that another replica may have; try again later")]
+    OnOtherReplica,
     /// A file system call failed.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {
@@ -168,7 +171,13 @@ impl Error {
     /// Returns whether the read must be repeated after a repair.
     #[must_use]
     pub fn is_awaiting_repair(&self) -> bool {
-        matches!(self, Error::AwaitingRepair { .. } | Error::Unreadable { .. } | Error::AwaitingRebuild { .. })
+        matches!(
+            self,
+            Error::AwaitingRepair { .. }
+                | Error::Unreadable { .. }
+                | Error::AwaitingRebuild { .. }
+                | Error::OnOtherReplica
+        )
     }
 
     /// Returns whether the fault lies with the file, so that a new file would not have it.

@@ -260,6 +260,7 @@ impl Job {
                 queues.ends_file.retry_saving_expired(disk, queues);
                 shared.clock.save_if_due(disk, &store.root);
                 losses.save_if_changed(disk);
+                shared.missing_files.date_if_unknown(log);
                 WorkResult::CheckDisk(check_disk(store, log, queues, archive, disk, input))
             }
             Work::DeleteSegments { segments, log_start } => {

@@ -26,6 +26,9 @@ pub(super) struct LossCounts {
     /// The names of their directories, oldest first.
     pub(super) quarantine_dirs: Vec<String>,
     pub(super) unexpired_files_deleted: u64,
+    /// The metadata files that were lost, until their content has been fetched from another replica.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) lost_tables: Vec<String>,
 }
 
 /// The counts and their file.
@@ -59,7 +62,13 @@ impl Losses {
 
     /// Resets the counts, and returns what they were.
     pub(super) fn clear(&self) -> LossCounts {
-        std::mem::take(&mut *self.current.lock())
+        let mut counts = self.current.lock();
+        let cleared = LossCounts { lost_tables: counts.lost_tables.clone(), ..LossCounts::default() };
+        std::mem::replace(&mut *counts, cleared)
+    }
+
+    pub(super) fn set_lost_tables(&self, names: Vec<String>) {
+        self.current.lock().lost_tables = names;
     }
 
     pub(super) fn add_quarantined(&self, dir_name: String, messages: u64) {

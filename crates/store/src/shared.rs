@@ -29,6 +29,7 @@ use super::options::{LiveSettings, Options};
 use super::read::LogReader;
 use super::read::block_cache::BlockCache;
 use super::repair::RepairTarget;
+use super::retention::missing_files::MissingFiles;
 use super::timers::{PublishedTimerState, WheelParts};
 
 /// The parts of the store that several tasks use concurrently.
@@ -56,6 +57,7 @@ pub(super) struct Shared {
     pub(super) clock: SavedClock,
     pub(super) disk_status: DiskStatus,
     pub(super) losses: Losses,
+    pub(super) missing_files: MissingFiles,
     /// Store time of the newest appended record.
     pub(super) newest_time: AtomicI64,
 }
@@ -97,6 +99,7 @@ impl Shared {
             clock: SavedClock::default(),
             disk_status: DiskStatus::default(),
             losses,
+            missing_files: MissingFiles::default(),
             newest_time: AtomicI64::new(0),
             options,
         })

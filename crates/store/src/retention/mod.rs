@@ -16,6 +16,7 @@
 pub(super) mod delete;
 pub(super) mod disk_usage;
 pub(super) mod floor_search;
+pub(super) mod missing_files;
 pub(super) mod pins;
 pub(super) mod policy;
 pub(super) mod store_files;

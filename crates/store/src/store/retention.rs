@@ -18,14 +18,14 @@ use super::disk_limits::limit_to_size;
 use super::disk_shares::Assessment;
 use super::{Event, Store};
 use crate::archive::Pressure;
-use crate::clock::Expiring;
+use crate::clock::{Cutoff, Expiring};
 use crate::disk_space::limits::{LogDisk, PendingWorkPolicy};
 use crate::disk_space::max_size::Cleaning;
 use crate::files::open_files::FileId;
 use crate::job::Work;
 use crate::retention::disk_usage::{DiskCheckInput, DiskReport, OldestPendingMessages, PinSearch};
 use crate::retention::pins::{DiskPressure, RetentionPins};
-use crate::retention::policy;
+use crate::retention::policy::{self, SegmentInfo};
 
 /// Number of disk usage checks that ignore `deleteWhen` after an operator has requested deletion (Java:
 /// `MAX_MANUAL_DELETE_FILE_TIMES`).
@@ -174,7 +174,8 @@ impl Store {
         // A replica's log start may have moved since the check ran.
         let log_start = self.shared.log.start();
         let segments: Vec<_> = report.segments.iter().copied().filter(|segment| segment.base >= log_start.0).collect();
-        let cutoff = self.shared.clock.get().cutoff(Expiring::Files, millis(retention.file_reserved));
+        let cutoff = self.file_cutoff();
+        self.shared.missing_files.check_expiry(log_start, &cutoff);
         let Assessment { needs, verdict, is_disk_low, size } = self.assess_space(report, retention);
         let mut decision = policy::decide(retention, &segments, first_retained_base, needs, (now, &cutoff), is_manual);
         self.shared.clock.set_holds_back_files(decision.is_expiry_held_back);
@@ -228,7 +229,7 @@ impl Store {
         if !is_copying && !awaits_archive {
             self.retention.manual_checks_left = self.retention.manual_checks_left.saturating_sub(1);
         }
-        self.schedule_segment_deletion(decision.to_delete);
+        self.schedule_segment_deletion(decision.to_delete, &segments);
         if is_disk_low {
             self.shared.losses.add_unexpired_files(policy::count_unexpired(
                 &segments,
@@ -236,6 +237,11 @@ impl Store {
                 self.shared.log.start(),
             ));
         }
+    }
+
+    pub(super) fn file_cutoff(&self) -> Cutoff {
+        let reserved = self.shared.settings.get().retention.file_reserved;
+        self.shared.clock.get().cutoff(Expiring::Files, millis(reserved))
     }
 
     /// Returns whether files may be deleted only after a more thorough check, and prepares that check. The files may hold
@@ -313,7 +319,7 @@ impl Store {
 
     /// Schedules the deletion of those candidate log files that the checkpoint covers, and requests a checkpoint for
     /// the rest.
-    fn schedule_segment_deletion(&mut self, candidates: Vec<i64>) {
+    fn schedule_segment_deletion(&mut self, candidates: Vec<i64>, files: &[SegmentInfo]) {
         let checkpointed_base = self.shared.log.file_start(self.maintenance.checkpoint().queues_flushed_up_to);
         let candidate_count = candidates.len();
         let segments = policy::limit_to_checkpointed(candidates, checkpointed_base, self.maintenance.is_out_of_space);
@@ -322,6 +328,9 @@ impl Store {
         }
         let Some(last) = segments.last() else { return };
         let log_start = PhysicalOffset(last + self.shared.log.segment_bytes());
+        if let Some(file) = files.iter().find(|file| file.base == *last) {
+            self.shared.missing_files.on_deleting(file, log_start, &self.file_cutoff());
+        }
         // Move the log start first, so that readers stop using the files before they are deleted.
         self.shared.log.set_start(log_start);
         self.shared.files.close(|id| matches!(id, FileId::Segment(base) if base < log_start.0));

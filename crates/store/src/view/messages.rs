@@ -37,7 +37,10 @@ impl View {
     pub fn read_batch(&self, request: &ReadRequest<'_>, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
         let archive = self.archive_reader();
         let Shared { options, settings, .. } = &*self.shared;
-        let read_from_log = || self.shared.log_reader().read_batch(request, options, settings, read_mode);
+        let read_from_log = || {
+            let batch = self.shared.log_reader().read_batch(request, options, settings, read_mode)?;
+            self.check_none_skipped(request.topic, request.queue, request.from, read_mode).map(|()| batch)
+        };
         self.read_across_archive(|| {
             let Some(archived) = archive.queue(request.topic, request.queue) else {
                 return read_from_log();
@@ -72,7 +75,10 @@ impl View {
         let archive = self.archive_reader();
         self.read_across_archive(|| match archive.queue(topic, queue).filter(|it| it.serves(from)) {
             Some(archived) => archived.scan(&archive, from, limit, read_mode),
-            None => self.shared.log_reader().scan_queue(topic, queue, from, limit, read_mode),
+            None => {
+                let scan = self.shared.log_reader().scan_queue(topic, queue, from, limit, read_mode)?;
+                self.check_none_skipped(topic, queue, from, read_mode).map(|()| scan)
+            }
         })
     }
 

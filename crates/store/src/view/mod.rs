@@ -6,6 +6,7 @@
 mod archive;
 mod damage;
 mod findings;
+mod losses;
 mod messages;
 mod queues;
 mod retention;
