@@ -105,7 +105,7 @@ pub use {
     copy::MessageCopy,
     groups::is_system as is_system_group,
     health::{
-        ArchiveCondition, ArchiveFault, Finding, FindingKind, ReplicaState, Subject, describe_drift,
+        ArchiveCondition, ArchiveFault, Finding, FindingKind, ReplicaState, Subject, describe_drift, describe_lack,
         describe_store_findings,
     },
     inventory::Inventory,

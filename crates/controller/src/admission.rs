@@ -315,6 +315,7 @@ mod tests {
             log_end: LogPosition { epoch: 1, offset: 0 },
             priority: 0,
             is_in_maintenance: false,
+            lacks_data: false,
             report: Some(ReplicaReport { life: starts[starts.len() - 1], known_epoch, ..Default::default() }),
             incarnation_report: Some(IncarnationReport {
                 lives: starts.iter().copied().collect(),

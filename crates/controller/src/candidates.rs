@@ -57,10 +57,12 @@ impl Election<'_> {
         let confirmed = self.liveness.confirmed_by_master(self.group).filter(|_| is_handover);
         let best = self.in_sync_candidates().max_by_key(|(id, heartbeat)| {
             let is_reachable = self.member_that_cannot_reach(*id).is_none();
-            let is_leaving = is_handover && heartbeat.is_in_maintenance && self.group.master_id() == Some(*id);
+            let is_leaving = heartbeat.is_in_maintenance && self.group.master_id() == Some(*id);
             let log_end = confirmed.max(Some(heartbeat.log_end));
             let preference = self.preference(*id, heartbeat);
-            (!heartbeat.is_unfit(), is_handover && is_reachable, !is_leaving, log_end, is_reachable, preference)
+            // After a failure, the longest log wins even if it lacks older data. That replica then hands over.
+            let handover_rank = is_handover.then_some((is_reachable, !heartbeat.lacks_data, !is_leaving));
+            (!heartbeat.is_unfit(), handover_rank, log_end, is_reachable, preference)
         });
         best.map(|(id, _)| id)
     }
@@ -164,10 +166,10 @@ impl Election<'_> {
         (heartbeat.log_end, self.preference(*id, heartbeat))
     }
 
-    /// Orders equally safe candidates. The best is not in maintenance, and then has the lowest priority value, the
+    /// Orders equally safe candidates. The best is the fittest, and then has the lowest priority value, the
     /// fewest masters in its container and the lowest id.
     fn preference(&self, id: i64, heartbeat: &Heartbeat) -> impl Ord + use<> {
         let masters = heartbeat.open_connection().map(|it| self.master_counts.other_masters(&self.group.name, it));
-        Reverse((heartbeat.is_in_maintenance, heartbeat.priority, masters, id))
+        (heartbeat.fitness(), Reverse((heartbeat.priority, masters, id)))
     }
 }

@@ -123,14 +123,10 @@ impl Election<'_> {
         None
     }
 
-    /// Returns whether the master should leave its role to another replica, because of its disk or of maintenance.
+    /// Returns whether the master should leave its role to another replica, because of its condition.
     fn has_fitter_successor(&self, master: Master) -> bool {
         let Some(current) = self.liveness.heartbeats.get(&master.id) else { return false };
-        let mut others = self.successors().filter(|(id, _)| *id != master.id);
-        if current.is_unfit() {
-            return others.next().is_some();
-        }
-        current.is_in_maintenance && others.any(|(_, other)| !other.is_in_maintenance)
+        self.successors().any(|(_, other)| other.fitness() > current.fitness())
     }
 
     /// Returns the replicas to which a running master may hand over: they have every acknowledged message and a healthy
@@ -171,6 +167,7 @@ impl Election<'_> {
         // A lower priority value is better.
         let preferred = self
             .successors()
+            .filter(|(_, heartbeat)| !heartbeat.lacks_data)
             .filter(|(_, heartbeat)| heartbeat.priority < master_heartbeat.priority && heartbeat.report.is_some());
         preferred.min_by_key(|(_, heartbeat)| heartbeat.priority).map(|(id, _)| id)
     }
@@ -276,6 +273,14 @@ impl Election<'_> {
         }
         if self.liveness.heartbeats.get(&id).is_some_and(|heartbeat| heartbeat.is_in_maintenance) {
             return Err(Error::Invalid(format!("replica {id} is in maintenance; end that first")));
+        }
+        if let Some(chosen) = self.liveness.heartbeats.get(&id)
+            && self.successors().any(|(_, other)| other.fitness() > chosen.fitness())
+        {
+            return Err(Error::Invalid(format!(
+                "replica {id} would hand over at once, because its store is full, damaged or incomplete; see \
+                 \"mqcontainer status\""
+            )));
         }
         self.member_that_cannot_reach(id).map_or(Ok(()), |from| Err(Error::Unreachable { from, to: id }))
     }

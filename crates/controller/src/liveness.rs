@@ -9,7 +9,7 @@ use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::incarnation::{ConfirmedEnd, IncarnationReport, KnownAssignment};
 use mqcontainer_protocol::headers::lease::ReplicaReport;
 use mqcontainer_protocol::headers::namesrv::BrokerHeartbeatRequest;
-use mqcontainer_protocol::headers::placement::MaintenanceFields;
+use mqcontainer_protocol::headers::placement::{LackFlag, MaintenanceFields};
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
 
 use super::error::Error;
@@ -56,6 +56,8 @@ pub(super) struct Heartbeat {
     pub(super) priority: i32,
     /// Whether the replica should be master only if no other can.
     pub(super) is_in_maintenance: bool,
+    /// Whether the replica lacks something that another one has. It may still have the newest messages.
+    pub(super) lacks_data: bool,
     /// Extra state that mqcontainer replicas report. `None` for a Java broker.
     pub(super) report: Option<ReplicaReport>,
     /// `None` for a Java broker and for mqcontainer 0.1.0, like the two fields that follow.
@@ -101,6 +103,14 @@ impl Heartbeat {
     /// Returns whether the sender should not be master, because its disk is full or hangs.
     pub(super) fn is_unfit(&self) -> bool {
         self.report_satisfies(|report| report.unfit)
+    }
+
+    /// Returns a key by which the replica that is fitter to lead sorts last, in the order of `Condition::may_lead`.
+    pub(super) fn fitness(&self) -> impl Ord + use<> {
+        match self.is_unfit() {
+            true => None,
+            false => Some((!self.lacks_data, !self.is_in_maintenance)),
+        }
     }
 
     /// Returns whether the sender has neither been master nor caught up with one since its start.
@@ -226,6 +236,7 @@ impl Liveness {
                 offset: header.max_offset.unwrap_or_default().0,
             },
             priority: header.election_priority.unwrap_or(i32::MAX),
+            lacks_data: LackFlag::decode(&command.ext).is_ok_and(|flag| flag.lacks_data),
             is_in_maintenance: MaintenanceFields::decode(&command.ext).is_ok_and(|fields| fields.is_on),
             report: ReplicaReport::decode(&command.ext).ok(),
             incarnation_report: IncarnationReport::decode(&command.ext).ok(),

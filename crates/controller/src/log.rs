@@ -438,7 +438,7 @@ impl Log {
         // A saved entry of another term may belong to a divergent history, so its index does not count as durable.
         let durable =
             if self.saved.1.epoch == self.newest_entry.position.epoch { self.saved.1.end } else { PhysicalOffset(0) };
-        LogExtent { end: self.end(), durable, fsynced: durable, has_disk_space: true }
+        LogExtent { end: self.end(), durable, fsynced: durable }
     }
 }
 

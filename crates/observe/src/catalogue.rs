@@ -278,6 +278,9 @@ families! {
          refuse sends first.";
     STORE_MAX = "mqcontainer_store_max_bytes" Gauge Broker []
         "The broker's limits.max_store_size, if it is set.";
+    REPLICA_IMPAIRED = "mqcontainer_replica_impaired" Gauge Broker ["reason"]
+        "1 for the main reason why a replica in Controller or DLedger mode leads only if no other can; reason is disk, \
+         old_messages, damage, tables or maintenance.";
     STORE_DAMAGED_RANGES = "mqcontainer_store_damaged_ranges" Gauge Broker ["state"]
         "Damaged ranges of the commit log that are neither repaired nor cleared; state is awaiting_repair, unrepaired \
          or conflict.";

@@ -10,7 +10,7 @@ use mqcontainer_replication::progress::Progress;
 use super::epoch_log::EpochLog;
 use super::member::{Effect, Member};
 
-/// The state of the stored log that the caller passes in with each call: its end offsets, and whether it can grow.
+/// The end offsets of the stored log, which the caller passes in with each call.
 #[derive(Clone, Copy, Debug)]
 pub struct LogExtent {
     /// End offset of the written bytes.
@@ -19,8 +19,6 @@ pub struct LogExtent {
     pub durable: PhysicalOffset,
     /// End offset of the bytes that survive a power failure.
     pub fsynced: PhysicalOffset,
-    /// Whether the disk has space for more messages.
-    pub has_disk_space: bool,
 }
 
 /// The replication state of one replica of a log.

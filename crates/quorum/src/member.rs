@@ -180,15 +180,13 @@ pub struct Member {
     /// The durable offset that was last reported to Raft.
     reported_durable: PhysicalOffset,
     elections_won: u64,
-    /// Whether the disk has space, the log has no missing messages and the member is not in maintenance, as last
-    /// reported to Raft.
+    /// Whether the member is neither impaired nor in maintenance, as last reported to Raft.
     is_fit_to_lead: bool,
     /// Whether only maintenance keeps this member from being fit to lead.
     is_last_resort: bool,
     /// The other voters that report the same.
     last_resorts: BTreeSet<MemberId>,
-    /// Whether corruption has removed messages from this log that other members may still have.
-    has_missing_messages: bool,
+    is_store_impaired: bool,
     /// When the leader next checks whether it should change the members or transfer leadership, because of its
     /// configuration or a full disk.
     reconcile_at: Moment,
@@ -225,7 +223,7 @@ impl Member {
             is_fit_to_lead: true,
             is_last_resort: false,
             last_resorts: BTreeSet::new(),
-            has_missing_messages: false,
+            is_store_impaired: false,
             reconcile_at: now,
             is_discarding_log: false,
             needs_all_voters: false,
@@ -238,34 +236,14 @@ impl Member {
         }
     }
 
-    /// Sets whether corruption has removed messages from the log. If so, the member gives up leadership as if its disk
-    /// were full.
-    #[must_use]
-    pub fn with_missing_messages(self, has_missing_messages: bool) -> Member {
-        Member { has_missing_messages, ..self }
-    }
-
-    /// Records that this replica has lost a message to corruption. From now on the member gives up leadership when it
-    /// can.
-    pub fn mark_message_missing(&mut self) {
-        self.has_missing_messages = true;
+    /// Sets whether the owner's store is a reason to leave the leadership to another member, even to one in maintenance.
+    pub fn set_store_impaired(&mut self, is_impaired: bool) {
+        self.is_store_impaired = is_impaired;
     }
 
     /// Sets whether a leadership transfer may complete. An owner withholds that until it has appended its last entries.
     pub fn set_ready_for_take_over(&mut self, is_ready: bool) {
         self.raft.set_ready_for_take_over(is_ready);
-    }
-
-    /// Records that the log has no known damage any more.
-    pub fn on_messages_repaired(&mut self) {
-        self.has_missing_messages = false;
-    }
-
-    /// Returns whether this replica lacks messages and the group has another voter, which may still have them and could
-    /// serve them if it became leader.
-    #[must_use]
-    pub fn lacks_messages_that_peers_may_have(&self) -> bool {
-        self.has_missing_messages && self.raft.membership().voters.iter().any(|voter| *voter != self.me)
     }
 
     /// Logs a warning if no leader can be elected until all voters are back.
@@ -293,11 +271,6 @@ impl Member {
     /// Returns when this member was last the leader, or `None` if it has not led since its start.
     pub fn last_led_at(&self) -> Option<Moment> {
         self.last_led_at
-    }
-
-    /// Returns whether the store is healthy and the member is not in maintenance, as last reported to Raft.
-    pub fn is_fit_to_lead(&self) -> bool {
-        self.is_fit_to_lead
     }
 
     /// See [`Raft::set_may_found`].
@@ -342,7 +315,7 @@ impl Member {
         self.apply_actions(actions, effects);
     }
 
-    /// Runs Raft's timers, continues a promotion, and reports the durable offset and the disk space to Raft.
+    /// Runs Raft's timers, continues a promotion, and reports the durable offset and the fitness to lead to Raft.
     /// `epochs_saved` is whether the list of epochs is on disk, including the epoch that `on_promoted` returned.
     pub(super) fn tick(&mut self, log_end: LogEnd, extent: LogExtent, epochs_saved: bool, effects: &mut Vec<Effect>) {
         let mut actions = Vec::new();
@@ -365,7 +338,7 @@ impl Member {
             effects.push(Effect::AppendMarker { term, text });
         }
         self.report_durable(log_end, extent.durable, effects);
-        self.report_fitness_to_lead(log_end, extent.has_disk_space, effects);
+        self.report_fitness_to_lead(log_end, effects);
     }
 
     fn apply_actions(&mut self, actions: Vec<mqcontainer_raft::Action>, effects: &mut Vec<Effect>) {
@@ -445,11 +418,10 @@ impl Member {
         }
     }
 
-    /// Reports a change in disk space to Raft. A leader that has just run out of space looks for a successor at once. A
-    /// member in maintenance or with missing messages is reported as out of space too, so that it gives up leadership
-    /// and is not chosen as a successor.
-    fn report_fitness_to_lead(&mut self, log_end: LogEnd, has_disk_space: bool, effects: &mut Vec<Effect>) {
-        let is_store_healthy = has_disk_space && !self.has_missing_messages;
+    /// Reports a change in fitness to Raft, whose messages call it disk space. An unfit member is not chosen as a
+    /// successor, and an unfit leader looks for one at once.
+    fn report_fitness_to_lead(&mut self, log_end: LogEnd, effects: &mut Vec<Effect>) {
+        let is_store_healthy = !self.is_store_impaired;
         let is_in_maintenance = self.raft.placement().is_in_maintenance;
         self.is_last_resort = is_store_healthy && is_in_maintenance;
         let is_fit_to_lead = is_store_healthy && !is_in_maintenance;
@@ -501,7 +473,9 @@ impl Member {
         self.raft.check_transfer(self.now, to).map_err(|refusal| refusal.to_string())?;
         let available = self.possible_leaders(end);
         if !available.contains(&to) {
-            return Err("that member is in maintenance or catching up, or its store is full or damaged".to_owned());
+            return Err(
+                "that member is in maintenance or catching up, or its store is full, damaged or incomplete".to_owned()
+            );
         }
         if let Some(preferred) = self.preferences.successors_of(to, &available).first() {
             return Err(format!("it would hand over to {preferred} at once; change preferredLeaderId instead"));
@@ -688,7 +662,8 @@ mod tests {
                 leader.handle_event(log_end, event, &mut Vec::new());
             }
             leader.set_placement(Placement { is_in_maintenance: true, successor: None });
-            leader.report_fitness_to_lead(log_end, has_disk_space, &mut Vec::new());
+            leader.set_store_impaired(!has_disk_space);
+            leader.report_fitness_to_lead(log_end, &mut Vec::new());
             assert_eq!(leader.gossip().is_last_resort, has_disk_space);
             leader.wanted_successors(log_end.end)
         };

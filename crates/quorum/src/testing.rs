@@ -22,12 +22,8 @@ pub fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<String>) 
     let raft = Raft::new(Options::default(), own_id, hard_state, PhysicalOffset(0), now.plus(-60_000), 1);
     let mut log = ReplicatedLog::new(EpochLog::new(Epochs::default(), EpochSeed::new(Millis(0), 1)));
     log.raft_member = Some(Member::new(raft, own_id, "g", now));
-    let extent_at = |end: i64| LogExtent {
-        end: PhysicalOffset(end),
-        durable: PhysicalOffset(end),
-        fsynced: PhysicalOffset(end),
-        has_disk_space: true,
-    };
+    let extent_at =
+        |end: i64| LogExtent { end: PhysicalOffset(end), durable: PhysicalOffset(end), fsynced: PhysicalOffset(end) };
     let (mut effect_names, mut end, mut effects) = (Vec::new(), 0, Vec::new());
     // Ten ticks are enough for all steps of the election.
     for _ in 0..10 {

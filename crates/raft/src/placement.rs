@@ -38,11 +38,13 @@ impl Raft {
     }
 
     /// Draws the delay of an election: from the first third of the range for the intended successor, from the last third
-    /// for the other members, and from beyond the range for a member in maintenance.
+    /// for the other members, and from beyond the range for a member that is in maintenance or otherwise unfit to lead.
     pub(super) fn draw_election_delay(&mut self, min: i64, max: i64) -> i64 {
         let third = (max - min) / 3;
         match self.placement.successor {
-            _ if self.placement.is_in_maintenance => self.rng.between(max + third, max + 2 * third),
+            _ if self.placement.is_in_maintenance || !self.has_disk_space => {
+                self.rng.between(max + third, max + 2 * third)
+            }
             Some(successor) if successor == self.me => self.rng.between(min, min + third),
             Some(_) => self.rng.between(max - third, max),
             None => self.rng.between(min, max),

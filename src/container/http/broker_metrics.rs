@@ -20,6 +20,7 @@ use mqcontainer_broker::tables::metrics::snapshot::{
 };
 use mqcontainer_observe::catalogue::{self as series, Family};
 use mqcontainer_observe::exposition::{Buckets, Exposition, MetricsSource, OwnerLabels, to_sample};
+use mqcontainer_protocol::body::condition::{Impairment, Lack};
 use mqcontainer_protocol::body::heartbeat::ConsumeType;
 use mqcontainer_protocol::codes::{language, version};
 use mqcontainer_protocol::delivery_limit::DeliveryLimit;
@@ -59,6 +60,7 @@ pub(super) fn sources(owner: &OwnerLabels, snapshot: &Arc<Snapshot>) -> Vec<Metr
         add_replication,
         add_store,
         add_findings,
+        add_impairment,
         add_archive,
         add_pop_gauges,
         add_timers,
@@ -151,6 +153,23 @@ fn add_findings(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) 
     ];
     for (family, value) in values {
         out.add(family, Some(owner), &[], to_sample(value));
+    }
+}
+
+fn add_impairment(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
+    if !snapshot.config.uses_elections() {
+        return;
+    }
+    let reasons = [
+        ("disk", Impairment::Disk),
+        ("old_messages", Impairment::Lacks(Lack::OldMessages)),
+        ("damage", Impairment::Lacks(Lack::IntactStore)),
+        ("tables", Impairment::Lacks(Lack::Tables)),
+        ("maintenance", Impairment::Maintenance),
+    ];
+    for (reason, impairment) in reasons {
+        let applies = u64::from(snapshot.impairment == Some(impairment));
+        out.add(&series::REPLICA_IMPAIRED, Some(owner), &[reason], to_sample(applies));
     }
 }
 

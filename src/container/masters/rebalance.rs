@@ -36,8 +36,8 @@ impl Masters {
         if is_dry_run {
             let container = Some(self.shared.process_status.incarnation());
             let replicas = groups.iter_mut().flat_map(|group| &mut group.replicas);
-            for replica in replicas.filter(|replica| replica.container == container && replica.is_in_maintenance) {
-                (replica.is_in_maintenance, replica.is_unfit) = (false, false);
+            for condition in replicas.filter(|it| it.container == container).filter_map(|it| it.condition.as_mut()) {
+                condition.is_in_maintenance = false;
             }
             return Ok(spread::plan(&groups).iter().map(spread::Move::describe).collect());
         }

@@ -9,6 +9,7 @@ use mqcontainer_broker::Duty;
 use mqcontainer_config::keys::Section;
 use mqcontainer_config::{Broker, Config};
 use mqcontainer_env::TaskKind;
+use mqcontainer_protocol::body::condition::StopVerdict;
 use mqcontainer_protocol::body::reload::{self as wire, Reload};
 use mqcontainer_protocol::codes::{self, response};
 use mqcontainer_protocol::ids::{BrokerIdentity, Millis};
@@ -16,7 +17,6 @@ use tokio::sync::OwnedRwLockWriteGuard;
 use tokio_util::sync::CancellationToken;
 
 use super::plan::{Condition, Step, Work, are_replicas, is_replaced};
-use super::quorum::Sends;
 use super::{BROKER_TIMEOUT, Caller, Prepared, Reloader, departure, live_state};
 use crate::container::{BrokerStatus, CONTAINER_OWNER, Error, State};
 
@@ -340,10 +340,10 @@ impl Run {
             };
             let others = self.reloader.replicas_here(identity).await;
             let others = Vec::from_iter(&others);
-            if replica.sends_without(&others, None) != Sends::Continue {
+            if replica.sends_without(&others, None) != StopVerdict::Continues {
                 replica.replicas_elsewhere = self.reloader.replicas_elsewhere(&replica.config).await;
             }
-            if replica.sends_without(&others, None) == Sends::Continue {
+            if replica.sends_without(&others, None) == StopVerdict::Continues {
                 return Ok(());
             }
             self.pause(deadline, "enough other replicas that are in sync").await?;

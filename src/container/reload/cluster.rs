@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mqcontainer_admin::ReplicaState;
+use mqcontainer_broker::Duty;
 use mqcontainer_config::{Broker, Config};
 use mqcontainer_protocol::ids::BrokerIdentity;
 
-use super::plan::{self, Plan, RunningBroker, Step, Work, are_replicas};
+use super::plan::{self, Condition, Plan, RunningBroker, Step, Work, are_replicas};
 use super::{Reloader, RouteVerdict, addresses, majority, routes};
 use crate::container::BrokerStatus;
 
@@ -36,6 +37,7 @@ impl Reloader {
         for step in &draft.steps {
             let subject = match &step.work {
                 Work::Remove(old) => Some(old),
+                Work::Restart(new) if hands_over(new, running) => Some(new),
                 work => work.new_settings().filter(|_| step.is_unchecked() || step.changes_routes()),
             };
             if let Some(broker) = subject {
@@ -127,4 +129,9 @@ impl Reloader {
 fn running_settings<'a>(step: &Step, running: &'a [RunningBroker]) -> Option<&'a Broker> {
     let identity = &step.work.new_settings()?.identity;
     running.iter().map(|broker| &*broker.config).find(|config| config.identity == *identity)
+}
+
+fn hands_over(broker: &Broker, running: &[RunningBroker]) -> bool {
+    let old = running.iter().find(|it| it.config.identity == broker.identity);
+    old.is_some_and(|old| old.condition == Condition::Serving(Duty::MasterWithSuccessor))
 }

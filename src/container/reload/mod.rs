@@ -327,10 +327,17 @@ impl Reloader {
         let replicas_elsewhere = None;
         let broker = match live_state(status).await {
             // A master that serves clients keeps its duty, so that its restart still needs a handover.
-            Some(LiveState { config, duty, voters, .. })
+            Some(LiveState { config, duty, report, voters, .. })
                 if !is_unproven || duty != Duty::Replica && status.state.is_ready() =>
             {
-                RunningBroker { config, condition: Condition::Serving(duty), voters, is_ready, replicas_elsewhere }
+                RunningBroker {
+                    config,
+                    condition: Condition::Serving(duty),
+                    report,
+                    voters,
+                    is_ready,
+                    replicas_elsewhere,
+                }
             }
             _ => {
                 let condition = match status.state {
@@ -340,7 +347,14 @@ impl Reloader {
                     State::Failed { restart_at: None, .. } | State::Stopped => Condition::Stopped,
                     State::Starting { .. } | State::Failed { .. } => Condition::Down,
                 };
-                RunningBroker { config: last_config, condition, voters: None, is_ready: false, replicas_elsewhere }
+                RunningBroker {
+                    config: last_config,
+                    condition,
+                    report: Default::default(),
+                    voters: None,
+                    is_ready: false,
+                    replicas_elsewhere,
+                }
             }
         };
         Some(broker)

@@ -34,5 +34,5 @@ impl Reloader {
 }
 
 fn earliest_log_start(replicas: &[ReplicaState]) -> Option<i64> {
-    replicas.iter().filter(|replica| replica.is_in_sync == Some(true)).filter_map(|replica| replica.log_start).min()
+    replicas.iter().filter_map(|replica| replica.condition).filter(|it| it.is_in_sync()).map(|it| it.log_start.0).min()
 }

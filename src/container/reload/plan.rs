@@ -7,12 +7,13 @@ use mqcontainer_admin::ReplicaState;
 use mqcontainer_broker::Duty;
 use mqcontainer_config::keys::Section;
 use mqcontainer_config::{Broker, Config, KeyChange, Role};
+use mqcontainer_protocol::body::condition::{self, StopVerdict};
 use mqcontainer_protocol::body::reload::{self as wire, Action};
 use mqcontainer_protocol::ids::BrokerIdentity;
 use mqcontainer_protocol::raft::MemberId;
 
 use super::pending::PendingSettings;
-use super::quorum::{NOT_CHECKED, listed_members};
+use super::quorum::{NOT_CHECKED, listed_members, risk_of};
 
 const NO_HANDOVER: &str = "no other replica can take over, so sends fail until the master is back";
 const NO_QUORUM: &str = "too few other replicas are in sync, so sends fail until this one is back";
@@ -26,6 +27,8 @@ pub(super) struct RunningBroker {
     /// The settings in force, including those that were changed at run time.
     pub config: Arc<Broker>,
     pub condition: Condition,
+    /// What a serving broker reports about itself.
+    pub report: condition::Condition,
     /// The voters of the broker's DLedger group.
     pub voters: Option<BTreeSet<MemberId>>,
     pub is_ready: bool,
@@ -186,7 +189,7 @@ pub(super) fn plan(process: &Config, running: &[RunningBroker], file: &Config) -
             continue;
         };
         let shortage =
-            |settings: &Broker| old.sends_under(settings, &file.brokers).risk(TOO_FEW_REPLICAS).map(str::to_owned);
+            |settings: &Broker| risk_of(old.sends_under(settings, &file.brokers), TOO_FEW_REPLICAS).map(str::to_owned);
         if let Some(mut step) = live_update(old, &new)? {
             step.risks.extend(old.config.with_live_values_of(&new).ok().and_then(|updated| shortage(&updated)));
             let reason = pending.holds_changes(&step.changes);
@@ -284,7 +287,7 @@ pub(super) fn removal_risks(old: &RunningBroker, kept: &[&RunningBroker], remain
     } else {
         let listed_elsewhere = || old.elsewhere().map(|other| other.peers.clone()).find(|peers| !peers.is_empty());
         let listed = replicas.find_map(listed_members).or_else(listed_elsewhere);
-        old.sends_without(kept, listed.as_deref()).risk(NEEDED_REPLICA)
+        risk_of(old.sends_without(kept, listed.as_deref()), NEEDED_REPLICA)
     };
     Vec::from_iter(risk.map(str::to_owned))
 }
@@ -372,8 +375,13 @@ fn interruption(
     let may_lose_successor = || removed.iter().any(|other| are_replicas(&other.config.identity, &new.identity));
     match duty {
         Duty::MasterWithoutSuccessor => Some(NO_HANDOVER),
-        Duty::MasterWithSuccessor => may_lose_successor().then_some(NO_HANDOVER),
-        Duty::Replica => old.sends_without(kept, listed_members(new).as_deref()).risk(NO_QUORUM),
+        Duty::MasterWithSuccessor if may_lose_successor() => Some(NO_HANDOVER),
+        // The master's own links show that the others run, so only what they report can speak against the restart.
+        Duty::MasterWithSuccessor => match old.sends_without(kept, None) {
+            StopVerdict::Unknown => None,
+            verdict => old.elsewhere().next().and(risk_of(verdict, NO_QUORUM)),
+        },
+        Duty::Replica => risk_of(old.sends_without(kept, listed_members(new).as_deref()), NO_QUORUM),
     }
 }
 

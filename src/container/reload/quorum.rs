@@ -1,8 +1,9 @@
-//! Whether a broker name has enough replicas in sync to acknowledge sends after a change.
+//! Collects the reports from which [`can_stop`] decides whether a broker name keeps working after a change.
 
 use mqcontainer_admin::ReplicaState;
 use mqcontainer_broker::{follower_id, replicas_needed};
 use mqcontainer_config::{Broker, Dledger, Role};
+use mqcontainer_protocol::body::condition::{Condition, Stop, StopVerdict, can_stop};
 use mqcontainer_protocol::raft::MemberId;
 
 use super::plan::{RunningBroker, are_replicas};
@@ -10,32 +11,24 @@ use super::plan::{RunningBroker, are_replicas};
 pub(super) const NOT_CHECKED: &str =
     "the replicas in other containers could not be checked, so sends may fail and messages may become unavailable";
 
-/// What a change means for the sends to a broker name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Sends {
-    Continue,
-    Fail,
-    /// That depends on a NameServer or replica that has not reported.
-    Unknown,
-}
+const ONLY_COMPLETE_COPY: &str = "the other replicas lack data that it has, so consumers may wait or skip messages";
 
-impl Sends {
-    /// `failure` describes the risk if sends fail.
-    pub(super) fn risk(self, failure: &'static str) -> Option<&'static str> {
-        match self {
-            Sends::Continue => None,
-            Sends::Fail => Some(failure),
-            Sends::Unknown => Some(NOT_CHECKED),
-        }
+/// Describes the risk of a change. `failure` is the description if sends fail.
+pub(super) fn risk_of(verdict: StopVerdict, failure: &'static str) -> Option<&'static str> {
+    match verdict {
+        StopVerdict::Continues => None,
+        StopVerdict::SendsFail { .. } => Some(failure),
+        StopVerdict::OnlyCompleteCopy => Some(ONLY_COMPLETE_COPY),
+        StopVerdict::Unknown => Some(NOT_CHECKED),
     }
 }
 
 impl RunningBroker {
     /// Judges the stop of this broker. `brokers` keep running in this container. A DLedger group drops the stopped
     /// voters that `listed` lacks.
-    pub(super) fn sends_without(&self, brokers: &[&RunningBroker], listed: Option<&[u32]>) -> Sends {
+    pub(super) fn sends_without(&self, brokers: &[&RunningBroker], listed: Option<&[u32]>) -> StopVerdict {
         if !self.is_ready || is_async_learner(&self.config) {
-            return Sends::Continue;
+            return StopVerdict::Continues;
         }
         let here = Vec::from_iter(
             brokers.iter().copied().filter(|it| are_replicas(&it.config.identity, &self.config.identity)),
@@ -48,57 +41,62 @@ impl RunningBroker {
         let needed = match (local_master, remote_master) {
             (Some(master), _) => replicas_needed(&master.config),
             (None, Some(ReplicaState { replicas_needed: Some(needed), .. })) => *needed,
-            (None, Some(ReplicaState { is_in_sync: None, .. })) => return Sends::Unknown,
-            (None, None) if self.replicas_elsewhere.is_none() => return Sends::Unknown,
+            (None, Some(ReplicaState { condition: None, .. })) => return StopVerdict::Unknown,
+            (None, None) if self.replicas_elsewhere.is_none() => return StopVerdict::Unknown,
             // Java and older releases do not report the number, but replicas usually have the same settings.
             (None, _) => replicas_needed(&self.config),
         };
-        if needed <= 1 {
-            return Sends::Continue;
+        if needed <= 1 && !self.is_master() {
+            return StopVerdict::Continues;
         }
-        self.sends_with(here.iter().filter(|it| it.is_ready && !is_async_learner(&it.config)).count(), needed)
+        self.judge(here.iter().filter(|it| it.is_ready && !is_async_learner(&it.config)).map(|it| it.report), needed)
     }
 
-    fn majority_without(&self, group: &Dledger, here: &[&RunningBroker], listed: Option<&[u32]>) -> Sends {
+    fn majority_without(&self, group: &Dledger, here: &[&RunningBroker], listed: Option<&[u32]>) -> StopVerdict {
         let voters = self.voters.clone().unwrap_or_else(|| group.voters().map(MemberId).collect());
         if !voters.contains(&MemberId(group.me)) {
-            return Sends::Continue;
+            return StopVerdict::Continues;
         }
-        let runs_here = |voter: MemberId| {
-            here.iter().any(|it| it.is_ready && it.config.dledger.as_ref().is_some_and(|other| other.me == voter.0))
+        let find_here = |voter: MemberId| {
+            here.iter().find(|it| it.is_ready && it.config.dledger.as_ref().is_some_and(|other| other.me == voter.0))
         };
         let stays = |voter: MemberId| {
             listed.is_none_or(|listed| listed.contains(&voter.0))
-                || runs_here(voter)
+                || find_here(voter).is_some()
                 || self.elsewhere().any(|replica| replica.broker.id == follower_id(voter).0)
         };
         let majority = voters.iter().filter(|voter| stays(**voter)).count() / 2 + 1;
-        self.sends_with(voters.iter().filter(|voter| runs_here(**voter)).count(), majority)
+        self.judge(voters.iter().filter_map(|voter| find_here(*voter)).map(|it| it.report), majority)
     }
 
     /// Judges the `new` settings of this broker, if they make a master wait for more replicas. The reload waits for the
     /// replicas among the brokers of its `file`, so those count.
-    pub(super) fn sends_under(&self, new: &Broker, file: &[Broker]) -> Sends {
+    pub(super) fn sends_under(&self, new: &Broker, file: &[Broker]) -> StopVerdict {
         let needed = replicas_needed(new);
         let may_wait = new.controller_mode.is_some() || new.role == Role::SyncMaster;
         if !may_wait || needed <= replicas_needed(&self.config) {
-            return Sends::Continue;
+            return StopVerdict::Continues;
         }
         let here = file.iter().filter(|other| other.identity.name == new.identity.name && !is_async_learner(other));
-        self.sends_with(here.count(), needed)
+        self.judge(here.map(|_| Condition::default()), needed)
     }
 
-    /// Judges whether `here` replicas and those in other containers reach the number that is `needed`.
-    fn sends_with(&self, here: usize, needed: usize) -> Sends {
-        let count = |state: Option<bool>| self.elsewhere().filter(|replica| replica.is_in_sync == state).count();
-        let in_sync = here + count(Some(true));
-        if in_sync >= needed {
-            Sends::Continue
-        } else if self.replicas_elsewhere.is_none() || in_sync + count(None) >= needed {
-            Sends::Unknown
-        } else {
-            Sends::Fail
-        }
+    /// Judges a group that consists of the ready replicas `here` and those in other containers.
+    fn judge(&self, here: impl Iterator<Item = Condition>, needed: usize) -> StopVerdict {
+        // A maintenance of this container does not stop one of its replicas while the reload restarts another.
+        let here = here.map(|report| Condition { is_in_maintenance: false, ..report });
+        let staying = Vec::from_iter(here.chain(self.elsewhere().filter_map(|replica| replica.condition)));
+        let unknown = match &self.replicas_elsewhere {
+            Some(replicas) => replicas.iter().filter(|replica| replica.condition.is_none()).count(),
+            None => usize::MAX,
+        };
+        can_stop(Stop {
+            leaving: &[self.report],
+            staying: &staying,
+            unknown,
+            needed,
+            is_elected: self.config.uses_elections(),
+        })
     }
 
     pub(super) fn elsewhere(&self) -> impl Iterator<Item = &ReplicaState> {

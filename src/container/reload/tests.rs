@@ -6,6 +6,7 @@ use std::sync::Arc;
 use mqcontainer_admin::ReplicaState;
 use mqcontainer_broker::Duty;
 use mqcontainer_config::{Broker, Config};
+use mqcontainer_protocol::body::condition::{Condition as Report, Participation};
 use mqcontainer_protocol::raft::MemberId;
 
 use super::RouteVerdict::{Refused, Risky, Safe};
@@ -30,6 +31,7 @@ fn running(config: &Config, conditions: &[Condition]) -> Vec<RunningBroker> {
     let running = |(config, condition): (Arc<Broker>, &Condition)| RunningBroker {
         config,
         condition: *condition,
+        report: Report::default(),
         voters: None,
         is_ready: matches!(condition, Condition::Serving(_)),
         replicas_elsewhere: Some(Vec::new()),
@@ -46,10 +48,9 @@ fn remote(id: i64) -> ReplicaState {
         broker,
         is_running: true,
         container: None,
-        is_in_sync: Some(true),
+        condition: Some(Report::default()),
         replicas_needed: None,
         peers: Vec::new(),
-        log_start: Some(0),
     }
 }
 
@@ -218,10 +219,15 @@ fn only_replicas_that_are_known_to_be_in_sync_count() {
     let other = broker("other", 7090, "");
     let master = broker("a", 7000, SYNC_MASTER);
     let raised = format!("{master}inSyncReplicas = 2");
-    for (is_in_sync, expected) in
-        [(Some(true), None), (Some(false), Some("sends fail")), (None, Some("could not be checked"))]
-    {
-        let second = ReplicaState { is_in_sync, ..remote(2) };
+    let healthy = Report::default();
+    for (condition, expected) in [
+        (Some(healthy), None),
+        (Some(Report { participation: Participation::CatchingUp, ..healthy }), Some("sends fail")),
+        (Some(Report { is_in_maintenance: true, ..healthy }), Some("sends fail")),
+        (Some(Report { is_disk_unhealthy: true, ..healthy }), Some("sends fail")),
+        (None, Some("could not be checked")),
+    ] {
+        let second = ReplicaState { condition, ..remote(2) };
         let both = vec![ReplicaState { replicas_needed: Some(2), ..remote(0) }, second.clone()];
         assert_eq!(risk(&slave(1, ""), REPLICA, &other, Some(both.clone())), expected);
         assert_eq!(risk(&members(1, 3), REPLICA, &other, Some(both)), expected);

@@ -99,7 +99,7 @@ impl Member {
 
     fn extent(&self) -> LogExtent {
         let end = self.store.written();
-        LogExtent { end, durable: end, fsynced: self.store.flushed(), has_disk_space: true }
+        LogExtent { end, durable: end, fsynced: self.store.flushed() }
     }
 
     /// Advances the time, applies all pending effects and returns the messages to send.

@@ -4,6 +4,7 @@
 mod archive;
 mod clock;
 mod cluster_files;
+mod condition;
 mod dead_hosts;
 mod drift;
 mod finding;
@@ -25,6 +26,7 @@ use super::controllers::configured_controllers;
 use super::membership::{self, Membership};
 use super::{AdminClient, Broker, Error, Partial, PendingWork, RuntimeInfo};
 pub use archive::{ArchiveCondition, ArchiveFault};
+pub use condition::describe_lack;
 pub use drift::describe_drift;
 pub use finding::{Finding, FindingKind, Subject};
 use mqcontainer_config::ClusterHost;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use mqcontainer_config::parse_member_number;
-use mqcontainer_protocol::headers::operations::runtime_key;
+use mqcontainer_config::{Peer, parse_member_number};
 use mqcontainer_protocol::headers::placement::ReplicaFields;
 use mqcontainer_protocol::ids::millis;
 
+use super::condition::check_conditions;
 use super::{Finding, Report, Subject};
 use crate::client::concurrently;
 use crate::placement::{Group, Mode, Replica, spread};
@@ -66,19 +66,29 @@ impl Report {
     }
 
     /// Returns the numbers of the DLedger members that a key lists.
-    fn members(&self, key: &str) -> Vec<u32> {
+    pub(super) fn members(&self, key: &str) -> Vec<u32> {
         self.config.get(key).into_iter().flat_map(|list| list.split(';')).filter_map(parse_member_number).collect()
     }
 
+    pub(super) fn mode(&self) -> Mode {
+        if self.setting("enableDLegerCommitLog") == Some(true) {
+            Mode::Dledger
+        } else if self.setting("enableControllerMode") == Some(true) {
+            Mode::Controller
+        } else {
+            Mode::MasterSlave
+        }
+    }
+
+    /// Returns the member numbers in `dLegerPeers`.
+    pub(super) fn peers(&self) -> Option<Vec<u32>> {
+        Some(self.config.get("dLegerPeers")?.split(';').filter_map(Peer::parse).map(|peer| peer.member).collect())
+    }
+
     /// `preferred` is the `preferredLeaderId` of the group.
-    pub(super) fn replica(&self, mode: Mode, preferred: &[u32]) -> Replica {
+    fn replica(&self, mode: Mode, preferred: &[u32]) -> Replica {
         let fields = self.replica_fields();
         let member = self.members("dLegerSelfId").first().copied();
-        let is_learner = match mode {
-            Mode::Dledger if fields.replicas_needed.is_some() => fields.id.is_none(),
-            Mode::Dledger => member.is_some_and(|member| self.members("raft.learners").contains(&member)),
-            Mode::Controller | Mode::MasterSlave => self.setting("asyncLearner") == Some(true),
-        };
         let priority = match mode {
             Mode::Dledger => (0..).zip(preferred).find(|(_, it)| Some(**it) == member).map(|(rank, _)| rank),
             Mode::Controller | Mode::MasterSlave => self.setting("brokerElectionPriority"),
@@ -87,12 +97,7 @@ impl Report {
             broker: self.broker.clone(),
             id: fields.id,
             container: self.container.incarnation,
-            is_in_sync: self.runtime.is_ok()
-                && !is_learner
-                && self.statistic(runtime_key::IS_CATCHING_UP) != Some(true)
-                && (self.broker.is_master() || self.statistic::<String>(runtime_key::WAITS_FOR).is_none()),
-            is_unfit: fields.is_unfit,
-            is_in_maintenance: self.maintenance.is_on,
+            condition: self.condition(),
             priority: priority.unwrap_or(i32::MAX),
         }
     }
@@ -101,14 +106,8 @@ impl Report {
 /// `reports` is sorted by broker name and id, so the master's values take precedence.
 fn groups(reports: &[Report]) -> Vec<Group> {
     let group = |reports: &[Report]| {
-        let is_enabled = |key| reports.iter().any(|report| report.setting(key) == Some(true));
-        let mode = if is_enabled("enableDLegerCommitLog") {
-            Mode::Dledger
-        } else if is_enabled("enableControllerMode") {
-            Mode::Controller
-        } else {
-            Mode::MasterSlave
-        };
+        let mode =
+            reports.iter().map(Report::mode).find(|mode| *mode != Mode::MasterSlave).unwrap_or(Mode::MasterSlave);
         let lists = reports.iter().map(|report| report.members("preferredLeaderId"));
         let mut lists: BTreeSet<_> = lists.filter(|list| mode == Mode::Dledger && !list.is_empty()).collect();
         let preferred = lists.pop_first().unwrap_or_default();
@@ -125,7 +124,7 @@ fn groups(reports: &[Report]) -> Vec<Group> {
     reports.chunk_by(|a, b| a.broker.name == b.broker.name).map(group).collect()
 }
 
-/// Warns of containers in maintenance, of conflicting preferences and of an uneven spread of the masters.
+/// Reports containers in maintenance, incomplete replicas, conflicting preferences and an uneven spread of the masters.
 pub(super) fn check_placement(reports: &[Report]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut seen = BTreeSet::new();
@@ -137,6 +136,7 @@ pub(super) fn check_placement(reports: &[Report]) -> Vec<Finding> {
         findings.push(Finding::warning(Subject::Cluster, description));
     }
     let groups = groups(reports);
+    findings.extend(groups.iter().flat_map(check_conditions));
     for Group { name, .. } in groups.iter().filter(|group| group.has_conflicting_preferences) {
         let description = format!("the members of {name} disagree on preferredLeaderId; give them all the same value");
         findings.push(Finding::suggestion(Subject::BrokerName(name.clone()), description));

@@ -1,9 +1,8 @@
 //! The state of one broker name's replicas, against which a container judges a change.
 
-use mqcontainer_config::Peer;
+use mqcontainer_protocol::body::condition::{Condition, Participation};
 
 use super::Report;
-use crate::placement::Mode;
 use crate::{AdminClient, Broker, Error, RuntimeInfo};
 
 /// What a registered replica has reported.
@@ -15,14 +14,12 @@ pub struct ReplicaState {
     pub is_running: bool,
     /// The incarnation of that process.
     pub container: Option<i64>,
-    /// Whether sends can rely on the replica, or `None` if it has not reported its state.
-    pub is_in_sync: Option<bool>,
+    /// What the replica reports, or `None` if it has not responded.
+    pub condition: Option<Condition>,
     /// The fewest replicas with which it would acknowledge a send as master.
     pub replicas_needed: Option<usize>,
     /// The member numbers in its `dLegerPeers`.
     pub peers: Vec<u32>,
-    /// The offset at which its commit log starts.
-    pub log_start: Option<i64>,
 }
 
 impl AdminClient {
@@ -41,20 +38,20 @@ impl AdminClient {
 }
 
 fn replica_state(report: &Report, are_all_slaves_in_sync: bool) -> ReplicaState {
-    let is_member = report.setting("enableDLegerCommitLog") == Some(true);
-    let replica = report.replica(if is_member { Mode::Dledger } else { Mode::MasterSlave }, &[]);
+    let mut condition = report.condition();
     // A Java slave does not say whether it has caught up, and its master does not say which link is whose.
-    let is_in_sync = |runtime: &RuntimeInfo| {
-        replica.is_in_sync && (runtime.has_own_keys() || report.broker.is_master() || are_all_slaves_in_sync)
-    };
-    let peers = report.config.get("dLegerPeers").into_iter().flat_map(|list| list.split(';'));
+    if let Some(slave) = condition.as_mut().filter(|it| it.participation == Participation::InSync)
+        && !are_all_slaves_in_sync
+        && !report.runtime.as_ref().is_ok_and(RuntimeInfo::has_own_keys)
+    {
+        slave.participation = Participation::CatchingUp;
+    }
     ReplicaState {
         broker: report.broker.clone(),
         is_running: report.runtime.as_ref().err().is_none_or(Error::is_denial),
-        container: replica.container,
-        is_in_sync: report.runtime.as_ref().ok().map(is_in_sync),
+        container: report.container.incarnation,
+        condition,
         replicas_needed: report.replica_fields().replicas_needed.and_then(|needed| needed.try_into().ok()),
-        log_start: report.statistic("commitLogMinOffset"),
-        peers: peers.filter_map(Peer::parse).map(|peer| peer.member).collect(),
+        peers: report.peers().unwrap_or_default(),
     }
 }

@@ -12,6 +12,7 @@ use super::clock::check_held_expiry;
 use super::{ControllersReport, Finding, Report, Subject, cluster_files};
 use crate::brokers::host_of;
 use crate::membership::Membership;
+use crate::placement::Mode;
 use crate::{Broker, Error, RuntimeInfo, WritePermissions};
 
 /// The disk usage at which a broker rejects sends, unless it is configured with `diskSpaceWarningLevelRatio`.
@@ -38,10 +39,10 @@ impl Report {
 
     /// Returns the number of replicas, including the master, that the configuration or the Controller requires.
     pub(super) fn required_replicas(&self) -> Option<usize> {
-        if self.setting("enableDLegerCommitLog") == Some(true) {
-            return Some(self.config.get("dLegerPeers")?.split(';').filter(|peer| !peer.is_empty()).count());
+        if self.mode() == Mode::Dledger {
+            return Some(self.peers()?.len());
         }
-        let known = self.known_replicas().filter(|_| self.setting("enableControllerMode") == Some(true));
+        let known = self.known_replicas().filter(|_| self.mode() == Mode::Controller);
         known.max(self.setting("totalReplicas"))
     }
 

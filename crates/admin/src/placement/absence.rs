@@ -1,8 +1,9 @@
 //! Decides whether the broker names of a container can do without it.
 
+use mqcontainer_protocol::body::condition::{Stop, StopVerdict, can_stop};
 use mqcontainer_protocol::body::maintenance::Assessment;
 
-use super::{Group, Mode, Replica};
+use super::{Group, Mode, Replica, conditions};
 
 /// Assesses the stop of the process with the incarnation `container`. `names` are those of its ready brokers.
 pub fn assess<'a>(groups: &[Group], container: i64, names: impl IntoIterator<Item = &'a String>) -> Assessment {
@@ -28,7 +29,7 @@ pub fn assess_unready<'a>(
     assessment: &mut Assessment,
 ) {
     for name in names {
-        match groups.iter().find(|group| group.name == *name && group.master().is_some_and(|it| it.is_in_sync)) {
+        match groups.iter().find(|group| group.name == *name && group.master().is_some_and(Replica::is_in_sync)) {
             Some(group) => assess_group(group, container, assessment),
             None => assessment.obstacles.push(format!("{name} has no working master, and may need this replica")),
         }
@@ -46,16 +47,20 @@ fn assess_group(group: &Group, container: i64, assessment: &mut Assessment) {
         return;
     };
     let is_master_here = master.container == Some(container);
-    // A slave whose store is full or stalled stops confirming messages.
-    let available = others.iter().filter(|it| it.can_lead() || it.broker.is_master() && it.is_available()).count();
-    // A configured master needs no particular slave unless its sends wait for one.
-    let is_needed = available < *replicas_needed && (group.mode != Mode::MasterSlave || *replicas_needed > 1);
+    let verdict = can_stop(Stop {
+        leaving: &conditions(here.iter().copied()),
+        staying: &conditions(others.iter().copied()),
+        // A maintenance does not rely on a replica that has not responded.
+        unknown: 0,
+        needed: *replicas_needed,
+        is_elected: group.mode != Mode::MasterSlave,
+    });
     let reason = if is_master_here && group.mode == Mode::MasterSlave {
         "it is in neither DLedger nor Controller mode"
     } else if here.len() >= group.size {
         "it has no replica in another container"
-    } else if is_needed {
-        if let Some(absent) = others.iter().find(|it| it.is_in_maintenance) {
+    } else if let StopVerdict::SendsFail { available } = verdict {
+        if let Some(absent) = others.iter().find(|it| it.condition.is_some_and(|it| it.is_in_maintenance)) {
             // The cause is the same for all groups of that container, so it is reported once.
             let obstacle =
                 format!("sends need this container while the one on {} is in maintenance", absent.broker.host());
@@ -68,6 +73,8 @@ fn assess_group(group: &Group, container: i64, assessment: &mut Assessment) {
             "{name} needs {replicas_needed} of its replicas for sends, and has {available} elsewhere that are in sync \
              and have a healthy store"
         ));
+    } else if verdict == StopVerdict::OnlyCompleteCopy {
+        "the other replicas lack data that it has, which their consumers would skip"
     } else if !is_master_here {
         return;
     } else if master.id.is_none() {

@@ -13,6 +13,8 @@ pub mod spread;
 #[cfg(test)]
 mod tests;
 
+use mqcontainer_protocol::body::condition::{Condition, Impairment};
+
 use super::Broker;
 
 /// What chooses the master of a broker name.
@@ -45,11 +47,8 @@ pub struct Replica {
     pub id: Option<i64>,
     /// The incarnation of the replica's process.
     pub container: Option<i64>,
-    /// Whether the replica responds, has caught up and is no learner.
-    pub is_in_sync: bool,
-    /// Whether the replica would give up the master role.
-    pub is_unfit: bool,
-    pub is_in_maintenance: bool,
+    /// What the replica reports, or `None` if it does not respond.
+    pub condition: Option<Condition>,
     /// The configured preference as master. The smallest value is the best.
     pub priority: i32,
 }
@@ -59,15 +58,20 @@ impl Group {
     pub fn master(&self) -> Option<&Replica> {
         self.replicas.iter().find(|replica| replica.broker.is_master())
     }
+
+    /// Applies [`Condition::may_lead`] to one of the replicas.
+    pub fn may_lead(&self, replica: &Replica) -> Result<(), Impairment> {
+        replica.condition.ok_or(Impairment::NotInSync)?.may_lead(&conditions(&self.replicas))
+    }
 }
 
 impl Replica {
-    /// Returns whether sends can rely on the replica. One in maintenance may be stopped at any time.
-    fn is_available(&self) -> bool {
-        self.is_in_sync && !self.is_in_maintenance
+    /// Returns whether the replica responds, has caught up and is no learner.
+    pub fn is_in_sync(&self) -> bool {
+        self.condition.is_some_and(|condition| condition.is_in_sync())
     }
+}
 
-    fn can_lead(&self) -> bool {
-        self.is_available() && !self.is_unfit
-    }
+pub(crate) fn conditions<'a>(replicas: impl IntoIterator<Item = &'a Replica>) -> Vec<Condition> {
+    replicas.into_iter().filter_map(|replica| replica.condition).collect()
 }

@@ -43,7 +43,7 @@ impl<'a> Choice<'a> {
         let current = master.container?;
         let mut candidates = BTreeMap::new();
         if master.id.is_some() && !group.has_conflicting_preferences {
-            let eligible = || group.replicas.iter().filter(|replica| replica.can_lead());
+            let eligible = || group.replicas.iter().filter(|replica| group.may_lead(replica).is_ok());
             let best = eligible().map(|replica| replica.priority).min();
             // The master comes first, so it is kept if its container has several replicas.
             for replica in eligible().filter(|replica| Some(replica.priority) == best && replica.id.is_some()) {

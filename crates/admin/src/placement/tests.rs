@@ -1,3 +1,4 @@
+use mqcontainer_protocol::body::condition::{Condition, Participation};
 use mqcontainer_protocol::body::maintenance::Assessment;
 
 use super::absence::{assess, assess_unready};
@@ -11,9 +12,7 @@ fn group(containers: &[i64]) -> Group {
         broker: Broker { id, ..Broker::from_address(&container.to_string()) },
         id: Some(id),
         container: Some(*container),
-        is_in_sync: true,
-        is_unfit: false,
-        is_in_maintenance: false,
+        condition: Some(Condition::default()),
         priority: i32::MAX,
     };
     Group {
@@ -31,6 +30,10 @@ fn changed(change: impl FnOnce(&mut Group)) -> Group {
     let mut group = group(&[0, 1, 2]);
     change(&mut group);
     group
+}
+
+fn report(replica: &mut Replica) -> &mut Condition {
+    replica.condition.as_mut().unwrap()
 }
 
 fn targets(groups: &[Group]) -> Vec<i64> {
@@ -63,9 +66,10 @@ fn masters_move_along_a_chain_of_containers() {
 #[test]
 fn only_fit_and_equally_preferred_replicas_share_the_masters() {
     let targets_after = |change: fn(&mut Group)| targets(&vec![changed(change); 3]);
-    assert_eq!(targets_after(|it| it.replicas[1].is_in_maintenance = true), [2]);
-    assert_eq!(targets_after(|it| it.replicas[1].is_in_sync = false), [2]);
-    assert_eq!(targets_after(|it| it.replicas[1].is_unfit = true), [2]);
+    assert_eq!(targets_after(|it| report(&mut it.replicas[1]).is_in_maintenance = true), [2]);
+    assert_eq!(targets_after(|it| it.replicas[1].condition = None), [2]);
+    assert_eq!(targets_after(|it| report(&mut it.replicas[1]).is_disk_unhealthy = true), [2]);
+    assert_eq!(targets_after(|it| report(&mut it.replicas[1]).has_lost_tables = true), [2]);
     assert_eq!(targets_after(|it| it.replicas[1].id = None), [2]);
     assert_eq!(targets_after(|it| it.replicas[1].priority = 0), [1, 1, 1]);
     assert!(targets_after(|it| it.replicas[0].priority = 0).is_empty());
@@ -86,14 +90,18 @@ fn a_container_is_spared_only_if_sends_do_not_need_it() {
     assert_eq!(outcome(group(&[0, 1, 1]), 1), [0, 0, 1]);
     assert_eq!(outcome(group(&[0, 1, 2]), 3), [0, 0, 1], "a replica that is not registered");
     assert_eq!(outcome(changed(|it| it.replicas.truncate(1)), 0), [0, 0, 1]);
-    assert_eq!(outcome(changed(|it| it.replicas[2].is_in_maintenance = true), 1), [0, 0, 1]);
-    assert_eq!(outcome(changed(|it| it.replicas[2].is_in_sync = false), 0), [0, 0, 1]);
-    assert_eq!(outcome(changed(|it| it.replicas[2].is_unfit = true), 0), [0, 0, 1]);
-    assert_eq!(outcome(changed(|it| it.replicas[2].is_unfit = true), 1), [0, 0, 1]);
-    assert_eq!(outcome(changed(|it| it.replicas[2].is_unfit = true), 2), [0, 0, 0]);
-    assert_eq!(outcome(changed(|it| it.replicas[2].is_in_sync = false), 2), [0, 0, 0]);
-    let both_catch_up = changed(|it| it.replicas[1..].iter_mut().for_each(|replica| replica.is_in_sync = false));
+    assert_eq!(outcome(changed(|it| report(&mut it.replicas[2]).is_in_maintenance = true), 1), [0, 0, 1]);
+    assert_eq!(outcome(changed(|it| it.replicas[2].condition = None), 0), [0, 0, 1]);
+    assert_eq!(outcome(changed(|it| report(&mut it.replicas[2]).is_disk_unhealthy = true), 0), [0, 0, 1]);
+    assert_eq!(outcome(changed(|it| report(&mut it.replicas[2]).is_disk_unhealthy = true), 1), [0, 0, 1]);
+    assert_eq!(outcome(changed(|it| report(&mut it.replicas[2]).is_disk_unhealthy = true), 2), [0, 0, 0]);
+    assert_eq!(outcome(changed(|it| it.replicas[2].condition = None), 2), [0, 0, 0]);
+    let both_catch_up = changed(|it| {
+        it.replicas[1..].iter_mut().for_each(|replica| report(replica).participation = Participation::CatchingUp)
+    });
     assert_eq!(outcome(both_catch_up, 2), [0, 0, 1]);
+    let only_complete = changed(|it| it.replicas[1..].iter_mut().for_each(|it| report(it).has_lost_tables = true));
+    assert_eq!([0, 1].map(|container| outcome(only_complete.clone(), container)), [[0, 1, 0], [0, 0, 0]]);
     let pair = |replicas_needed| Group { mode: Mode::MasterSlave, replicas_needed, ..group(&[0, 1]) };
     assert_eq!(outcome(pair(2), 0), [0, 1, 0]);
     assert_eq!(outcome(pair(2), 1), [0, 0, 1]);
@@ -109,6 +117,6 @@ fn an_unready_replica_is_spared_only_if_its_group_works_without_it() {
     };
     assert!(is_spared(&[changed(|it| it.replicas.truncate(2))]));
     assert!(!is_spared(&[changed(|it| it.replicas.truncate(1))]));
-    assert!(!is_spared(&[changed(|it| it.replicas[0].is_in_sync = false)]));
+    assert!(!is_spared(&[changed(|it| it.replicas[0].condition = None)]));
     assert!(!is_spared(&[]));
 }

@@ -28,6 +28,7 @@ use crate::basics::request::{RequestId, ok};
 use crate::engine::ha::acting_master::on_live_members_reported;
 use crate::features::ha::HaState;
 use crate::features::ha::acting_master::GroupState;
+use crate::features::ha::condition::ConditionState;
 use crate::features::ha::dledger::deferred_queries::DeferredQueries;
 use crate::features::ha::repair::Repair;
 use crate::features::ha::replication::catch_up::CatchUp;
@@ -189,6 +190,7 @@ impl Core {
             links: ReplicationLinks::default(),
             catch_up: CatchUp::default(),
             queue_ends_fetcher: QueueEndsFetcher::default(),
+            condition: ConditionState::default(),
             repair: Repair::new(loaded.slaves.ids.len()),
             next_offsets_record_at: time.steady,
             metadata_replay: None,
@@ -331,6 +333,7 @@ impl Core {
         self.continue_metadata_replay(actions);
         self.advance_term_state(actions);
         self.flush_delayed_before_stop(actions);
+        self.advance_condition(actions);
         self.tick_dledger_member(now, actions);
         self.tick_controller_replica(actions);
         self.process_deferred_queries(now, actions);
@@ -410,6 +413,7 @@ impl Core {
             deferred_queries_deadline(&self.ha, &self.deferred_queries, &self.context),
             self.ha.queue_ends_fetcher.next_deadline(),
             self.ha.repair.schedule.deadline(),
+            self.ha.condition.survey.as_ref().and_then(|survey| survey.deadline()),
             self.ha.links.shutdown_deadline,
         ];
         deadlines.into_iter().flatten().min().unwrap_or(self.last_housekeeping)
@@ -512,6 +516,8 @@ impl Core {
                 response.iter().for_each(|response| on_checkpoint_response(&mut self.schedule, response))
             }
             AfterCall::Repair => self.ha.on_log_fetched(&self.context, response, actions),
+            AfterCall::Condition { address } => self.ha.on_condition_reported(&address, response),
+            AfterCall::LostOffsets { file } => self.on_lost_offsets_fetched(file, response),
             AfterCall::Ignore => {}
         }
     }

@@ -42,6 +42,7 @@ impl Core {
             group_limits: limits.map(|(group, limit)| (Arc::clone(group), limit)).collect(),
             store: self.context.view.usage(),
             findings: self.context.view.reported_findings(),
+            impairment: self.ha.impairment(&self.context),
             archive: self.context.view.archive_status(),
             timers: self.context.view.timer_metrics(),
             timers_by_topic: Vec::new(),

@@ -29,6 +29,7 @@ impl Core {
             self.consumer_state.offsets.set_change_logging(true);
         }
         self.ha.term_state.promoted_at = Some(self.context.time.steady);
+        self.advance_condition(actions);
         self.begin_loading_term_state();
         resume_delays(&mut self.schedule, &self.ha, &self.context);
         actions.push(Action::PublishRegistration);

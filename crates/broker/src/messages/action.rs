@@ -469,6 +469,16 @@ pub enum AfterCall {
     TimerProgress,
     /// A request for a part of another replica's commit log.
     Repair,
+    /// A query for another replica's condition.
+    Condition {
+        /// The replica that was asked.
+        address: String,
+    },
+    /// A master's request for offsets that it has lost.
+    LostOffsets {
+        /// The file that held them.
+        file: MetadataFile,
+    },
     /// A call whose response is ignored.
     Ignore,
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use mqcontainer_config::Broker;
 use mqcontainer_env::mailbox::oneshot;
+use mqcontainer_protocol::body::condition::Condition;
 use mqcontainer_protocol::raft::MemberId;
 
 use super::handle::{Control, Handle};
@@ -30,6 +31,8 @@ pub struct LiveState {
     pub config: Arc<Broker>,
     /// What a restart would mean for the broker's clients.
     pub duty: Duty,
+    /// What the broker reports about itself.
+    pub report: Condition,
     /// The voters of the broker's DLedger group.
     pub voters: Option<BTreeSet<MemberId>>,
     /// The time since the broker was last an elected master, if it has been one since its start.
@@ -82,6 +85,7 @@ fn live_state(core: &Core) -> LiveState {
     LiveState {
         config: Arc::clone(&core.context.config),
         duty,
+        report: core.ha.condition(&core.context),
         voters,
         time_since_master: last_led_at
             .map(|at| Duration::from_millis(core.context.time.steady.since(at).unsigned_abs())),

@@ -31,7 +31,7 @@ use mqcontainer_protocol::sys_flag::perm;
 use mqcontainer_protocol::topic_name;
 
 use crate::basics::context::BrokerContext;
-use crate::engine::core::LoadedMetadata;
+use crate::engine::core::{Core, LoadedMetadata};
 use crate::features::pull::consumer_state::ConsumerState;
 use crate::features::scheduled::delay::levels::Delays;
 use crate::runtime::startup::StartError;
@@ -53,6 +53,16 @@ pub(crate) struct UnusableFile {
     problem: String,
     /// The name of the file that was loaded instead, if any.
     fallback: Option<String>,
+}
+
+impl UnusableFile {
+    fn has_existed(&self, metadata: &Metadata, context: &BrokerContext) -> bool {
+        self.fallback.is_some() || self.problem != MISSING || should_exist(metadata, context, self.file)
+    }
+
+    fn is_from_other_offsets_file(&self) -> bool {
+        self.fallback.as_ref().is_some_and(|fallback| !fallback.starts_with(self.file.file_name()))
+    }
 }
 
 /// The result of reading and validating a file.
@@ -205,12 +215,11 @@ pub(crate) fn restore_lost_tables(
     now: Millis,
     unusable: &[UnusableFile],
 ) {
-    for UnusableFile { file, problem, fallback } in unusable {
-        if fallback.is_none() && problem == MISSING && !should_exist(metadata, context, *file) {
+    for lost @ UnusableFile { file, problem, fallback } in unusable {
+        if !lost.has_existed(metadata, context) {
             continue;
         }
-        let is_from_other_offsets_file =
-            fallback.as_ref().is_some_and(|fallback| !fallback.starts_with(file.file_name()));
+        let is_from_other_offsets_file = lost.is_from_other_offsets_file();
         if is_from_other_offsets_file {
             consumer_state.offsets.bump_version_for_new_file(now);
         }
@@ -247,6 +256,42 @@ pub(crate) fn restore_lost_tables(
             None => tracing::warn!("{}: {problem}; {consequence}", path.display()),
         }
     }
+}
+
+/// The files whose content the other replicas have too.
+fn replicated_files(store: &StoreOptions) -> [MetadataFile; 4] {
+    [MetadataFile::Topics, MetadataFile::Groups, MetadataFile::offsets(store), MetadataFile::DelayOffsets]
+}
+
+/// Returns whether a configured master should ask its slaves for their tables. A graceful shutdown writes all files.
+pub(crate) fn lacks_replicated_file(store: &StoreOptions, unusable: &[UnusableFile]) -> bool {
+    unusable.iter().any(|it| replicated_files(store).contains(&it.file) && !it.is_from_other_offsets_file())
+}
+
+/// Adds the tables that a slave or an elected replica has lost, now or before its last start, to its condition.
+pub(crate) fn report_lost_tables(core: &mut Core, disk: &dyn Disk, unusable: &[UnusableFile]) {
+    let Core { context, metadata, ha, responses, .. } = core;
+    let still_lost = context.view.lost_tables();
+    let has_all_offset_records = context.config.dledger.is_some() && context.view.log_range().0.0 == 0;
+    let lost = &mut ha.condition.lost_tables;
+    for file in replicated_files(&context.config.store).into_iter().filter(|_| context.is_slave()) {
+        let unusable = unusable.iter().find(|it| it.file == file && !it.is_from_other_offsets_file());
+        // Without the groups, nothing shows whether there were consumer offsets.
+        let may_have_existed = file.holds_offsets() && lost.contains(&MetadataFile::Groups);
+        let is_lost = unusable.is_some_and(|it| may_have_existed || it.has_existed(metadata, context))
+            && !(file.holds_offsets() && has_all_offset_records);
+        if is_lost || still_lost.iter().any(|name| name == file.file_name()) {
+            lost.insert(file);
+        } else if unusable.is_some()
+            && context.config.uses_elections()
+            && !matches!(file, MetadataFile::Topics | MetadataFile::Groups)
+        {
+            // An empty table that was never written would look like a loss after a crash.
+            responses.metadata_writes.request_write(file);
+        }
+    }
+    core.record_lost_tables();
+    core.context.view.save_losses(disk);
 }
 
 /// Returns whether the store's content implies that the file was written before. An offsets file is only created once

@@ -56,7 +56,9 @@ use crate::handlers::ha::acting_master::clamp_offsets_after_power_loss;
 use crate::handlers::ha::dledger::metadata::replay_metadata;
 use crate::handlers::ha::repair::java_history_end;
 use crate::runtime::access::{self, UserService};
-use crate::runtime::metadata_files::{restore_lost_tables, unreadable_error};
+use crate::runtime::metadata_files::{
+    lacks_replicated_file, report_lost_tables, restore_lost_tables, unreadable_error,
+};
 use crate::tables::metadata::persistence::MetadataFile;
 use crate::tables::metrics::stages::StageMetrics;
 
@@ -366,15 +368,17 @@ pub fn open_with_archive(
     let mut store = Store::open(options, Arc::clone(disk), now, progress)?;
     store.set_space_limits(SpaceLimits::of(config));
     store.name_disk_pool(config.disk_pool());
+    let config_dir = config.store.config_dir();
+    disk.create_dir(&config_dir).map_err(|error| unreadable_error(&config_dir, MetadataFile::Topics, &error))?;
+    let (tables, lost_tables) = crate::runtime::metadata_files::load(&**disk, &config.store)?;
+    let needs_tables = !slaves.ids.is_empty() && lacks_replicated_file(&config.store, &lost_tables);
+    let awaited_slaves = awaited_slaves.or_else(|| needs_tables.then(|| slaves.clone()));
     // Consumer offsets are not worth staying offline until a slave returns and repairs the log.
     let awaited_slaves = awaited_slaves.filter(|_| !(awaits_only_offsets && store.promotion_awaits_repair()));
     let starts_as_master = !is_slave && !always_starts_pre_online(config) && awaited_slaves.is_none();
     if !starts_as_master {
         store.follow_master();
     }
-    let config_dir = config.store.config_dir();
-    disk.create_dir(&config_dir).map_err(|error| unreadable_error(&config_dir, MetadataFile::Topics, &error))?;
-    let (tables, lost_tables) = crate::runtime::metadata_files::load(&**disk, &config.store)?;
     let (epochs, is_epoch_unsaved) =
         load_epochs(config, &**disk, &store, starts_as_master.then(|| slaves.epoch_seed(now.wall, seed)))?;
     let loaded = LoadedMetadata { epochs, slaves, awaited_slaves, ..tables };
@@ -388,6 +392,7 @@ pub fn open_with_archive(
     }
     warn_if_stored_timers_are_disabled(config, &store);
     restore_lost_tables(&mut core.metadata, &mut core.consumer_state, &core.context, now.wall, &lost_tables);
+    report_lost_tables(&mut core, &**disk, &lost_tables);
     if store.has_lost_power() && !is_slave && !config.uses_elections() {
         clamp_and_save_offsets(&mut core, &**disk, &config_dir);
     }
@@ -426,7 +431,7 @@ fn open_dledger_member(
     let hard_state = open_raft_state(disk, &raft_state_file(config), dledger, epochs, suspected_loss)?;
     boot_marker.save(disk)?;
     let member = new_dledger_member(dledger, hard_state, store.committed(), now.steady, seed);
-    core.ha.set_raft_member(member.with_missing_messages(store.has_lost_messages()));
+    core.ha.set_raft_member(member);
     replay_metadata(&mut core.metadata, &mut core.consumer_state, &mut core.ha, &core.context, now.wall)
         .map_err(StartError::MetadataChanges)
 }

@@ -8,10 +8,11 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use mqcontainer_admin::{
-    ArchiveCondition, ArchiveFault, Finding, FindingKind, Load, PendingWork, Subject, describe_store_findings,
-    natural_order,
+    ArchiveCondition, ArchiveFault, Finding, FindingKind, Load, PendingWork, Subject, describe_lack,
+    describe_store_findings, natural_order,
 };
 use mqcontainer_broker::{Snapshot, UpstreamStatus};
+use mqcontainer_protocol::body::condition::Impairment;
 use mqcontainer_store::{ArchiveStatus, Standing};
 use serde::Serialize;
 
@@ -157,8 +158,14 @@ pub(super) fn all_problems(
     snapshot: Option<&Snapshot>,
     now: Duration,
 ) -> impl Iterator<Item = Finding> {
-    let describe =
-        |snapshot: &Snapshot| describe_store_findings(&snapshot.findings, &"the broker", &broker.identity.name);
+    let name = &broker.identity.name;
+    let describe = |snapshot: &Snapshot| {
+        let mut findings = describe_store_findings(&snapshot.findings, &"the broker", name);
+        if let Some(Impairment::Lacks(lack)) = snapshot.impairment {
+            findings.extend(describe_lack(lack, &"the broker", name, &broker.endpoint));
+        }
+        findings
+    };
     let as_local = |finding| Finding { subject: Subject::LocalBroker(broker.display_name()), ..finding };
     find_problem(broker, snapshot, now).into_iter().chain(snapshot.into_iter().flat_map(describe).map(as_local))
 }

@@ -151,6 +151,15 @@ fn master_with_failed_disk_is_replaced_by_a_healthy_replica() {
 }
 
 #[test]
+fn a_master_that_lacks_data_hands_over_only_to_a_complete_replica_even_in_maintenance() {
+    let incomplete = format!("{NATIVE_HEARTBEAT} lacksData=true");
+    let mut world = World::with_group(1, 1, &[incomplete.as_str(); 3]);
+    assert_eq!(world.groups()[0].master_epoch, 1);
+    world.replica(3).heartbeat_fields = format!("{NATIVE_HEARTBEAT} maintenance=true");
+    wait_until_elected(&mut world, 3);
+}
+
+#[test]
 fn designated_election_responds_after_the_master_steps_down() {
     let mut world = World::with_group(1, 1, &[NATIVE_HEARTBEAT; 3]);
     let call = world.submit(0, command(CONTROLLER_ELECT_MASTER, "brokerId=3 designateElect=true", ""));

@@ -40,7 +40,7 @@ impl Core {
 
     /// Runs the member's timers, continues a promotion in progress, and appends changed consumer offsets. A leader also
     /// adds or removes members to match the configuration, and transfers leadership if another member is the preferred
-    /// leader, the local disk is full, or the local log has lost messages.
+    /// leader or this one is impaired.
     pub(crate) fn tick_dledger_member(&mut self, now: Millis, actions: &mut Vec<Action>) {
         let is_ready_for_take_over = self.is_ready_for_take_over();
         let Some(member) = &mut self.ha.log.raft_member else { return };

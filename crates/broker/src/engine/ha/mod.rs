@@ -3,6 +3,7 @@
 //! may delete topics from every feature.
 
 pub(crate) mod acting_master;
+pub(crate) mod condition;
 pub(crate) mod controller_mode;
 pub(crate) mod dledger;
 pub mod replication;

@@ -30,6 +30,7 @@ impl Core {
         if !self.context.is_slave() {
             return;
         }
+        self.note_fetched_table(&fetched);
         match fetched {
             FetchedTable::Topics(mut table) => {
                 self.adopt_topics(now, &mut table, differences, actions);

@@ -165,6 +165,7 @@ impl Core {
             // A returning master asks this slave to stop acting as master.
             own::STEP_DOWN => self.acting_master_step_down().handle_request(actions),
             own::READ_LOG => return deferred(ha.read_log(context, to, command, actions)),
+            own::GET_CONDITION => ha.report_condition(context, command),
             own::VERIFY_STORE => ha.verify_store(context, command),
             own::RESTORE_ENTRIES => restore_entries(metadata, context, command),
             request::HEART_BEAT | request::UNREGISTER_CLIENT => {

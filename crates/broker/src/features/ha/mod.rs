@@ -3,6 +3,7 @@
 //!
 //! - `replication/` replicates the commit log, in every mode.
 //! - `repair/` fetches damaged records from the other replicas, in every mode.
+//! - `condition.rs` compares this replica's losses with the condition of the others.
 //! - `term_state/` passes a master's in-memory state to its successor.
 //! - `slave_sync/` copies topics, groups and offsets to a slave.
 //! - `acting_master/` applies when the role comes from the configuration. It implements the pre-online phase, in which
@@ -20,6 +21,7 @@
 //! `BrokerContext`). `HaState` knows nothing about clients, topics, offsets, delay levels or waiting responses.
 
 pub mod acting_master;
+pub(crate) mod condition;
 pub mod controller_mode;
 pub mod dledger;
 pub mod member_group;
@@ -65,6 +67,8 @@ pub struct HaState {
     pub(crate) queue_ends_fetcher: QueueEndsFetcher,
     /// Passes a master's in-memory state to its successor.
     pub(crate) term_state: term_state::TermStateTransfer,
+    /// What this replica has lost, and what the others have.
+    pub(crate) condition: condition::ConditionState,
     /// Repairs and verifies the commit log.
     pub(crate) repair: Repair,
     /// When the leader of a DLedger group may append the next consumer offset record.

@@ -556,7 +556,8 @@ fn is_for_group(record: &[u8], group: &str) -> bool {
 /// would skip messages on failover, because replicas delete files at different times.
 fn unconsumed_range(context: &LiteContext<'_>, pair: &TopicGroup) -> Option<(QueueOffset, QueueOffset)> {
     let range = context.broker.view.queue_range(&pair.topic, LMQ_QUEUE_ID);
-    let from = context.offsets.committed(pair, LMQ_QUEUE_ID).unwrap_or_default().max(range.min);
+    let committed = context.offsets.committed(pair, LMQ_QUEUE_ID).unwrap_or_default();
+    let from = if context.broker.view.awaits_old_messages() { committed } else { committed.max(range.min) };
     (from < range.max).then_some((from, range.max))
 }
 

@@ -236,6 +236,14 @@ impl PopService {
         if is_retry && (range.max.0 == 0 || cx.metadata.is_being_deleted(cx.broker, &queue.topic_group.topic)) {
             return None;
         }
+        let view = &cx.broker.view;
+        if view.awaits_old_messages() {
+            let next = self.leases.cursor(queue).map(|cursor| cursor.next);
+            let next = next.or_else(|| cx.offsets.committed(&queue.topic_group, queue.id)).unwrap_or_default();
+            if view.awaits_old_message(&queue.topic_group.topic, queue.id, next) {
+                return None;
+            }
+        }
         if let Some(from_oldest) = start_positions.starts_at_oldest(queue.id, is_retry) {
             self.ensure_cursor(queue, range, from_oldest, cx);
         }

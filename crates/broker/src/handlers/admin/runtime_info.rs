@@ -85,6 +85,7 @@ fn add_own_keys(ha: &HaState, context: &BrokerContext, status: &OwnStatus<'_>, t
     if findings != StoreFindings::default() {
         table.insert(runtime_key::STORE_FINDINGS, serde_json::json!(findings));
     }
+    table.insert(runtime_key::CONDITION, serde_json::json!(ha.condition(context)));
     table.insert(runtime_key::SEND_REFUSAL, status.send_refusal.unwrap_or_default());
     table.insert(runtime_key::CHECKS_FORWARDED_CALLER, true);
     table.insert(runtime_key::LIMITS_GROUPS, true);

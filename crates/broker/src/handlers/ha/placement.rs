@@ -13,6 +13,7 @@ use crate::features::ha::HaState;
 
 impl HaState {
     pub(crate) fn set_placement(&mut self, placement: Placement) {
+        self.condition.is_in_maintenance = placement.is_in_maintenance;
         if let Some(member) = &mut self.log.raft_member {
             member.set_placement(placement);
         }
@@ -33,10 +34,11 @@ impl HaState {
 
     pub(crate) fn replica_fields(&self, context: &BrokerContext) -> ReplicaFields {
         let millis_since_promotion = self.term_state.promoted_at.map(|at| context.time.steady.since(at));
+        let is_unfit = self.impairment(context).is_some();
         if let Some(member) = self.dledger_member() {
             return ReplicaFields {
                 id: member.raft().is_voter().then_some(member.me().0.into()),
-                is_unfit: !member.is_fit_to_lead(),
+                is_unfit,
                 replicas_needed: (member.raft().membership().voters.len() / 2 + 1).try_into().ok(),
                 millis_since_promotion,
             };
@@ -44,7 +46,7 @@ impl HaState {
         let replica = self.controller_replica();
         ReplicaFields {
             id: replica.and_then(|replica| Some(replica.id_for_handover()?.0)),
-            is_unfit: replica.is_some_and(|replica| replica.is_unfit_to_lead()),
+            is_unfit,
             replicas_needed: replicas_needed(&context.config).try_into().ok(),
             millis_since_promotion,
         }

@@ -47,9 +47,7 @@ impl HaState {
             return;
         }
         let findings = view.findings();
-        if let Some(member) = self.log.raft_member.as_mut().filter(|_| has_changed && findings.is_empty()) {
-            member.on_messages_repaired();
-        }
+        self.condition.has_met_corruption &= !(has_changed && findings.is_empty());
         let situation = Situation {
             now,
             findings: &findings,
@@ -83,7 +81,7 @@ impl HaState {
         context.view.describe_group(has_replicas, java_history_end);
     }
 
-    fn other_replica_count(&self, context: &BrokerContext) -> usize {
+    pub(super) fn other_replica_count(&self, context: &BrokerContext) -> usize {
         match (&self.log.raft_member, self.controller_replica()) {
             (Some(member), _) => member.raft().membership().members().filter(|other| *other != member.me()).count(),
             (_, Some(replica)) => replica.replica_count().map_or(1, |count| count.saturating_sub(1)),
@@ -154,6 +152,9 @@ impl HaState {
         let mut addresses = BTreeSet::from_iter(addresses);
         if addresses.len() < self.other_replica_count(context) {
             addresses.extend(self.repair.slave_addresses.values().cloned());
+        }
+        if let Some(survey) = &mut self.condition.survey {
+            survey.on_replicas_found(&addresses);
         }
         self.repair.schedule.on_replicas_found(context.time.steady, addresses.into_iter());
     }

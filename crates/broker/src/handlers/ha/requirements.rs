@@ -106,6 +106,7 @@ pub(crate) fn check_requirements(
     ha.check_no_slave_is_ahead(requirements)?;
     check_leadership(metadata, ha, responses, context, requirements)?;
     check_allowed_on_slave(context, code, requirements)?;
+    ha.check_complete(context, code, requirements)?;
     check_change_can_last(ha, context, code, requirements)
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod progress;
 pub(crate) mod reset;
 
 use mqcontainer_env::Computation;
+use mqcontainer_protocol::body::condition::Lack;
 use mqcontainer_protocol::body::queue_ends::{AFTER_TOPIC_FIELD, PAGE_BYTES_FIELD, PAGE_BYTES_MAX};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::offset::{
@@ -17,6 +18,7 @@ use crate::basics::context::BrokerContext;
 use crate::basics::error::Error;
 use crate::basics::request::{ok, ok_json};
 use crate::features::pull::consumer_state::ConsumerState;
+use crate::handlers::ha::condition::incomplete_error;
 use crate::tables::metadata::Metadata;
 use crate::tables::offsets::start::QueueHistory;
 use crate::tables::offsets::{ConsumerOffsets, TOPIC_GROUPS_MAX};
@@ -40,6 +42,9 @@ pub(crate) fn query_consumer_offset(
     }
     if header.set_zero_if_not_found == Some(false) {
         return Err(not_found("Not found, do not set to zero, maybe this group boot first"));
+    }
+    if context.view.awaits_old_message(header.topic, header.queue_id, QueueOffset(0)) {
+        return Err(incomplete_error(Lack::OldMessages));
     }
     let exists = context.view.queue_range(header.topic, header.queue_id).max.0 > 0
         || is_readable_queue(metadata, header.topic, header.queue_id);

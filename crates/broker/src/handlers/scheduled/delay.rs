@@ -104,11 +104,8 @@ pub(crate) fn on_delay_level_read(
         // level.
         let Some(Ok(message)) = to_deliver else {
             tracing::warn!(broker = %context.label, level, offset = %entry.offset, "delayed message is gone");
-            // Make a DLedger leader hand over leadership when it can, because another member may have an intact
-            // copy.
-            if let Some(member) = ha.log.raft_member.as_mut().filter(|_| entry.is_corrupt) {
-                member.mark_message_missing();
-            }
+            // An elected master then hands over, because another replica may have an intact copy.
+            ha.condition.has_met_corruption |= entry.is_corrupt;
             mark_missing_if_others_may_have_it(schedule, ha, context, level, entry.offset);
             continue;
         };

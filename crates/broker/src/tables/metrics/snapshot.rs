@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use mqcontainer_config::Role;
+use mqcontainer_protocol::body::condition::Impairment;
 use mqcontainer_protocol::body::findings::StoreFindings;
 use mqcontainer_protocol::body::heartbeat::{ConsumeType, MessageModel};
 use mqcontainer_protocol::delivery_limit::DeliveryLimit;
@@ -81,6 +82,8 @@ pub struct Snapshot {
     pub store: Usage,
     /// The damage and losses of the store.
     pub findings: StoreFindings,
+    /// Why this replica of an elected group leads only if no other can.
+    pub impairment: Option<Impairment>,
     /// The state of the archive, if the store has one.
     pub archive: Option<ArchiveStatus>,
     /// Metrics of the timer wheel, if the store has one.

@@ -84,13 +84,18 @@ impl ConsumerOffsets {
         self.log_position.is_none() && (has_new_resets || master.rewinds.missing_from(&self.rewinds).next().is_some())
     }
 
+    /// Returns whether this table reflects DLedger records that `other` does not.
+    pub(crate) fn is_ahead_in_log_of(&self, other: &ConsumerOffsets) -> bool {
+        other.log_position.is_some() && other.log_position < self.log_position
+    }
+
     /// Replaces the table with the DLedger leader's, unless the leader's is older. If the leader lacks one of this
     /// member's pairs, that pair was deleted while the member was offline. The pair must be dropped now: this table
     /// adopts the leader's log position and ignores all earlier records, including the record of that deletion.
     fn sync_from_leader(&mut self, leader: &ConsumerOffsets) {
         let position = leader.log_position;
         let is_older = match position {
-            Some(_) => position < self.log_position,
+            Some(_) => self.is_ahead_in_log_of(leader),
             // The leader runs an older release that does not report its log position.
             None => leader.committed.is_empty(),
         };

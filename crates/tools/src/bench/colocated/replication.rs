@@ -67,6 +67,6 @@ pub(super) async fn prepare_groups(admin: &AdminClient, group_count: usize) -> R
 }
 
 fn is_complete(group: &Group) -> bool {
-    let fit_replicas = group.replicas.iter().filter(|replica| replica.is_in_sync && !replica.is_unfit);
+    let fit_replicas = group.replicas.iter().filter(|replica| group.may_lead(replica).is_ok());
     group.master().is_some() && fit_replicas.count() == HOSTS as usize
 }

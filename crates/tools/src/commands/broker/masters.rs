@@ -3,6 +3,7 @@
 use mqcontainer_admin::AdminClient;
 use mqcontainer_admin::placement::Mode;
 use mqcontainer_admin::placement::spread::{self, Move};
+use mqcontainer_protocol::body::condition::Impairment;
 use mqcontainer_protocol::body::maintenance::MasterMove;
 use serde_json::json;
 
@@ -16,7 +17,7 @@ pub(super) async fn rebalance(is_dry_run: bool, admin: &AdminClient, out: &mut O
     let groups = admin.survey(|_| true).await?;
     let moves = spread::plan(&groups);
     for group in groups.iter().filter(|group| group.mode != Mode::MasterSlave) {
-        let has_working_master = group.master().is_some_and(|master| master.is_in_sync);
+        let has_working_master = group.master().is_some_and(|master| master.is_in_sync());
         if !has_working_master && !moves.iter().any(|planned| planned.group.name == group.name) {
             out.warn_incomplete(format_args!("{} is left out, because it has no working master", group.name));
         }
@@ -87,6 +88,9 @@ pub(super) async fn elect_member(
     };
     let address = &to.broker.address;
     if !to.broker.is_master() {
+        if let Err(impairment @ Impairment::Lacks(_)) = group.may_lead(to) {
+            return Err(Error::Failed(format!("n{id} ({address}) {impairment}; see \"mqcontainer status\"")));
+        }
         if !confirmation.allows(&format!("make n{id} ({address}) the leader of {name}"), out)? {
             return Ok(());
         }

@@ -27,7 +27,7 @@ use mqcontainer_protocol::headers::incarnation::{
 };
 use mqcontainer_protocol::headers::lease::{FencingFlag, LeaseResponse, ReplicaReport};
 use mqcontainer_protocol::headers::namesrv::BrokerHeartbeatRequest;
-use mqcontainer_protocol::headers::placement::{MaintenanceFields, SteadyFlag};
+use mqcontainer_protocol::headers::placement::{LackFlag, MaintenanceFields, SteadyFlag};
 use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity, Moment, Now, PhysicalOffset, millis};
 use mqcontainer_protocol::raft::{LogEnd, Term};
 use mqcontainer_protocol::{json, properties_text};
@@ -118,6 +118,7 @@ pub(super) struct ControllerSession {
     own_address: String,
     election_priority: i32,
     is_in_maintenance: bool,
+    lacks_data: bool,
     heartbeat_timeout_millis: i64,
     heartbeat_interval_millis: i64,
     /// The addresses in `controllerAddr`, followed by the leader's address if that is not one of them.
@@ -187,6 +188,7 @@ impl ControllerSession {
             own_address: config.client_endpoint(),
             election_priority: mode.election_priority,
             is_in_maintenance: false,
+            lacks_data: false,
             heartbeat_timeout_millis: timeout,
             heartbeat_interval_millis: interval,
             controllers: mode.controllers.iter().map(|address| address.as_str().into()).collect(),
@@ -252,9 +254,10 @@ impl ControllerSession {
         }
     }
 
-    /// Returns whether the heartbeats ask the Controller to prefer any other replica.
-    pub fn is_unfit_to_lead(&self) -> bool {
-        self.is_in_maintenance || self.last_report.unfit
+    pub fn set_lacks_data(&mut self, now: Moment, lacks_data: bool) {
+        if std::mem::replace(&mut self.lacks_data, lacks_data) != lacks_data {
+            self.heartbeat_now(now);
+        }
     }
 
     /// Makes the next heartbeat due at once, to fetch a changed assignment.
@@ -303,13 +306,20 @@ impl ControllerSession {
             confirm_offset: Some(confirm_offset),
             heartbeat_timeout_millis: Some(if forces_expiry { 0 } else { self.heartbeat_timeout_millis }),
             // The worst priority keeps every kind of Controller from moving a master here.
-            election_priority: Some(if self.is_in_maintenance { i32::MAX } else { self.election_priority }),
+            election_priority: Some(if self.is_in_maintenance || self.lacks_data {
+                i32::MAX
+            } else {
+                self.election_priority
+            }),
         }
         .encode(&mut command.ext);
         report.encode(&mut command.ext);
         incarnation_report.encode(&mut command.ext);
         if self.is_in_maintenance {
             MaintenanceFields { is_on: true, ..MaintenanceFields::default() }.encode(&mut command.ext);
+        }
+        if self.lacks_data {
+            LackFlag { lacks_data: true }.encode(&mut command.ext);
         }
         heartbeat.known_assignment.inspect(|known| known.encode(&mut command.ext));
         heartbeat.confirmed_end.inspect(|confirmed| confirmed.encode(&mut command.ext));

@@ -264,6 +264,10 @@ impl Schedule {
     }
 
     pub(crate) fn on_replicas_found(&mut self, now: Moment, addresses: impl Iterator<Item = String>) {
+        // The survey of conditions looks up the replicas too.
+        if !matches!(self.running, Some(Running::Lookup)) {
+            return;
+        }
         self.complete_step(now);
         self.looked_up_at = Some(now);
         let known = std::mem::take(&mut self.replicas);

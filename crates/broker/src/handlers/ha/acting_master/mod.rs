@@ -17,7 +17,6 @@ use mqcontainer_protocol::ids::{BrokerId, Millis, Moment, PhysicalOffset, QueueI
 use mqcontainer_protocol::json;
 use mqcontainer_protocol::requests::Requirement;
 use mqcontainer_protocol::topic_name::WHEEL_TIMER;
-use mqcontainer_quorum::Member;
 use mqcontainer_replication::epochs::Epochs;
 
 use crate::basics::context::BrokerContext;
@@ -451,7 +450,7 @@ impl HaState {
 
     /// Returns whether this broker performs a master's duties, such as delivering due delayed messages and handling
     /// open transactions. A master or acting master does, unless it is pre-online, lacks a lease in Controller mode,
-    /// has passed its state to an elected successor, or is restored and behind one of its slaves.
+    /// has passed its state to an elected successor, awaits lost tables, or is restored and behind one of its slaves.
     pub(crate) fn performs_master_duties(&self, context: &BrokerContext) -> bool {
         let has_lease = self
             .controller_replica()
@@ -461,6 +460,7 @@ impl HaState {
             && (!context.is_slave() || self.group.is_acting_master())
             && has_lease
             && !has_left
+            && !self.awaits_tables(context)
             && self.slaves_ahead.refusal().is_none()
     }
 
@@ -514,8 +514,8 @@ pub(crate) fn resume_delays(schedule: &mut ScheduledMessages, ha: &HaState, cont
 
 impl HaState {
     /// Returns whether another broker may have messages that this one lacks: the master of an acting slave, or the
-    /// DLedger member that is to take over as leader.
+    /// replica that is to take over as master.
     pub(crate) fn others_may_have_more_messages(&self, context: &BrokerContext) -> bool {
-        context.is_slave() || self.dledger_member().is_some_and(Member::lacks_messages_that_peers_may_have)
+        context.is_slave() || self.may_successor_have_more(context)
     }
 }

@@ -153,15 +153,10 @@ pub(crate) fn append_marker_action(context: &BrokerContext, term: Term, text: St
     Action::Append { messages: Append { messages: smallvec![message] }, then: AfterAppend::TermMarker { term } }
 }
 
-/// Returns what Raft needs to know about the local log: its end, its durable offset, and whether there is disk space.
+/// Returns what Raft needs to know about the local log.
 pub(crate) fn log_extent(context: &BrokerContext) -> LogExtent {
     let end = context.view.log_range().1;
-    LogExtent {
-        end,
-        durable: context.durable_offset(),
-        fsynced: context.view.flushed(),
-        has_disk_space: context.view.has_disk_space(),
-    }
+    LogExtent { end, durable: context.durable_offset(), fsynced: context.view.flushed() }
 }
 
 /// In DLedger and Controller mode, rejects a request that needs the leader, unless this broker is certain to be the

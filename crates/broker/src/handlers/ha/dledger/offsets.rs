@@ -87,6 +87,9 @@ pub(crate) fn retry_offsets_append(
 
 /// Returns when the next offset record is due, or `Moment(i64::MAX)` if this member has nothing to append.
 pub(crate) fn offsets_deadline(consumer_state: &ConsumerState, ha: &HaState) -> Moment {
+    if ha.has_lost_offsets() {
+        return Moment(i64::MAX);
+    }
     // A leader that transfers its role accepts no writes, but its successor waits for the last offsets.
     let is_last_record = matches!(ha.term_state.stage, Stage::Writing { .. });
     let leader_with_unlogged_offsets = ha

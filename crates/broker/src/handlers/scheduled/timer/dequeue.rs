@@ -42,16 +42,11 @@ pub(crate) fn on_timers_due(
     if update_delivery_mode(schedule, ha, context) != Some(due.delivery_mode) {
         return;
     }
-    // If timers are corrupt in a DLedger leader's log, the leader pauses for a limited time, so that a member with
-    // an intact log can take over. Otherwise its progress record would mark the lost timers as delivered on every
-    // member.
-    if let Some(member) = &mut ha.log.raft_member {
-        if due.has_lost_timers {
-            member.mark_message_missing();
-        }
-        if member.lacks_messages_that_peers_may_have() && schedule.timers.pause_for_successor(context.time.steady) {
-            return;
-        }
+    // An elected master that has lost timers pauses for a limited time, so that a replica with an intact log can take
+    // over. Otherwise its progress record would mark the lost timers as delivered on every replica.
+    ha.condition.has_met_corruption |= due.has_lost_timers;
+    if ha.may_successor_have_more(context) && schedule.timers.pause_for_successor(context.time.steady) {
+        return;
     }
     let messages: Vec<_> = due.timers.iter().map(|timer| timer_message(metadata, context, timer)).collect();
     // Disk space is checked here for the whole batch, since its progress record must not be stored without its

@@ -125,6 +125,7 @@ pub struct Replica {
     confirm_offset: PhysicalOffset,
     /// The flushed offset, and the last time at which it advanced or nothing was left to flush.
     flush_progress: (PhysicalOffset, Moment),
+    is_disk_stalled: bool,
     /// The latest time to stop, once a shutdown has begun.
     shutdown_deadline: Option<Moment>,
 }
@@ -157,6 +158,7 @@ impl Replica {
             suspects_log_loss,
             confirm_offset: PhysicalOffset(0),
             flush_progress: (PhysicalOffset(0), now),
+            is_disk_stalled: false,
             shutdown_deadline: None,
         }
     }
@@ -178,12 +180,18 @@ impl Replica {
         self.may_found = may_found;
     }
 
+    /// Sets whether another replica has data that this one lacks.
+    pub(crate) fn set_lacks_data(&mut self, lacks_data: bool) {
+        self.session.set_lacks_data(self.now, lacks_data);
+    }
+
     pub(crate) fn set_controllers(&mut self, addresses: &[String]) {
         self.session.set_controllers(addresses);
     }
 
     pub(crate) fn tick(&mut self, broker_state: &BrokerState<'_>, effects: &mut Vec<Effect>) {
         let (now, is_disk_stalled) = (self.now, self.check_disk_stall(broker_state.log_ends, effects));
+        self.is_disk_stalled = is_disk_stalled;
         if let RoleState::Master(master) = &mut self.role_state {
             // Under a Java Controller, a master whose disk is stalled begins the handover itself, provided that the
             // SyncStateSet has a slave. An mqcontainer Controller instead requests the handover, because it knows

@@ -38,8 +38,8 @@ impl Replica {
         self.id().filter(|_| !self.mode.is_learner && !self.session.is_java_controller())
     }
 
-    pub(crate) fn is_unfit_to_lead(&self) -> bool {
-        self.session.is_unfit_to_lead()
+    pub(crate) fn is_disk_stalled(&self) -> bool {
+        self.is_disk_stalled
     }
 
     pub(crate) fn last_led_at(&self) -> Option<Moment> {

@@ -1,0 +1,208 @@
+//! What a replica knows about its own losses and about the condition of the others. This file does no I/O.
+//!
+//! Only a replica that has lost something surveys the others, so a healthy group sends nothing. One that does not
+//! respond keeps its last report for `limits.repair_wait`, or counts as healthy for that long if it has none.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mqcontainer_protocol::body::condition::{Condition, Impairment, Participation};
+use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
+
+use crate::tables::metadata::persistence::MetadataFile;
+
+/// The pause between two rounds of a survey.
+const SURVEY_INTERVAL_MILLIS: i64 = 1_000;
+
+/// Maximum number of replicas in a survey.
+const SURVEYED_REPLICAS_MAX: usize = 16;
+
+#[derive(Debug, Default)]
+pub(crate) struct ConditionState {
+    pub(crate) is_in_maintenance: bool,
+    /// Whether a due scheduled message was corrupt, and the store still has findings.
+    pub(crate) has_met_corruption: bool,
+    /// The files whose content must be fetched from another replica.
+    pub(crate) lost_tables: BTreeSet<MetadataFile>,
+    /// Those that this master is fetching.
+    pub(crate) requested_tables: BTreeSet<MetadataFile>,
+    /// The start of the log when this replica was last a slave.
+    pub(crate) log_start_as_slave: PhysicalOffset,
+    /// Since when this master has lacked files that it has deleted itself.
+    pub(crate) cleaned_first_at: Option<Moment>,
+    /// The result of the last turn, so that only a change is logged.
+    pub(crate) last_impairment: Option<Impairment>,
+    pub(crate) survey: Option<Survey>,
+}
+
+/// What the caller of a survey must do next.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    Wait,
+    FindReplicas,
+    Query(Vec<String>),
+    /// A round has ended, so the reports are fresh.
+    Evaluate,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    PausedUntil(Moment),
+    Finding,
+    Found,
+    Querying { pending: usize },
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    report: Option<Condition>,
+    has_responded: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Survey {
+    phase: Phase,
+    peers: BTreeMap<String, Peer>,
+    /// Since when not all replicas have responded.
+    incomplete_since: Option<Moment>,
+    awaits_replica: bool,
+    reports: Vec<Condition>,
+}
+
+impl Survey {
+    pub(crate) fn new(now: Moment) -> Survey {
+        Survey {
+            phase: Phase::PausedUntil(now),
+            peers: BTreeMap::new(),
+            incomplete_since: Some(now),
+            awaits_replica: true,
+            reports: vec![Condition::default()],
+        }
+    }
+
+    pub(crate) fn reports(&self) -> &[Condition] {
+        &self.reports
+    }
+
+    /// Returns whether a replica that may have more has yet to respond.
+    pub(crate) fn awaits_replica(&self) -> bool {
+        self.awaits_replica
+    }
+
+    /// Returns the address of the most up-to-date replica that has its tables.
+    pub(crate) fn source_of_tables(&self) -> Option<&str> {
+        let running = self.peers.iter().filter(|(_, peer)| peer.has_responded);
+        running
+            .filter_map(|(address, peer)| Some((address.as_str(), peer.report?)))
+            .filter(|(_, report)| !report.has_lost_tables && report.participation != Participation::Excluded)
+            .max_by_key(|(_, report)| report.log_end)
+            .map(|(address, _)| address)
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Moment> {
+        if let Phase::PausedUntil(until) = self.phase { Some(until) } else { None }
+    }
+
+    /// `expected` is the number of other replicas.
+    pub(crate) fn next_step(&mut self, now: Moment, expected: usize, wait_millis: i64) -> Step {
+        match self.phase {
+            Phase::PausedUntil(until) if now < until => Step::Wait,
+            Phase::PausedUntil(_) if self.incomplete_since.is_some() => {
+                self.phase = Phase::Finding;
+                Step::FindReplicas
+            }
+            Phase::PausedUntil(_) | Phase::Found if !self.peers.is_empty() => {
+                self.phase = Phase::Querying { pending: self.peers.len() };
+                Step::Query(self.peers.keys().cloned().collect())
+            }
+            Phase::PausedUntil(_) | Phase::Found | Phase::Querying { pending: 0 } => {
+                self.end_round(now, expected, wait_millis);
+                Step::Evaluate
+            }
+            Phase::Finding | Phase::Querying { .. } => Step::Wait,
+        }
+    }
+
+    fn end_round(&mut self, now: Moment, expected: usize, wait_millis: i64) {
+        let is_incomplete = self.peers.values().filter(|peer| peer.has_responded).count() < expected;
+        self.incomplete_since = is_incomplete.then(|| self.incomplete_since.unwrap_or(now));
+        self.awaits_replica = self.incomplete_since.is_some_and(|since| now.since(since) < wait_millis);
+        self.peers.retain(|_, peer| peer.has_responded || self.awaits_replica);
+        self.reports = self.peers.values().filter_map(|peer| peer.report).collect();
+        // A replica's log only shrinks at its start, so its last report says the most that it can have.
+        self.awaits_replica &= self.reports.len() < expected;
+        self.reports.extend(self.awaits_replica.then(Condition::default));
+        self.phase = Phase::PausedUntil(now.plus(SURVEY_INTERVAL_MILLIS));
+    }
+
+    pub(crate) fn on_replicas_found(&mut self, addresses: &BTreeSet<String>) {
+        if self.phase != Phase::Finding {
+            return;
+        }
+        self.phase = Phase::Found;
+        for address in addresses {
+            if self.peers.len() < SURVEYED_REPLICAS_MAX {
+                self.peers.entry(address.clone()).or_default();
+            }
+        }
+    }
+
+    /// `report` is `None` if the query has failed.
+    pub(crate) fn on_response(&mut self, address: &str, report: Option<Condition>) {
+        if let (Phase::Querying { pending }, Some(peer)) = (&mut self.phase, self.peers.get_mut(address)) {
+            *pending = pending.saturating_sub(1);
+            *peer = Peer { report: report.or(peer.report), has_responded: report.is_some() };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WAIT_MILLIS: i64 = 30_000;
+
+    /// Runs a round in a group whose other replicas are `a` and `b`.
+    fn run_round(survey: &mut Survey, now: i64, reports: [Option<Condition>; 2]) {
+        loop {
+            match survey.next_step(Moment(now), 2, WAIT_MILLIS) {
+                Step::FindReplicas => survey.on_replicas_found(&["a", "b"].map(String::from).into()),
+                Step::Query(peers) => {
+                    peers.iter().for_each(|it| survey.on_response(it, reports[usize::from(it == "b")]))
+                }
+                Step::Evaluate => return,
+                Step::Wait => panic!("the round is stuck: {survey:?}"),
+            }
+        }
+    }
+
+    fn ending_at(end: i64) -> Condition {
+        Condition { log_end: PhysicalOffset(end), ..Condition::default() }
+    }
+
+    #[test]
+    fn a_silent_replica_is_awaited_for_a_limited_time() {
+        let (mut survey, a, b) = (Survey::new(Moment(0)), ending_at(1), ending_at(2));
+        run_round(&mut survey, 0, [Some(a), None]);
+        assert_eq!((survey.awaits_replica(), survey.reports()), (true, &[a, Condition::default()][..]));
+        run_round(&mut survey, WAIT_MILLIS, [Some(a), None]);
+        assert_eq!((survey.awaits_replica(), survey.reports()), (false, &[a][..]));
+        run_round(&mut survey, 2 * WAIT_MILLIS, [Some(a), Some(b)]);
+        run_round(&mut survey, 3 * WAIT_MILLIS, [Some(a), None]);
+        assert_eq!(survey.reports(), [a, b]);
+        run_round(&mut survey, 4 * WAIT_MILLIS, [Some(a), None]);
+        assert_eq!(survey.reports(), [a]);
+    }
+
+    #[test]
+    fn tables_come_from_the_longest_log_that_has_them() {
+        for (b, source) in [
+            (ending_at(2), "b"),
+            (Condition { has_lost_tables: true, ..ending_at(2) }, "a"),
+            (Condition { participation: Participation::Excluded, ..ending_at(2) }, "a"),
+        ] {
+            let mut survey = Survey::new(Moment(0));
+            run_round(&mut survey, 0, [Some(ending_at(1)), Some(b)]);
+            assert_eq!(survey.source_of_tables(), Some(source));
+        }
+    }
+}
