@@ -17,6 +17,7 @@ mod faults {
     pub mod hostile;
     pub mod hosts;
     pub mod idle_priority;
+    pub mod incomplete_replicas;
     pub mod ipv6;
     pub mod maintenance;
     pub mod many_connections;
