@@ -27,6 +27,7 @@ mod faults {
     pub mod shared_disk;
     pub mod site;
     pub mod soak;
+    pub mod stale_routes;
     pub mod store_files;
     pub mod unrelated_logs;
     pub mod unusual_files;
