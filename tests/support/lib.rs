@@ -49,6 +49,7 @@ use mqcontainer::container::{self, Container};
 use mqcontainer::env::{Env, SystemClock, Tasks};
 use mqcontainer::protocol::body::route::TopicRouteData;
 use mqcontainer::protocol::body::stats::HaRuntimeInfo;
+use mqcontainer::protocol::body::topic::{TopicOffset, TopicStatsTable};
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::container::{AddBrokerRequest, RemoveBrokerRequest};
@@ -348,6 +349,14 @@ impl TestClient {
         let mut command = Command { code, ..Command::default() };
         QueueRequest { topic, queue_id: QueueId(0) }.encode(&mut command.ext);
         Ok(OffsetResponse::decode(&self.call(broker, command).await?.ext)?.offset)
+    }
+
+    /// Returns the bounds of queue 0 in a replica's own store. A former master relays the requests of [`Self::offset`].
+    pub async fn own_offsets(&self, replica: &str, topic: &str) -> TestResult<TopicOffset> {
+        let response =
+            self.call(replica, requests::command(request::GET_TOPIC_STATS_INFO, &[("topic", topic)])).await?;
+        let stats: TopicStatsTable = json::from_java(&response.body.to_bytes())?;
+        Ok(stats.offset_table.into_values().next().ok_or("the topic has no queue")?)
     }
 
     /// Pulls from offset 0 until it has at least `wanted` messages. It has to retry because a message becomes readable

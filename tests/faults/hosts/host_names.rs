@@ -81,8 +81,7 @@ async fn check_cluster(ips: &[String; 3], topic: &str) {
         until(&format!("the master of {group} accepts a message"), try_send).await;
         for ip in ips {
             let replica = format!("{ip}:{port}");
-            let has_message =
-                async || peer.offset(&replica, request::GET_MAX_OFFSET, topic).await.is_ok_and(|end| end.0 > 0);
+            let has_message = async || peer.own_offsets(&replica, topic).await.is_ok_and(|own| own.max_offset > 0);
             until(&format!("{replica} has the message"), has_message).await;
         }
     }

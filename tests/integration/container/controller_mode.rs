@@ -129,9 +129,9 @@ async fn until_all_replicas_have(running: &TestContainer, bodies: &[&str]) {
     for broker in running.container.brokers() {
         until(&format!("{} has {bodies:?}", broker.display_name()), || async {
             let mut stored = peer.pull(&broker.endpoint, TOPIC, Default::default()).await.unwrap_or_default();
-            // A former master relays pulls, but reports the end of its own queue.
-            let end = peer.offset(&broker.endpoint, request::GET_MAX_OFFSET, TOPIC).await;
-            let has_own_copy = end.is_ok_and(|end| usize::try_from(end.0) == Ok(stored.len()));
+            // A former master relays pulls, so they do not show what it has stored.
+            let own = peer.own_offsets(&broker.endpoint, TOPIC).await;
+            let has_own_copy = own.is_ok_and(|own| usize::try_from(own.max_offset) == Ok(stored.len()));
             stored.dedup();
             has_own_copy && stored == bodies
         })

@@ -72,8 +72,8 @@ async fn send_messages(running: &TestContainer) -> Shell {
     shell.run_with_input("send t", b"first\nto-be-damaged\nlast\n").ok();
     let client = TestClient::new();
     for broker in brokers {
-        let max_offset = || client.offset(&broker.endpoint, request::GET_MAX_OFFSET, "t");
-        until("the replica has the messages", || async { max_offset().await.is_ok_and(|offset| offset.0 == 3) }).await;
+        let own = || client.own_offsets(&broker.endpoint, "t");
+        until("the replica has the messages", || async { own().await.is_ok_and(|own| own.max_offset == 3) }).await;
     }
     shell
 }

@@ -33,9 +33,9 @@ async fn wiped_member_as_leader_continues_offsets_of_an_expired_queue() -> TestR
         for member in ALL_MEMBERS {
             let address = group.address(member);
             let delete_expired = Command { code: request::DELETE_EXPIRED_COMMITLOG, ..Command::default() };
-            let min_offset = peer.offset(&address, request::GET_MIN_OFFSET, IDLE_TOPIC).await;
-            has_expired &= peer.call(&address, delete_expired).await.is_ok()
-                && min_offset.is_ok_and(|min_offset| min_offset == QueueOffset(40));
+            let own = peer.own_offsets(&address, IDLE_TOPIC).await;
+            has_expired &=
+                peer.call(&address, delete_expired).await.is_ok() && own.is_ok_and(|own| own.min_offset == 40);
         }
         has_expired
     })

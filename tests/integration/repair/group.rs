@@ -112,6 +112,8 @@ impl Group {
     pub async fn start_replica(&mut self, number: usize) -> TestResult<()> {
         let replica = &mut self.replicas[number];
         let table = format!("{}limits.repair_wait = \"{}\"\n{}", replica.table, self.repair_wait, self.settings);
+        // With this file, a former master would relay pulls instead of reading its own log.
+        crate::support::unless_deleted(std::fs::remove_file(replica.store.join("recentMaster")));
         let clock = Arc::clone(&self.clock);
         let disk = Arc::new(FaultyDisk { dir: replica.store.clone(), faults: Arc::clone(&replica.faults) });
         replica.running = Some(self.hub.start_peer(&table, |env| Env { clock, disk, ..env }).await?);
@@ -176,7 +178,7 @@ impl Group {
         let last = master.client.send(&master.address, "probe", "probe").await?;
         for replica in self.running() {
             until("the replica has dispatched the log", async || {
-                replica.max_offset("probe").await.is_ok_and(|max| max > last.0)
+                replica.client.own_offsets(&replica.address, "probe").await.is_ok_and(|own| own.max_offset > last.0)
             })
             .await;
         }
