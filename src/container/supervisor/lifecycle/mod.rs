@@ -25,6 +25,7 @@
 mod divergence;
 mod founding;
 mod serve;
+mod slave_search;
 mod start;
 mod stop;
 

@@ -10,8 +10,9 @@ use super::stop::{failure_reason, stop_replication};
 use super::{DUPLICATE_MASTER_STARTS_MAX, LifecycleTask, RunningBroker, StopReason, divergence};
 use crate::cluster::local_masters;
 use crate::cluster::registration::DuplicateMaster;
-use crate::container::dledger::group_member;
+use crate::container::dledger::group_member::{self, DledgerMember};
 use crate::container::supervisor::own_address;
+use crate::container::supervisor::ports::BrokerPorts;
 use crate::container::supervisor::registration::{apply_address_changes, registration};
 use crate::container::supervisor::status::State;
 
@@ -39,6 +40,7 @@ impl LifecycleTask {
         ));
         let mut address_conflict = self.watch_own_address();
         let mut founding_obstacle = self.spawn_survey(&started);
+        self.spawn_slave_search(&started, &members);
         let failure = loop {
             tokio::select! {
                 biased;
@@ -49,23 +51,10 @@ impl LifecycleTask {
                 reason = &mut address_conflict => break Some(reason),
                 // The broker's topics or configuration have changed.
                 Ok(()) = started.registrations.changed() => {
-                    let previous_config = self.keep_updated_config(&started);
-                    apply_address_changes(&self.shared, &ports, &previous_config, &self.config).await;
-                    if previous_config.client_endpoint() != self.config.client_endpoint() {
+                    let previous_endpoint = self.config.client_endpoint();
+                    self.update_registration(&started, &ports, dledger_member.as_mut(), is_online).await;
+                    if previous_endpoint != self.config.client_endpoint() {
                         address_conflict = self.watch_own_address();
-                    }
-                    if let Some(member) = &mut dledger_member {
-                        member.update_peers(&self.shared.env, &self.config).await;
-                    }
-                    if previous_config.dledger != self.config.dledger {
-                        self.shared.placement_changed.notify_one();
-                    }
-                    // A pre-online broker, such as a DLedger member that has no role yet, is not registered (Java:
-                    // `DLedgerRoleChangeHandler`). With `enableSlaveActingMaster`, the update is nevertheless passed to
-                    // the registrar (the task that talks to the NameServers), marked as pre-online, so that the
-                    // registrar queries the members of this broker's group.
-                    if is_online || self.config.group.acting_master {
-                        self.shared.registrar.update(registration(&self.shared, &self.config, &started, is_online)).await;
                     }
                 }
                 Ok(()) = started.online_status.changed() => match is_online {
@@ -113,6 +102,31 @@ impl LifecycleTask {
         match self.shut_down(failure, &started, ports, replication_stopped).await {
             StopReason::Requested => self.log_stopped(failure_reason(started.join_handle.await)),
             stop_reason => stop_reason,
+        }
+    }
+
+    /// Passes on a change of the broker's topics or configuration.
+    async fn update_registration(
+        &mut self,
+        started: &StartedBroker,
+        ports: &BrokerPorts,
+        dledger_member: Option<&mut DledgerMember>,
+        is_online: bool,
+    ) {
+        let previous_config = self.keep_updated_config(started);
+        apply_address_changes(&self.shared, ports, &previous_config, &self.config).await;
+        if let Some(member) = dledger_member {
+            member.update_peers(&self.shared.env, &self.config).await;
+        }
+        if previous_config.dledger != self.config.dledger {
+            self.shared.placement_changed.notify_one();
+        }
+        // A pre-online broker, such as a DLedger member that has no role yet, is not registered (Java:
+        // `DLedgerRoleChangeHandler`). With `enableSlaveActingMaster`, the update is nevertheless passed to
+        // the registrar (the task that talks to the NameServers), marked as pre-online, so that the
+        // registrar queries the members of this broker's group.
+        if is_online || self.config.group.acting_master {
+            self.shared.registrar.update(registration(&self.shared, &self.config, started, is_online)).await;
         }
     }
 
@@ -212,7 +226,7 @@ impl LifecycleTask {
 }
 
 /// Publishes the group's members, waking the broker only if they have changed.
-fn publish_members(members: &watch::Sender<Option<Members>>, current: Option<Members>) {
+pub(super) fn publish_members(members: &watch::Sender<Option<Members>>, current: Option<Members>) {
     members.send_if_modified(|members| {
         let changed = *members != current;
         *members = current;

@@ -19,6 +19,9 @@ pub(crate) fn on_live_members_reported(
     actions: &mut Vec<Action>,
 ) {
     if !context.config.group.acting_master {
+        if let Some(pre_online) = &mut ha.group.pre_online {
+            pre_online.on_slaves_found(members);
+        }
         return;
     }
     let had_master = ha.group.has_master();

@@ -18,8 +18,8 @@
 //! source's whole log, however long that takes and however often it is restarted meanwhile.
 //!
 //! A master whose slaves serve reads, or that had slaves and did not stop gracefully, goes through this phase even without
-//! `enableSlaveActingMaster`. The NameServers do not report its slaves then, but they connect to its HA port by
-//! themselves. The master waits a few seconds for them.
+//! `enableSlaveActingMaster`. Its slaves then connect to its HA port by themselves, or else the container looks them up.
+//! The master waits a few seconds for them.
 //!
 //! There are two reasons for this phase. While the master was down, its slave served consumers and delivered delayed
 //! messages, and the master's old offsets would repeat all of that. Also, after a power failure with ASYNC_FLUSH, a
@@ -213,6 +213,13 @@ impl PreOnline {
         match address {
             Some(address) => drop(self.connected_slaves.insert(slave, address)),
             None => drop(self.awaited.slaves.ids.remove(&slave)),
+        }
+    }
+
+    /// Treats registered slaves like connected ones, because they may not know this master's address.
+    pub(crate) fn on_slaves_found(&mut self, Members(slaves): Members) {
+        for (slave, address) in slaves {
+            self.connected_slaves.entry(slave).or_insert(address);
         }
     }
 
