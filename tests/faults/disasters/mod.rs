@@ -20,8 +20,11 @@ const FILE_BYTES: u64 = 1 << 20;
 /// Starts a cluster whose replicas all have `MESSAGES` messages of the topic `t`.
 fn filled(builder: ClusterBuilder) -> Cluster {
     let settings = format!("[defaults]\nmappedFileSizeCommitLog = {FILE_BYTES}\nmaxMessageSize = 200000");
-    let cluster = builder.settings(&settings).start();
+    let mut cluster = builder.settings(&settings).build();
+    cluster.start();
+    cluster.hosts.iter().for_each(Host::await_ready);
     let shell = cluster.shell();
+    shell.ok("status --wait 180s");
     shell.ok("topic create t --queues 1");
     let line = "x".repeat(BODY_BYTES) + "\n";
     shell.run_with_input("send t", line.repeat(MESSAGES).as_bytes()).ok();
@@ -67,6 +70,13 @@ fn await_advice(cluster: &Cluster, advice: &str) {
         assert!(Instant::now() < deadline, "status does not advise {advice:?}: {status:#?}");
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+#[track_caller]
+fn forget_replaced_replica(cluster: &Cluster, ip: &str) {
+    until("the old replica is forgotten", || {
+        cluster.shell().run(&format!("broker forget-host {ip} --yes")).stdout.contains("Forgot 1 ")
+    });
 }
 
 #[track_caller]

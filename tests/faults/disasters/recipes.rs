@@ -4,7 +4,9 @@ use std::fs;
 
 use serde_json::Value;
 
-use super::{BODY_BYTES, FAILED, INCOMPLETE, MESSAGES, assert_serves, await_advice, filled, until};
+use super::{
+    BODY_BYTES, FAILED, INCOMPLETE, MESSAGES, assert_serves, await_advice, filled, forget_replaced_replica, until,
+};
 use crate::support::cluster::{Cluster, Host, Mode};
 
 fn lose(host: &mut Host) {
@@ -22,9 +24,7 @@ fn replace_disk(cluster: &mut Cluster, index: usize, mode: Mode, old_ip: &str) {
     cluster.start();
     cluster.hosts[index].await_ready();
     if mode == Mode::Controller {
-        until("the old replica is forgotten", || {
-            cluster.shell().run(&format!("broker forget-host {old_ip} --yes")).stdout.contains("Forgot 1 ")
-        });
+        forget_replaced_replica(cluster, old_ip);
     }
 }
 
@@ -50,16 +50,6 @@ fn lose_the_disk_and_then_the_host_of_the_master(mode: Mode) {
 #[test]
 fn a_disk_and_a_host_are_replaced_without_elections() {
     lose_the_disk_and_then_the_host_of_the_master(Mode::MasterSlave);
-}
-
-#[test]
-fn a_disk_and_a_host_are_replaced_in_controller_mode() {
-    lose_the_disk_and_then_the_host_of_the_master(Mode::Controller);
-}
-
-#[test]
-fn a_disk_and_a_host_are_replaced_in_dledger_mode() {
-    lose_the_disk_and_then_the_host_of_the_master(Mode::Dledger);
 }
 
 #[track_caller]
@@ -119,14 +109,75 @@ fn the_only_surviving_dledger_member_is_told_how_to_go_on() {
     assert_serves(&cluster, MESSAGES);
 }
 
-#[test]
-fn the_only_surviving_host_in_controller_mode_starts_a_new_group() {
-    let mut cluster = lose_majority(Mode::Controller);
-    cluster.edit("controller.hosts = ['a']");
-    let host = cluster.host_mut("a");
-    host.stop();
-    fs::rename(host.data_dir.join("controller"), host.data_dir.join("controller.old")).unwrap();
-    host.run("restore --in-place --new-group --yes").ok();
-    cluster.start();
-    assert_serves(&cluster, MESSAGES);
+/// The slower tests, which only `.ci/release` runs.
+mod all {
+    use super::*;
+
+    #[test]
+    fn a_disk_and_a_host_are_replaced_in_controller_mode() {
+        lose_the_disk_and_then_the_host_of_the_master(Mode::Controller);
+    }
+
+    #[test]
+    fn a_disk_and_a_host_are_replaced_in_dledger_mode() {
+        lose_the_disk_and_then_the_host_of_the_master(Mode::Dledger);
+    }
+
+    fn start_a_new_group_and_grow_it(mode: Mode) {
+        let mut cluster = lose_majority(mode);
+        cluster.host_mut("a").stop();
+        if mode == Mode::Controller {
+            cluster.edit("controller.hosts = ['a']");
+            let dir = cluster.host("a").data_dir.join("controller");
+            fs::rename(&dir, dir.with_extension("old")).unwrap();
+        }
+        cluster.host("a").run("restore --in-place --new-group --yes").ok();
+        cluster.start();
+        assert_serves(&cluster, MESSAGES);
+
+        cluster.add_host("d", 3);
+        cluster.add_host("e", 4);
+        cluster.edit("namesrv.hosts = ['a', 'd', 'e']\ndefaults.hosts = ['a', 'd', 'e']");
+        if mode == Mode::Controller {
+            cluster.edit("controller.hosts = ['a', 'd', 'e']");
+            cluster.host_mut("a").stop();
+        } else {
+            cluster.host("a").run("reload").ok();
+        }
+        cluster.start();
+        assert_serves(&cluster, MESSAGES + 1);
+    }
+
+    #[test]
+    fn a_lost_majority_is_replaced_in_controller_mode() {
+        start_a_new_group_and_grow_it(Mode::Controller);
+    }
+
+    #[test]
+    fn a_lost_majority_is_replaced_in_dledger_mode() {
+        start_a_new_group_and_grow_it(Mode::Dledger);
+    }
+
+    #[test]
+    fn the_last_member_of_a_sync_state_set_is_forgotten_only_by_its_id() {
+        let mut cluster = filled(Cluster::builder(Mode::Controller).settings("defaults.hosts = ['a', 'b']"));
+        let master = cluster.master();
+        cluster.hosts[1 - master].stop();
+        let shell = cluster.shell();
+        let mut in_sync = Vec::new();
+        until("the master is alone in its set", || {
+            let shown: Value = serde_json::from_str(&shell.run("broker show a --json").stdout).unwrap_or_default();
+            let replicas = shown["replicas"].as_array().into_iter().flatten();
+            in_sync = replicas.filter(|it| it["is_in_sync"] == true).map(|it| it["id"].clone()).collect();
+            in_sync.len() == 1
+        });
+        let ip = cluster.hosts.remove(master).ip();
+        cluster.start();
+        until("forget-host skips the name", || {
+            shell.run(&format!("broker forget-host {ip} --yes")).stderr.contains("no member of its SyncStateSet runs")
+        });
+        shell.ok(&format!("broker forget a --id {} --yes", in_sync[0]));
+        cluster.hosts.iter().for_each(Host::await_ready);
+        until("the messages are readable", || shell.run("read t").stdout.lines().count() == MESSAGES);
+    }
 }
