@@ -88,8 +88,8 @@ pub enum StartError {
     Store(#[from] mqcontainer_store::Error),
     /// A metadata file cannot be read, and neither can its `.bak` copy.
     #[error(
-        "{dir}/{file} cannot be read ({reason}), and neither can its .bak; restore it, or remove both to start \
-         without it"
+        "{dir}/{file} cannot be read ({reason}), and neither can its .bak; copy it from another replica or a backup. \
+         Only if neither has it, remove both to start without it"
     )]
     MetadataFile {
         /// The directory.
