@@ -112,6 +112,12 @@ struct Explain {
     scope: ScopeOptions,
 }
 
+impl Arguments {
+    pub(super) fn is_change(&self) -> bool {
+        !matches!(self.action, Action::List { .. } | Action::Show { .. } | Action::Explain(_) | Action::Migrate { .. })
+    }
+}
+
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     match arguments.action {
         Action::List { scope } => show(None, scope, admin, out).await,

@@ -98,6 +98,12 @@ struct Resent<'a> {
     retry_topic: &'a str,
 }
 
+impl Arguments {
+    pub(super) fn is_change(&self) -> bool {
+        !matches!(self.action, Action::List { .. } | Action::Show { .. })
+    }
+}
+
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     match arguments.action {
         Action::List { group } => {

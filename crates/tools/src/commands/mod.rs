@@ -154,13 +154,18 @@ pub fn run(command: Command, context: &CommandContext<'_>) -> Result<Outcome, Er
         Command::Send(command) => command.run(context, send::run),
         Command::Read(command) => command.run(context, read::run),
         Command::Trace(command) => command.run(context, trace::run),
+        Command::Topic(command) if command.arguments.is_change() => command.run_on_all_brokers(context, topic::run),
         Command::Topic(command) => command.run(context, topic::run),
+        Command::Group(command) if command.arguments.is_change() => command.run_on_all_brokers(context, group::run),
         Command::Group(command) => command.run(context, group::run),
+        Command::Dlq(command) if command.arguments.is_change() => command.run_on_all_brokers(context, dlq::run),
         Command::Dlq(command) => command.run(context, dlq::run),
         Command::Broker(command) => command.run(context, broker::run),
+        Command::User(command) if command.arguments.is_change() => command.run_on_all_brokers(context, user::run),
         Command::User(command) => command.run(context, user::run),
+        Command::Acl(command) if command.arguments.is_change() => command.run_on_all_brokers(context, acl::run),
         Command::Acl(command) => command.run(context, acl::run),
-        Command::Definitions(command) => command.run(context, definitions::run),
+        Command::Definitions(command) => command.run_on_all_brokers(context, definitions::run),
         Command::Status(command) => command.run(context, status::run),
         Command::Top(command) => command.run(context, top::run),
         Command::Doctor(command) => {
@@ -196,6 +201,31 @@ impl<A: Args> ClusterCommand<A> {
         }
         run_connected(&connection, self.json, async |admin, out| command(self.arguments, admin, out).await)
     }
+
+    /// Like `run`, for a command that must not overlook a broker.
+    fn run_on_all_brokers(
+        self,
+        context: &CommandContext<'_>,
+        command: impl AsyncFnOnce(A, &AdminClient, &mut Output) -> Result<(), Error>,
+    ) -> Result<Outcome, Error> {
+        self.run(context, async |arguments, admin, out| on_all_brokers(command, arguments, admin, out).await)
+    }
+}
+
+/// Runs a command with lookups that wait for every NameServer, and warns about those that did not answer. The outcome
+/// stays the command's own, because a cluster must remain manageable while one of its hosts is down.
+pub(super) async fn on_all_brokers<A>(
+    command: impl AsyncFnOnce(A, &AdminClient, &mut Output) -> Result<(), Error>,
+    arguments: A,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
+    let admin = admin.clone().with_complete_lookups();
+    let result = command(arguments, &admin, out).await;
+    for error in admin.unreached_namesrvs() {
+        out.note(format_args!("warning: {error}; a broker that only this NameServer knows would have been left out"));
+    }
+    result
 }
 
 /// Runs `command` on the current thread, with a client for `connection` and the process's output.

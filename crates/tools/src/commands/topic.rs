@@ -134,6 +134,12 @@ struct TopicWithGroups {
     oldest_stored_at: Option<i64>,
 }
 
+impl Arguments {
+    pub(super) fn is_change(&self) -> bool {
+        !matches!(self.action, Action::List { .. } | Action::Show { .. })
+    }
+}
+
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     match arguments.action {
         Action::List { all } => {

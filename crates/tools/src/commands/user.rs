@@ -103,6 +103,12 @@ struct Update {
     scope: ScopeOptions,
 }
 
+impl Arguments {
+    pub(super) fn is_change(&self) -> bool {
+        !matches!(self.action, Action::List { .. } | Action::Show { .. })
+    }
+}
+
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     match arguments.action {
         Action::List { scope } => {

@@ -35,7 +35,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use mqcontainer_config::HostEnv;
 
-use super::commands::{Error, Outcome, run_connected};
+use super::commands::{Error, Outcome, on_all_brokers, run_connected};
 use super::durations::parse_duration;
 
 /// Run a command of Java's mqadmin, such as updateTopic or clusterList
@@ -131,9 +131,11 @@ impl Invocation {
                 out.note(format_args!("warning: {warning}"));
             }
             match self.command {
-                Command::UpdateTopic(arguments) => update_topic::run(arguments, admin, out).await,
-                Command::DeleteTopic(arguments) => delete_topic::run(arguments, admin, out).await,
-                Command::UpdateSubGroup(arguments) => update_sub_group::run(arguments, admin, out).await,
+                Command::UpdateTopic(arguments) => on_all_brokers(update_topic::run, arguments, admin, out).await,
+                Command::DeleteTopic(arguments) => on_all_brokers(delete_topic::run, arguments, admin, out).await,
+                Command::UpdateSubGroup(arguments) => {
+                    on_all_brokers(update_sub_group::run, arguments, admin, out).await
+                }
                 Command::ClusterList(arguments) => cluster_list::run(arguments, admin, out).await,
                 Command::TopicList(arguments) => topic_list::run(arguments, admin, out).await,
                 Command::TopicRoute(arguments) => topic_route::run(arguments, admin, out).await,
@@ -141,9 +143,11 @@ impl Invocation {
                 Command::ConsumerProgress(arguments) => consumer_progress::run(arguments, admin, out).await,
                 Command::SendMessage(arguments) => send_message::run(arguments, admin, out).await,
                 Command::GetBrokerConfig(arguments) => broker_config::get(arguments, admin, out).await,
-                Command::UpdateBrokerConfig(arguments) => broker_config::update(arguments, admin, out).await,
+                Command::UpdateBrokerConfig(arguments) => {
+                    on_all_brokers(broker_config::update, arguments, admin, out).await
+                }
                 Command::DeleteExpiredCommitLog(arguments) => {
-                    delete_expired_commit_log::run(arguments, admin, out).await
+                    on_all_brokers(delete_expired_commit_log::run, arguments, admin, out).await
                 }
                 Command::WipeWritePerm(arguments) => write_permission::wipe(arguments, admin, out).await,
                 Command::AddWritePerm(arguments) => write_permission::add(arguments, admin, out).await,
