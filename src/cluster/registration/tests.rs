@@ -206,18 +206,31 @@ fn updates_during_a_call_are_coalesced_into_the_next_call() {
 }
 
 #[test]
-fn failing_name_server_is_retried_with_backoff() {
+fn unreachable_name_server_is_retried_without_backoff() {
+    let mut scenario = Scenario::new();
+    scenario.apply(NameServers(&["n"]));
+    scenario.apply(Update("a"));
+    for _ in 0..10 {
+        scenario.apply(failed("n", "a"));
+        assert_eq!(scenario.plan.next_due(), Some(scenario.now().monotonic + Duration::from_millis(500)));
+        assert_eq!(scenario.apply(Wait(1)), ["Register a at n"]);
+    }
+}
+
+#[test]
+fn refusing_name_server_is_retried_with_backoff() {
+    let refused = || Completed("n", "a", Outcome::Failed("code 1".into()));
     check(
         [
             NameServers(&["n"]),
             Update("a"),
-            failed("n", "a"),
+            refused(),
             Update("a"),
             Wait(1),
-            failed("n", "a"),
+            refused(),
             Wait(1),
             Wait(1),
-            Completed("n", "a", Outcome::Failed("code 1".into())),
+            refused(),
             Wait(4),
             succeeded("n", "a"),
         ],

@@ -71,6 +71,7 @@ impl Harness {
 
 impl NameServer {
     pub async fn stop(self) {
+        self.handle.prepare_to_stop();
         self.listener_tasks.cancel();
         self.listener_tasks.ended().await;
         self.handle.stop().await;

@@ -2,5 +2,6 @@
 
 mod changing_hosts;
 mod consumer_pauses;
+mod keyed_sends;
 mod outage;
 mod rolling_restart;

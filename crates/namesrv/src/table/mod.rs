@@ -30,6 +30,8 @@ mod saved;
 mod topics;
 
 #[cfg(test)]
+mod continuity_tests;
+#[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
