@@ -35,8 +35,8 @@ fn await_log(host: &Host, text: &str) {
 
 fn check_lost_stores_need_the_command(mode: Mode, hosts: usize) {
     let mut cluster = start_with_message(mode, hosts);
-    cluster.shell().run("broker start-afresh a --yes").expect(1, "has a master");
-    cluster.shell().run("broker start-afresh typo --yes").expect(1, "no NameServer remembers typo");
+    cluster.shell().run("broker start-afresh a --yes").expect(2, "has a master");
+    cluster.shell().run("broker start-afresh typo --yes").expect(2, "no NameServer remembers typo");
     restart_without(&mut cluster, |host| host.store("a"));
     await_log(cluster.host("a"), REMEDY);
     assert_ne!(cluster.shell().run("status").code, 0);

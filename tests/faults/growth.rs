@@ -123,7 +123,7 @@ fn assert_has_everything(shell: &Shell, messages: &str) {
     assert_eq!(shell.ok(&format!("read orders --follow --count {count}")), messages);
     shell.json_when("group show billing", |group| group["lag"] == count - 1);
     shell.json_when("topic show unused", |topic| topic["name"] == "unused");
-    shell.json_when("user show app", |user| user["name"] == "app");
+    shell.json_when("user show app", |users| users[0]["name"] == "app");
 }
 
 #[test]
