@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::support::cluster::{Cluster, Host, Mode};
 use crate::support::light_queues::{commit_offset, pop, query_offset};
-use crate::support::requests::{command, command_with_body};
+use crate::support::requests::{command, command_with_body, with_fields};
 use crate::support::{TestClient, create_topic_command, get, pull_command, send_command, until};
 
 const SETTINGS: &str = "[defaults]\nmappedFileSizeCommitLog = '64KiB'\nmaxMessageSize = '16KiB'\n\
@@ -72,8 +72,8 @@ impl Application {
         }
         for address in cluster.hosts.iter().map(|host| host.broker(self.name)) {
             until("every replica has the messages", || async {
-                let end = self.client.offset(&address, request::GET_MAX_OFFSET, "t").await;
-                end.is_ok_and(|end| end.0 >= i64::try_from(count).unwrap())
+                let offsets = self.client.own_offsets(&address, "t").await;
+                offsets.is_ok_and(|offsets| offsets.max_offset >= i64::try_from(count).unwrap())
             })
             .await;
         }
@@ -87,7 +87,9 @@ impl Application {
         let names = [("clientId", "c"), ("consumerGroup", "lite"), ("topic", "chat")];
         let limits = [("maxMsgNum", "1"), ("invisibleTime", "600000"), ("pollTime", "300")];
         let lite_pop = command(request::POP_LITE_MESSAGE, &[names, limits].concat());
-        [pull_command("t", QueueOffset(0)), pop("t", "pop", 600_000, 300), lite_pop]
+        // Without a time of birth, the pop does not expire while it is repeated.
+        let pop = with_fields(pop("t", "pop", 600_000, 300), &[("bornTime", "0")]);
+        [pull_command("t", QueueOffset(0)), pop, lite_pop]
     }
 
     async fn assert_reads_from_start(&self, cluster: &Cluster) {
