@@ -237,7 +237,7 @@ mod all {
             let slave = &cluster.hosts[(master + 1) % 3];
             let resync =
                 |host: &Host| cluster.shell().run(&format!("broker resync a --yes --replica {}", host.broker("a")));
-            resync(&cluster.hosts[master]).expect(1, "is the master");
+            resync(&cluster.hosts[master]).expect(2, "is the master");
             resync(slave).ok();
             wait_until("the store is quarantined", || quarantined_counts(slave, OLD) == [OLD.count]);
             OLD.assert_served(&cluster);
