@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use mqcontainer::admin::AdminClient;
-use mqcontainer::cluster::registration::{Registrar, Registration};
+use mqcontainer::cluster::registration::{ActingMasterOptions, Registrar, Registration};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::ids::{BrokerId, BrokerIdentity};
 use mqcontainer::proxy::api::QueryRouteResponse;
@@ -222,11 +222,16 @@ async fn a_broker_sees_a_member_of_its_group_that_its_first_name_server_lacks() 
         identity: identity.clone(),
         id: identity.id,
         address,
-        queries_members: true,
         ha_address: String::new(),
         network_addresses: Default::default(),
         zone: None,
-        acting_master: None,
+        acting_master: Some(ActingMasterOptions {
+            is_pre_online: false,
+            heartbeat_interval: DEADLINE,
+            not_active_timeout: DEADLINE,
+            member_query_interval: Duration::from_secs(1),
+            uses_legacy_requests: false,
+        }),
         uses_elections: false,
         holds_data: false,
         period: Duration::from_secs(1),
