@@ -1,10 +1,8 @@
 //! The I/O half of the NameServer. A single task, the owner task, holds the pure state machine (`Core`). It receives
 //! requests from the port's connections, and carries out the resulting effects: file writes, notifications and log
 //! lines.
-//!
-//! When two masters register the same broker name, the "holder" is the one that is already registered, and the
-//! "registrant" is the new one. A `ReplySlot` is the handle through which a request's response is sent.
 
+mod conflicts;
 mod warm_up;
 mod writer;
 
@@ -21,23 +19,23 @@ use mqcontainer_env::mailbox::{self, Receiver, Sender, TrySendError};
 use mqcontainer_env::{Clock, Computation, ComputePool, Env, INLINE_ITEMS_MAX, PoolError, TaskKind, Tasks};
 use mqcontainer_protocol::codes::response;
 use mqcontainer_protocol::command::Command;
-use mqcontainer_protocol::headers::namesrv::{KnownNetworksResponse, RegisterBrokerResponse, SecondMasterResponse};
-use mqcontainer_protocol::ids::{BrokerId, Millis};
+use mqcontainer_protocol::headers::namesrv::KnownNetworksResponse;
+use mqcontainer_protocol::ids::Millis;
 use mqcontainer_remoting::{Client, Connection, ConnectionId, ReplySlot, Request, Service, Transport};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Interval, MissedTickBehavior};
 
+use self::conflicts::DuplicateCheckResult;
 use self::warm_up::WarmUp;
 use self::writer::{PendingResponse, Writer};
 use super::core::{Core, Effects, Response};
-use super::duplicate_master::{self, ConflictDecision};
 use super::files::{File, Files};
 use super::push::{self, BrokerNotifier};
 use super::registration_queues::RegistrationQueues;
 use super::request::{self, BrokerRequest};
 use super::settings::Settings;
-use super::table::{Clocks, Embedding, Limits, MinBrokerChanged, Origin, Registration, Rules};
+use super::table::{Clocks, Embedding, Limits, Origin, Registration, Rules};
 use super::{Error, StartError};
 
 /// Maximum number of requests queued for the owner task; further ones get SYSTEM_BUSY.
@@ -136,13 +134,6 @@ struct QueuedRequest {
     connection: Connection,
     /// The client networks, which determine the broker addresses that this client gets.
     networks: Arc<ClientNetworks>,
-}
-
-/// A conflicting master registration, with the decision reached by querying both masters.
-struct DuplicateCheckResult {
-    queued: QueuedRequest,
-    holder: String,
-    decision: ConflictDecision,
 }
 
 /// Reads the key-value configuration and starts the owner task. The caller binds the port.
@@ -403,89 +394,6 @@ impl NameServerTask {
         self
     }
 
-    /// Processes a request. If it is a registration that conflicts with a registered master, starts a duplicate-master
-    /// check instead.
-    fn process_unless_conflicting(&mut self, queued: QueuedRequest) {
-        let (table, connection) = (self.core.table(), queued.connection.id());
-        let existing_master =
-            registration(&queued).and_then(|registration| table.conflicting_master(registration, connection));
-        match existing_master.map(str::to_owned) {
-            Some(holder) => self.check_duplicate_master(queued, holder),
-            None => self.process(queued),
-        }
-    }
-
-    /// Queries two masters with the same name in a separate task, so that other requests are not delayed.
-    fn check_duplicate_master(&mut self, queued: QueuedRequest, holder: String) {
-        if self.running_duplicate_checks >= DUPLICATE_CHECKS_MAX {
-            return queued.reply.respond(error_response(&Error::Busy { limit: DUPLICATE_CHECKS_MAX }));
-        }
-        let Some(address) = registration(&queued).map(|registration| registration.address.clone()) else { return };
-        self.running_duplicate_checks += 1;
-        let (client, check_sender) = (self.client.clone(), self.check_sender.clone());
-        let task = async move {
-            let decision = duplicate_master::resolve(&client, &address, &holder).await;
-            // An error means that the NameServer has stopped; dropping the request responds with an error.
-            let _send_result = check_sender.send(DuplicateCheckResult { queued, holder, decision }).await;
-        };
-        drop(self.env.tasks.spawn(TaskKind::NameServer, &"namesrv".into(), task));
-    }
-
-    /// Accepts or rejects a conflicting registration, now that both masters have been queried.
-    fn finish_duplicate_check(&mut self, DuplicateCheckResult { queued, holder, decision }: DuplicateCheckResult) {
-        self.running_duplicate_checks -= 1;
-        let Some(registrant) = registration(&queued) else { return };
-        match self.core.table().conflicting_master(registrant, queued.connection.id()).map(str::to_owned) {
-            None => return self.process(queued),
-            // A third master has registered meanwhile, so check again.
-            Some(other) if other != holder => return self.process_unless_conflicting(queued),
-            Some(_) => {}
-        }
-        let (name, address) = (registrant.name.clone(), registrant.address.clone());
-        match decision {
-            ConflictDecision::HolderGone => {
-                let what = "the master of this name has moved, or another one has taken over";
-                tracing::info!(name, address, before = holder, "{what}");
-            }
-            ConflictDecision::RegistrantWins(reason) => {
-                tracing::warn!(
-                    name,
-                    address,
-                    second = holder,
-                    "two live masters have the same broker name; routing to the one that {reason}"
-                );
-                // The notification makes the displaced master register again. That registration is refused with the
-                // reason why the master was displaced.
-                self.notifier.push(MinBrokerChanged {
-                    to: vec![holder],
-                    name,
-                    min_id: BrokerId::MASTER,
-                    min_address: address,
-                    offline_address: None,
-                    ha_address: None,
-                });
-            }
-            ConflictDecision::HolderWins { reason, registrant_log_is_shorter } => {
-                let error = Error::SecondMaster {
-                    name,
-                    holder: holder.clone(),
-                    address,
-                    reason,
-                    has_less: registrant_log_is_shorter,
-                };
-                let mut response = reject_registration(&error);
-                RegisterBrokerResponse { ha_server_address: None, master_address: Some(&holder) }
-                    .encode(&mut response.ext);
-                SecondMasterResponse { has_less: Some(registrant_log_is_shorter) }.encode(&mut response.ext);
-                return queued.reply.respond(response);
-            }
-            ConflictDecision::Undecided => {
-                return queued.reply.respond(reject_registration(&Error::Undecided { name, holder, address }));
-            }
-        }
-        self.process(queued);
-    }
-
     /// Runs a request through the core, and responds at once or after the resulting file write.
     fn process(&mut self, queued: QueuedRequest) {
         let has_network_addresses =
@@ -599,12 +507,6 @@ fn new_scan_timer(period: Duration) -> Interval {
 
 fn success_response(response: Response) -> Command {
     Command { code: response::SUCCESS, ext: response.ext, body: response.body.into(), ..Command::default() }
-}
-
-/// Logs a refused registration and builds its error response.
-fn reject_registration(error: &Error) -> Command {
-    tracing::warn!(%error, "registration refused");
-    error_response(error)
 }
 
 fn error_response(error: &Error) -> Command {
