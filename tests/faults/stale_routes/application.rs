@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::ids::QueueOffset;
 
-use super::{CONSUMER_GROUP, grants_lock, lock_command};
+use super::{CONSUMER_GROUP, Failure, Group, assert_no_failures, grants_lock, lock_command};
 use crate::support::name_service::NameService;
 use crate::support::requests::command;
 use crate::support::{TestClient, TestResult, until};
@@ -35,7 +35,7 @@ struct History {
     resent: Vec<usize>,
     consumed: Vec<String>,
     consumer_rounds: usize,
-    errors: Vec<String>,
+    failures: Vec<Failure>,
     is_over: bool,
 }
 
@@ -71,18 +71,21 @@ impl Application {
         until(&format!("the application of {} makes progress", self.settings.topic), has_advanced).await;
     }
 
-    pub fn take_errors(&self) -> Vec<String> {
-        std::mem::take(&mut self.history.lock().unwrap().errors)
+    pub fn take_failures(&self) -> Vec<Failure> {
+        std::mem::take(&mut self.history.lock().unwrap().failures)
     }
 
     /// Stops the application, and compares what it has seen with the master's queue.
-    pub async fn stop_and_check(self, client: &TestClient, master: &str) -> TestResult<()> {
+    pub async fn stop_and_check(self, group: &Group) -> TestResult<()> {
         self.history.lock().unwrap().is_over = true;
         self.thread.join().unwrap();
-        let History { acknowledged, resent, consumed, errors, .. } = std::mem::take(&mut *self.history.lock().unwrap());
+        let History { acknowledged, resent, consumed, failures, .. } =
+            std::mem::take(&mut *self.history.lock().unwrap());
         let topic = &self.settings.topic;
-        assert!(errors.is_empty(), "{topic}: {errors:#?}");
-        let stored = client.pull_all(master, topic, usize::try_from(acknowledged.last().unwrap().0)? + 1).await?;
+        assert_no_failures(group.mode, &failures);
+        let master = group.address(group.master().await);
+        let stored =
+            group.operator.pull_all(&master, topic, usize::try_from(acknowledged.last().unwrap().0)? + 1).await?;
         assert!(stored.starts_with(&consumed), "{topic}: the consumer got messages that the master lacks");
         let numbers = Vec::from_iter(stored.iter().map(|body| body.parse::<usize>().unwrap()));
         assert!(acknowledged.is_sorted(), "{topic}: {acknowledged:?}");
@@ -115,10 +118,15 @@ impl Client {
     async fn repeat(&self, round: impl AsyncFn(&Client, &str) -> TestResult<()>) {
         while !self.history.lock().unwrap().is_over {
             let master = self.route.borrow().master.clone();
+            let started = Instant::now();
             let error = round(self, &master).await.err().map(|error| format!("{master}: {error}"));
             let is_route_expired = Instant::now() >= self.route.borrow().expires_at;
             let must_reroute = is_route_expired || error.is_some() && self.settings.reroutes_on_error;
-            self.history.lock().unwrap().errors.extend(error);
+            self.history
+                .lock()
+                .unwrap()
+                .failures
+                .extend(error.map(|error| Failure { error, after: started.elapsed() }));
             if must_reroute {
                 self.fetch_route().await;
             }

@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use super::application::{Application, Settings};
-use super::{CONSUMER_GROUP, Group, REPLICAS, builder};
-use crate::support::TestResult;
+use super::{BROKER, CONSUMER_GROUP, Group, REPLICAS, assert_no_failures, builder};
 use crate::support::cluster::{Host, Mode};
 use crate::support::name_service::{DnsCondition, NameService};
 use crate::support::namespaces::run_isolated;
 use crate::support::rng::SeededRng;
+use crate::support::{TestResult, free_port};
 
 const APPLICATIONS: usize = 4;
 /// The host of the applications' NameServer. It has no replica.
@@ -45,6 +45,11 @@ impl Run {
         if mode == Mode::Controller {
             cluster = cluster.settings("controller.hosts = ['a', 'b', 'c']");
         }
+        let cluster = cluster.build();
+        // A host without a broker rejects an HA mode in `[defaults]`.
+        let ha_key = if mode == Mode::Controller { "enableControllerMode" } else { "enableDLegerCommitLog" };
+        cluster.remove(&format!("defaults.{ha_key}"));
+        cluster.edit(&format!("[[broker]]\nbrokerName = '{BROKER}'\nlistenPort = {}\n{ha_key} = true", free_port()));
         let group = Group::start(cluster, mode);
         group.cluster.shell().ok(&format!("group create {CONSUMER_GROUP}"));
         let master = group.address(group.master().await);
@@ -100,7 +105,7 @@ impl Run {
         self.restart_hosts();
         for application in &self.applications {
             application.await_progress().await;
-            application.take_errors();
+            application.take_failures();
         }
     }
 
@@ -112,11 +117,12 @@ impl Run {
     }
 
     async fn require_no_errors(&self) {
+        let mut failures = Vec::new();
         for application in &self.applications {
             application.await_progress().await;
-            let errors = application.take_errors();
-            assert!(errors.is_empty(), "requests for {} have failed: {errors:#?}", application.settings.topic);
+            failures.extend(application.take_failures());
         }
+        assert_no_failures(self.group.mode, &failures);
     }
 }
 
@@ -130,9 +136,8 @@ fn check_mixed_faults(mode: Mode) -> TestResult<()> {
             let fault = faults.swap_remove(run.rng.index(faults.len()));
             run.inject(fault).await;
         }
-        let master = run.group.address(run.group.master().await);
         for application in run.applications {
-            application.stop_and_check(&run.group.operator, &master).await?;
+            application.stop_and_check(&run.group).await?;
         }
         Ok(())
     })

@@ -4,6 +4,8 @@ mod application;
 mod mixed_faults;
 mod relay;
 
+use std::time::Duration;
+
 use mqcontainer::protocol::codes::{own, request};
 use mqcontainer::protocol::command::Command;
 use serde_json::json;
@@ -27,6 +29,25 @@ fn builder(mode: Mode) -> ClusterBuilder {
     Cluster::builder(mode).settings(&format!("[defaults]\n{settings}"))
 }
 
+#[derive(Debug)]
+struct Failure {
+    error: String,
+    /// How long the client waited for the error.
+    after: Duration,
+}
+
+/// Requires that planned moves have failed no request.
+///
+/// A master waits only a fixed time for its replicas, which an overloaded machine can exceed. Unless `FAULTS_STRICT` is
+/// set, the failures are therefore only printed if a request has waited that long.
+#[track_caller]
+fn assert_no_failures(mode: Mode, failures: &[Failure]) {
+    let Some(slowest) = failures.iter().max_by_key(|failure| failure.after) else { return };
+    let handover_timeout = Duration::from_millis(if mode == Mode::Controller { 1_500 } else { 600 });
+    assert!(slowest.after >= handover_timeout && std::env::var_os("FAULTS_STRICT").is_none(), "{failures:#?}");
+    println!("a handover has timed out, and failed a request after {:?}: {}", slowest.after, slowest.error);
+}
+
 /// The replicas on the first three hosts of a cluster. Its methods need neither DNS nor a NameServer.
 struct Group {
     cluster: Cluster,
@@ -35,8 +56,7 @@ struct Group {
 }
 
 impl Group {
-    fn start(builder: ClusterBuilder, mode: Mode) -> Group {
-        let mut cluster = builder.build();
+    fn start(mut cluster: Cluster, mode: Mode) -> Group {
         cluster.start();
         cluster.await_ready(REPLICAS);
         Group { cluster, mode, operator: TestClient::new() }

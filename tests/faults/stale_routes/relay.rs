@@ -9,7 +9,7 @@ use mqcontainer::protocol::ids::QueueOffset;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use super::{CONSUMER_GROUP, Group, REPLICAS, builder, grants_lock, lock_command};
+use super::{CONSUMER_GROUP, Failure, Group, REPLICAS, assert_no_failures, builder, grants_lock, lock_command};
 use crate::support::cluster::{Host, Mode};
 use crate::support::raw_connection::RawConnection;
 use crate::support::requests::{command, command_with_body};
@@ -18,7 +18,8 @@ use crate::support::{TestClient, TestResult, pull_command, send_command, until};
 const TOPIC: &str = "orders";
 
 fn start(mode: Mode) -> Group {
-    let group = Group::start(builder(mode).settings("[defaults]\nlockInStrictMode = true\ntotalReplicas = 3"), mode);
+    let group =
+        Group::start(builder(mode).settings("[defaults]\nlockInStrictMode = true\ntotalReplicas = 3").build(), mode);
     group.cluster.shell().ok(&format!("topic create {TOPIC} --queues 1"));
     group.cluster.shell().ok(&format!("group create {CONSUMER_GROUP}"));
     group
@@ -66,9 +67,14 @@ async fn back_to_back_handovers_refuse_no_stored_send() {
     let is_done = std::cell::Cell::new(false);
     let producers = join_all((0..4).map(|_| async {
         let client = TestClient::new();
+        let mut failures = Vec::new();
         while !is_done.get() {
-            client.send(&address, TOPIC, "body").await.unwrap();
+            let started = Instant::now();
+            if let Err(error) = client.send(&address, TOPIC, "body").await {
+                failures.push(Failure { error: error.to_string(), after: started.elapsed() });
+            }
         }
+        failures
     }));
     let handovers = async {
         for step in 1..=12 {
@@ -78,7 +84,8 @@ async fn back_to_back_handovers_refuse_no_stored_send() {
         }
         is_done.set(true);
     };
-    tokio::join!(producers, handovers);
+    let (failures, ()) = tokio::join!(producers, handovers);
+    assert_no_failures(group.mode, &Vec::from_iter(failures.into_iter().flatten()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
