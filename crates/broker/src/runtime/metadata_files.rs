@@ -25,13 +25,15 @@ use mqcontainer_auth::possible_group_topic_pairs;
 use mqcontainer_config::StoreOptions;
 use mqcontainer_env::Disk;
 use mqcontainer_protocol::body::topic::TopicConfig;
-use mqcontainer_protocol::ids::Millis;
+use mqcontainer_protocol::ids::{Millis, QueueId, QueueOffset};
 use mqcontainer_protocol::json::JsonError;
 use mqcontainer_protocol::sys_flag::perm;
 use mqcontainer_protocol::topic_name;
+use mqcontainer_store::ReadMode;
 
 use crate::basics::context::BrokerContext;
 use crate::engine::core::{Core, LoadedMetadata};
+use crate::features::ha::dledger::MARKER_TOPIC;
 use crate::features::pull::consumer_state::ConsumerState;
 use crate::features::scheduled::delay::levels::Delays;
 use crate::runtime::startup::StartError;
@@ -272,14 +274,13 @@ pub(crate) fn lacks_replicated_file(store: &StoreOptions, unusable: &[UnusableFi
 pub(crate) fn report_lost_tables(core: &mut Core, disk: &dyn Disk, unusable: &[UnusableFile]) {
     let Core { context, metadata, ha, responses, .. } = core;
     let still_lost = context.view.lost_tables();
-    let has_all_offset_records = context.config.dledger.is_some() && context.view.log_range().0.0 == 0;
     let lost = &mut ha.condition.lost_tables;
     for file in replicated_files(&context.config.store).into_iter().filter(|_| context.is_slave()) {
         let unusable = unusable.iter().find(|it| it.file == file && !it.is_from_other_offsets_file());
         // Without the groups, nothing shows whether there were consumer offsets.
         let may_have_existed = file.holds_offsets() && lost.contains(&MetadataFile::Groups);
         let is_lost = unusable.is_some_and(|it| may_have_existed || it.has_existed(metadata, context))
-            && !(file.holds_offsets() && has_all_offset_records);
+            && (file == MetadataFile::DelayOffsets || !has_all_changes_in_log(context));
         if is_lost || still_lost.iter().any(|name| name == file.file_name()) {
             lost.insert(file);
         } else if unusable.is_some()
@@ -292,6 +293,13 @@ pub(crate) fn report_lost_tables(core: &mut Core, disk: &dyn Disk, unusable: &[U
     }
     core.record_lost_tables();
     core.context.view.save_losses(disk);
+}
+
+/// Returns whether a DLedger member's log begins with its group's first election, so that a replay restores all topics,
+/// groups and consumer offsets. Blocks on I/O.
+fn has_all_changes_in_log(context: &BrokerContext) -> bool {
+    let first_marker = || context.view.queue_entry(MARKER_TOPIC, QueueId(0), QueueOffset(0), ReadMode::Blocking);
+    context.config.dledger.is_some() && matches!(first_marker(), Ok(Some(entry)) if entry.physical_offset.0 == 0)
 }
 
 /// Returns whether the store's content implies that the file was written before. An offsets file is only created once
