@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mqcontainer_protocol::body::condition::{Condition, Impairment, Participation};
+use mqcontainer_protocol::body::condition::{Condition, Impairment, Lack, Participation};
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
 
 use crate::tables::metadata::persistence::MetadataFile;
@@ -65,6 +65,9 @@ pub(crate) struct Survey {
     /// Since when not all replicas have responded.
     incomplete_since: Option<Moment>,
     awaits_replica: bool,
+    /// Since when a replica has reported a full or stalled disk.
+    disk_fault_since: Option<Moment>,
+    awaits_disk: bool,
     reports: Vec<Condition>,
 }
 
@@ -75,6 +78,8 @@ impl Survey {
             peers: BTreeMap::new(),
             incomplete_since: Some(now),
             awaits_replica: true,
+            disk_fault_since: None,
+            awaits_disk: false,
             reports: vec![Condition::default()],
         }
     }
@@ -83,9 +88,13 @@ impl Survey {
         &self.reports
     }
 
-    /// Returns whether a replica that may have more has yet to respond.
-    pub(crate) fn awaits_replica(&self) -> bool {
-        self.awaits_replica
+    /// Returns whether a replica that cannot take over yet may have older messages than `own`. One whose disk is full or
+    /// stalled gets as much time as a silent one.
+    pub(crate) fn awaits_longer_log(&self, own: &Condition) -> bool {
+        let is_longer = |other: &Condition| {
+            own.lack(&[Condition { is_disk_unhealthy: false, ..*other }]) == Some(Lack::OldMessages)
+        };
+        self.awaits_replica || self.awaits_disk && self.reports.iter().any(is_longer)
     }
 
     /// Returns the address of the most up-to-date replica that has its tables.
@@ -131,6 +140,9 @@ impl Survey {
         // A replica's log only shrinks at its start, so its last report says the most that it can have.
         self.awaits_replica &= self.reports.len() < expected;
         self.reports.extend(self.awaits_replica.then(Condition::default));
+        let has_disk_fault = self.reports.iter().any(|report| report.is_disk_unhealthy);
+        self.disk_fault_since = has_disk_fault.then(|| self.disk_fault_since.unwrap_or(now));
+        self.awaits_disk = self.disk_fault_since.is_some_and(|since| now.since(since) < wait_millis);
         self.phase = Phase::PausedUntil(now.plus(SURVEY_INTERVAL_MILLIS));
     }
 
@@ -183,14 +195,25 @@ mod tests {
     fn a_silent_replica_is_awaited_for_a_limited_time() {
         let (mut survey, a, b) = (Survey::new(Moment(0)), ending_at(1), ending_at(2));
         run_round(&mut survey, 0, [Some(a), None]);
-        assert_eq!((survey.awaits_replica(), survey.reports()), (true, &[a, Condition::default()][..]));
+        assert_eq!((survey.awaits_longer_log(&a), survey.reports()), (true, &[a, Condition::default()][..]));
         run_round(&mut survey, WAIT_MILLIS, [Some(a), None]);
-        assert_eq!((survey.awaits_replica(), survey.reports()), (false, &[a][..]));
+        assert_eq!((survey.awaits_longer_log(&a), survey.reports()), (false, &[a][..]));
         run_round(&mut survey, 2 * WAIT_MILLIS, [Some(a), Some(b)]);
         run_round(&mut survey, 3 * WAIT_MILLIS, [Some(a), None]);
         assert_eq!(survey.reports(), [a, b]);
         run_round(&mut survey, 4 * WAIT_MILLIS, [Some(a), None]);
         assert_eq!(survey.reports(), [a]);
+    }
+
+    #[test]
+    fn a_longer_log_on_a_stalled_disk_is_awaited_for_a_limited_time() {
+        let own = Condition { log_start: PhysicalOffset(1), has_lost_old_messages: true, ..ending_at(2) };
+        let stalled = Condition { is_disk_unhealthy: true, ..ending_at(2) };
+        let mut survey = Survey::new(Moment(0));
+        for (now, is_awaited) in [(0, true), (WAIT_MILLIS, false)] {
+            run_round(&mut survey, now, [Some(own), Some(stalled)]);
+            assert_eq!(survey.awaits_longer_log(&own), is_awaited);
+        }
     }
 
     #[test]

@@ -132,7 +132,7 @@ impl HaState {
         let state = &mut self.condition;
         let has_cleaned_first = is_shorter && own.log_start > state.log_start_as_slave;
         state.cleaned_first_at = has_cleaned_first.then(|| state.cleaned_first_at.unwrap_or(context.time.steady));
-        let must_wait = is_shorter || state.survey.as_ref().is_some_and(Survey::awaits_replica);
+        let must_wait = is_shorter || state.survey.as_ref().is_some_and(|survey| survey.awaits_longer_log(&own));
         context.view.set_skippable_end(if must_wait { PhysicalOffset(0) } else { own.log_start });
     }
 
