@@ -160,7 +160,8 @@ mod all {
 
     #[test]
     fn the_last_member_of_a_sync_state_set_is_forgotten_only_by_its_id() {
-        let mut cluster = filled(Cluster::builder(Mode::Controller).settings("defaults.hosts = ['a', 'b']"));
+        let two_replicas = "[defaults]\nhosts = ['a', 'b']\non.c.enableControllerMode = false";
+        let mut cluster = filled(Cluster::builder(Mode::Controller).settings(two_replicas));
         let master = cluster.master();
         cluster.hosts[1 - master].stop();
         let shell = cluster.shell();

@@ -29,9 +29,9 @@ impl AdminClient {
 impl Health {
     /// Notes the replicas that run without being registered, and reports what they need from an operator.
     pub(super) fn add_waiting_replicas(&mut self, reports: &[Report]) {
-        for report @ Report { broker, .. } in reports {
+        for Report { broker, runtime, .. } in reports {
             self.waiting_brokers.push(broker.clone());
-            let waits_for: Option<String> = report.statistic(runtime_key::WAITS_FOR);
+            let waits_for = runtime.as_ref().ok().and_then(|runtime| runtime.0.get(runtime_key::WAITS_FOR));
             self.add_findings(waits_for.map(|reason| Finding::problem(broker, format!("{broker} {reason}"))));
         }
     }
