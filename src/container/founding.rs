@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mqcontainer_admin::AdminClient;
 use mqcontainer_config::Broker;
+use mqcontainer_env::Tasks;
 use mqcontainer_protocol::body::epochs::EpochEntryCache;
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
@@ -20,7 +21,33 @@ use mqcontainer_quorum::founding::{
 use mqcontainer_remoting::Client;
 use mqcontainer_remoting::lookup::Lookup;
 
+use super::CONTAINER_OWNER;
 use super::shared::Shared;
+
+/// The connections that the surveys of a container share. They close when the last survey ends.
+pub(super) struct SurveyClient {
+    client: Client,
+    tasks: Tasks,
+}
+
+impl SurveyClient {
+    fn get_or_create(shared: &Shared) -> Arc<SurveyClient> {
+        let mut current = shared.survey_client.lock();
+        current.upgrade().unwrap_or_else(|| {
+            let (tasks, clock) = (shared.env.tasks.child(), Arc::clone(&shared.env.clock));
+            let client = Client::new(&CONTAINER_OWNER.into(), shared.port_table.transport(), clock, &tasks, None);
+            let created = Arc::new(SurveyClient { client, tasks });
+            *current = Arc::downgrade(&created);
+            created
+        })
+    }
+}
+
+impl Drop for SurveyClient {
+    fn drop(&mut self) {
+        self.tasks.cancel();
+    }
+}
 
 /// Runs the queries of one broker's survey.
 pub(super) struct Surveyor {
@@ -28,6 +55,7 @@ pub(super) struct Surveyor {
     shared: Arc<Shared>,
     broker_client: Client,
     namesrv_and_controller_client: Client,
+    _connections: Arc<SurveyClient>,
     survey: Survey,
     started_at: Duration,
     has_warned: bool,
@@ -35,7 +63,8 @@ pub(super) struct Surveyor {
 
 impl Surveyor {
     pub(super) fn new(shared: &Arc<Shared>, config: &Arc<Broker>, is_restored: bool) -> Surveyor {
-        let Shared { survey_client, security, .. } = &**shared;
+        let connections = SurveyClient::get_or_create(shared);
+        let (survey_client, security) = (&connections.client, &shared.security);
         // Without a cluster file, only a Controller can name replicas that have never had a role. Raft waits for the
         // members in `dLegerPeers` by itself.
         let expected_replicas = match config.listed_replicas.len() {
@@ -48,6 +77,7 @@ impl Surveyor {
             broker_client: survey_client.with_credentials(security.credentials_for_brokers(&config.access)),
             namesrv_and_controller_client: survey_client
                 .with_credentials(security.credentials_for_namesrv_and_controller(&config.access)),
+            _connections: connections,
             survey: Survey::new(Founder { address: config.client_endpoint(), expected_replicas, is_restored }),
             started_at: shared.env.clock.monotonic(),
             has_warned: false,

@@ -243,7 +243,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         env: Env { memory: memory_guard, ..env.clone() },
         port_table: port_table.clone(),
         registrar: registrar.clone(),
-        survey_client: Client::new(&CONTAINER_OWNER.into(), &transport, Arc::clone(&env.clock), &env.tasks, None),
+        survey_client: Default::default(),
         masters: LocalMasters::new(),
         dledger_transport: DledgerTransport::start(env, &link_security),
         link_security,

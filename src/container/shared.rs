@@ -29,8 +29,8 @@ pub(crate) struct Shared {
     pub(crate) port_table: PortTable,
     /// Registers the brokers with the NameServers.
     pub(crate) registrar: Registrar,
-    /// Holds the connections of `founding`, whose failed attempts must not put `client` into a backoff.
-    pub(crate) survey_client: Client,
+    /// The client of the running surveys, whose failed attempts must not put `client` into a backoff.
+    pub(super) survey_client: parking_lot::Mutex<std::sync::Weak<super::founding::SurveyClient>>,
     /// The masters in this process, so that local slaves can find them.
     pub(crate) masters: LocalMasters,
     /// The TLS settings and credentials of replication links.

@@ -73,7 +73,7 @@ impl Fixture {
             access: mqcontainer_ports::access::Access::start(&config.security, &env).unwrap(),
             port_table: PortTable::new(&transport, &env.tasks),
             registrar,
-            survey_client: Client::new(&"test".into(), &transport, Arc::clone(&env.clock), &env.tasks, None),
+            survey_client: Default::default(),
             masters: LocalMasters::new(),
             dledger_transport: crate::cluster::dledger_transport::DledgerTransport::start(&env, &link_security),
             link_security,

@@ -307,6 +307,7 @@ async fn controllers_say_how_to_go_on_after_one_is_lost_and_another_is_moved() -
 async fn new_controllers_form_no_second_group_beside_a_running_one() -> TestResult<()> {
     let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let old = start(TempDir::new()?, &addresses[..1], 0).await?;
+    apply_broker_id(&addresses[..1], "kept").await;
     let new = start(TempDir::new()?, &addresses, 1).await?;
     until_endpoint_contains(&new, "/readyz", 503, "waits to copy the state of the Controller at").await;
     let dir = old.stop().await;
@@ -314,6 +315,7 @@ async fn new_controllers_form_no_second_group_beside_a_running_one() -> TestResu
     let controllers = [start(dir, &addresses, 0).await?, new, start(TempDir::new()?, &addresses, 2).await?];
     for running in &controllers {
         until_endpoint_contains(running, "/readyz", 200, "in term").await;
+        until_endpoint_contains(running, "/brokers", 200, "kept").await;
     }
     for running in controllers {
         running.stop().await;

@@ -4,6 +4,7 @@
 //! store, so that its slaves keep their routes, and the next start finds it as new as this one.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mqcontainer_broker::{Handle, StartedBroker};
 use mqcontainer_config::{Broker, Role};
@@ -17,6 +18,9 @@ use super::{LifecycleTask, StopReason};
 use crate::container::founding::{Surveyor, explain, to_report};
 use crate::container::supervisor::status::State;
 use crate::container::supervisor::store_dirs::{check_for_overlooked_store, holds_messages};
+
+/// The pause between surveys once the other replicas have responded, or are no longer awaited.
+const SETTLED_PAUSE: Duration = Duration::from_secs(1);
 
 impl LifecycleTask {
     /// Runs before the store is opened, and returns when the broker may open it.
@@ -92,11 +96,12 @@ async fn survey_until_joined(mut surveyor: Surveyor, broker: &Handle, published:
     while let Some(own) = broker.founding_fields().await.filter(|own| own.is_candidate) {
         let obstacle = surveyor.find_obstacle(to_report(&own)).await;
         broker.set_may_found(obstacle.is_none()).await;
+        let is_settled = !obstacle.as_ref().is_some_and(Obstacle::is_transient);
         match obstacle {
             Some(obstacle) => drop(publish(published, &surveyor.config, &obstacle)),
             None => drop(published.send_replace(None)),
         }
-        tokio::time::sleep(pause_after(surveyor.elapsed())).await;
+        tokio::time::sleep(if is_settled { SETTLED_PAUSE } else { pause_after(surveyor.elapsed()) }).await;
     }
 }
 
