@@ -62,6 +62,18 @@ fn an_emptied_master_and_slave_start_afresh_only_on_command() {
 }
 
 #[test]
+fn an_emptied_master_copies_the_log_of_its_acting_master() {
+    let settings = "defaults.enableSlaveActingMaster = true\nnamesrv.supportActingMaster = true";
+    let mut cluster = Cluster::builder(Mode::MasterSlave).hosts(2).settings(settings).start();
+    send_first_message(&cluster, "old");
+    cluster.host_mut("a").stop();
+    fs::remove_dir_all(&cluster.host("a").data_dir).unwrap();
+    cluster.start();
+    cluster.await_ready(2);
+    assert_eq!(cluster.shell().ok("read orders --follow --count 1"), "old\n");
+}
+
+#[test]
 fn an_emptied_lone_broker_only_warns() {
     let mut cluster = start_with_message(Mode::MasterSlave, 1);
     restart_without(&mut cluster, |host| host.store("a"));

@@ -52,6 +52,12 @@ impl LifecycleTask {
             let obstacle = match surveyor.find_obstacle(Report::default()).await {
                 // The NameServers decide between two running masters.
                 None | Some(Obstacle::RunningMaster(_)) => break,
+                // With `enableSlaveActingMaster`, a returning master always takes over from its slaves.
+                Some(Obstacle::BetterReplica(_))
+                    if self.config.group.acting_master && self.inspect_store(request_resync).await? =>
+                {
+                    break;
+                }
                 Some(obstacle) => obstacle,
             };
             if !obstacle.is_transient() || surveyor.elapsed() > 2 * FOUNDING_WAIT {
@@ -117,6 +123,14 @@ fn publish(published: &watch::Sender<Option<Arc<str>>>, config: &Broker, obstacl
         }
     }
     reason
+}
+
+/// Makes a master with a new store copy the log of a slave before it leads. Returns whether that was recorded.
+fn request_resync(disk: &dyn Disk, config: &Broker) -> bool {
+    let store = &config.store;
+    // The real store may have been mounted during the survey.
+    would_begin_new_log(disk, config)
+        && disk.create_dir(&store.root).and_then(|()| disk.replace(&store.resync_marker(), &[], None)).is_ok()
 }
 
 /// Returns whether a master has a store that was never used, and was not told to copy the log of a slave.
