@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mqcontainer_admin::AdminClient;
-use mqcontainer_config::{Broker, Config};
+use mqcontainer_config::{Broker, Config, Proxy};
 use mqcontainer_env::{Resolver, TaskKind};
 use mqcontainer_protocol::host_port::HostPort;
 
@@ -47,14 +47,28 @@ async fn prefetch_peers(shared: &Shared, supervisor: &Supervisor, config: &Confi
 
     // Other brokers are known only to the NameServers. A cluster that uses no names is spared the query.
     let has_named_peer = addresses.iter().any(|address| HostPort::split(address).ip().is_none());
-    let Some(asking) = brokers.iter().find(|it| has_named_peer || it.host_names() != [None, None]) else { return };
-    let Ok(groups) = shared.admin_client(asking).replica_groups().await else { return };
+    if !has_named_peer && brokers.iter().all(|broker| broker.host_names() == [None, None]) {
+        return;
+    }
+    let of_broker = brokers.first().map(|broker| shared.admin_client(broker));
+    let Some(admin) = of_broker.or_else(|| Some(proxy_client(shared, config.proxy.as_ref()?))) else { return };
+    let Ok(groups) = admin.replica_groups().await else { return };
     let mut others =
         Vec::from_iter(groups.into_iter().flat_map(|group| group.others.into_iter().chain([group.primary])));
     // A broker's own name may be meant only for outside clients.
     others.retain(|other| brokers.iter().all(|own| own.client_endpoint() != other.address));
     others.iter().for_each(|other| Resolver::system().prefetch(&other.address));
     join_all(Vec::from_iter(brokers.iter().map(|broker| prefetch_ha_hosts(shared, broker, &others)))).await;
+}
+
+/// Returns a client for the NameServers of a Proxy.
+fn proxy_client(shared: &Shared, proxy: &Proxy) -> AdminClient {
+    let mut namesrvs = proxy.namesrv_addrs.clone();
+    if namesrvs.is_empty() {
+        namesrvs.extend(shared.registrar.status().into_iter().map(|server| server.address));
+    }
+    let client = shared.client.with_credentials(shared.security.credentials_for_namesrv_and_controller(&proxy.access));
+    AdminClient::over(client, namesrvs, Arc::clone(&shared.env.clock))
 }
 
 fn configured_peers(broker: &Broker) -> Vec<String> {
