@@ -46,7 +46,7 @@ fn measure(mode: Mode, class_path: fn(&Java) -> &str, events: &[Event]) {
     let clients = Server::for_clients_of(&cluster);
     println!(
         "{mode:?} mode: the longest time without a new message from a queue\n\n\
-         | Event | A lone consumer | Three consumers | Three orderly consumers |\n|---|---|---|---|"
+         | Event | A lone consumer | Three consumers | Three orderly consumers | Their producer |\n|---|---|---|---|---|"
     );
     for event in events {
         // A new load balancer counts all Proxies as healthy from the start.

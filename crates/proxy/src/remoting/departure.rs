@@ -1,6 +1,6 @@
 //! Sends consumers to another Proxy when this one stops.
 //!
-//! A consumer pauses for three seconds after an error. Java clients from 5.3.2 on know a better response, GO_AWAY: they open
+//! A consumer pauses for a second or more after an error. Java clients from 5.3.2 on know a better response, GO_AWAY: they open
 //! a new connection and repeat the request there. This Proxy meanwhile still serves everything but polls, so that offsets
 //! and unlocks are not lost, and keeps the consumer in its group, so that no queue is reassigned.
 

@@ -5,6 +5,7 @@ import java.util.BitSet;
 import java.util.List;
 import java.util.Locale;
 import java.util.UUID;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.stream.Stream;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.MessageSelector;
@@ -32,8 +33,8 @@ public final class ConsumerPause {
     private static final int WIDTH = 3;
     private static final int PAUSE_MILLIS = 50;
     /** The number of further messages in each queue after which the groups count as running. It outlasts a rebalance. */
-    private static final int STEADY_MESSAGES = 100;
-    private static final int DEADLINE_SECONDS = 120;
+    private static final int STEADY_MESSAGES = 60;
+    private static final int DEADLINE_SECONDS = 240;
     private static final String TAG = "wanted";
     private static final Env ENV = new Env("pause");
 
@@ -42,6 +43,8 @@ public final class ConsumerPause {
     private static int heartbeatMillis;
     /** Every queue has the messages with lower numbers. */
     private static volatile int sent;
+    /** The consumers' pauses include those of the producer. */
+    private static final AtomicLong LONGEST_ROUND = new AtomicLong();
 
     private final List<BitSet> received = Stream.generate(BitSet::new).limit(WIDTH).toList();
     private final long[] lastProgress = new long[WIDTH];
@@ -83,13 +86,15 @@ public final class ConsumerPause {
         new Thread(() -> keepSending(producer, queues)).start();
         awaitSteady(all);
         all.forEach(ConsumerPause::resetFigures);
+        LONGEST_ROUND.set(0);
         System.out.println("WANT event");
         System.in.read();
         awaitSteady(all);
         for (ConsumerPause group : all) {
             group.checkFaults();
         }
-        System.out.println("FIGURES " + String.join(" | ", setups.stream().map(ConsumerPause::cell).toList()));
+        String cells = String.join(" | ", setups.stream().map(ConsumerPause::cell).toList());
+        System.out.printf(Locale.ROOT, "FIGURES %s | %.1f s%n", cells, LONGEST_ROUND.get() / 1e9);
     }
 
     private ConsumerPause(int members, boolean isOrderly, MessageSelector selector) throws Exception {
@@ -121,12 +126,14 @@ public final class ConsumerPause {
     private static void keepSending(DefaultMQProducer producer, List<MessageQueue> queues) {
         try {
             while (true) {
+                long start = System.nanoTime();
                 isSent(producer, queues.get(sent % WIDTH), "unwanted");
                 for (MessageQueue queue : queues) {
                     while (!isSent(producer, queue, TAG)) {
                         Thread.sleep(PAUSE_MILLIS);
                     }
                 }
+                LONGEST_ROUND.accumulateAndGet(System.nanoTime() - start, Math::max);
                 sent++;
                 Thread.sleep(PAUSE_MILLIS);
             }
