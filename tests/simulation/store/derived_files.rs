@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::Disk;
-use mqcontainer::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
+use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer::protocol::record::{BodyCrc, RecordView};
-use mqcontainer::store::{ReadError, ReadMode, ReadRequest, ReadResult, ScanLimit};
+use mqcontainer::store::{FloorLimits, ReadError, ReadMode, ReadRequest, ReadResult, ScanLimit};
 
 use crate::disk::Crash;
 use crate::store::corruption::log_file;
@@ -227,6 +227,18 @@ fn a_damaged_queue_does_not_fail_a_truncation() {
     world.run_until_idle();
     world.model.truncate(20);
     world.check();
+}
+
+#[test]
+fn a_wrong_position_does_not_become_a_floor() {
+    let world = &mut stopped();
+    world.open();
+    world.disk.flip_bit(&queue_file("t", 0), 7, 6);
+    let view = world.view();
+    let limits = FloorLimits { stored_before: Some(Millis(world.now - 1)), bytes_to_keep: None };
+    assert!(view.find_floor("t", limits, view.dispatched()).is_err_and(|error| error.is_awaiting_repair()));
+    world.run_until_idle();
+    assert_eq!(view.find_floor("t", limits, view.dispatched()).unwrap().unwrap().messages, 0);
 }
 
 fn index_file(world: &World, number: usize) -> PathBuf {

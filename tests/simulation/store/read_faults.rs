@@ -1,13 +1,14 @@
 //! Tests of commit log blocks that the disk cannot read. The tests play the broker, which carries the copies.
 
 use mqcontainer::config::FlushDiskType;
+use mqcontainer::env::Disk;
 use mqcontainer::protocol::ids::PhysicalOffset;
 use mqcontainer::store::{DamageKind, Error, Event};
 
 use crate::disk::Crash;
 use crate::store::corruption::log_file;
 use crate::store::derived_files::{pull, queue_file};
-use crate::store::world::{LOG_FILE_BYTES, World};
+use crate::store::world::{LOG_FILE_BYTES, World, options, path};
 
 const BLOCK_BYTES: usize = 4_096;
 
@@ -150,4 +151,31 @@ fn recovery_truncates_nothing_at_an_unreadable_block() {
         world.open();
         world.check();
     }
+}
+
+/// One job reads 32 MiB of the log, and one write replaces 4 MiB.
+#[test]
+fn long_rebuilds_and_repairs_continue_in_later_jobs() {
+    const MIB: usize = 1 << 20;
+    let [source, mut world] = [(); 2].map(|()| {
+        let mut options = options(FlushDiskType::Async);
+        options.store.commit_log_file_bytes = 48 * MIB as u64;
+        options.store.max_message_bytes = 4 * MIB;
+        let mut world = World::with_options(1, options);
+        (0..15).for_each(|_| drop(world.append_one("t", 0, 3 * MIB).unwrap()));
+        world.run_until_idle();
+        world
+    });
+    world.stop();
+    world.disk.remove_dir(&path("index")).unwrap();
+    world.open();
+    world.disk.delete_durably(&queue_file("t", 0));
+    world.disk.set_unreadable(&log_file(0), 38 * MIB..43 * MIB);
+    assert_eq!(first_failing_offset(&world), Some(0));
+    wait(&mut world, 2);
+    assert_eq!(world.view().reported_findings().files_awaiting_rebuild, 2);
+    (0..2).for_each(|_| offer_copies(&mut world, &source, 1));
+    wait(&mut world, 2);
+    world.check();
+    world.check_keys();
 }

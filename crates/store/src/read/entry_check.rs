@@ -54,6 +54,19 @@ impl LogReader<'_> {
         Ok(())
     }
 
+    /// Checks an entry that a search has read, and on which its result depends.
+    pub(crate) fn check_entry(
+        &self,
+        queue: &Queue,
+        offset: i64,
+        entry: Option<ConsumeQueueEntry>,
+        read_mode: ReadMode,
+    ) -> Result<(), ReadError> {
+        let Some(entry) = entry.filter(|entry| !entry.is_blank()) else { return Ok(()) };
+        self.check_bounds(queue, QueueOffset(offset), &[entry], self.floors.of(&queue.topic))?;
+        self.check_header(queue, QueueOffset(offset), &entry, read_mode)
+    }
+
     /// Checks an entry against its record's header, for a caller that goes on with the position alone.
     pub(super) fn check_header(
         &self,

@@ -42,11 +42,8 @@ impl LogReader<'_> {
         let gap =
             Search::Binary.boundary(range.min.0..range.max.0, |offset| reader.read(offset, read_mode), is_before)?;
         // A damaged entry that has misled the search lies next to the result.
-        for offset in [gap.start - 1, gap.end].map(QueueOffset).into_iter().filter(|offset| *offset >= range.min) {
-            if let Some(entry) = reader.read(offset.0, read_mode)?.filter(|entry| !entry.is_blank()) {
-                self.check_bounds(&queue, offset, &[entry], self.floors.of(topic))?;
-                self.check_header(&queue, offset, &entry, read_mode)?;
-            }
+        for offset in [gap.start - 1, gap.end].into_iter().filter(|offset| *offset >= range.min.0) {
+            self.check_entry(&queue, offset, reader.read(offset, read_mode)?, read_mode)?;
         }
         let found = match boundary {
             Boundary::Lower => gap.end,

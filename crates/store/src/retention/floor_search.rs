@@ -178,7 +178,12 @@ impl FloorSearch<'_> {
         };
         let offsets = self.offset_at(candidates, from, Search::Exponential)?..candidates.offsets.end;
         let mut entries = EntryReader::new(self.reader.queues, &candidates.queue);
-        Search::Exponential.boundary(offsets, |offset| entries.read(offset, ReadMode::Blocking), is_skipped)?;
+        // The position of an entry can become the floor of all replicas.
+        let read = |offset| {
+            let entry = entries.read(offset, ReadMode::Blocking)?;
+            self.reader.check_entry(&candidates.queue, offset, entry, ReadMode::Blocking).map(|()| entry)
+        };
+        Search::Exponential.boundary(offsets, read, is_skipped)?;
         Ok(first)
     }
 

@@ -12,7 +12,7 @@ use super::{Release, Work};
 use crate::archive::catalog::{CATALOG_RUNS_MAX, RunRef};
 use crate::consume_queue::queue::Queue;
 use crate::consume_queue::search::{EntryReader, Search};
-use crate::{ConsumeQueueEntry, Error, ReadMode};
+use crate::{ConsumeQueueEntry, Error, ReadError, ReadMode};
 
 /// The first commit log file that has messages which await archiving.
 pub(super) struct Backlog {
@@ -107,6 +107,7 @@ impl Work<'_> {
         loop {
             let is_before = |entry: ConsumeQueueEntry| entry.physical_offset < from;
             let (offset, entry) = reader.first_message(Search::Exponential, offsets.clone(), is_before)?;
+            self.log_reader.check_entry(queue, offset, entry, ReadMode::Blocking).or_else(ReadError::into_failure)?;
             let Some(entry) = entry else { return Ok(None) };
             let run = chain.get(chain.partition_point(|run| run.last_position < entry.physical_offset));
             match run.filter(|run| run.first_position <= entry.physical_offset && run.offsets().contains(&offset)) {
