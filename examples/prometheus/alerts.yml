@@ -94,6 +94,14 @@ groups:
         annotations:
           summary: "{{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} stays at limits.max_store_size, so it rejects messages or cannot delete its oldest files"
 
+      - alert: FilesDamaged
+        expr: max by (cluster, node_id, broker_id, instance) (mqcontainer_store_damaged_files) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} cannot read part of its commit log or is rebuilding files, so readers wait; check its disk and start any absent replica"
+
       # The causes of the next four alerts outlast a restart. "mqcontainer broker clear-findings" ends them.
       - alert: RecordsDamaged
         expr: max by (cluster, node_id, broker_id, instance) (mqcontainer_store_damaged_ranges) > 0

@@ -140,6 +140,7 @@ tests:
       - { series: 'mqcontainer_store_damaged_ranges{node_id="lost",state="unrepaired"}', values: 0 1x70 0x20 }
       - { series: 'mqcontainer_store_cleared_damaged_ranges{node_id="lost"}', values: 0x71 1x20 }
       - { series: 'mqcontainer_store_damaged_ranges{node_id="repaired",state="awaiting_repair"}', values: 1 0x90 }
+      - { series: 'mqcontainer_store_damaged_files{node_id="bad-disk",state="unreadable"}', values: 1x71 0x20 }
       - { series: 'mqcontainer_store_repaired_records{node_id="repaired"}', values: 0 1x70 0x20 }
       - { series: 'mqcontainer_store_repairs_total{node_id="repaired"}', values: 0 1x90 }
       - { series: 'mqcontainer_store_quarantined_messages{node_id="deposed"}', values: 0 20x70 0x20 }
@@ -151,6 +152,7 @@ tests:
       - expr: count by (alertname, node_id) (ALERTS{alertstate="firing"})
         eval_time: 1m
         exp_samples: &findings
+          - { labels: '{alertname="FilesDamaged", node_id="bad-disk"}', value: 1 }
           - { labels: '{alertname="RecordsDamaged", node_id="lost"}', value: 1 }
           - { labels: '{alertname="RecordsRepaired", node_id="repaired"}', value: 1 }
           - { labels: '{alertname="MessagesQuarantined", node_id="deposed"}', value: 1 }
