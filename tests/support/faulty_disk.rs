@@ -28,6 +28,8 @@ pub struct Faults {
     pub replaces: AtomicUsize,
     /// Makes writes fail.
     pub writes_fail: AtomicBool,
+    /// Makes even a complete write of an unreadable block fail.
+    pub has_no_spare_blocks: AtomicBool,
     /// Makes writes panic.
     pub writes_panic: AtomicBool,
     /// Makes the disk report that it is 99% full.
@@ -233,7 +235,9 @@ impl File for FaultyFile {
         if self.faults.writes_fail.load(Ordering::SeqCst) {
             return Err(io::Error::other("injected by the test"));
         }
-        self.faults.on_overwritten(&self.path, offset..offset + buffer.len() as u64);
+        if !self.faults.has_no_spare_blocks.load(Ordering::SeqCst) {
+            self.faults.on_overwritten(&self.path, offset..offset + buffer.len() as u64);
+        }
         self.faults.check_readable(&self.path, offset, buffer.len())?;
         self.file.write_all_at(offset, buffer)
     }

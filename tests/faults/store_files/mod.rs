@@ -6,6 +6,7 @@
 
 mod application;
 mod damage;
+mod lone_broker;
 
 use std::time::{Duration, Instant};
 

@@ -1,10 +1,12 @@
 //! A disk that fails to read a block of the commit log.
 
+use std::sync::atomic::Ordering;
+
 use mqcontainer::protocol::codes::response;
 
 use super::group::{Group, Mode};
 use super::numbered;
-use crate::support::TestResult;
+use crate::support::{TestResult, until};
 
 /// Sends messages that fill the first blocks of the log, and returns the position of one of them.
 async fn fill(group: &Group) -> TestResult<u64> {
@@ -64,4 +66,21 @@ async fn a_verification_repairs_the_log_and_a_queue_of_a_slave() -> TestResult<(
     assert!(verified.repaired > 0 && verified.unrepaired == 0 && verified.error.is_none(), "{verified:?}");
     assert!(std::fs::read(&queue_file)? == intact);
     group.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_that_cannot_repair_a_block_hands_over() -> TestResult<()> {
+    let check = async |mode| {
+        let group = Group::start(mode, 2, "").await?;
+        let position = fill(&group).await?;
+        let (master, successor) = (&group.replicas[0], &group.replicas[1]);
+        master.faults.has_no_spare_blocks.store(true, Ordering::SeqCst);
+        master.faults.make_unreadable(master.first_log_file(), position);
+        assert_eq!(master.pull("orders", 5).await.code, response::SYSTEM_BUSY);
+        let leads = async || successor.client.ha_status(&successor.address).await.is_ok_and(|status| status.master);
+        until("the other replica leads", leads).await;
+        assert_eq!(successor.consume("orders", 40).await, numbered(40));
+        group.stop().await
+    };
+    tokio::try_join!(check(Mode::Controller), check(Mode::DLedger)).map(drop)
 }
