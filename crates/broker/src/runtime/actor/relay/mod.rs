@@ -301,6 +301,9 @@ impl ActorHost {
     fn observe_master(&mut self, core: &Core) -> bool {
         let upstream = self.resources.replication.upstream.borrow();
         let mastership = core.ha.mastership(&core.context);
+        if core.ha.follows_matching_log() {
+            self.relay.period.on_rejoined();
+        }
         if !self.relay.period.observe(core.context.time.steady, mastership, upstream.address.as_deref()) {
             return false;
         }

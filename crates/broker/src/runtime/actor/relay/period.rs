@@ -58,11 +58,12 @@ pub(super) enum Target {
 #[derive(Debug, Default)]
 pub(super) struct Period {
     ends_at: Option<Moment>,
-    /// The end of a period that begins as soon as this restarted replica finds a master. Until then it holds nothing,
+    /// The end of a period that begins as soon as this restarted replica has rejoined. Until then it holds nothing,
     /// because its group may be down, and a refused client can try another broker.
     pending_until: Option<Moment>,
     /// Whether this replica has not served since its start, and so may know only some of the consumers.
     has_restarted: bool,
+    has_rejoined: bool,
     master: Target,
     master_since: Moment,
     /// Whether `master` does not know OPEN_RELAY.
@@ -94,7 +95,7 @@ impl Period {
         };
         self.has_restarted &= mastership != Mastership::Serving;
         self.pending_until = self.pending_until.filter(|end| now < *end && master != Target::Here);
-        if matches!(master, Target::Master(_)) {
+        if self.has_rejoined && matches!(master, Target::Master(_)) {
             self.ends_at = self.ends_at.max(self.pending_until.take());
         }
         let has_moved = master != self.master;
@@ -109,6 +110,12 @@ impl Period {
 
     pub(super) fn is_active(&self) -> bool {
         self.ends_at.is_some()
+    }
+
+    /// Records that this replica follows a master with the same history. If their logs have diverged, the offsets of
+    /// this replica's clients mean nothing to that master.
+    pub(super) fn on_rejoined(&mut self) {
+        self.has_rejoined = true;
     }
 
     pub(super) fn is_pending(&self) -> bool {
@@ -199,9 +206,11 @@ mod tests {
     }
 
     #[test]
-    fn a_restarted_master_relays_once_it_has_found_its_successor() {
+    fn a_restarted_master_relays_once_it_follows_its_successor() {
         let period = &mut Period::after_restart(Moment(0));
         assert_eq!(observe(period, 1, Slave, None), Target::Here);
+        assert_eq!(observe(period, 1, Slave, Some("b")), Target::Here);
+        period.on_rejoined();
         assert_eq!(observe(period, 2, Slave, Some("b")), Target::Master("b".into()));
         assert!(period.relays_consumer_lists(Moment(2)));
         assert_eq!(observe(period, 3, Slave, None), Target::Unknown);
@@ -214,6 +223,7 @@ mod tests {
             let period = &mut Period::after_restart(Moment(0));
             observe(period, millis, mastership, None);
             assert!(!period.is_pending());
+            period.on_rejoined();
             assert_eq!(observe(period, millis, Slave, Some("b")), Target::Here);
         }
     }
