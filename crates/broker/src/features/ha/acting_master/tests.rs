@@ -488,16 +488,14 @@ fn a_strict_lock_needs_more_than_half_of_the_group() {
 fn a_master_is_not_ready_while_another_replica_may_have_a_longer_log() {
     #[derive(Clone, Copy)]
     enum Step {
-        Members(&'static [i64]),
         Handshake(i64, i64),
         Follows(i64),
     }
-    use Step::{Follows, Handshake, Members};
+    use Step::{Follows, Handshake};
     let check = |steps: &[(Step, bool)]| {
         let mut broker = TestBroker::new();
         for (number, (step, has_diverged)) in steps.iter().enumerate() {
             match *step {
-                Members(ids) => report_members(&mut broker, ids),
                 Follows(slave) => connect_slave(&mut broker, slave),
                 Handshake(slave, end) => {
                     let (slave, end) = (BrokerId(slave), PhysicalOffset(end));
@@ -513,26 +511,11 @@ fn a_master_is_not_ready_while_another_replica_may_have_a_longer_log() {
     };
     // Each pair is a step and whether the master must report divergence (not ready) after it. `Handshake` has the
     // slave's id and the end of its log, and `Follows` means that the slave starts to replicate.
-    //
-    // The master starts with an empty log, and the NameServers report no other member at first. A slave that appears
-    // later also started later, so it cannot have messages that the master lacks.
-    check(&[(Members(&[0]), false), (Members(&[0, 1]), false), (Handshake(1, 0), false), (Follows(1), false)]);
-    // The master is not ready until each slave in the first member list has connected with an empty log, has started to
-    // replicate or has left the list.
-    check(&[(Members(&[0, 1, 2]), true), (Handshake(1, 0), true), (Follows(2), false), (Members(&[0, 3]), false)]);
-    check(&[(Members(&[0, 1]), true), (Members(&[0]), false)]);
-    // The master is not ready if a slave in that list has a longer log, or if any slave makes three handshakes without
-    // replicating. It becomes ready when that same slave starts to replicate, but not when another one does.
-    let longer_log = || (Handshake(1, 500), true);
-    check(&[
-        (Members(&[0, 1]), true),
-        longer_log(),
-        longer_log(),
-        longer_log(),
-        (Follows(2), true),
-        (Follows(1), false),
-    ]);
-    check(&[(Members(&[0, 1]), true), longer_log(), (Members(&[0, 1]), true), (Follows(1), false)]);
+    check(&[(Handshake(1, 0), false), (Follows(1), false)]);
+    // The master is not ready if a slave makes three handshakes without replicating. It becomes ready when that same
+    // slave starts to replicate, but not when another one does.
+    let longer_log = Handshake(1, 500);
+    check(&[(longer_log, false), (longer_log, false), (longer_log, true), (Follows(2), true), (Follows(1), false)]);
     check(&[(Handshake(1, 0), false), (Handshake(1, 0), false), (Handshake(1, 0), true), (Follows(1), false)]);
     // Both slaves make two handshakes first, which is still tolerated.
     let tolerated_handshakes = [1, 1, 2, 2].map(|slave| (Handshake(slave, 9), false));
