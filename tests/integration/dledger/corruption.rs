@@ -2,6 +2,9 @@
 
 use std::fs;
 
+use mqcontainer::env::SystemDisk;
+use mqcontainer::store::ShortLog;
+
 use super::group::Group;
 use super::{ALL_MEMBERS, LONG_ELECTION_TIMEOUT, Producer, TOPIC, all_except};
 use crate::support::{TestClient, TestResult, until};
@@ -76,6 +79,11 @@ async fn suspected_log_loss_survives_a_failed_start() -> TestResult<()> {
     // In the Raft state file, `doubt=anything` records that an unknown part of the log may be missing.
     let suspects_log_loss = || fs::read_to_string(root.join("raftState")).unwrap().contains("doubt=anything");
     assert!(!suspects_log_loss());
+
+    assert!(group.start(leader).await.is_err_and(|error| error.to_string().contains("is missing or incomplete")));
+    // `restore --in-place` would also mark the store as a copy, which raises the suspicion by itself.
+    let store = group.store_options(leader);
+    ShortLog::find(&SystemDisk, &store)?.unwrap().accept(&SystemDisk, &store)?;
 
     let topics = root.join("config/topics.json");
     let (original, backup) = (fs::read(&topics)?, topics.with_extension("json.bak"));

@@ -121,6 +121,10 @@ impl Group {
         self.dir.path().join(format!("n{member}"))
     }
 
+    pub fn store_options(&self, member: u32) -> mqcontainer::config::StoreOptions {
+        self.config[member as usize].store.clone()
+    }
+
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
