@@ -67,7 +67,7 @@ impl Resync<'_> {
     /// Makes the plan's replicas resync, and removes what the Controllers know about their former logs.
     ///
     /// # Errors
-    /// A request fails. No log is lost then, and a new plan continues the work.
+    /// A request fails. No log is lost then, and `broker resync --keep` continues the work.
     pub async fn apply(&self, plan: &Plan) -> Result<(), Error> {
         let controller = self.controller(&plan.kept).await?;
         let mut former_ids = Vec::new();

@@ -358,7 +358,7 @@ fn a_sync_flush_slave_has_caught_up_only_after_a_flush() {
 #[test]
 fn a_master_catches_up_with_a_longer_slave_log() {
     // `slave_log` is the slave's response with its epochs and the end of its log. In it, `SAME` stands for the end of
-    // the master's log, and `MORE` for an offset beyond that.
+    // the master's log, `MORE` for an offset beyond that, and `SLAVE` for the slave's name and id.
     let check = |slave_log: &str, expected: &[&str]| {
         let mut broker = TestBroker::with_config(&format!("brokerRole = \"SYNC_MASTER\"\n{GROUP_CONFIG}"));
         let master_epochs = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
@@ -369,6 +369,7 @@ fn a_master_catches_up_with_a_longer_slave_log() {
         assert_eq!(take_actions(&mut broker), ["1007 to 10.0.0.1:10911"]);
         let end = broker.machine.core.context.view.log_range().1;
         let body = slave_log.replace("MORE", &(end.0 + 50).to_string()).replace("SAME", &end.0.to_string());
+        let body = body.replace("SLAVE", r#""brokerName":"b","brokerId":1"#);
         let mut response = Command { body: body.into_bytes().into(), ..Command::default() };
         response.ext.set("haServerAddr", "10.0.0.1:10912");
         broker.handle_event(Event::CallCompleted {
@@ -378,14 +379,19 @@ fn a_master_catches_up_with_a_longer_slave_log() {
         assert_eq!(take_actions(&mut broker), expected);
         broker
     };
+    // The master does not lead after a response from itself or from another broker name.
+    check(r#"{"brokerName":"b","brokerId":0,"maxOffset":SAME}"#, &[]);
+    check(r#"{"brokerName":"other","brokerId":1,"maxOffset":SAME}"#, &[]);
     let actions_on_taking_lead = ["follow None None", "906 to 10.0.0.1:10911"];
-    let broker = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":SAME}"#, &actions_on_taking_lead);
+    let broker =
+        check(r#"{SLAVE,"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":SAME}"#, &actions_on_taking_lead);
     assert!(broker.machine.core.ha.log.epoch_log.epochs().newest().is_some_and(|epoch| epoch.number > 3));
     // The slave's log has diverged, so the master cannot fetch it without truncating its own.
-    let diverged_log = r#"{"epochList":[{"epoch":3,"startOffset":0},{"epoch":4,"startOffset":7}],"maxOffset":MORE}"#;
+    let diverged_log =
+        r#"{SLAVE,"epochList":[{"epoch":3,"startOffset":0},{"epoch":4,"startOffset":7}],"maxOffset":MORE}"#;
     check(diverged_log, &actions_on_taking_lead);
     let actions_on_following_slave = [r#"follow Some("10.0.0.1:10911") Some("10.0.0.1:10912")"#];
-    let longer_log = r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":MORE}"#;
+    let longer_log = r#"{SLAVE,"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":MORE}"#;
     let mut broker = check(longer_log, &actions_on_following_slave);
     let rejects_followers_and_truncation = |broker: &TestBroker| {
         !broker.machine.core.ha.accepts_followers(&broker.machine.core.context)
