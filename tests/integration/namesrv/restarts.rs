@@ -12,8 +12,8 @@ use mqcontainer::namesrv::Settings;
 use mqcontainer::protocol::codes::{request as code, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::namesrv::route_query;
-use mqcontainer::remoting::Limits;
 use mqcontainer::remoting::lookup::Lookup;
+use mqcontainer::remoting::{Limits, Transport};
 use tempfile::TempDir;
 
 use super::harness::{DEADLINE, Harness, NameServer, registration_body, request};
@@ -61,6 +61,8 @@ impl Restarted {
     async fn start() -> Restarted {
         let (mut harness, clock) = (Harness::new(), Arc::new(ManualClock::default()));
         harness.env.clock = clock.clone();
+        // The client keeps the old transport, so its brokers count as those of another process.
+        harness.transport = Transport::new(Limits::default());
         let (home, broker) = (tempfile::tempdir().unwrap(), Server::start(Limits::default()));
         let server = harness.start_name_server(home.path(), 0, Settings::default()).await;
         for name in ["a", "b"] {
