@@ -265,7 +265,7 @@ fn skip(context: &BrokerContext, finding: &DamagedRange) {
     context.view.skip_finding(finding.id);
 }
 
-pub(super) fn decode<T: DeserializeOwned>(command: &Command) -> Result<T, Error> {
+fn decode<T: DeserializeOwned>(command: &Command) -> Result<T, Error> {
     serde_json::from_slice(&command.body.to_bytes())
         .map_err(|error| Error::InvalidParameter { reason: error.to_string() })
 }

@@ -5,10 +5,9 @@ use mqcontainer_protocol::command::Command;
 
 use crate::basics::context::BrokerContext;
 use crate::basics::error::Error;
-use crate::basics::request::{RequestId, ok_json};
+use crate::basics::request::{RequestId, decode_body, ok_json};
 use crate::features::ha::HaState;
 use crate::features::ha::controller_mode::Replica;
-use crate::handlers::ha::repair::decode;
 use crate::messages::action::Action;
 use crate::messages::outcome::Outcome;
 use crate::tables::metadata::Metadata;
@@ -68,7 +67,7 @@ impl HaState {
         context: &BrokerContext,
         command: &Command,
     ) -> Result<Command, Error> {
-        let request: StandingRequest = decode(command)?;
+        let request: StandingRequest = decode_body(command)?;
         check_name(context, &request.broker_name)?;
         let now = context.time.steady;
         let address = context.config.client_endpoint();
@@ -96,7 +95,7 @@ pub(crate) fn resync(
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<Outcome, Error> {
-    let request: ResyncRequest = decode(command)?;
+    let request: ResyncRequest = decode_body(command)?;
     check_name(context, &request.broker_name)?;
     if !context.is_slave() && !request.replaces_group_log {
         return Err(Error::Failed { reason: "this replica has become the master, and keeps its log".to_owned() });
