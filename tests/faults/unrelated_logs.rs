@@ -135,15 +135,13 @@ fn check_choice(mode: Mode, kept: Messages) {
     choose(&cluster, kept);
 }
 
-fn check_unused_group_gives_way(mode: Mode) {
-    let mut cluster = Cluster::builder(mode).secured().start();
+fn check_unused_group_gives_way(mut cluster: Cluster) -> Cluster {
     create_topic_with(&cluster, OLD);
     found_again(&mut cluster, None);
     cluster.start();
     OLD.assert_served(&cluster);
     assert!(quarantined_counts(cluster.host("c"), OLD).is_empty());
-    // In Controller mode, an unused log is empty.
-    assert!(mode != Mode::Dledger || !quarantined_counts(cluster.host("a"), OLD).is_empty());
+    cluster
 }
 
 #[test]
@@ -153,7 +151,7 @@ fn dledger_keeps_both_logs_until_the_old_one_is_chosen() {
 
 #[test]
 fn an_unused_group_gives_way_in_controller_mode() {
-    check_unused_group_gives_way(Mode::Controller);
+    check_unused_group_gives_way(Cluster::builder(Mode::Controller).start());
 }
 
 /// The slave's connection would come from 127.0.0.1, where the master itself listens on the slave's port.
@@ -200,7 +198,13 @@ mod all {
 
     #[test]
     fn an_unused_dledger_group_gives_way() {
-        check_unused_group_gives_way(Mode::Dledger);
+        let cluster = check_unused_group_gives_way(Cluster::builder(Mode::Dledger).start());
+        assert!(!quarantined_counts(cluster.host("a"), OLD).is_empty());
+    }
+
+    #[test]
+    fn a_secured_container_has_the_rights_to_make_its_group_give_way() {
+        check_unused_group_gives_way(Cluster::builder(Mode::Controller).secured().start());
     }
 
     /// Gives the old DLedger member or Controller the higher term, and starts it with only one of the others.
