@@ -86,7 +86,10 @@ impl HaState {
     }
 
     fn has_electable_peer(&self, context: &BrokerContext) -> bool {
-        context.config.uses_elections() && self.other_replica_count(context) > 0
+        match self.dledger_member() {
+            Some(member) => member.raft().membership().voters.iter().any(|voter| *voter != member.me()),
+            None => self.controller_replica().is_some() && self.other_replica_count(context) > 0,
+        }
     }
 
     /// Queries the other replicas while this one has losses. Returns whether their reports have just been renewed.
