@@ -10,7 +10,7 @@ use mqcontainer::store::{FloorLimits, ReadError, ReadMode, ReadRequest, ReadResu
 
 use crate::disk::Crash;
 use crate::store::corruption::log_file;
-use crate::store::retention::expire_all;
+use crate::store::retention::{expire_all, fill_log_files};
 use crate::store::world::{QUEUE_FILE_BYTES, World, path};
 
 const LIGHT_QUEUE: &str = "%LMQ%q";
@@ -239,6 +239,26 @@ fn a_wrong_position_does_not_become_a_floor() {
     assert!(view.find_floor("t", limits, view.dispatched()).is_err_and(|error| error.is_awaiting_repair()));
     world.run_until_idle();
     assert_eq!(view.find_floor("t", limits, view.dispatched()).unwrap().unwrap().messages, 0);
+}
+
+#[test]
+fn an_expired_queue_is_discarded_only_if_its_max_offset_is_saved() {
+    let world = &mut World::new(1, FlushDiskType::Async);
+    world.append_one("idle", 0, 10).unwrap();
+    fill_log_files(world, 2);
+    world.run_until_idle();
+    world.stop();
+    world.disk.delete_durably(&log_file(0));
+    let file = queue_file("idle", 0);
+    Damage::Unreadable.apply(world, &file);
+    assert!(world.try_open().is_err());
+    world.disk.set_unreadable(&file, 0..0);
+    world.open();
+    world.run_until_idle();
+    world.stop();
+    Damage::Unreadable.apply(world, &file);
+    world.open();
+    assert_eq!(world.append_one("idle", 0, 10).unwrap().queue_offset.0, 1);
 }
 
 fn index_file(world: &World, number: usize) -> PathBuf {

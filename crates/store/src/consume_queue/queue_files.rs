@@ -49,6 +49,8 @@ enum QueueOnDisk {
 
 /// A queue whose files cannot be used.
 pub(crate) struct DamagedQueue {
+    pub(crate) topic: Arc<str>,
+    pub(crate) id: QueueId,
     pub(crate) dir: PathBuf,
     pub(crate) cause: Error,
 }
@@ -282,7 +284,12 @@ impl QueueTable {
             _ if cause.is_file_damaged() => self.files.faults.count_failed_read(),
             _ => return Err(cause),
         }
-        Ok(QueueOnDisk::Damaged(Box::new(DamagedQueue { dir: self.queue_dir(queue), cause })))
+        Ok(QueueOnDisk::Damaged(Box::new(DamagedQueue {
+            topic: Arc::clone(&queue.topic),
+            id: queue.id,
+            dir: self.queue_dir(queue),
+            cause,
+        })))
     }
 
     /// Returns the bounds of a queue whose files begin at `file_starts`. If the files hold stale entries after the

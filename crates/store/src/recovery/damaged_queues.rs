@@ -34,7 +34,12 @@ pub(super) fn with_lost_files(
                 && remaining.remove(&queue.serial)
             {
                 let dir = queues.queue_dir(&queue);
-                damaged.push(DamagedQueue { cause: Error::AwaitingRebuild { path: dir.clone() }, dir });
+                damaged.push(DamagedQueue {
+                    topic: Arc::clone(&queue.topic),
+                    id: queue.id,
+                    cause: Error::AwaitingRebuild { path: dir.clone() },
+                    dir,
+                });
             }
         }
         if remaining.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -42,9 +47,35 @@ pub(super) fn with_lost_files(
     Ok(damaged)
 }
 
+/// Fails if only the files of a damaged queue have its max offset, because its messages have expired and `queueEnds`
+/// lacks it. A rebuilt queue would restart at 0, behind its consumers. `queueEnds` must be loaded.
+pub(super) fn check_ends_are_known(
+    log: &CommitLog,
+    queues: &QueueTable,
+    damaged: &mut Vec<DamagedQueue>,
+) -> Result<(), Error> {
+    let mut unknown = Vec::from_iter(0..damaged.len());
+    unknown.retain(|index| queues.get(&damaged[*index].topic, damaged[*index].id).is_none());
+    if unknown.is_empty() || log.start().0 == 0 {
+        return Ok(());
+    }
+    walk(log, log.start(), log.written(), |record| {
+        for place in places_of(record) {
+            unknown.retain(|index| (&*damaged[*index].topic, damaged[*index].id) != (place.topic, place.queue));
+        }
+        if unknown.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    let Some(index) = unknown.first() else { return Ok(()) };
+    let DamagedQueue { dir, cause, .. } = damaged.swap_remove(*index);
+    tracing::error!(dir = %dir.display(),
+        "a damaged consume queue cannot be rebuilt, because its messages have expired. Copy its directory from another \
+         replica, or delete it and reset the offsets of its consumer groups");
+    Err(cause)
+}
+
 /// Deletes the files of damaged queues. The checkpoint must no longer vouch for any queue.
 pub(super) fn discard(queues: &QueueTable, disk: &dyn Disk, damaged: &[DamagedQueue]) -> Result<(), Error> {
-    for DamagedQueue { dir, cause } in damaged {
+    for DamagedQueue { dir, cause, .. } in damaged {
         tracing::error!(%cause, "a consume queue is damaged; rebuilding the queues from the commit log. Check the disk");
         disk.remove_dir(dir).map_err(Error::io("delete", dir))?;
         dir.parent().map_or(Ok(()), |topic_dir| queues.files.sync_dir(topic_dir))?;

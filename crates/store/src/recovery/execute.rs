@@ -279,13 +279,14 @@ impl Recovery<'_> {
         let log_start = PhysicalOffset(self.disk_state.log_start);
         let mut report = self.queues.load(self.disk, &(log_start..plan.start), search)?;
         report.damaged.extend(damaged_queues::with_lost_files(self.log, self.queues, &report.suspects)?);
+        self.queues.ends_file.load(self.disk, self.queues, log_start)?;
         if !report.damaged.is_empty() {
+            damaged_queues::check_ends_are_known(self.log, self.queues, &mut report.damaged)?;
             self.lower_checkpoint(log_start)?;
             return damaged_queues::discard(self.queues, self.disk, &report.damaged).map(|()| false);
         }
         self.stale_entries = report.stale;
         self.queues_to_trim.clear();
-        self.queues.ends_file.load(self.disk, self.queues, log_start)?;
         self.queues.include_awaited_blanks(&self.log.damage)?;
         self.restore_held_records(plan.start)?;
         self.unsynced_files.clear();
