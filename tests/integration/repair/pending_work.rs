@@ -257,8 +257,8 @@ async fn services_wait_until_an_io_error_passes() -> TestResult<()> {
     let master = &group.replicas[0];
     master.faults.make_unreadable(master.first_log_file(), 0);
     group.clock.advance(BEYOND_DELAYS);
-    until("a service has met the error", async || master.findings().await.is_ok_and(|it| it.unreadable_files == 1))
-        .await;
+    // The verification ends only after the search for a copy has failed.
+    assert_eq!(master.verify().await?.unrepaired, 1);
     assert!(master.call(pop("unread")).await.is_err());
     master.faults.make_all_readable();
     check_pending_work_completes(master, &commit).await?;

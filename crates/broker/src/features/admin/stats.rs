@@ -77,7 +77,11 @@ impl StatsQuery {
             StatsQuery::ConsumeQueue(query) => query.run(view, read_mode),
             StatsQuery::RuntimeInfo(body) => {
                 let mut body = body.clone();
-                let earliest = view.earliest_store_time(read_mode)?.unwrap_or(Millis(-1));
+                let earliest = match view.earliest_store_time(read_mode) {
+                    // This response is what reports an unreadable log.
+                    Err(error) if error.is_awaiting_repair() => Millis(-1),
+                    time => time?.unwrap_or(Millis(-1)),
+                };
                 body.table.insert("earliestMessageTimeStamp".to_owned(), earliest.to_string());
                 Ok(ok_json(&body))
             }
