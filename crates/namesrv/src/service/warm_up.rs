@@ -23,6 +23,9 @@ const HELD_REQUESTS_MAX: usize = 1024;
 /// How long after its start the NameServer contacts the brokers that have not registered by themselves.
 const CONTACT_DELAY: Duration = Duration::from_secs(1);
 
+/// How long a contacted broker has to respond.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Maximum number of brokers that are contacted at once.
 const CONCURRENT_CONTACTS_MAX: usize = 256;
 
@@ -84,7 +87,9 @@ async fn contact(client: Client, address: String, origin: Origin) -> Option<Stri
             None
         }
         Origin::Other => {
-            let is_running = client.connect(&address).await.is_ok();
+            // A frozen process still accepts connections, so only a response counts.
+            let query = Command { code: request::GET_BROKER_RUNTIME_INFO, ..Command::default() };
+            let is_running = client.call(&address, query, CONTACT_TIMEOUT).await.is_ok();
             is_running.then_some(address)
         }
     }
