@@ -206,49 +206,22 @@ fn updates_during_a_call_are_coalesced_into_the_next_call() {
 }
 
 #[test]
-fn unreachable_name_server_is_retried_without_backoff() {
-    let mut scenario = Scenario::new();
-    scenario.apply(NameServers(&["n"]));
-    scenario.apply(Update("a"));
-    for _ in 0..10 {
-        scenario.apply(failed("n", "a"));
-        assert_eq!(scenario.plan.next_due(), Some(scenario.now().monotonic + Duration::from_millis(500)));
-        assert_eq!(scenario.apply(Wait(1)), ["Register a at n"]);
-    }
-}
-
-#[test]
-fn refusing_name_server_is_retried_with_backoff() {
-    let refused = || Completed("n", "a", Outcome::Failed("code 1".into()));
-    check(
-        [
-            NameServers(&["n"]),
-            Update("a"),
-            refused(),
-            Update("a"),
-            Wait(1),
-            refused(),
-            Wait(1),
-            Wait(1),
-            refused(),
-            Wait(4),
-            succeeded("n", "a"),
-        ],
-        &[
-            &[],
-            &["Register a at n"],
-            &[],
-            &[],
-            &["Register a at n"],
-            &[],
-            &[],
-            &["Register a at n"],
-            &[],
-            &["Register a at n"],
-            &[],
-        ],
-        &["a at n"],
-    );
+fn only_a_refusing_name_server_is_retried_with_backoff() {
+    let check = |outcome: Outcome, delays_millis: [u64; 4]| {
+        let mut scenario = Scenario::new();
+        scenario.apply(NameServers(&["n"]));
+        scenario.apply(Update("a"));
+        for delay in delays_millis {
+            scenario.apply(Completed("n", "a", outcome.clone()));
+            assert!(scenario.apply(Update("a")).is_empty(), "an update must not shorten the delay");
+            assert_eq!(scenario.plan.next_due(), Some(scenario.now().monotonic + Duration::from_millis(delay)));
+            assert_eq!(scenario.apply(Wait(delay.div_ceil(1000))), ["Register a at n"]);
+        }
+        scenario.apply(succeeded("n", "a"));
+        assert_eq!(scenario.plan.status()[0].registered, [identity("a")]);
+    };
+    check(Outcome::Failed("code 1".into()), [1000, 2000, 4000, 5000]);
+    check(Outcome::Unreachable("refused".into()), [500; 4]);
 }
 
 #[test]

@@ -74,6 +74,10 @@ public final class KeyedSends {
             Message message = new Message(topic, new byte[10]);
             return producer.send(message, KeyedSends::select, key).getSendStatus() == SendStatus.SEND_OK;
         } catch (Exception e) {
+            // Without any queue, the client does not call the selector. Key 0 may be sent before the first route.
+            if (key > 0 && String.valueOf(e.getMessage()).contains("No route info")) {
+                fail(e);
+            }
             return false;
         }
     }
