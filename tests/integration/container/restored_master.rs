@@ -97,6 +97,8 @@ impl Group {
     async fn restore_first_replica(&mut self) -> TestResult<()> {
         self.restart_after(0, |store| {
             fs::rename(store, store.with_file_name("replaced"))?;
+            // `mqcontainer backup` omits this file too. With it, the responses would be those of the current master.
+            crate::support::unless_deleted(fs::remove_file(store.with_file_name("backup").join("recentMaster")));
             Ok(fs::rename(store.with_file_name("backup"), store)?)
         })
         .await
