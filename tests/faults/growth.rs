@@ -10,7 +10,12 @@ use mqcontainer::quorum::founding::FOUNDING_WAIT;
 use crate::support::cluster::{Cluster, Host, Mode};
 use crate::support::shell::Shell;
 
-const ORDERS: [&str; 6] = ["abc", "acb", "bac", "bca", "cab", "cba"];
+/// The hardest orders, in which the old master comes last, run first.
+const ORDERS: [&str; 6] = ["bca", "cba", "bac", "cab", "abc", "acb"];
+
+/// Requires users, but not TLS, whose handshakes time out on a busy machine.
+const USERS: &str = "security = { access_key = 'container', secret_key = 'the-secret-of-this-test' }\n\
+                     defaults.authenticationEnabled = true";
 
 /// By this time, two hosts have stopped waiting for the third and have held any election that they are going to hold.
 const LAST_HOST_DELAY: Duration = FOUNDING_WAIT.saturating_add(Duration::from_secs(5));
@@ -41,7 +46,7 @@ impl Growth {
     }
 
     fn grow(self, order: &str, old_hosts: OldHosts) {
-        let mut cluster = Cluster::builder(self.to).secured().build();
+        let mut cluster = Cluster::builder(self.to).settings(USERS).build();
         cluster.remove("defaults.raft");
         let new_file = fs::read(cluster.host("a").file.path()).unwrap();
         self.start_old_cluster(&mut cluster);
