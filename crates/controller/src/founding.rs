@@ -5,6 +5,7 @@
 
 use futures_util::future::join_all;
 use mqcontainer_config::parse_member_number;
+use mqcontainer_env::Tasks;
 use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::controller::ControllerMetadata;
@@ -14,8 +15,9 @@ use mqcontainer_remoting::Client;
 
 use super::service::Handle;
 
-/// Queries the other Controllers until this one has joined a group. `client` must not be shared.
-pub(super) async fn survey_peers(controller: Handle, client: Client) {
+/// Queries the other Controllers until this one has joined a group. Then ends `client_tasks`, which closes the
+/// connections of `client`.
+pub(super) async fn survey_peers(controller: Handle, client: Client, client_tasks: Tasks) {
     let started_at = controller.env.clock.monotonic();
     let mut survey = Survey::new(Founder::default());
     while controller.machine.lock().is_founding() {
@@ -30,13 +32,14 @@ pub(super) async fn survey_peers(controller: Handle, client: Client) {
         controller.machine.lock().set_founding_obstacle(obstacle);
         tokio::time::sleep(pause_after(elapsed)).await;
     }
+    client_tasks.cancel();
 }
 
 async fn query(client: &Client, address: &str, me: u32) -> Response {
     let query = Command { code: request::CONTROLLER_GET_METADATA_INFO, ..Command::default() };
-    let result = client.call(address, query, QUERY_TIMEOUT).await;
     // A backoff would hide a Controller that has just started.
-    client.forget(address, "the Controller's members have been queried");
+    client.reset_backoff(address);
+    let result = client.call(address, query, QUERY_TIMEOUT).await;
     result.ok().and_then(|response| report(&response, me)).map_or(Response::Silent, Response::Running)
 }
 

@@ -103,11 +103,10 @@ pub async fn start(
     };
     task.spawn(Box::pin(run_config_writer(task.pool_share.clone(), Arc::clone(&handle.env.disk), pending_changes)));
     if must_survey {
-        let client = Client::new(&owner, transport, Arc::clone(&handle.env.clock), &handle.env.tasks, None);
-        task.spawn(Box::pin(founding::survey_peers(
-            handle.clone(),
-            client.with_credentials(security.credentials.clone()),
-        )));
+        let tasks = handle.env.tasks.child();
+        let client = Client::new(&owner, transport, Arc::clone(&handle.env.clock), &tasks, None)
+            .with_credentials(security.credentials.clone());
+        task.spawn(Box::pin(founding::survey_peers(handle.clone(), client, tasks)));
     }
     task.update_peer_links();
     drop(handle.env.tasks.spawn(TaskKind::Controller, &owner, task.run(inputs)));
