@@ -15,6 +15,7 @@ use mqcontainer_protocol::record::{BLANK_SIZE, RecordHeader};
 use crate::checkpoint::{Checkpoint, CheckpointExtension};
 use crate::commit_log::durable_offset;
 use crate::error::Error;
+use crate::files::faults::read_if_exists;
 use crate::files::{layout, owner};
 
 /// The size of a disk block. The loss of a single one is repaired like other damage, even at the end of the log.
@@ -45,11 +46,14 @@ impl ShortLog {
     pub fn find(disk: &dyn Disk, store: &StoreOptions) -> Result<Option<ShortLog>, Error> {
         // The end is read first, because the broker may be running.
         let checkpoint = Checkpoint::load(disk, &store.checkpoint())?;
-        let is_from_java = checkpoint.extension.is_none() && checkpoint != Checkpoint::default();
+        let abort = read_if_exists(disk, &store.abort())?;
+        // A checkpoint that recovery has lowered looks like Java's, but only mqcontainer writes a boot id.
+        let has_boot_id = abort.as_ref().is_some_and(|content| content.contains(&b'\n'));
+        let is_from_java = !has_boot_id && checkpoint.extension.is_none() && checkpoint != Checkpoint::default();
         let mut durable_end = checkpoint.queues_flushed_up_to;
         if !is_from_java {
             durable_end = durable_end.max(durable_offset::load(disk, &durable_offset::path(store))?);
-        } else if disk.exists(&store.abort()) {
+        } else if abort.is_some() {
             // Java flushes its queues independently of the log, so after a crash its checkpoint proves nothing.
             return Ok(None);
         }
@@ -187,6 +191,7 @@ mod tests {
     #[derive(Clone, Copy, Debug, PartialEq)]
     enum LastRun {
         Own,
+        CrashedInRecovery,
         Java,
         CrashedJava,
     }
@@ -215,8 +220,10 @@ mod tests {
         };
         checkpoint.save(&HostDisk, &store.checkpoint()).unwrap();
         durable_offset::save(&HostDisk, &durable_offset::path(&store), PhysicalOffset(saved_durable_end)).unwrap();
-        if last_run == LastRun::CrashedJava {
-            HostDisk.replace(&store.abort(), b"1", None).unwrap();
+        match last_run {
+            LastRun::CrashedJava => HostDisk.replace(&store.abort(), b"1", None).unwrap(),
+            LastRun::CrashedInRecovery => HostDisk.replace(&store.abort(), b"1\nboot", None).unwrap(),
+            LastRun::Own | LastRun::Java => {}
         }
         ShortLog::find(&HostDisk, &store).unwrap().is_some()
     }
@@ -230,6 +237,7 @@ mod tests {
             (LastRun::Own, in_zeros, 0, true),
             (LastRun::Own, in_next_file, 0, true),
             (LastRun::Own, RECORD_BYTES, in_next_file, true),
+            (LastRun::CrashedInRecovery, RECORD_BYTES, in_next_file, true),
             (LastRun::Java, RECORD_BYTES, in_next_file, false),
             (LastRun::Java, in_zeros, 0, false),
             (LastRun::Java, in_next_file, 0, true),
