@@ -276,11 +276,14 @@ fn a_killed_broker_starts_and_serves_reads_without_a_free_byte_or_inode() {
                     false => broker.disk.set_size(broker.disk.used_bytes()),
                 }
                 broker.crash(crash, 0);
+                if lacks_inodes {
+                    broker.disk.limit_inodes(Some(0));
+                }
                 broker.advance(2_000);
                 assert_eq!(readable_count(&broker, TOPIC), 21, "{crash:?}, lacks inodes: {lacks_inodes}");
             }
             let refused = broker.send("refused", &[]);
-            assert_eq!(refused.code, response::SERVICE_NOT_AVAILABLE, "{refused:?}");
+            assert_eq!(refused.code, response::SERVICE_NOT_AVAILABLE, "{crash:?}, lacks inodes: {lacks_inodes}");
 
             broker.disk.limit_inodes(None);
             broker.disk.set_size(1 << 30);
