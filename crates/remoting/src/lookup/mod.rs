@@ -98,8 +98,8 @@ impl<'a> Lookup<'a> {
         Lookup { client, name_servers, timeout }
     }
 
-    /// Waits only briefly for the other NameServers once one has responded, and not at all for those that were late
-    /// before. Use it while a client waits.
+    /// Waits only briefly for the other NameServers once one has responded. Once it has a value, it does not wait for
+    /// those that were late before. Use it while a client waits.
     pub async fn quick<T: Answer>(&self, query: &Command) -> Answers<T> {
         let late = self.client.late_servers().addresses();
         let answers = self.gather(query, Wait::GracePeriod, &late).await;
@@ -158,7 +158,13 @@ impl<'a> Lookup<'a> {
         let mut required_count = self.name_servers.iter().filter(|address| !optional.contains(*address)).count();
         let mut grace_period = None;
         let mut grace_timer = pin!(sleep_or_pending(None));
-        while required_count > 0 || replies.iter().all(|reply| matches!(reply, Reply::Failed(_))) {
+        // "Not found" may come from a NameServer that has just restarted, so even a late one gets its grace period.
+        let is_enough = |reply: &Reply<T>| match reply {
+            Reply::Value(_) => true,
+            Reply::NotFound(_) => wait == Wait::WholeTimeout,
+            Reply::Failed(_) => false,
+        };
+        while required_count > 0 || !replies.iter().any(is_enough) {
             let next = tokio::select! {
                 biased;
                 next = calls.next() => next,
