@@ -166,8 +166,9 @@ impl Core {
             Request::ClearDataHolder(name) => {
                 if self.table.clear_data_holder(&name) {
                     effects.log_lines.push(format!("forgot on request that this broker has held data: {name}"));
-                    effects.persist = Some(File::Brokers);
                 }
+                // The file is written even without a change, because an earlier request may have failed to write it.
+                effects.persist = Some(File::Brokers);
                 Ok(Response::default())
             }
             Request::Broker(request) => self.handle_broker(request, connection, now, effects),

@@ -141,6 +141,10 @@ async fn a_name_server_serves_although_it_cannot_load_or_save_its_brokers() {
         let server = harness.start_name_server(home.path(), 0, Settings::default()).await;
         harness.call(&server, registration("a", &broker)).await;
         assert_eq!(harness.call(&server, route_query("T")).await.code, response::SUCCESS);
+        let admin = AdminClient::new(&server.address.to_string()).with_timeout(DEADLINE);
+        for _ in 0..2 {
+            assert_eq!(admin.clear_data_holder("a").await.len(), usize::from(is_directory), "an unsaved change fails");
+        }
         server.stop().await;
     }
 }

@@ -400,9 +400,10 @@ impl NameServerTask {
             registration(&queued).is_some_and(|registrant| !registrant.network_addresses.is_empty());
         let QueuedRequest { request, reply, connection, networks } = queued;
         let is_registration = matches!(request, request::Request::Broker(BrokerRequest::Register(_)));
-        // Only key-value requests fail if the file cannot be written. Deleting a topic and wiping a broker's write
-        // permission still succeed, as they do in Java.
-        let fails_if_not_written = matches!(request, request::Request::KeyValue(_));
+        // Deleting a topic and wiping a write permission succeed even if the file cannot be written, as in Java. So does
+        // forgetting a broker, which every removal requests; that write is retried in the background.
+        let fails_if_not_written =
+            matches!(request, request::Request::KeyValue(_) | request::Request::ClearDataHolder(_));
         let mut effects = Effects::default();
         let requester = (connection.id(), client_network(&networks, &connection));
         let mut outcome = self.core.handle(request, requester, self.env.clock.monotonic(), &mut effects);
