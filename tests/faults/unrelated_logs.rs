@@ -208,16 +208,28 @@ mod all {
     }
 
     /// Gives the old DLedger member or Controller the higher term, and starts it with only one of the others.
-    fn check_old_host_wins_election(mode: Mode, kept: Messages) {
+    fn let_old_host_win_election(mode: Mode, new_messages: Option<Messages>) -> Cluster {
         let mut cluster = start_with_old_log(mode);
         for _ in 0..3 {
             cluster.hosts.iter_mut().for_each(Host::kill);
             cluster.start();
             cluster.await_ready(3);
         }
-        found_again(&mut cluster, Some(NEW));
+        found_again(&mut cluster, new_messages);
         cluster.host_mut("b").kill();
         cluster.host_mut("c").start();
+        cluster
+    }
+
+    #[test]
+    fn unused_replicas_give_way_after_the_old_controller_has_won() {
+        let mut cluster = let_old_host_win_election(Mode::Controller, None);
+        cluster.start();
+        OLD.assert_served(&cluster);
+    }
+
+    fn check_old_host_wins_election(mode: Mode, kept: Messages) {
+        let mut cluster = let_old_host_win_election(mode, Some(NEW));
         assert_conflict(&cluster);
         cluster.start();
         choose(&cluster, kept);

@@ -71,17 +71,27 @@ impl Survey {
         }
         let no_master = || Error::Unavailable(format!("no master is running from which {address} could copy the log"));
         let master = self.master().ok_or_else(|| self.errors.first().cloned().unwrap_or_else(no_master))?;
+        Ok(self.copy_from(master))
+    }
+
+    fn copy_from(&self, kept: &LogStanding) -> Plan {
         let resynced = vec![self.subject.clone()];
-        Ok(Plan { kept: master.clone(), resynced, replaces_group_log: false, only_if_unused: false })
+        Plan { kept: kept.clone(), resynced, replaces_group_log: false, only_if_unused: false }
     }
 
     /// Returns the plan that needs no operator, because the replicas that give way have never held data.
     pub fn automatic_plan(&self) -> Option<Plan> {
-        // Only a master knows everything that its group has acknowledged.
-        if self.subject.standing != Standing::Diverged || self.master().is_none() {
+        if self.subject.standing != Standing::Diverged {
             return None;
         }
-        let plan = if self.subject.is_unused { self.resync_subject() } else { self.keep_subject() }.ok()?;
+        let plan = if self.subject.is_unused {
+            // Controllers elect no master while they wait for the replica that had the subject's address.
+            let has_data = |other: &&LogStanding| other.standing == Standing::Matching && !other.is_unused;
+            self.copy_from(self.master().or_else(|| self.others.iter().find(has_data))?)
+        } else {
+            // Only a master knows everything that its group has acknowledged.
+            self.master().and(self.keep_subject().ok())?
+        };
         plan.resynced.iter().all(|replica| replica.is_unused).then_some(Plan { only_if_unused: true, ..plan })
     }
 
@@ -140,6 +150,8 @@ mod tests {
             ("Dm!", ["-", "0", "-"]),
             ("Dss", ["12", "-", "-"]),
             ("dMS", ["12", "0", "0"]),
+            ("ddS", ["2", "-", "0"]),
+            ("dDs", ["2", "-", "-"]),
         ] {
             let survey = survey(letters);
             let plans = [survey.keep_subject().ok(), survey.resync_subject().ok(), survey.automatic_plan()];

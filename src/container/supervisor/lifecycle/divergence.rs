@@ -1,25 +1,37 @@
 //! Acts for a diverged replica of an elected group: makes it known to the other replicas, and resolves the conflict if
 //! one of the two logs has never held data.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use mqcontainer_admin::resync::Resync;
 use mqcontainer_admin::{AdminClient, Error};
 use mqcontainer_config::Broker;
+use mqcontainer_env::TaskKind;
 use mqcontainer_protocol::body::resync::SURVEY_INTERVAL;
 use tokio::sync::watch;
 
 use crate::container::shared::Shared;
 
-/// Surveys the group whenever the broker has diverged. Runs until it is dropped.
-pub(super) async fn watch(
-    shared: Arc<Shared>,
-    config: Arc<Broker>,
-    mut is_diverged: watch::Receiver<bool>,
-) -> Infallible {
+/// Starts the task. It outlives the broker by one round, because a resync of this broker ends with a request to the
+/// Controllers.
+pub(super) fn spawn(shared: &Arc<Shared>, config: &Arc<Broker>, label: &Arc<str>, is_diverged: watch::Receiver<bool>) {
+    if !config.uses_elections() {
+        return;
+    }
+    let tasks = shared.env.tasks.clone();
+    let surveys = survey_while_diverged(Arc::clone(shared), Arc::clone(config), is_diverged);
+    drop(shared.env.tasks.spawn(TaskKind::Supervisor, label, async move {
+        tokio::select! {
+            () = tasks.cancelled() => {}
+            () = surveys => {}
+        }
+    }));
+}
+
+/// Returns once the broker has stopped, which closes `is_diverged`.
+async fn survey_while_diverged(shared: Arc<Shared>, config: Arc<Broker>, mut is_diverged: watch::Receiver<bool>) {
     let mut has_failed = false;
-    while config.uses_elections() && is_diverged.wait_for(|is_diverged| *is_diverged).await.is_ok() {
+    while is_diverged.has_changed().is_ok() && is_diverged.wait_for(|is_diverged| *is_diverged).await.is_ok() {
         let result = Box::pin(resolve_if_unused(&shared, &config)).await;
         if let (Err(error), false) = (&result, has_failed) {
             tracing::warn!(broker = %config.log_label(), %error, "this diverged replica cannot consult its group, and keeps trying");
@@ -27,7 +39,6 @@ pub(super) async fn watch(
         has_failed = result.is_err();
         tokio::time::sleep(SURVEY_INTERVAL).await;
     }
-    std::future::pending().await
 }
 
 async fn resolve_if_unused(shared: &Shared, config: &Broker) -> Result<(), Error> {

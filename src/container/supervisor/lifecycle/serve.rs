@@ -33,11 +33,7 @@ impl LifecycleTask {
         self.shared.placement_changed.notify_one();
         let mut is_online = self.is_online();
         self.update_upstream();
-        let mut divergence = Box::pin(divergence::watch(
-            Arc::clone(&self.shared),
-            Arc::clone(&self.config),
-            started.is_diverged.clone(),
-        ));
+        divergence::spawn(&self.shared, &self.config, &self.label, started.is_diverged.clone());
         let mut address_conflict = self.watch_own_address();
         let mut founding_obstacle = self.spawn_survey(&started);
         self.spawn_slave_search(&started, &members);
@@ -94,7 +90,6 @@ impl LifecycleTask {
                 Ok(()) = local_masters.changed() => self.update_upstream(),
                 // The broker itself changes `upstream` when a master contacts it.
                 Ok(()) = upstream_changes.changed() => self.update_upstream(),
-                never = &mut divergence => match never {},
             }
         };
         self.keep_updated_config(&started);
