@@ -22,6 +22,8 @@ use crate::{AdminClient, Broker, Error, Message, MessageFilter};
 
 /// Maximum number of messages per pull. Brokers also limit the bytes, by default to 256 KiB or one message.
 const PULL_MESSAGES_MAX: i32 = 256;
+/// How long a pull is repeated while the broker is busy. Most repairs of a record or a consume queue take less.
+const BUSY_WAIT_MILLIS: i64 = 2_000;
 
 /// Maximum number of consecutive retries of a pull that a quota rejects. Together they take about two minutes.
 const QUOTA_RETRIES_MAX: usize = 480;
@@ -89,7 +91,7 @@ impl Cursor {
     pub async fn fill(&mut self) -> Result<Vec<Error>, Error> {
         let mut gaps = Vec::new();
         while self.buffer.is_empty() && self.next < self.end {
-            match self.pull_with_quota_retries().await? {
+            match self.pull_with_retries().await? {
                 PullOutcome::Advanced => {}
                 PullOutcome::OffsetOutOfRange(gap) => {
                     // If the queue has shrunk, its former end can no longer be reached.
@@ -112,11 +114,14 @@ impl Cursor {
     }
 
     /// Pulls without long polling. Retries while the broker rejects the pull because a receive quota (rate limit) is
-    /// used up.
-    async fn pull_with_quota_retries(&mut self) -> Result<PullOutcome, Error> {
+    /// used up, and briefly while it is busy.
+    async fn pull_with_retries(&mut self) -> Result<PullOutcome, Error> {
+        let busy_deadline = self.context.admin.now().plus(BUSY_WAIT_MILLIS);
         for _ in 0..QUOTA_RETRIES_MAX {
             match self.pull(Duration::ZERO).await {
                 Err(Error::Rejected { code: response::FLOW_CONTROL, .. }) => {}
+                Err(Error::Rejected { code: response::SYSTEM_BUSY, .. })
+                    if self.context.admin.now() < busy_deadline => {}
                 result => return result,
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
