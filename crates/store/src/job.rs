@@ -295,18 +295,7 @@ impl Job {
             }
             Work::Truncate { to, checkpoint } => WorkResult::Truncate(truncate_store(shared, disk, to, checkpoint)),
             Work::Compare { copy, truncations, is_following } => {
-                let mut effects = RepairEffects::default();
-                let target = &shared.repair_target();
-                let mut comparison = Comparison { target, copy: &copy, is_following, disk, effects: &mut effects };
-                let result = if log.truncations() == truncations {
-                    comparison.run()
-                } else {
-                    Err(Error::io("compare", &store.commit_log)(std::io::Error::other(
-                        "the log was truncated meanwhile",
-                    )))
-                };
-                effects.has_sync_failed = result.is_err() && log.has_sync_failed();
-                WorkResult::Compare { effects, result }
+                compare(shared, disk, &copy, truncations, is_following)
             }
             Work::Recheck => {
                 let mut effects = RepairEffects::default();
@@ -351,6 +340,21 @@ fn truncate_store(
         load_floors(shared.log_reader(), &shared.archive, disk, &options.store.root)?;
     }
     Ok(result)
+}
+
+fn compare(shared: &Shared, disk: &dyn Disk, copy: &LogCopy, truncations: u64, is_following: bool) -> WorkResult {
+    let log = &shared.log;
+    let store = &shared.options.store;
+    let mut effects = RepairEffects::default();
+    let target = &shared.repair_target();
+    let mut comparison = Comparison { target, copy, is_following, disk, effects: &mut effects };
+    let result = if log.truncations() == truncations {
+        comparison.run()
+    } else {
+        Err(Error::io("compare", &store.commit_log)(std::io::Error::other("the log was truncated meanwhile")))
+    };
+    effects.has_sync_failed = result.is_err() && log.has_sync_failed();
+    WorkResult::Compare { effects, result }
 }
 
 fn run_archive_step(shared: &Shared, disk: &dyn Disk, step: &Step) -> StepResult {
