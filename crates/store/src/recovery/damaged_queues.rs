@@ -76,6 +76,11 @@ pub(super) fn check_ends_are_known(
 /// Deletes the files of damaged queues. The checkpoint must no longer vouch for any queue.
 pub(super) fn discard(queues: &QueueTable, disk: &dyn Disk, damaged: &[DamagedQueue]) -> Result<(), Error> {
     for DamagedQueue { dir, cause, .. } in damaged {
+        // The advice of a size error is meant for a start that fails.
+        let cause = match cause {
+            Error::FileSize { path, actual, .. } => format!("{} has only {actual} bytes", path.display()),
+            other => other.to_string(),
+        };
         tracing::error!(%cause, "a consume queue is damaged; rebuilding the queues from the commit log. Check the disk");
         disk.remove_dir(dir).map_err(Error::io("delete", dir))?;
         dir.parent().map_or(Ok(()), |topic_dir| queues.files.sync_dir(topic_dir))?;
