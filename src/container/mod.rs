@@ -257,7 +257,6 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         placement_changed: tokio::sync::Notify::new(),
         lifecycle_tasks: env.tasks.child(),
     });
-    let dledger_transport = shared.dledger_transport.clone();
     let supervisor = Supervisor::new(Arc::clone(&shared), Arc::clone(&config));
 
     let http = bind_http(&config, &tls)?;
@@ -286,7 +285,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         supervisor: supervisor.clone(),
         registrar: registrar.clone(),
         port_table: port_table.clone(),
-        dledger_transport: dledger_transport.clone(),
+        dledger_transport: shared.dledger_transport.clone(),
         access: access.clone(),
         env: env.clone(),
         config: Arc::clone(&config),
@@ -301,7 +300,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     Ok(Container {
         supervisor,
         registrar,
-        dledger_transport,
+        dledger_transport: shared.dledger_transport.clone(),
         namesrv,
         controller,
         http,

@@ -32,7 +32,6 @@ const KNOWN_MOUNTS_MAX: usize = 1_024;
 static KNOWN_MOUNTS: KnownMounts = KnownMounts(Mutex::new(Vec::new()));
 
 /// Returns the pool that holds `path`.
-#[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
 pub(super) fn detect(path: &Path) -> io::Result<SpacePool> {
     let path = path.canonicalize()?;
     let kind = file_system_kind(&path)?;

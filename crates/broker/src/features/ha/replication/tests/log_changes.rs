@@ -169,6 +169,7 @@ fn a_dledger_member_refuses_to_truncate_committed_messages_even_after_a_crash() 
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the test corrupts a file")]
 fn a_sample_spans_files_and_leaves_out_damaged_records() {
     const FILE_BYTES: i64 = 1 << 20;
     let mut broker = broker_with_topic("");
