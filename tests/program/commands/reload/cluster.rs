@@ -85,8 +85,8 @@ async fn new_members_that_start_too_early_form_no_second_group() -> TestResult<(
 
     let tables = members(3)[1..].concat() + &broker_table("neighbor", free_port());
     let new = Site::start_with(&format!("namesrvAddr = '{}'", old.running.namesrv), &tables).await?;
-    until("both members report why they do not start", || async {
-        new.running.http_get("/brokers").await.unwrap().1.matches("would form a second group").count() >= 2
+    until("both members report why they elect no leader", || async {
+        new.running.http_get("/brokers").await.unwrap().1.matches("because d has a master at").count() >= 2
     })
     .await;
 
