@@ -29,8 +29,10 @@ async fn route_with_masters(namesrv: &str, count: usize) -> TestResult<TopicRout
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_answers_of_a_restarted_name_server_are_complete() -> TestResult<()> {
     // The host c has no broker, whose start would give the others time to register.
-    let mut cluster =
-        Cluster::builder(Mode::MasterSlave).brokers(&["x", "y"]).settings("defaults.hosts = ['a', 'b']").build();
+    let mut cluster = Cluster::builder(Mode::MasterSlave)
+        .brokers(&["x", "y"])
+        .settings("defaults.hosts = ['a', 'b']\ndefaults.totalReplicas = 2")
+        .build();
     cluster.start();
     cluster.await_ready(4);
     cluster.shell().ok("topic create t");
