@@ -300,7 +300,10 @@ fn check_in_place(disk: &dyn Disk, target: &Target<'_>, arguments: &RestoreArgum
     let name = label(target.broker);
     owner::check_not_restoring(disk, store)?;
     if !target.paths.has_data(disk)? {
-        return Err(Error::Refused(format!("{} holds no store of {name}", store.root.display())));
+        return Err(Error::Refused(format!(
+            "{} holds no store of {name}; check -c, --host and the working directory",
+            store.root.display()
+        )));
     }
     // The copy may come from any member of the group.
     let any_member = StoreOwner { member: None, ..StoreOwner::of(target.broker) };
