@@ -93,7 +93,7 @@ fn found_again(cluster: &mut Cluster, messages: Option<Messages>) {
 fn assert_conflict(cluster: &Cluster) {
     wait_until("status names the command", || {
         let status = cluster.shell().run("status");
-        status.code != 0 && status.stdout.contains("mqcontainer broker resync a --keep 127.0.0.")
+        status.code != 0 && status.stdout.contains("mqcontainer broker resync a --keep ADDRESS")
     });
     let counts = cluster.hosts.iter().map(|host| [OLD, NEW].map(|messages| messages.count_in(&host.store("a"))));
     assert_eq!(Vec::from_iter(counts), [[0, NEW.count], [0, NEW.count], [OLD.count, 0]]);

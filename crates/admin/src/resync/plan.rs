@@ -32,7 +32,7 @@ impl Survey {
     /// have more of the same log.
     ///
     /// # Errors
-    /// There is no conflict, or it is not known which replicas have the other log.
+    /// There is no conflict, it is not known which replicas have the other log, or only that log has data.
     pub fn keep_subject(&self) -> Result<Plan, Error> {
         let replaces_group_log = match self.subject.standing {
             Standing::Unknown => return Err(not_compared(&self.subject)),
@@ -46,6 +46,12 @@ impl Survey {
         }
         if let Some(replica) = resynced.iter().find(|it| it.standing == Standing::Unknown && it.log_end.0 > 0) {
             return Err(not_compared(replica));
+        }
+        if let Some(used) = resynced.iter().find(|it| self.subject.is_unused && !it.is_unused) {
+            return Err(Error::Unavailable(format!(
+                "{} has never held data, but {1} has; to keep that data, use --keep {1}",
+                self.subject.address, used.address
+            )));
         }
         // Controllers may insist on a log that no running replica has any more.
         let resets_controllers = replaces_group_log && !self.subject.controllers.is_empty();
@@ -149,8 +155,8 @@ mod tests {
             ("DSm", ["21", "0", "-"]),
             ("Dm!", ["-", "0", "-"]),
             ("Dss", ["12", "-", "-"]),
-            ("dMS", ["12", "0", "0"]),
-            ("ddS", ["2", "-", "0"]),
+            ("dMS", ["-", "0", "0"]),
+            ("ddS", ["-", "-", "0"]),
             ("dDs", ["2", "-", "-"]),
         ] {
             let survey = survey(letters);

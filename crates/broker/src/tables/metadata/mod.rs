@@ -89,11 +89,14 @@ impl Metadata {
     }
 
     /// Returns whether this replica has held data: a client's message, or a topic or group that is not built in. What a
-    /// broker writes by itself does not count. Neither do users, which replicas merge whichever of them leads.
+    /// broker writes by itself does not count, such as the group and the retry topic of a consumer that connects.
+    /// Neither do users, which replicas merge whichever of them leads.
     #[must_use]
     pub fn has_held_data(&self, view: &View) -> bool {
         let built_in = self.topics.system_topic_names();
-        self.topics.names().any(|topic| !topic_name::is_system(topic) && !built_in.contains(topic))
+        self.topics
+            .names()
+            .any(|topic| !topic_name::is_system(topic) && !topic_name::is_retry(topic) && !built_in.contains(topic))
             || self.groups.has_user_groups()
             || view.has_had_messages(|topic| {
                 topic == topic_name::TOPIC_TOMBSTONES || !topic_name::holds_control_records(topic)

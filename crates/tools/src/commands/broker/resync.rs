@@ -41,7 +41,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         ));
     }
     let resynced = Vec::from_iter(plan.resynced.iter().map(|replica| &replica.address));
-    out.print_action_as_json(&json!({ "name": name, "kept": plan.kept.address, "resynced": resynced }))
+    out.show(&json!({ "name": name, "kept": plan.kept.address, "resynced": resynced }), |_| Ok(()))
 }
 
 fn describe(replica: &LogStanding) -> String {

@@ -20,14 +20,15 @@ pub(super) fn describe_divergence(context: &BrokerContext, finding: &str) -> Str
     format!(
         "diverged: {finding}, so this replica keeps its data and stops replicating. If a disk or a path is wrong, \
          correct it. Otherwise {}",
-        describe_choice(context, &context.config.client_endpoint())
+        describe_choice(context)
     )
 }
 
-fn describe_choice(context: &BrokerContext, diverged_address: &str) -> String {
+/// Names no address, because either side may have the log that matters.
+fn describe_choice(context: &BrokerContext) -> String {
     format!(
-        "choose a log: \"mqcontainer broker resync {} --keep {diverged_address}\" quarantines the master's, and the \
-         same command with the master's address keeps it",
+        "choose a log with \"mqcontainer broker resync {} --keep ADDRESS\", where ADDRESS is a replica that has the \
+         messages you need. The other log is quarantined, so first compare their lengths with --dry-run",
         context.identity.name
     )
 }
@@ -56,7 +57,7 @@ impl HaState {
         Some(format!(
             "has a commit log that is unrelated to that of the replica at {address}, which keeps its data and gets no \
              role; {}",
-            describe_choice(context, address)
+            describe_choice(context)
         ))
     }
 

@@ -270,10 +270,10 @@ impl Groups {
         is_usable.then(|| (name.into(), Arc::new(default_config(name))))
     }
 
-    /// Returns whether any group other than the built-in ones exists.
+    /// Returns whether a group exists that is neither built in nor what a consumer would create again by connecting.
     #[must_use]
     pub(crate) fn has_user_groups(&self) -> bool {
-        self.table.keys().any(|name| !is_built_in(name))
+        self.table.iter().any(|(name, group)| !is_built_in(name) && **group != default_config(name))
     }
 
     /// Creates or replaces a group at an operator's request.

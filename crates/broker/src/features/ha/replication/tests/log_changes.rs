@@ -231,3 +231,14 @@ fn in_controller_mode_only_a_whole_log_with_a_long_history_is_kept() {
     assert_eq!(decide(100, POWER_FAILURE_LOSS_MILLIS_MAX), quarantine);
     assert_eq!(decide(101, POWER_FAILURE_LOSS_MILLIS_MAX + 1), quarantine);
 }
+
+#[test]
+fn a_consumer_that_connects_leaves_a_replica_unused() {
+    let has_held_data = |broker: &TestBroker| broker.machine.core.metadata.has_held_data(&broker.machine.store.view());
+    let mut broker = TestBroker::new();
+    broker.heartbeat(1, "g", &["t"]);
+    assert!(broker.machine.core.metadata.groups.get("g").is_some());
+    assert!(!has_held_data(&broker));
+    broker.create_topic("t");
+    assert!(has_held_data(&broker));
+}
