@@ -106,7 +106,11 @@ fn adds_peer(content: &str, saved: &str) -> bool {
 /// The blocking part of `with_effective_peers`.
 fn load_effective_peers(disk: &dyn Disk, broker: &Arc<Broker>) -> Arc<Broker> {
     let (Some(dledger), root) = (&broker.dledger, &broker.store.root) else { return Arc::clone(broker) };
-    let Some(membership) = read_membership(disk, root) else { return Arc::clone(broker) };
+    let Some(mut membership) = read_membership(disk, root) else { return Arc::clone(broker) };
+    if disk.exists(&broker.store.resync_marker()) {
+        // The versions in a store that gives way may be those of two groups, so they cannot show that a peer has left.
+        membership.id.version = INITIAL_VERSION;
+    }
     if let Some(warning) = describe_mismatch(dledger, &membership) {
         tracing::warn!(broker = display_name(broker), "{warning}");
     }
