@@ -17,7 +17,7 @@ const HOSTS: usize = 3;
 const GROUPS: usize = 9;
 const OPEN_FILES: u64 = 4_096;
 /// The time for the work that follows an election or a new topic, such as flushes and registrations.
-const SETTLE_TIME: Duration = Duration::from_secs(6);
+const SETTLE_TIME: Duration = Duration::from_secs(16);
 const IDLE_SECONDS: u32 = 10;
 const SENDS_PER_GROUP: usize = 25;
 /// With this pause after each send, a group gets about 22 messages per second.
@@ -52,12 +52,12 @@ struct Budgets {
 fn budgets(mode: Mode) -> Budgets {
     match mode {
         Mode::Dledger => Budgets {
-            idle: Work { messages: 14.6, wake_ups: 69.0, io_jobs: 1.35 },
+            idle: Work { messages: 14.6, wake_ups: 69.0, io_jobs: 0.6 },
             send: Work { messages: 6.5, wake_ups: 14.0, io_jobs: 0.2 },
             low_rate_send: Work { messages: 7.0, wake_ups: 16.8, io_jobs: 0.4 },
         },
         Mode::Controller => Budgets {
-            idle: Work { messages: 10.6, wake_ups: 66.0, io_jobs: 0.7 },
+            idle: Work { messages: 10.6, wake_ups: 66.0, io_jobs: 0.45 },
             send: Work { messages: 6.5, wake_ups: 14.0, io_jobs: 0.2 },
             low_rate_send: Work { messages: 7.1, wake_ups: 18.2, io_jobs: 0.4 },
         },
