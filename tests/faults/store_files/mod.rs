@@ -98,12 +98,12 @@ async fn run_batch(mode: Mode, cases: &[Case]) -> Vec<String> {
     loop {
         let mut is_settled = cases[0].affects_the_host() || leads(&cluster, &applications[0]).await;
         assert!(is_settled || started_at.elapsed() < 2 * DEADLINE, "the intact replica was not elected");
+        if mode != Mode::MasterSlave {
+            try_to_elect_all(&cluster, &applications).await;
+        }
         for (application, outcome) in applications.iter().zip(&mut outcomes) {
             if matches!(outcome, Err(Failure::Skips(_))) {
                 continue;
-            }
-            if mode != Mode::MasterSlave && !leads(&cluster, application).await {
-                try_to_elect(&cluster, application.broker_name);
             }
             *outcome = application.consume().await;
             // An elected group has two intact replicas, so only a configured master may keep its consumers waiting.
@@ -137,6 +137,16 @@ async fn run_batch(mode: Mode, cases: &[Case]) -> Vec<String> {
 
 async fn leads(cluster: &Cluster, application: &Application<'_>) -> bool {
     application.master().await.is_ok_and(|master| master == cluster.host("a").broker(application.broker_name))
+}
+
+async fn try_to_elect_all(cluster: &Cluster, applications: &[Application<'_>]) {
+    let leading = join_all(applications.iter().map(|application| leads(cluster, application))).await;
+    std::thread::scope(|scope| {
+        for (application, _) in applications.iter().zip(leading).filter(|(_, leads)| !leads) {
+            let broker_name = application.broker_name;
+            scope.spawn(move || try_to_elect(cluster, broker_name));
+        }
+    });
 }
 
 /// Asks for the election of the replica on the host `a`. A refusal is as good as a success.
