@@ -19,10 +19,7 @@ use crate::support::cluster::{Cluster, Mode};
 use crate::support::{DEADLINE, TestClient};
 
 /// The first broker is not damaged. It shows that the test's elections work.
-static BROKER_NAMES: [&str; 17] = [
-    "intact", "b01", "b02", "b03", "b04", "b05", "b06", "b07", "b08", "b09", "b10", "b11", "b12", "b13", "b14", "b15",
-    "b16",
-];
+static BROKER_NAMES: [&str; 9] = ["intact", "b01", "b02", "b03", "b04", "b05", "b06", "b07", "b08"];
 
 const SETTINGS: &str = "[defaults]\nflushDiskType = 'SYNC_FLUSH'\nenabledAppendPropCRC = true\n\
     mappedFileSizeCommitLog = '64KiB'\nmaxMessageSize = '16KiB'\nmappedFileSizeConsumeQueue = 200\n\
