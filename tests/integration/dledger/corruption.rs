@@ -84,6 +84,8 @@ async fn suspected_log_loss_survives_a_failed_start() -> TestResult<()> {
     // `restore --in-place` would also mark the store as a copy, which raises the suspicion by itself.
     let store = group.store_options(leader);
     ShortLog::find(&SystemDisk, &store)?.unwrap().accept(&SystemDisk, &store)?;
+    // A store that is not marked is refused for as long as this file has the old end.
+    fs::remove_file(root.join("durable"))?;
 
     let topics = root.join("config/topics.json");
     let (original, backup) = (fs::read(&topics)?, topics.with_extension("json.bak"));
