@@ -55,7 +55,7 @@ struct State {
     failed_lookups: u64,
 }
 
-/// The figures of a [`Resolver`] for the metrics.
+/// The statistics that a [`Resolver`] exports as metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResolverStats {
     /// The lookups that have failed since the process started.

@@ -64,7 +64,7 @@ impl ClientIds {
     }
 
     /// Returns the response body of GET_CONSUMER_LIST_BY_GROUP. Unlike Java, it lists each id once. A client that is
-    /// relayed or changes its Proxy has two connections, and nobody would consume the queues of its second entry.
+    /// relayed or changes its Proxy has two connections, and queues assigned to a second entry would not be consumed.
     pub(crate) fn json_body(&mut self) -> Bytes {
         let ids = self.sorted.iter().map(|(id, _)| &**id);
         let encode = || json::to_java(&BorrowedIdList { consumer_id_list: ids.collect() }).into();
