@@ -132,7 +132,7 @@ fn keys_and_metrics_exist() {
         let is_listed =
             |key: &str| ["`", "."].iter().any(|before| key_reference.contains(&format!("{before}{key}` |")));
         let is_placement_key =
-            |key: &str| include_str!("../../docs/deployment/cluster-file.md").contains(&format!("\n| `{key}` |"));
+            |key: &str| include_str!("../../docs/reference/cluster-file.md").contains(&format!("\n| `{key}` |"));
         unknown.extend(used.into_iter().filter(|key| !is_listed(key) && !is_placement_key(key)));
         let words = document.text.split(|ch: char| !ch.is_ascii_alphanumeric() && ch != '_');
         let metrics = words.filter(|word| word.starts_with("mqcontainer_") || word.starts_with("rocketmq_"));
@@ -434,7 +434,7 @@ fn toml_examples_pass_check() {
     assert!(!check("[[broker]]\nlistenPort = \"none\"\n").status.success());
 }
 
-/// The section "By log line" of the troubleshooting page has a table whose first column quotes log lines. Each quoted
+/// The page "Log lines" has a table whose first column quotes log lines. Each quoted
 /// fragment must occur in the product's code, so that an operator who searches the log for it can find it.
 #[test]
 fn troubleshooting_log_lines_exist() {
@@ -444,11 +444,9 @@ fn troubleshooting_log_lines_exist() {
         code.extend(source.code.split("\\\n").map(str::trim_start));
     }
     let code = code.replace("\\\"", "\"");
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operations/troubleshooting.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/log-lines.md");
     let page = fs::read_to_string(path).unwrap();
-    let (_, rest) = page.split_once("\n## By log line\n").expect("the page has no section on log lines");
-    let section = rest.lines().take_while(|line| !line.starts_with("## "));
-    let first_cells = section.filter_map(|line| line.strip_prefix('|')?.split('|').next());
+    let first_cells = page.lines().filter_map(|line| line.strip_prefix('|')?.split('|').next());
     let fragments: Vec<&str> = first_cells.flat_map(code_spans).collect();
     assert!(!fragments.is_empty(), "the table lists no log lines");
     let missing: Vec<&str> = fragments.into_iter().filter(|fragment| !code.contains(*fragment)).collect();

@@ -37,7 +37,7 @@ pub(crate) fn file_system_warning(broker: &Broker) -> Option<String> {
     (broker.store.flush.disk == FlushDiskType::Sync && is_btrfs_with_copy_on_write(dir)).then(|| {
         format!(
             "the commit log of {} is on Btrfs, where SYNC_FLUSH can take twice the space that the broker counts; run \
-             chattr +C on the directory {}, or use ext4 or XFS (docs/deployment/production.md#btrfs)",
+             chattr +C on the directory {}, or use ext4 or XFS (docs/reference/resources.md#btrfs)",
             broker.identity,
             dir.display()
         )

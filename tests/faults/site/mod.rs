@@ -2,8 +2,7 @@
 //! NameServer, a Controller, a DLedger member and a replica in Controller mode. The first two nodes also run a master
 //! and its slave.
 //!
-//! The nodes are secured as in "Secure a new installation" in `docs/security/README.md`, whose step numbers the comments
-//! use. The site's directory stands for the administrator's machine.
+//! The nodes are secured as in "Secure a new installation" in `docs/security/README.md`. The site's directory stands for the administrator's machine.
 
 mod changes;
 mod recovery;
@@ -61,12 +60,10 @@ impl Site {
     fn create(uses_tls: bool) -> TestResult<Site> {
         let cluster = Cluster::builder(Mode::Controller).settings(&broker_tables()).ordinary_files().build();
         let site = Site { uses_tls, namesrvs: cluster.hosts.iter().map(Host::namesrv).collect(), cluster };
-        // Step 1.
         let ips = Vec::from_iter(site.cluster.hosts.iter().map(Host::ip)).join(",");
         let mut secure = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
         secure.args(["secure", "--host", &ips, "--ca-key", "ca.key"]).current_dir(site.cluster.dir());
         Exited::run(&mut secure, b"").ok();
-        // Steps 2 to 7.
         for (node, host) in site.cluster.hosts.iter().enumerate() {
             host.file.edit(&format!("security.directory = {:?}", site.copy_secrets_to(node)?));
         }
@@ -111,7 +108,7 @@ impl Site {
         ))
     }
 
-    /// Creates a user who may use the topic `t` (steps 9 and 10), and returns its password.
+    /// Creates a user who may use the topic `t`, and returns its password.
     pub fn create_application_user(&self, name: &str) -> String {
         let created = self.json(&format!("user create {name}"));
         self.change(&format!("acl create {name} Topic:t Pub,Sub"));
@@ -132,7 +129,7 @@ impl Site {
         fs::read_to_string(self.secrets().join("container.secret")).unwrap().trim().to_owned()
     }
 
-    /// Returns the options with which a command connects as the super user (step 8).
+    /// Returns the options with which a command connects as the super user.
     fn connection_options(&self) -> String {
         match self.uses_tls {
             true => format!("--connection {}", self.secrets().display()),

@@ -83,7 +83,7 @@ pub(super) fn start_cluster(mode: Mode, balancer: &str) -> Cluster {
     cluster
 }
 
-/// Uses the settings for remoting clients in docs/deployment/load-balancers.md.
+/// Uses the settings for remoting clients in docs/deployment/cluster-file.md.
 pub(super) fn start_haproxy(cluster: &Cluster, address: &str) -> KillOnDrop {
     let mut config = format!(
         "global

@@ -108,7 +108,7 @@ impl Scenario {
         Ok(scenario)
     }
 
-    /// Follows "Upgrade without downtime" in `docs/operations/upgrades.md`: one container at a time, and slaves first.
+    /// Follows "Upgrade one host at a time" in `docs/operations/upgrades.md`, with the slaves first.
     async fn roll_out(&mut self, name: &str, release: Release<'_>) -> TestResult<()> {
         self.advance_offset().await?;
         self.purge_archived_message().await?;

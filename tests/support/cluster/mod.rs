@@ -46,6 +46,7 @@ impl Cluster {
         let mut cluster = Cluster::empty();
         let text = fs::read_to_string(paths::repository().join(format!("examples/{name}.toml"))).unwrap();
         let dir = cluster.dir().to_str().unwrap();
+        let text = text.replace("\nlisten = \"0.0.0.0:5557\"", "");
         cluster.edit(&text.replace("10.0.0.", "127.0.0.").replace("/var/lib/mqcontainer", dir));
         cluster.adapt_to_tests();
         if let Some(hosts) = cluster.operator_file.get("hosts") {
