@@ -66,18 +66,10 @@ pub const HEADLINE: &[(&str, &str, (&str, &str))] = &[
         "everyday",
         (everyday::REMOTING.name, CPU),
     ),
-    ("Everyday load, 1,000 messages/s to a gRPC consumer: CPU per message, µs", "everyday", (everyday::GRPC.name, CPU)),
     ("Synchronous sends on 16 connections: CPU per message, µs", "send", (send::SYNCHRONOUS, CPU)),
-    ("The same for five minutes: CPU per message, µs", sustained::NAME, (sustained::WORKLOAD, CPU)),
     ("One replicated group, synchronous sends: CPU per message, µs", groups::NAME, ("1 group, synchronous", CPU)),
-    ("64 replicated groups, synchronous sends: CPU per message, µs", groups::NAME, ("64 groups, synchronous", CPU)),
     ("64 replicated groups, idle: CPU, % of a core", groups::NAME, ("64 groups, idle", groups::IDLE_CPU)),
-    ("Saturated, without batches: CPU per message, µs", "send", (send::SATURATED, CPU)),
-    ("Batches of 16 on 16 connections: CPU per message, µs", "send", (send::BATCHES, CPU)),
-    ("Batches of 16 on 16 connections: messages/s", "send", (send::BATCHES, THROUGHPUT)),
-    ("One batching producer: CPU per message, µs", "send", (send::BATCHING_PRODUCER, CPU)),
     ("One consumer drains a cached backlog: messages/s", "consume", (consume::CACHED, THROUGHPUT)),
-    ("The same drain: CPU per message, µs", "consume", (consume::CACHED, CPU)),
 ];
 
 /// If a part repeats the loads of `send` under other conditions, returns the workload whose first column is the baseline
