@@ -83,6 +83,7 @@ need_cargo_deny() { version_from_conda_forge has_cargo_deny "cargo-deny=$cargo_d
 
 need_actionlint() { from_conda_forge actionlint actionlint; }
 need_chromium() { from_debian chromium; }
+need_curl() { from_debian curl; }
 need_haproxy() { from_debian haproxy; }
 need_lintian() { from_debian lintian; }
 need_minio() { from_conda_forge minio minio-server; }

@@ -11,6 +11,7 @@ mod program {
     pub mod commands;
     pub mod example_files;
     pub mod examples;
+    pub mod first_steps;
     pub mod java_commands;
     pub mod load_balancers;
     pub mod load_generator;

@@ -1,5 +1,4 @@
-//! Tests of the examples in the README and the quick start. They run the commands on those pages against the built-in
-//! default configuration.
+//! Runs the Java examples of the quick start, with its commands, against the built-in configuration.
 
 use std::fs;
 use std::path::Path;
@@ -7,33 +6,10 @@ use std::process::Command;
 
 use crate::run::ClientProgram;
 use crate::server::{Server, skip_with_java_peer};
-use crate::support::shell::{Exited, Shell};
 use crate::toolchain;
 
 /// Number of messages that the example sends.
 const MESSAGES_SENT: usize = 8;
-
-#[test]
-fn the_first_message_of_the_readme_is_sent_and_read() {
-    if skip_with_java_peer() {
-        return;
-    }
-    let server = Server::with_built_in_config();
-    let shell = Shell::new(&server.namesrv);
-    shell.ok("status --wait 10m --brokers 5");
-    let run_readme_command = |command: &str| {
-        let mut lines = include_str!("../../README.md").lines().filter_map(|line| line.strip_prefix("$ mqcontainer "));
-        let script = format!("\"$0\" {} --timeout 1m", lines.find(|line| line.starts_with(command)).unwrap());
-        let mut sh = Command::new("sh");
-        Exited::run(
-            sh.args(["-c", &script, env!("CARGO_BIN_EXE_mqcontainer")]).env("NAMESRV_ADDR", &server.namesrv),
-            b"",
-        )
-    };
-    run_readme_command("send").expect(0, "Created topic greetings on broker-a.");
-    shell.await_messages("greetings", 1);
-    assert_eq!(run_readme_command("read").ok(), "Hello, RocketMQ\n");
-}
 
 #[test]
 fn the_first_example_sends_and_consumes_on_the_master_and_the_dledger_group() {

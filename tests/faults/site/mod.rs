@@ -2,7 +2,8 @@
 //! NameServer, a Controller, a DLedger member and a replica in Controller mode. The first two nodes also run a master
 //! and its slave.
 //!
-//! The nodes are secured as in "Secure a new installation" in `docs/security/README.md`. The site's directory stands for the administrator's machine.
+//! The nodes are secured as in "Secure a new installation" in `docs/security/README.md`. The site's directory
+//! stands for the administrator's machine.
 
 mod changes;
 mod recovery;
