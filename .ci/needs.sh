@@ -86,6 +86,7 @@ need_chromium() { from_debian chromium; }
 need_curl() { from_debian curl; }
 need_haproxy() { from_debian haproxy; }
 need_lintian() { from_debian lintian; }
+need_mdbook() { from_conda_forge mdbook mdbook=0.5; }
 need_minio() { from_conda_forge minio minio-server; }
 need_nginx() { from_debian nginx; }
 need_openssl() { from_debian openssl; }
