@@ -5,6 +5,7 @@ mod repo {
     pub mod config_keys;
     pub mod documentation;
     pub mod generated_docs;
+    pub mod guide;
     pub mod imports;
     pub mod layers;
     pub mod other_systems;

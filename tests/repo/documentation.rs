@@ -36,7 +36,7 @@ fn documents() -> Vec<Document> {
 }
 
 /// Returns the files that the documentation may refer to, as paths relative to the package root.
-fn source_files() -> Vec<String> {
+pub(super) fn source_files() -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut pending: Vec<PathBuf> =
         ["src", "crates", "tests", "benches", "examples", "docs"].map(|name| root.join(name)).into();
@@ -52,13 +52,13 @@ fn source_files() -> Vec<String> {
 }
 
 /// Returns the inline code spans of a Markdown text, excluding fenced blocks.
-fn code_spans(text: &str) -> Vec<&str> {
+pub(super) fn code_spans(text: &str) -> Vec<&str> {
     let outside_of_blocks = text.split("```").step_by(2);
     outside_of_blocks.flat_map(|prose| prose.lines().flat_map(|line| line.split('`').skip(1).step_by(2))).collect()
 }
 
 /// Returns the contents of the fenced code blocks in `language`.
-fn code_blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
+pub(super) fn code_blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
     let fence = format!("```{language}\n");
     let mut found = Vec::new();
     for (start, _) in text.match_indices(&fence) {
