@@ -167,7 +167,11 @@ impl Deployment {
     /// Creates a topic of message type `kind` with one queue on each of `brokers`, and waits until its route is
     /// complete.
     pub fn create_topic(&self, topic: &str, kind: &str, brokers: &[Broker]) {
-        self.call_brokers(brokers, &create_topic_command(topic, kind, 1));
+        self.create_topic_with_queues(topic, kind, 1, brokers);
+    }
+
+    pub fn create_topic_with_queues(&self, topic: &str, kind: &str, queues: i32, brokers: &[Broker]) {
+        self.call_brokers(brokers, &create_topic_command(topic, kind, queues));
         let route = || self.runtime.block_on(self.admin.route(&self.cluster.namesrv, topic));
         eventually("a route", || route().ok().filter(|masters| masters.len() == brokers.len()));
     }

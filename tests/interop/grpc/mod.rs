@@ -22,7 +22,7 @@ use std::thread;
 use client::ClientProcess;
 use deployment::{Deployment, Layout};
 use language::Language;
-use scenarios::{JAVA_BROKER_SCENARIOS, SCENARIOS, Scenario, ScenarioContext};
+use scenarios::{JAVA_BROKER_SCENARIOS, NATIVE_BROKER_SCENARIOS, SCENARIOS, Scenario, ScenarioContext};
 
 #[test]
 fn with_a_proxy_colocated_with_brokers() {
@@ -51,7 +51,8 @@ fn run_programs(layout: Layout, commands: Vec<(Language, Command)>, extra_scenar
     let Some(deployment) = &Deployment::start(layout) else { return };
     let start = |(language, command)| ClientProcess::start(language, command, deployment);
     let programs: Vec<ClientProcess> = commands.into_iter().map(start).collect();
-    let layout_scenarios = if layout == Layout::StandaloneWithJava { JAVA_BROKER_SCENARIOS } else { &[] };
+    let layout_scenarios =
+        if layout == Layout::StandaloneWithJava { JAVA_BROKER_SCENARIOS } else { NATIVE_BROKER_SCENARIOS };
     thread::scope(|scope| {
         for program in &programs {
             for (name, languages, scenario) in SCENARIOS.iter().chain(layout_scenarios).chain(extra_scenarios) {

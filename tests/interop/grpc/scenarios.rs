@@ -38,12 +38,17 @@ pub const SCENARIOS: &[(&str, &[Language], Scenario)] = &[
     ("change", ALL_EXCEPT_RUST, change_invisible_time),
     ("retries", ALL_EXCEPT_RUST, retries),
     ("ordered_retries", ALL_EXCEPT_RUST, ordered_retries),
+    ("ordered_poison", ALL_EXCEPT_RUST, ordered_poison),
     ("lite_push", ALL_EXCEPT_RUST, lite_push),
     ("lite_simple", &[Python], lite_simple),
 ];
 
 /// Scenarios that run only when the Proxy is in front of a Java broker.
 pub const JAVA_BROKER_SCENARIOS: &[(&str, &[Language], Scenario)] = &[("consume_timeout", &[Java], consume_timeout)];
+
+/// Scenarios that need mqcontainer brokers.
+pub const NATIVE_BROKER_SCENARIOS: &[(&str, &[Language], Scenario)] =
+    &[("stuck_queue", ALL_EXCEPT_RUST, stuck_queue), ("stuck_lite_topic", ALL_EXCEPT_RUST, stuck_lite_topic)];
 
 /// Scenarios for features that Java's library 5.2.0 lacks.
 pub const JAVA_5_2_2_SCENARIOS: &[(&str, &[Language], Scenario)] = &[("lite_simple", &[Java], lite_simple)];
@@ -247,11 +252,15 @@ fn change_invisible_time(context: &ScenarioContext) {
     consumer.ack(kept);
 }
 
-/// Configures `group` for two retries, one second apart. The Node library supports only the exponential policy.
 fn with_fast_retries(context: &ScenarioContext, group: SubscriptionGroupConfig) -> SubscriptionGroupConfig {
+    with_retry_delay(context, group, 1000)
+}
+
+/// Configures `group` for two retries, `millis` apart. The Node library supports only the exponential policy.
+fn with_retry_delay(context: &ScenarioContext, group: SubscriptionGroupConfig, millis: i64) -> SubscriptionGroupConfig {
     let group_retry_policy = GroupRetryPolicy {
-        customized_retry_policy: Some(CustomizedRetryPolicy { next: vec![1000; 4] }),
-        exponential_retry_policy: Some(ExponentialRetryPolicy { initial: 1000, max: 1000, ..Default::default() }),
+        customized_retry_policy: Some(CustomizedRetryPolicy { next: vec![millis; 4] }),
+        exponential_retry_policy: Some(ExponentialRetryPolicy { initial: millis, max: millis, ..Default::default() }),
         kind: match context.program.language {
             Node => GroupRetryPolicyType::Exponential,
             _ => GroupRetryPolicyType::Customized,
@@ -301,6 +310,60 @@ fn ordered_retries(context: &ScenarioContext) {
     }
     assert_eq!(column(&deliveries, "body"), ["first", "fail", "fail", "fail", "last"]);
     assert_eq!(context.deployment.dead_letters(&context.name), ["fail"]);
+}
+
+/// A simple consumer stops at the first message of its batch, until that message has used up its attempts.
+fn ordered_poison(context: &ScenarioContext) {
+    let producer = context.producer("FIFO");
+    for body in ["bad", "second", "third"] {
+        producer.send(body, &[("order", "one")]);
+    }
+    let consumer = context.consumer_in_group("simple", with_fast_retries(context, ordered_group()));
+    for attempt in ["1", "2", "3"] {
+        let batch = consumer.receive(1, LONG_INVISIBLE_SECS);
+        assert_eq!((&batch[0]["body"], &batch[0]["attempt"]), ("bad", attempt));
+        for message in &batch {
+            consumer.run("change", &[("id", &message["id"]), ("invisible", "1")]);
+        }
+    }
+    assert_eq!(column(&consumer.consume(2), "body"), ["second", "third"]);
+    assert_eq!(context.deployment.dead_letters(&context.name), ["bad"]);
+}
+
+/// The names of keys that a topic with eight queues places on different queues.
+const SEPARATE_KEYS: [&str; 3] = ["ann", "bob", "eve"];
+
+fn stuck_queue(context: &ScenarioContext) {
+    check_stuck_keys_hold_no_other(context, "FIFO", "order", |group| context.consumer_in_group("push", group));
+}
+
+fn stuck_lite_topic(context: &ScenarioContext) {
+    check_stuck_keys_hold_no_other(context, "LITE", "lite", |group| {
+        let attributes = [("+lite.bind.topic", &*context.name), ("+lite.sub.wildcard", "true")];
+        let attributes = attributes.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let consumer = context.consumer_in_group("lite-push", SubscriptionGroupConfig { attributes, ..group });
+        eventually("a subscription", || consumer.try_run("subscribe", &[("lite", SEPARATE_KEYS[0])]).ok());
+        consumer
+    });
+}
+
+/// Every key has a message that fails and then waits an hour for its retry. Each must still reach the listener.
+fn check_stuck_keys_hold_no_other<'a>(
+    context: &ScenarioContext<'a>,
+    message_type: &str,
+    key_argument: &str,
+    start_consumer: impl FnOnce(SubscriptionGroupConfig) -> Client<'a>,
+) {
+    let deployment = context.deployment;
+    deployment.create_topic_with_queues(&context.name, message_type, 8, &deployment.brokers[..1]);
+    let producer = context.program.client("producer", &context.name, &[]);
+    for key in SEPARATE_KEYS {
+        producer.send(&format!("fail {key}"), &[(key_argument, key)]);
+    }
+    let consumer = start_consumer(with_retry_delay(context, ordered_group(), 3_600_000));
+    assert_eq!(bodies(&consumer.await_callbacks(SEPARATE_KEYS.len())).len(), SEPARATE_KEYS.len());
+    // Closing the consumer would wait for its retries. It ends with its process.
+    std::mem::forget(consumer);
 }
 
 /// The Proxy does not renew a message's invisible time at a Java broker, because that broker would then no longer

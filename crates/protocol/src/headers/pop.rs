@@ -213,3 +213,12 @@ header! {
         exact_handle: bool => "exactHandle" or false,
     }
 }
+
+header! {
+    /// Extra field that an mqcontainer Proxy adds to a pop or lite pop of an ordered group. Java ignores it.
+    #[doc(hidden)]
+    SingleQueue = "PopMessageRequestHeader" {
+        /// Whether all messages of the response must come from one queue or lite topic, which the broker chooses.
+        single_queue: bool => "singleQueue" or false,
+    }
+}

@@ -18,6 +18,7 @@ mod ack;
 mod client;
 mod filter;
 mod lite;
+mod poll_limits;
 mod pop_response;
 mod receive;
 pub(super) mod rights;

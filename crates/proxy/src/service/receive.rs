@@ -14,12 +14,13 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use mqcontainer_auth::WaitingRead;
-use mqcontainer_config::Proxy as Options;
 use mqcontainer_protocol::body::heartbeat::SubscriptionData;
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::lite::PopLiteRequest;
-use mqcontainer_protocol::headers::pop::{LeaseTime, NotificationRequest, NotificationResponse, PopRequest, init_mode};
+use mqcontainer_protocol::headers::pop::{
+    LeaseTime, NotificationRequest, NotificationResponse, PopRequest, SingleQueue, init_mode,
+};
 use mqcontainer_protocol::ids::{QueueId, millis};
 use mqcontainer_protocol::pop::{BATCH_MAX, LATE_POP_REMARK};
 use mqcontainer_protocol::properties::key;
@@ -27,6 +28,7 @@ use mqcontainer_protocol::record::RecordView;
 use mqcontainer_protocol::topic_name;
 use tokio::sync::SemaphorePermit;
 
+use super::poll_limits::{DEADLINE_MARGIN, acquire_permits, choose_poll_time, enforce_lease_limits};
 use super::{
     checked_invisible_millis, filter, lite, no_queue_error_with_java_prefix, pop_response, required_group,
     required_topic,
@@ -41,11 +43,8 @@ use crate::grpc::{Call, Caller, GrpcFailure, Responses, frames};
 use crate::metadata::{self, Group};
 use crate::receipts::{Delivery, Receipt, VisibilityChange};
 use crate::routes::{CACHE_MAX_AGE, Master};
-use crate::session::{self, Session, StreamGuard};
+use crate::session::{Session, StreamGuard};
 use crate::{Error, Shared, message};
-
-/// How long before the client's deadline a poll ends.
-const DEADLINE_MARGIN: Duration = Duration::from_millis(500);
 
 /// How long the Proxy waits for the broker's response beyond the poll time. This is generous, because if the Proxy gave
 /// up on a response, its messages would stay invisible without reaching any consumer.
@@ -59,10 +58,6 @@ const LATE_RESPONSE_WAIT: Duration = Duration::from_millis(200);
 
 /// No messages are popped for a connection that has this many bytes of unread responses.
 const UNREAD_BYTES_MAX: usize = 16 << 20;
-
-/// No messages are popped for a push consumer that holds this many unacknowledged messages. By default, clients already
-/// stop polling at 1,024.
-const LEASES_MAX: usize = 65_536;
 
 /// The queue id with which a request addresses all queues of a topic on a broker.
 const ALL_QUEUES: QueueId = QueueId(-1);
@@ -349,6 +344,11 @@ impl<'a> ReceivePoll<'a> {
             command(request::POP_MESSAGE, |ext| pop.encode(ext))
         };
         LeaseTime { lease_time: self.lease_time() }.encode(&mut request.ext);
+        // A push consumer works through a response in order, so a stuck message would hold every queue in it. A simple
+        // consumer that stops there costs the other queues one attempt, which a group without retries cannot spare.
+        if self.group.config.consume_message_orderly && (self.auto_renew || self.group.max_attempts() == 1) {
+            SingleQueue { single_queue: true }.encode(&mut request.ext);
+        }
         request
     }
 
@@ -439,16 +439,22 @@ impl<'a> ReceivePoll<'a> {
     }
 
     /// Returns the messages to deliver. Messages whose tag does not match are acknowledged, and those that have used up
-    /// their attempts go to the dead-letter queue.
+    /// their attempts go to the dead-letter queue. In an ordered group, only the first message of each queue can become
+    /// a dead letter. A Java broker counts attempts for the later ones too, although they only waited for the first.
     async fn keep_deliverable<'t>(&self, deliveries: Vec<PoppedDelivery<'t>>) -> Vec<PoppedDelivery<'t>> {
         let (shared, mut deliverable) = (self.caller.shared(), Vec::with_capacity(deliveries.len()));
         // A dead letter keeps its exhausted attempt count. Ignore the count when a group reads a dead-letter queue, or
         // the message would be dead-lettered again instead of delivered.
         let enforces_max_attempts = !topic_name::is_dlq(&self.topic.name);
+        let mut previous_queue = None;
         for (record, delivery) in deliveries {
             if !filter::matches_tags(&self.subscription, &record) {
                 log_if_failed(delivery.acknowledge(shared).await.err());
-            } else if enforces_max_attempts && record.reconsume_times >= self.group.max_attempts() {
+                continue;
+            }
+            let queue = (delivery.receipt.handle.source, delivery.receipt.handle.queue, delivery.lite_topic);
+            let has_waited = self.group.config.consume_message_orderly && previous_queue.replace(queue) == Some(queue);
+            if enforces_max_attempts && !has_waited && record.reconsume_times >= self.group.max_attempts() {
                 log_if_failed(delivery.dead_letter(shared, &message::message_id(&record)).await.err());
             } else {
                 deliverable.push((record, delivery));
@@ -493,71 +499,6 @@ impl<'a> ReceivePoll<'a> {
             log_if_failed(delivery.change_visibility(self.caller.shared(), VisibilityChange::RELEASE).await.err());
         }
     }
-}
-
-/// Refuses a push consumer that holds too many messages. Before refusing, it drops the leases of messages that the
-/// consumer has acknowledged or otherwise finished through another Proxy, and checks again.
-async fn enforce_lease_limits(caller: &Caller, session: &Arc<Session>, is_lite: bool) -> Result<(), Error> {
-    let shared = caller.shared();
-    let check = || {
-        let held = session.lease_count();
-        // The limit is the setting `maxLiteRenewNumPerChannel`.
-        let lite_leases_max = shared.options.lite_unacknowledged;
-        require!(
-            !is_lite || held <= lite_leases_max,
-            Forbidden,
-            "The client [{}] has too many unacked messages. Unacked count: {held}; the limit is \
-             maxLiteRenewNumPerChannel",
-            caller.id()?
-        );
-        require!(
-            held < LEASES_MAX,
-            TooManyRequests,
-            "flow limit; the client holds {held} messages that it has not acknowledged, the limit is {LEASES_MAX}"
-        );
-        Ok(())
-    };
-    if check().is_ok() {
-        return Ok(());
-    }
-    session::drop_finished_leases(shared, session).await;
-    check()
-}
-
-/// Acquires two long-poll permits: one from the connection's limit and one from the Proxy's overall limit.
-fn acquire_permits(caller: &Caller) -> Result<[SemaphorePermit<'_>; 2], Error> {
-    Ok([
-        caller
-            .peer
-            .long_poll_permits
-            .try_acquire()
-            .map_err(|_| Error::ConfiguredLimitReached("half of grpcMaxConcurrentCallsPerConnection"))?,
-        caller
-            .shared()
-            .long_poll_permits
-            .try_acquire()
-            .map_err(|_| Error::ConfiguredLimitReached("limits.long_polls"))?,
-    ])
-}
-
-/// Returns how long the broker should hold the poll. The configured minimum applies only if the client's deadline
-/// allows it.
-fn choose_poll_time(
-    options: &Options,
-    requested: Option<api::Duration>,
-    time_left: Option<Duration>,
-) -> Result<Duration, Error> {
-    let time_left = time_left.unwrap_or(Duration::MAX);
-    require!(
-        !time_left.is_zero(),
-        IllegalPollingTime,
-        "The deadline time remaining is not enough for polling, please check network condition; the deadline has passed"
-    );
-    let longest = time_left.saturating_sub(DEADLINE_MARGIN).min(options.poll_max);
-    let shortest = Some(options.poll_min.min(options.poll_max)).filter(|min| *min <= longest).unwrap_or_default();
-    let requested =
-        requested.map_or(longest, |requested| Duration::from_millis(requested.millis().max(0).unsigned_abs()));
-    Ok(requested.clamp(shortest, longest))
 }
 
 /// Returns whether a broker rejected a pop because its poll time had already elapsed, rather than because there were no

@@ -132,6 +132,12 @@ impl Leases {
         self.get(pair).and_then(QueueLease::expires_at).is_some_and(|expires_at| now < expires_at)
     }
 
+    /// Returns whether the queue's next delivery repeats a failed attempt.
+    pub(super) fn is_retry_due(&self, pair: &TopicGroup, now: Moment) -> bool {
+        let first = self.get(pair).and_then(|lease| lease.unacked.first());
+        first.is_some_and(|message| message.deliveries > 0) && !self.is_blocked(pair, now)
+    }
+
     /// Stores a lease, unless all its messages are acknowledged.
     pub(super) fn insert(&mut self, pair: &TopicGroup, lease: QueueLease) {
         if let Some(expires_at) = lease.expires_at() {

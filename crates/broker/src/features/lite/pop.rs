@@ -54,6 +54,10 @@ pub(crate) struct LitePoll {
     pub(crate) topic: Arc<str>,
     /// 0 for a NOTIFICATION.
     pub(crate) messages_max: usize,
+    /// Whether the group is ordered, so that its consumers stop at a message that they cannot process.
+    pub(crate) is_ordered: bool,
+    /// Whether all messages of the response must come from one lite topic.
+    pub(crate) is_single_queue: bool,
     pub(crate) invisible_millis: i64,
     pub(crate) deadline: Moment,
     /// Replaces `deadline` once the poll has to wait for the credit of its group. It is later only for a short poll time.
@@ -375,10 +379,16 @@ impl Lite {
         };
         while messages_left > 0
             && self.queue_check_count < examined_limit
-            && let Some(topic) = ready_queues.take_next()
+            && let Some(topic) = ready_queues.peek_next()
         {
-            self.queue_check_count += 1;
             let pair = TopicGroup { topic, group: Arc::clone(&consumer.group) };
+            // In a shared response, a message that keeps failing would use up the attempts of the queues after it.
+            let is_isolated = poll.is_single_queue || poll.is_ordered && self.leases.is_retry_due(&pair, now.steady);
+            if is_isolated && !queues.is_empty() {
+                break;
+            }
+            ready_queues.take_next();
+            self.queue_check_count += 1;
             let Some((from, end)) =
                 unconsumed_range(context, &pair).filter(|_| !self.leases.is_blocked(&pair, now.steady))
             else {
@@ -395,6 +405,8 @@ impl Lite {
             let to_in_flight = |offset| {
                 let earlier =
                     previous_lease.iter().flat_map(|lease| &lease.unacked).find(|in_flight| in_flight.offset == offset);
+                // In an ordered group, the later messages have only waited for the first.
+                let earlier = earlier.filter(|_| !poll.is_ordered || offset == from);
                 InFlightMessage {
                     offset,
                     deliveries: earlier.map_or(0, |in_flight| in_flight.deliveries).saturating_add(1),
@@ -416,7 +428,7 @@ impl Lite {
                     client: Arc::clone(&consumer.client),
                 },
             );
-            messages_left -= count;
+            messages_left = if is_isolated { 0 } else { messages_left - count };
             queues.push((pair, from, count));
         }
         if let Some(id) = poll.attempt_id.clone().filter(|_| !queues.is_empty())

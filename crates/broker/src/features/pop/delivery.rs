@@ -179,13 +179,18 @@ impl PopService {
         let (poll, now) = (&batch.poll, cx.broker.time.steady);
         for QueueBatch { queue, messages, scanned, .. } in &mut batch.queue_batches {
             self.leases.cursor_mut(queue).next = scanned.end;
-            for PoppedMessage { lease, previous_checkpoint: previous, .. } in messages.iter_mut() {
+            for (index, PoppedMessage { lease, previous_checkpoint: previous, .. }) in messages.iter_mut().enumerate() {
                 // Look the lease up again, because it may have changed during the read: the message may have been
                 // copied to the internal topic `POP_KEPT` to protect it from retention.
                 let previous = previous.and_then(|_| self.leases.find(queue, lease.offset));
                 *lease = previous.map_or(*lease, |(.., lease)| lease);
                 if !batch.is_repeated_attempt {
-                    let counts_as_attempt = previous.is_some_and(|(_, checkpoint, _)| !checkpoint.skips_attempt_count);
+                    let counts_as_attempt = previous.is_some_and(|(_, checkpoint, _)| {
+                        !checkpoint.skips_attempt_count && !checkpoint.is_ack_deferred
+                    });
+                    if index == 0 && previous.is_some() {
+                        self.leases.exempt_ordered_redeliveries(queue);
+                    }
                     (lease.delivered_at, lease.redeliveries) =
                         (pop_time, lease.redeliveries.saturating_add(counts_as_attempt.into()));
                 }

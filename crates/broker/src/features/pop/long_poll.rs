@@ -41,6 +41,8 @@ pub(crate) struct Poll {
     /// How long the popped messages stay invisible, in milliseconds.
     pub invisible_time: i64,
     pub is_ordered: bool,
+    /// Whether all messages of the response must come from one queue.
+    pub is_single_queue: bool,
     /// Whether a new group starts at the oldest message.
     pub from_oldest: bool,
     pub attempt_id: Option<Arc<str>>,

@@ -159,6 +159,7 @@ mod tests {
             messages_max: 1,
             invisible_time: 0,
             is_ordered: false,
+            is_single_queue: false,
             from_oldest: true,
             attempt_id: None,
             tags: TagFilter::All,

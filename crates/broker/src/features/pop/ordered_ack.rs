@@ -5,6 +5,7 @@
 //! The *head* is the first ordered message in flight. An ack of a later message is deferred: the message stays in
 //! flight, but no longer blocks the queue. When the head is acknowledged, the deferred acks after it take effect. If
 //! the head is redelivered instead, the deferred acks are discarded, and their messages are redelivered after the head.
+//! Such a redelivery counts as an attempt only for the head.
 
 use mqcontainer_protocol::ids::QueueOffset;
 use smallvec::smallvec;

@@ -76,6 +76,12 @@ impl QueueBacklog {
         self.len() > 0 && poll.reads_queue(self.queue.id, self.is_retry) && !(poll.is_ordered && self.is_blocked)
     }
 
+    /// Returns whether this queue must not share a response with others. An ordered consumer stops at a message that it
+    /// cannot process, so each redelivery of that message would use up an attempt in the queues that follow it.
+    fn needs_own_response(&self, poll: &Poll) -> bool {
+        poll.is_single_queue || poll.is_ordered && !self.redeliveries.is_empty()
+    }
+
     /// Leaves out the redelivery at `offset`, and returns whether there was one. Ordered pops must not overtake it.
     pub fn exclude_redelivery(&mut self, offset: QueueOffset) -> bool {
         let Some(index) = self.redeliveries.iter().position(|(_, lease)| lease.offset == offset) else { return false };
@@ -204,8 +210,14 @@ impl<E: From<PopScanResult>> Scan<E> for PopRead {
             };
             for backlog_index in backlog_indexes {
                 let backlog = &mut backlogs[*backlog_index];
-                if reader.can_continue() && backlog.can_serve(poll) {
-                    batch.queue_batches.push(reader.take(backlog, poll)?);
+                let is_isolated = !is_repeated_attempt && backlog.needs_own_response(poll);
+                let has_other_messages = reader.messages_left < *messages_max;
+                if reader.can_continue() && backlog.can_serve(poll) && !(is_isolated && has_other_messages) {
+                    let queue_batch = reader.take(backlog, poll)?;
+                    if is_isolated && !queue_batch.messages.is_empty() {
+                        reader.messages_left = 0;
+                    }
+                    batch.queue_batches.push(queue_batch);
                 }
                 batch.remaining_messages += backlog.len();
             }

@@ -14,7 +14,7 @@ use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::filter::{self, TagFilter};
 use mqcontainer_protocol::headers::pop::{
     LeaseTime, NotificationRequest, NotificationResponse, PeekRequest, PollingInfoRequest, PollingInfoResponse,
-    PopRequest, PopResponse, init_mode,
+    PopRequest, PopResponse, SingleQueue, init_mode,
 };
 use mqcontainer_protocol::ids::Millis;
 use mqcontainer_protocol::pop::{BATCH_MAX, LATE_POP_REMARK, ORDERED_REVIVE_QUEUE};
@@ -112,6 +112,7 @@ impl PopService {
             messages_max: usize::try_from(header.max_msg_nums).unwrap_or(0).max(1),
             invisible_time: header.invisible_time.max(0),
             is_ordered: header.order,
+            is_single_queue: SingleQueue::decode(&command.ext)?.single_queue,
             from_oldest: header.init_mode == init_mode::MIN,
             attempt_id: header.attempt_id.filter(|attempt_id| !attempt_id.is_empty()).map(Arc::from),
             tags,

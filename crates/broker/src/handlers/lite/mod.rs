@@ -14,7 +14,7 @@ use mqcontainer_protocol::body::lite::LiteSubscriptions;
 use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::lite::{LiteNotification, PopLiteRequest};
-use mqcontainer_protocol::headers::pop::{AckRequest, LeaseTime, NotificationRequest};
+use mqcontainer_protocol::headers::pop::{AckRequest, LeaseTime, NotificationRequest, SingleQueue};
 use mqcontainer_protocol::pop::BATCH_MAX;
 use mqcontainer_protocol::sys_flag::perm;
 use mqcontainer_protocol::{lite, topic_name};
@@ -81,7 +81,7 @@ impl LiteHandler<'_> {
             }
             _ if !lite.is_serving => Err(not_serving_error(context.broker)),
             request::POP_LITE_MESSAGE | request::NOTIFICATION => {
-                let (consumer, poll) = validated_poll(context, request_id, connection, &poll_header(command)?)?;
+                let (consumer, poll) = validated_poll(context, request_id, connection, command)?;
                 lite.register_poll(context, consumer, poll);
                 Ok(Outcome::Deferred)
             }
@@ -264,8 +264,9 @@ fn validated_poll(
     context: &LiteContext<'_>,
     request_id: RequestId,
     connection: ConnectionId,
-    header: &PopLiteRequest<'_>,
+    command: &Command,
 ) -> Result<(LiteConsumer, LitePoll), Error> {
+    let header = poll_header(command)?;
     let LiteContext { broker, metadata, .. } = context;
     let (topic, config) = attributes::parent_topic(metadata, header.topic)?;
     let group = LiteGroup::find_bound_to(metadata, header.consumer_group, topic)?;
@@ -286,6 +287,8 @@ fn validated_poll(
         connection,
         topic: Arc::clone(topic),
         messages_max: usize::try_from(header.max_msg_num).unwrap_or(0),
+        is_ordered: group.config.consume_message_orderly,
+        is_single_queue: SingleQueue::decode(&command.ext)?.single_queue,
         invisible_millis: header.invisible_time,
         deadline: broker.time.steady.plus(header.poll_time.min(POLL_MILLIS_MAX)),
         credit_deadline: broker.time.steady.plus(header.poll_time.clamp(rate::HOLD_MILLIS_MIN, POLL_MILLIS_MAX)),

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mqcontainer_protocol::ids::{Moment, QueueId, QueueOffset};
+use mqcontainer_protocol::pop::BATCH_MAX;
 
 use super::{Checkpoint, CheckpointId, CheckpointKey, GroupQueue, Lease, Phase, RevivePosition};
 use crate::tables::offsets::{InFlight, QueueOffsets, TopicGroup};
@@ -183,6 +184,18 @@ impl LeaseTable {
         let id = *self.cursors.get(queue)?.leases.get(&offset)?;
         let checkpoint = self.get(id)?;
         Some((id, checkpoint, *checkpoint.lease(offset)?))
+    }
+
+    /// Keeps the pending redeliveries of a queue's ordered messages from counting as attempts. This is called once the
+    /// first of them has been counted, because the others only waited for it. The exemption is not persisted.
+    pub(crate) fn exempt_ordered_redeliveries(&mut self, queue: &GroupQueue) {
+        let Some(cursor) = self.cursors.get(queue) else { return };
+        // The ordered messages in flight are pinned, and are at most one batch.
+        for id in cursor.pinned.iter().take(BATCH_MAX).filter_map(|offset| cursor.leases.get(offset)) {
+            if let Some(checkpoint) = self.checkpoints.get_mut(id) {
+                checkpoint.skips_attempt_count |= checkpoint.key.is_ordered && checkpoint.phase == Phase::Visible;
+            }
+        }
     }
 
     /// Returns the checkpoints created by pops with this `attemptId`.

@@ -105,12 +105,15 @@ fn a_group_that_becomes_ordered_gets_its_waiting_retries_first() {
     test_broker.produce("t", 0, "new", "");
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[("order", "true"), ("maxMsgNums", "2")])), "a' b'");
     test_broker.advance_millis(INVISIBLE_MILLIS);
-    assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED)), "a'' b'' new");
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED)), "a'' b'");
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED)), "new");
     restart(test_broker, Offsets::Kept);
     advance_in_steps(test_broker, 2 * INVISIBLE_MILLIS);
-    let popped = pop(test_broker, ORDERED);
-    assert_eq!(bodies_with_retry_marks(&popped), "a''' b''' new'");
-    popped.iter().for_each(|popped| ack(test_broker, popped));
+    for expected in ["a''' b'", "new'"] {
+        let popped = pop(test_broker, ORDERED);
+        assert_eq!(bodies_with_retry_marks(&popped), expected);
+        popped.iter().for_each(|popped| ack(test_broker, popped));
+    }
     assert_eq!(drain(test_broker), "");
 }
 

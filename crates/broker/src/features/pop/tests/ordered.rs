@@ -1,6 +1,6 @@
 //! Tests of ordered POP consumption.
 //!
-//! Expected results list message bodies, with one apostrophe per earlier delivery: `b' c` is the second delivery of `b`
+//! Expected results list message bodies, with one apostrophe per failed attempt: `b' c` is the second attempt of `b`
 //! and the first of `c`. Response code 208 is NO_MESSAGE, which rejects a stale receipt handle.
 
 use super::*;
@@ -37,7 +37,7 @@ fn unacked_message_is_redelivered_first_and_its_old_handle_is_stale() {
     restart(test_broker, Offsets::Lost);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_MAX_TWO)), "");
     advance_in_steps(test_broker, INVISIBLE_MILLIS + 250);
-    assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_MAX_TWO)), "b'' c'");
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_MAX_TWO)), "b'' c");
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn the_whole_batch_is_redelivered_when_its_first_message_is_unacked() {
         assert_eq!(bodies_with_retry_marks(&pop(broker, ORDERED_ALL)), "");
         advance_in_steps(broker, INVISIBLE_MILLIS + 250);
         let redelivered = pop(broker, ORDERED_ALL);
-        assert_eq!((&*bodies_with_retry_marks(&redelivered), consumer_offset(broker)), ("a' b' c'", Some(0)));
+        assert_eq!((&*bodies_with_retry_marks(&redelivered), consumer_offset(broker)), ("a' b c", Some(0)));
         ack(broker, &redelivered[0]);
         assert_eq!(
             (&*bodies_with_retry_marks(&pop(broker, ORDERED_ALL)), consumer_offset(broker)),
@@ -114,14 +114,14 @@ fn expired_message_is_redelivered_once_the_rest_of_its_batch_is_acked() {
     let waiting_poll = start_long_poll(test_broker, ORDERED_ALL);
     assert_eq!(poll_result(test_broker, waiting_poll), None);
     ack(test_broker, &popped[1]);
-    assert_eq!(poll_result(test_broker, waiting_poll).as_deref(), Some("a' b'"));
+    assert_eq!(poll_result(test_broker, waiting_poll).as_deref(), Some("a' b"));
 }
 
 #[test]
 fn expired_batch_is_redelivered_in_order_to_single_message_pops() {
     let (broker, _) = &mut broker_with_unacked_head();
     advance_in_steps(broker, INVISIBLE_MILLIS);
-    for expected in ["a'", "b'", "c'", "d"] {
+    for expected in ["a'", "b", "c", "d"] {
         let popped = pop(broker, ORDERED_MAX_ONE);
         assert_eq!(bodies_with_retry_marks(&popped), expected);
         ack(broker, &popped[0]);
@@ -136,7 +136,7 @@ fn batch_handles_are_stale_once_the_first_message_is_redelivered() {
     let second = pop(test_broker, ORDERED_MAX_ONE);
     assert_eq!(change_invisible_time(test_broker, &first[1], 60_000, &[]), 208);
     [&first[1], &second[0]].iter().for_each(|popped| ack(test_broker, popped));
-    assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_ALL)), "b'");
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_ALL)), "b");
 }
 
 #[test]
@@ -164,7 +164,18 @@ fn the_order_file_keeps_deferred_acks() {
     importing_broker.advance_millis(1);
     assert_eq!(bodies_with_retry_marks(&pop(importing_broker, ORDERED_ALL)), "");
     advance_in_steps(importing_broker, INVISIBLE_MILLIS);
-    assert_eq!(bodies_with_retry_marks(&pop(importing_broker, ORDERED_ALL)), "a' b' c'");
+    assert_eq!(bodies_with_retry_marks(&pop(importing_broker, ORDERED_ALL)), "a' b c");
     ack(importing_broker, &popped[0]);
     assert_eq!(consumer_offset(importing_broker), Some(0));
+}
+
+#[test]
+fn a_redelivered_queue_shares_its_response_with_no_other() {
+    let broker = &mut broker("", &["a", "b"]);
+    broker.produce("t", 1, "other", "");
+    assert_eq!(pop(broker, ORDERED_ALL).len(), 3);
+    advance_in_steps(broker, INVISIBLE_MILLIS);
+    let mut responses = [(); 2].map(|()| bodies_with_retry_marks(&pop(broker, ORDERED_ALL)));
+    responses.sort();
+    assert_eq!(responses, ["a' b", "other'"]);
 }
