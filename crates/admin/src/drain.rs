@@ -8,7 +8,7 @@ use mqcontainer_protocol::topic_name;
 use serde::Serialize;
 
 use super::client::try_concurrently;
-use super::topic_kind::{MESSAGE_TYPE, is_internal};
+use super::topic_kind::{MESSAGE_TYPE, TopicOrder, is_internal};
 use super::{AdminClient, Broker, Error, Group, PendingWork, QueueRange, Scope, TopicOnBroker};
 
 /// The messages that only one broker name has, and that somebody may still need.
@@ -215,9 +215,7 @@ impl AdminClient {
             }
             if !writable_elsewhere.contains(&topic) {
                 effects.sole_topics.push(topic);
-            } else if config.order
-                || config.attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind == "FIFO" || kind == "LITE")
-            {
+            } else if TopicOrder::of(&config).is_declared() {
                 effects.ordered_topics.push(topic);
             }
         }

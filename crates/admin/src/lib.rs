@@ -46,6 +46,7 @@ mod group_limits;
 mod groups;
 mod health;
 mod inventory;
+mod key_moves;
 mod kv_config;
 mod lag;
 mod lookup;
@@ -109,6 +110,7 @@ pub use {
         describe_store_findings,
     },
     inventory::Inventory,
+    key_moves::KeyMove,
     reader::range::ReadRange,
     removal::Removal,
     retention::{lite_retention_warning, parse_max_size, parse_retention},

@@ -1,11 +1,38 @@
 //! What a topic is for: the type of its messages, and whether the brokers maintain it themselves.
 
+use mqcontainer_protocol::body::topic::TopicConfig;
 use mqcontainer_protocol::topic_name;
 
 use super::Broker;
 
 /// The attribute that holds the type of a topic's messages.
 pub const MESSAGE_TYPE: &str = "message.type";
+
+/// What a topic's settings say about the order of its messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum TopicOrder {
+    /// Nothing. The order matters only if an ordered group consumes the topic.
+    ByGroup,
+    /// It accepts message groups, or has the flag `order`.
+    Fifo,
+    /// It has lite topics.
+    Lite,
+}
+
+impl TopicOrder {
+    pub(crate) fn of(config: &TopicConfig) -> TopicOrder {
+        match config.attributes.get(MESSAGE_TYPE).map(String::as_str) {
+            Some("LITE") => TopicOrder::Lite,
+            Some("FIFO" | "MIXED") => TopicOrder::Fifo,
+            _ if config.order => TopicOrder::Fifo,
+            _ => TopicOrder::ByGroup,
+        }
+    }
+
+    pub(crate) fn is_declared(self) -> bool {
+        self != TopicOrder::ByGroup
+    }
+}
 
 /// Returns whether the broker created this topic for its own use, or for a group's retries or dead letters.
 pub(super) fn is_internal(topic: &str, broker: &Broker) -> bool {

@@ -124,7 +124,7 @@ pub struct TopicSettings {
 
 impl TopicSettings {
     /// Returns a copy of `config` with these settings applied.
-    fn applied_to(&self, config: &TopicConfig) -> TopicConfig {
+    pub(super) fn applied_to(&self, config: &TopicConfig) -> TopicConfig {
         let mut attributes = config.attributes.clone();
         attributes.extend(self.attributes.clone());
         attributes.retain(|_, value| !value.is_empty());

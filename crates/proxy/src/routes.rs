@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mqcontainer_env::Clock;
+use mqcontainer_protocol::body::queue_layout::PROXY_CACHE_MAX_AGE;
 use mqcontainer_protocol::body::route::{BrokerData, ExtendedClusterInfo, TopicRouteData};
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
@@ -24,7 +25,7 @@ use super::own_credentials::OwnCredentialRefusals;
 use super::{Error, NameServerAddresses};
 
 /// How long a cached lookup result is used before it is refreshed.
-pub(super) const CACHE_MAX_AGE: Duration = Duration::from_secs(5);
+pub(super) const CACHE_MAX_AGE: Duration = PROXY_CACHE_MAX_AGE;
 
 /// The cache lifetime of the masters' addresses. It is short, because a master that hangs causes no error that would
 /// prompt a refresh, and one lookup covers all brokers.

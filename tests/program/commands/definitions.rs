@@ -140,6 +140,8 @@ async fn drift_is_reported_until_the_new_broker_has_a_copy() -> TestResult<()> {
     let status = shell.ok("status");
     assert!(status.starts_with("Healthy") && status.contains("- user app is missing on new"), "{status}");
 
+    shell.ok("send events unconsumed");
+    shell.await_messages("events", 1);
     shell.run("definitions copy --to new").expect(FAILED, "moves message groups");
     shell.run("definitions copy --to new --yes").expect(INCOMPLETE, "its password is unknown");
     shell.run(&format!("definitions copy --to new {AS_ROOT}")).expect(0, "topic local is on only some brokers");

@@ -50,7 +50,7 @@ async fn a_topic_is_created_updated_and_deleted() -> TestResult<()> {
     assert_eq!(column(&shell.json("topic list"), "name"), json!(["t"]));
     assert!(shell.ok("topic list --all").contains("TBW102"));
 
-    shell.ok("topic update t --write-queues 1 --broker a");
+    shell.ok("topic update t --write-queues 1 --broker a --yes");
     shell.run("topic update t --write-queues 3").expect(FAILED, "larger than the 2 queues that consumers read");
     shell.run("topic update t --queues 1").expect(FAILED, "hide 2 messages in the removed queues");
     let brokers = &shell.json("topic show t")["brokers"];

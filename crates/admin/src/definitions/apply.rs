@@ -22,7 +22,8 @@ use super::model::{Definition, Definitions, ForbiddenTopic, Group, Key, Kind, NO
 use super::order::{Order, Stage, enables_user};
 use super::plan::{Plan, Step};
 use crate::client::{CONCURRENT_CALLS_MAX, command, concurrently, try_concurrently};
-use crate::topic_kind::MESSAGE_TYPE;
+use crate::key_moves::QueueChange;
+use crate::topic_kind::{MESSAGE_TYPE, TopicOrder};
 use crate::topics::attribute_changes;
 use crate::users::user_command;
 use crate::{AdminClient, Applied, Broker, Change, Error, Partial, Removal, TopicSettings, UserSettings};
@@ -38,6 +39,7 @@ impl AdminClient {
         try_concurrently(risky.map(|step| self.assess_step(step)).collect()).await?;
         let possible = plan.steps.iter_mut().filter(|step| step.obstacle.is_none());
         try_concurrently(possible.map(|step| self.assess_retention(step)).collect()).await?;
+        self.assess_key_moves(plan).await?;
         // A consumer connects only to the brokers of its topics, but a group is deleted everywhere or nowhere.
         let is_group_deletion = |step: &Step| step.difference.key.kind == Kind::Group && is_deletion(step);
         let held_back = plan.steps.iter().filter(|step| is_group_deletion(step));
@@ -46,6 +48,20 @@ impl AdminClient {
         for step in plan.steps.iter_mut().filter(|step| is_group_deletion(step)) {
             step.obstacle = obstacles.get(&step.difference.key).cloned();
             step.risk.take_if(|_| step.obstacle.is_some());
+        }
+        Ok(())
+    }
+
+    /// Adds a risk to the steps that move the keys of a topic with unconsumed ordered messages.
+    async fn assess_key_moves(&self, plan: &mut Plan) -> Result<(), Error> {
+        plan.key_moves = self.key_moves(&Vec::from_iter(plan.steps.iter().filter_map(queue_change))).await?;
+        let risks: BTreeMap<&String, String> =
+            plan.key_moves.iter().filter_map(|moved| Some((&moved.topic, moved.risk()?))).collect();
+        for step in plan.steps.iter_mut().filter(|step| queue_change(step).is_some()) {
+            if let Some(risk) = risks.get(&step.difference.key.name) {
+                let other_risk = step.risk.take().map(|risk| format!("{risk}, and ")).unwrap_or_default();
+                step.risk = Some(format!("{other_risk}moves message groups to other queues, so {risk}"));
+            }
         }
         Ok(())
     }
@@ -331,6 +347,24 @@ fn mark_copied_steps(steps: &mut [&mut Step], on_slave: &Definitions) {
     for step in steps {
         step.is_applied = !remaining.contains(&step.difference.key);
     }
+}
+
+/// Returns how a step changes the write queues of a topic, if it does.
+fn queue_change(step: &Step) -> Option<QueueChange<'_>> {
+    let Some(Definition::Topic(new)) = &step.difference.desired else { return None };
+    let old = match &step.difference.current {
+        Some(Definition::Topic(old)) => Some(old),
+        _ => None,
+    };
+    let write_queues = Some(new.write_queue_count()).filter(|count| old.map(Topic::write_queue_count) != Some(*count));
+    let is_writable = Some(new.writable).filter(|is_writable| old.map(|old| old.writable) != Some(*is_writable));
+    (write_queues.is_some() || is_writable.is_some()).then(|| QueueChange {
+        topic: &new.name,
+        order: TopicOrder::of(&old.unwrap_or(new).to_config()),
+        broker: &step.broker.name,
+        write_queues,
+        is_writable,
+    })
 }
 
 fn is_deletion(step: &Step) -> bool {

@@ -9,7 +9,7 @@ use super::document::Document;
 use super::model::{Definition, Key, Kind, Snapshot};
 use super::risks::risks;
 use crate::users::broker_label;
-use crate::{Broker, Change};
+use crate::{Broker, Change, KeyMove};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PlanOptions<'a> {
@@ -54,6 +54,8 @@ pub struct Plan {
     pub unlisted: BTreeSet<Key>,
     /// Whether the document has a password that could not be compared, because a broker does not reveal its own.
     pub has_unchecked_passwords: bool,
+    /// The ordered topics whose keys the steps move. `assess_plan` finds them.
+    pub key_moves: Vec<KeyMove>,
 }
 
 impl Plan {
@@ -106,7 +108,7 @@ impl Rules<'_> {
         if is_new_user && obstacle.is_some() {
             self.uncreated_users.insert(difference.key.name.clone());
         }
-        let risks = risks(&difference, self.snapshot, self.cluster);
+        let risks = risks(&difference, self.snapshot);
         let risk = (obstacle.is_none() && !risks.is_empty()).then(|| risks.join(", and "));
         Step { broker: self.snapshot.broker.clone(), difference, risk, obstacle, is_applied: false }
     }
@@ -254,14 +256,14 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_queues_that_hide_or_reorder_messages_are_risks() {
+    fn changes_of_queues_that_hide_messages_are_risks() {
         let cluster = [snapshot("a", "topic = [{ name = 't' }, { name = 'f', type = 'fifo' }]")];
         for (topic, expected) in [
             ("name = 't', queues = 16", "Updated topic t a: ok"),
             ("name = 't', write_queues = 4", "Updated topic t a: ok"),
             ("name = 't', queues = 4", "Updated topic t a: hides"),
             ("name = 't', write_queues = 9", "Updated topic t a: lets producers"),
-            ("name = 'f', type = 'fifo', queues = 16", "Updated topic f a: moves message groups"),
+            ("name = 'f', type = 'fifo', queues = 16", "Updated topic f a: ok"),
             ("name = 'new', type = 'fifo'", "Created topic new a: ok"),
         ] {
             check(&cluster, &format!("topic = [{{ {topic} }}]"), PlanOptions::default(), &[expected]);

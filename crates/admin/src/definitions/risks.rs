@@ -11,19 +11,17 @@ use super::model::{Definition, Group, Key, Kind, Policy, PolicyEntry, RequestMod
 /// Each risk that a kind of change can have, after whether this change has it.
 type Candidates = Vec<(bool, &'static str)>;
 
-/// Returns the risks of a change on the broker of `snapshot`. It leaves out a lower retention, which depends on the
-/// broker's settings and is added by `assess_plan`.
-pub(super) fn risks(difference: &Difference, snapshot: &Snapshot, cluster: &[Snapshot]) -> Vec<&'static str> {
-    let Difference { key, current, desired } = difference;
-    let other_brokers = cluster.iter().filter(|other| other.broker.name != snapshot.broker.name);
-    let elsewhere: Vec<&Definition> = other_brokers.filter_map(|other| other.definitions.get(key)).collect();
+/// Returns the risks of a change on the broker of `snapshot`. It leaves out a lower retention and moved keys, which
+/// depend on the brokers' state and are added by `assess_plan`.
+pub(super) fn risks(difference: &Difference, snapshot: &Snapshot) -> Vec<&'static str> {
+    let Difference { current, desired, .. } = difference;
     let candidates = match (current, desired) {
         (Some(Definition::Topic(_)), None) => return vec!["deletes its messages and pending timers"],
         (Some(Definition::Group(_)), None) => return vec!["deletes its offsets and pending retries"],
         (Some(Definition::User(_)), None) => return vec!["locks out its clients"],
         (_, None) => return vec!["changes what clients may do"],
-        (Some(Definition::Topic(old)), Some(Definition::Topic(new))) => changed_topic(old, new, !elsewhere.is_empty()),
-        (_, Some(Definition::Topic(new))) => new_topic(new, !elsewhere.is_empty()),
+        (Some(Definition::Topic(old)), Some(Definition::Topic(new))) => changed_topic(old, new),
+        (_, Some(Definition::Topic(new))) => vec![(new.write_queue_count() > new.queues, WRITES_UNREAD_QUEUES)],
         (Some(Definition::Group(old)), Some(Definition::Group(new))) => changed_group(old, new),
         (_, Some(Definition::RequestMode(new))) => request_mode(current.as_ref(), new, snapshot),
         (Some(before @ Definition::User(old)), Some(after @ Definition::User(new))) => vec![
@@ -44,7 +42,6 @@ pub(super) fn risks(difference: &Difference, snapshot: &Snapshot, cluster: &[Sna
     candidates.into_iter().filter_map(|(applies, risk)| applies.then_some(risk)).collect()
 }
 
-const MOVES_MESSAGE_GROUPS: &str = "moves message groups to other queues, so new messages can overtake unconsumed ones";
 const WRITES_UNREAD_QUEUES: &str = "lets producers write to queues that no consumer reads";
 
 fn has_ordered_type(topic: &Topic) -> bool {
@@ -55,23 +52,14 @@ fn is_ordered(topic: &Topic) -> bool {
     has_ordered_type(topic) || topic.order
 }
 
-fn new_topic(new: &Topic, is_on_other_brokers: bool) -> Candidates {
-    vec![
-        (new.write_queue_count() > new.queues, WRITES_UNREAD_QUEUES),
-        (is_ordered(new) && is_on_other_brokers, MOVES_MESSAGE_GROUPS),
-    ]
-}
-
-fn changed_topic(old: &Topic, new: &Topic, is_on_other_brokers: bool) -> Candidates {
+fn changed_topic(old: &Topic, new: &Topic) -> Candidates {
     let changes_write_queues = old.write_queue_count() != new.write_queue_count();
-    let changes_write_brokers = is_on_other_brokers && old.writable != new.writable;
     let ends_order = has_ordered_type(old) && old.message_type != new.message_type || old.order && !new.order;
     vec![
         (new.readable && !old.readable, "lets consumers read it"),
         (new.writable && !old.writable, "lets producers write to it"),
         (new.inheritable && !old.inheritable, "lets producers create topics from it"),
         (ends_order, "ends the order of its messages"),
-        (is_ordered(new) && (changes_write_queues || changes_write_brokers), MOVES_MESSAGE_GROUPS),
         (changes_write_queues && new.write_queue_count() > new.queues, WRITES_UNREAD_QUEUES),
         // This one is last, because `assess_plan` appends the number of those messages.
         (new.queues < old.queues, "hides the messages of the removed queues from consumers"),
@@ -141,14 +129,14 @@ mod tests {
     use super::super::document::tests::snapshot;
     use super::*;
 
-    /// Asserts the risks of replacing `before` with `after` on one of two brokers. `expected` has a part of each.
+    /// Asserts the risks of replacing `before` with `after`. `expected` has a part of each.
     #[track_caller]
     fn check(before: &str, after: &str, expected: &[&str]) {
-        let cluster = [snapshot("a", before), snapshot("b", before)];
-        let mut differences = diff(&cluster[0].definitions, &snapshot("a", after).definitions);
+        let broker = snapshot("a", before);
+        let mut differences = diff(&broker.definitions, &snapshot("a", after).definitions);
         differences.retain(|difference| difference.desired.is_some());
         assert!(!differences.is_empty(), "{before} equals {after}");
-        let found: Vec<&str> = differences.iter().flat_map(|it| risks(it, &cluster[0], &cluster)).collect();
+        let found: Vec<&str> = differences.iter().flat_map(|it| risks(it, &broker)).collect();
         let all_match = found.iter().zip(expected).all(|(risk, part)| risk.contains(part));
         assert!(found.len() == expected.len() && all_match, "{before} -> {after}: {found:?}");
     }
@@ -164,7 +152,7 @@ mod tests {
             ("topic", "type = 'lite'", "type = 'fifo'", &["ends the order"]),
             ("topic", "order = true", "order = false", &["ends the order"]),
             ("topic", "type = 'normal'", "type = 'fifo'", &[]),
-            ("topic", "type = 'fifo'", "type = 'fifo', writable = false", &["moves message groups"]),
+            ("topic", "type = 'fifo'", "type = 'fifo', writable = false", &[]),
             ("group", "ordered = true", "ordered = false", &["ends the ordered"]),
             ("group", "ordered = false", "ordered = true, consume_enabled = false", &[]),
             ("group", "consume_enabled = false", "max_retries = 1", &["consume again"]),

@@ -30,6 +30,8 @@ pub mod oversized;
 pub mod pop;
 pub mod progress;
 pub mod queue_ends;
+#[doc(hidden)]
+pub mod queue_layout;
 pub mod register;
 #[doc(hidden)]
 pub mod reload;

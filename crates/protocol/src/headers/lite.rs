@@ -79,3 +79,8 @@ header! {
         max_count: i32 => "maxCount" | "topK" or 1000,
     }
 }
+
+/// If a GET_PARENT_TOPIC_INFO request has this header field, an mqcontainer broker adds a field of the same name to the
+/// response's body: the number of unconsumed messages in the parent's lite topics.
+#[doc(hidden)]
+pub const UNCONSUMED_FIELD: &str = "unconsumedCount";

@@ -10,15 +10,15 @@
 //!
 //! Invariant: a broker's absence moves no key to another queue until it has lasted for `topics.broker_absence_timeout`,
 //! unless that broker is running and no longer has the topic. Routes omit an absent broker, so the layout is stored at
-//! the NameServers, where every other Proxy can read it.
-
-mod layout;
+//! the NameServers, where every other Proxy can read it. A finished `broker drain` removes its broker from the
+//! stored layouts.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashSet;
 use mqcontainer_env::TaskKind;
+use mqcontainer_protocol::body::queue_layout::QueueLayout;
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::namesrv::{KvRequest, KvResponse, PutKvRequest, QUEUE_LAYOUT_NAMESPACE};
@@ -32,7 +32,6 @@ use super::brokers::{SHORT_TIMEOUT, command};
 use super::cache::Cache;
 use super::routes::{CACHE_MAX_AGE, Master, Route};
 use super::{Error, Shared, metadata};
-use layout::QueueLayout;
 
 /// How long a send waits for the layout from the NameServers when the Proxy has a cached one to fall back on.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
@@ -80,7 +79,8 @@ pub(super) async fn queue_of<'r>(
     let _refresh_result = shared.routes.topic_with_max_age(topic, ROUTE_MAX_AGE_WHILE_ABSENT).await;
     let reason = format!(
         "{key:?} of {topic} belongs to the broker {broker}, which has no writable master, and another queue would \
-         break its order: try again later; it moves after topics.broker_absence_timeout"
+         break its order: try again later; it moves when a drain of that broker has finished, or after \
+         topics.broker_absence_timeout"
     );
     Err(Error::Refused(Code::InternalServerError, reason))
 }

@@ -21,6 +21,7 @@ mod group;
 mod help_files;
 mod input;
 mod interruption;
+mod key_moves;
 pub mod maintenance;
 mod message_json;
 mod output;

@@ -19,7 +19,7 @@ use serde::Serialize;
 use super::output::Table;
 use super::retention::{self, RetentionOptions};
 use super::values::{ScopeOptions, parse_pair};
-use super::{Error, Output, format};
+use super::{Error, Output, format, key_moves};
 
 #[derive(Args)]
 pub struct Arguments {
@@ -48,6 +48,9 @@ enum Action {
         settings: SettingOptions,
         #[command(flatten)]
         scope: ScopeOptions,
+        /// Do not ask before adding brokers to a topic that has unconsumed ordered messages
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Change the given settings of a topic and keep the others
     Update {
@@ -57,7 +60,8 @@ enum Action {
         settings: SettingOptions,
         #[command(flatten)]
         scope: ScopeOptions,
-        /// Do not ask before lowering the retention or removing queues that hold messages
+        /// Do not ask before lowering the retention, removing queues that hold messages, or moving the message groups of
+        /// unconsumed messages
         #[arg(short, long)]
         yes: bool,
     },
@@ -163,7 +167,9 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
                 TopicWithGroups { topic: out.warn_and_take_value(topic), groups: groups.value, oldest_stored_at };
             out.show(&details, |out| print_topic(&details, out))
         }
-        Action::Create { topic, settings, scope } => create(&topic, settings.into(), &scope.into(), admin, out).await,
+        Action::Create { topic, settings, scope, yes } => {
+            create(&topic, settings.into(), &scope.into(), yes, admin, out).await
+        }
         Action::Update { topic, settings, scope, yes } => {
             update(&topic, &settings.into(), &scope.into(), yes, admin, out).await
         }
@@ -194,12 +200,18 @@ async fn create(
     topic: &str,
     mut settings: TopicSettings,
     scope: &Scope,
+    yes: bool,
     admin: &AdminClient,
     out: &mut Output,
 ) -> Result<(), Error> {
     settings.read_queues = settings.read_queues.or(settings.write_queues);
     let current_read_queues = 0;
     check_queues(&settings, current_read_queues)?;
+    let moves = admin.key_moves_of_creation(topic, &settings, scope).await?;
+    key_moves::announce(&moves, out);
+    if let Some(action) = key_moves::risky_action(&moves) {
+        out.confirm(yes, action)?;
+    }
     let applied = admin.create_topic(topic, &settings, scope).await?;
     // A failure of this query costs only the warnings, so it does not fail a creation that has succeeded.
     let is_lite = settings.attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind == "LITE");
@@ -213,7 +225,7 @@ async fn create(
     print_applied(&format!("topic {topic}"), applied, out)
 }
 
-/// Updates the topic. Unless `yes` is set, asks for confirmation if the change can remove messages.
+/// Updates the topic. Unless `yes` is set, asks for confirmation if the change can remove or reorder messages.
 async fn update(
     topic: &str,
     settings: &TopicSettings,
@@ -276,6 +288,9 @@ async fn update(
     if !current.errors.is_empty() && may_lower_retention {
         effects.push("set the retention on brokers whose messages could not be counted".to_owned());
     }
+    let moves = admin.key_moves_of_update(topic, settings, scope).await?;
+    key_moves::announce(&moves, out);
+    effects.extend(key_moves::risky_action(&moves));
     if !effects.is_empty() {
         out.confirm(yes, effects.join(", and "))?;
     }

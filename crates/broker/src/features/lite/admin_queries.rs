@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
-use mqcontainer_protocol::headers::lite::LiteInfoRequest;
+use mqcontainer_protocol::headers::lite::{LiteInfoRequest, UNCONSUMED_FIELD};
 use mqcontainer_protocol::ids::QueueOffset;
 use mqcontainer_protocol::lite;
 use mqcontainer_store::{LMQ_QUEUE_ID, ReadError, ReadMode, View};
@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 
 use super::attributes::{self, LiteGroup};
 use super::subscriptions::LiteConsumer;
+use super::unconsumed::UnconsumedQuery;
 use super::{Lite, LiteContext, LiteEffect, ReadOutcome};
 use crate::basics::error::Error;
 use crate::basics::request::{RequestId, ok, ok_json};
@@ -44,6 +45,8 @@ enum PendingLookup {
     /// The lag of a group in all queues, given its consumer offset in each. The response lists the `top_k` queues that
     /// lag the most.
     GroupLag { consumer_offsets: Vec<(Arc<str>, QueueOffset)>, top_k: usize },
+    /// The number of unconsumed messages in all queues of a parent topic.
+    Unconsumed(Box<UnconsumedQuery>),
 }
 
 impl Lite {
@@ -57,6 +60,10 @@ impl Lite {
         let header = LiteInfoRequest::decode(&command.ext)?;
         let (body, lookup) = match command.code {
             request::GET_BROKER_LITE_INFO => return Ok(Some(ok_json(&self.broker_info(context)))),
+            request::GET_PARENT_TOPIC_INFO if command.ext.get(UNCONSUMED_FIELD).is_some() => {
+                let body = parent_topic_info(context, header.topic)?;
+                (body, PendingLookup::Unconsumed(Box::new(UnconsumedQuery::new(self, context, header.topic))))
+            }
             request::GET_PARENT_TOPIC_INFO => return Ok(Some(ok_json(&parent_topic_info(context, header.topic)?))),
             request::GET_LITE_CLIENT_INFO => return Ok(Some(ok_json(&self.client_info(context, &header)?))),
             request::GET_LITE_TOPIC_INFO => self.lite_topic_info(context, &header)?,
@@ -208,6 +215,7 @@ impl<E: From<ReadOutcome>> Scan<E> for AdminQueryScan {
                 }
                 add_lags(&mut body, lags, *top_k);
             }
+            PendingLookup::Unconsumed(query) => body[UNCONSUMED_FIELD] = query.count(view).into(),
         }
         Ok(ReadOutcome::Response(self.request_id, Box::new(ok_json(&body))).into())
     }

@@ -38,6 +38,7 @@ pub(crate) mod subscription_ctl;
 pub(crate) mod subscriptions;
 #[cfg(test)]
 mod tests;
+mod unconsumed;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

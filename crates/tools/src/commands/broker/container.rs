@@ -6,7 +6,7 @@ use mqcontainer_protocol::ids::BrokerId;
 use serde_json::json;
 
 use super::{Confirmation, drain};
-use crate::commands::{Error, Output};
+use crate::commands::{Error, Output, key_moves};
 
 #[derive(Args)]
 pub(super) struct Add {
@@ -68,6 +68,13 @@ pub(super) async fn remove(arguments: Remove, admin: &AdminClient, out: &mut Out
     }
     if let Ok(group) = &group {
         action += &describe_loss(group, removal.id_for_clients, admin).await;
+        if group.others.is_empty() {
+            // The command asks anyway, and `describe_loss` reports a broker that does not respond.
+            let is_writable = false;
+            let moves = admin.key_moves_of_broker(&group.primary, is_writable).await.unwrap_or_default();
+            key_moves::announce(&moves, out);
+            action.extend(key_moves::risky_action(&moves).map(|action| format!(", and {action}")));
+        }
     }
     if let Some(risks) = &removal.risks {
         action += &format!(" [risk: {risks}]");

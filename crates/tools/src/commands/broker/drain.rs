@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::Confirmation;
 use crate::commands::output::Table;
-use crate::commands::{Error, Output, format};
+use crate::commands::{Error, Output, format, key_moves};
 use crate::durations::parse_duration;
 
 /// The pause between the checks of `--wait`.
@@ -65,22 +65,20 @@ pub(super) async fn drain(arguments: Drain, admin: &AdminClient, out: &mut Outpu
     let name = &arguments.name;
     let group = admin.replica_group(name).await?;
     let effects = admin.drain_effects(&group.primary).await?;
-    if !effects.ordered_topics.is_empty() {
-        out.note(format_args!(
-            "warning: the message groups of {} move to other queues, so new messages can overtake those that remain on \
-             {name}",
-            effects.ordered_topics.join(", ")
-        ));
-    }
+    let is_writable = false;
+    let moves = admin.key_moves_of_broker(&group.primary, is_writable).await?;
+    key_moves::announce(&moves, out);
     let mut action = format!("stop new sends to {name}");
     if !effects.sole_topics.is_empty() {
         action +=
             &format!(", and make all sends to {} fail, which no other broker accepts", effects.sole_topics.join(", "));
     }
-    let is_harmless = effects == DrainEffects::default() || !admin.write_permissions().await.value.is_writable(name);
+    let reordering = key_moves::risky_action(&moves);
+    action.extend(reordering.iter().map(|action| format!(", and {action}")));
+    let is_harmless = effects.sole_topics.is_empty() && reordering.is_none()
+        || !admin.write_permissions().await.value.is_writable(name);
     let confirmation = Confirmation { yes: arguments.confirmation.yes || is_harmless, ..arguments.confirmation };
     if confirmation.allows(&action, out)? {
-        let is_writable = false;
         set_write_permission(&group, is_writable, admin, out).await?;
         if out.is_incomplete() && arguments.wait.is_some() {
             return Err(Error::Failed(format!("{name} is only partly drained, so waiting would prove nothing")));
@@ -88,6 +86,9 @@ pub(super) async fn drain(arguments: Drain, admin: &AdminClient, out: &mut Outpu
         out.note(format_args!("Producers stop sending to {name} when they next fetch their routes."));
     }
     let is_removable = arguments.wait.is_some() && wait_until_removable(&arguments, admin, out).await;
+    if is_removable {
+        key_moves::release(name, admin, out).await;
+    }
     let remaining = admin.remaining_on(admin.replica_group(name).await?.master()?).await?;
     let drained = Drained { name, is_removable, effects, remaining };
     out.show(&drained, |out| {
@@ -168,9 +169,19 @@ async fn check(arguments: &Drain, admin: &AdminClient) -> Result<Remaining, mqco
     Ok(remaining)
 }
 
-pub(super) async fn resume(name: &str, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+pub(super) async fn resume(name: &str, yes: bool, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let is_writable = true;
-    set_write_permission(&admin.replica_group(name).await?, is_writable, admin, out).await?;
+    let group = admin.replica_group(name).await?;
+    let moves = admin.key_moves_of_broker(&group.primary, is_writable).await;
+    key_moves::announce(moves.as_deref().unwrap_or_default(), out);
+    let action = match &moves {
+        Ok(moves) => key_moves::risky_action(moves),
+        Err(error) => Some(format!("resume {name} without knowing whether that reorders messages ({error})")),
+    };
+    if let Some(action) = action {
+        out.confirm(yes, action)?;
+    }
+    set_write_permission(&group, is_writable, admin, out).await?;
     out.show(&json!({ "name": name, "is_writable": true }), |out| {
         out.line(format!("Producers send to {name} again when they next fetch their routes."))
     })

@@ -62,6 +62,9 @@ enum Action {
     Resume {
         /// The broker name
         name: String,
+        /// Do not ask before moving the message groups of unconsumed messages
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Check the commit logs of all replicas of a running broker, and repair them from each other
     Verify(verify::Verify),
@@ -123,7 +126,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         Action::ForgetHost(arguments) => lost_host::forget(arguments, admin, out).await,
         Action::StartAfresh(arguments) => afresh::start_afresh(arguments, admin, out).await,
         Action::Drain(arguments) => drain::drain(arguments, admin, out).await,
-        Action::Resume { name } => drain::resume(&name, admin, out).await,
+        Action::Resume { name, yes } => drain::resume(&name, yes, admin, out).await,
         Action::Verify(arguments) => verify::verify(arguments, admin, out).await,
         Action::Resync(arguments) => resync::run(arguments, admin, out).await,
         Action::ClearFindings { name } => findings::clear(&name, admin, out).await,

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::{Confirmation, masters};
 use crate::commands::output::Table;
-use crate::commands::{Error, Output};
+use crate::commands::{Error, Output, key_moves};
 
 /// The cluster of a broker that has no `brokerClusterName`.
 pub(super) const DEFAULT_CLUSTER: &str = "DefaultCluster";
@@ -253,6 +253,10 @@ pub(super) async fn forget(arguments: Forget, admin: &AdminClient, out: &mut Out
     if selected.iter().any(|replica| replica.is_in_sync) {
         action += ", and give up the acknowledged messages that no other replica has";
     }
+    let forgets_name = is_missing && selected.len() == group.replicas.len();
+    if forgets_name {
+        action += &describe_key_release(name, admin).await;
+    }
     if !confirmation.allows(&action, out)? {
         return Ok(());
     }
@@ -268,7 +272,7 @@ pub(super) async fn forget(arguments: Forget, admin: &AdminClient, out: &mut Out
     }
     let includes_living = false;
     group.controller.forget(&group.cluster, name, &ids, includes_living).await?;
-    if is_missing && selected.len() == group.replicas.len() {
+    if forgets_name {
         forget_at_namesrvs(name, admin, out).await?;
     }
     out.show(&selected, |out| out.line(format!("The Controller has forgotten {list} of {name}.")))
@@ -315,11 +319,24 @@ async fn forget_missing(
     admin: &AdminClient,
     out: &mut Output,
 ) -> Result<(), Error> {
-    if !confirmation.allows(&format!("forget {name}, so that no command reports it as missing any more"), out)? {
+    let release = describe_key_release(name, admin).await;
+    if !confirmation
+        .allows(&format!("forget {name}, so that no command reports it as missing any more{release}"), out)?
+    {
         return Ok(());
     }
     forget_at_namesrvs(name, admin, out).await?;
     out.show(&json!({ "name": name }), |out| out.line(format!("The NameServers have forgotten {name}.")))
+}
+
+/// Returns a clause about the topics whose keys still wait for the broker name, or nothing if there are none.
+async fn describe_key_release(name: &str, admin: &AdminClient) -> String {
+    match Vec::from_iter(admin.layouts_with(name).await.value.into_keys()).join(", ").as_str() {
+        "" => String::new(),
+        topics => format!(
+            ", and move the message groups of {topics} to other queues, where new messages can overtake unconsumed ones"
+        ),
+    }
 }
 
 /// Warns about each NameServer that may still remember the broker name, and fails if all may.
@@ -329,5 +346,9 @@ async fn forget_at_namesrvs(name: &str, admin: &AdminClient, out: &mut Output) -
     for error in errors {
         out.warn_incomplete(format_args!("a NameServer may still miss {name}; repeat the command later: {error}"));
     }
-    failure.map_or(Ok(()), |error| Err(error.into()))
+    if let Some(error) = failure {
+        return Err(error.into());
+    }
+    key_moves::release(name, admin, out).await;
+    Ok(())
 }

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use self::changes::ApplyOptions;
 use super::values::ScopeOptions;
-use super::{Error, Output};
+use super::{Error, Output, key_moves};
 
 #[derive(Args)]
 pub struct Arguments {
@@ -202,6 +202,7 @@ async fn build_plan(
     gaps.iter().for_each(|gap| out.warn_incomplete(format_args!("the result is incomplete: {gap}")));
     let mut plan = Plan::new(&cluster.snapshots, document, options);
     admin.assess_plan(&mut plan).await?;
+    key_moves::announce(&plan.key_moves, out);
     if plan.has_unchecked_passwords {
         out.warn_incomplete("existing passwords are neither compared nor changed; connect as a super user");
     }

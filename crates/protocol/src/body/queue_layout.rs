@@ -1,26 +1,32 @@
 //! A topic's queue layout: the set of queues over which its ordering keys (message groups and lite topics) are hashed.
-//! A broker is called absent while it has no writable master. This module does no I/O.
+//! A broker is called absent while it has no writable master.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use mqcontainer_protocol::ids::{Millis, QueueId};
-use mqcontainer_protocol::java_hash::{consistent_hash, string_hash};
 use serde::{Deserialize, Serialize};
+
+use crate::ids::{Millis, QueueId};
+use crate::java_hash::{consistent_hash, string_hash};
+
+/// How long a Proxy uses a cached route or layout before it asks the NameServers again.
+pub const PROXY_CACHE_MAX_AGE: Duration = Duration::from_secs(5);
 
 /// The brokers and queue counts of a topic, including brokers that are temporarily absent. The NameServers store it as
 /// JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct QueueLayout {
+pub struct QueueLayout {
     /// Of two layouts, the one with the higher version is the newer.
     pub version: i64,
     /// The brokers, sorted by name as in the Java Proxy.
     pub brokers: BTreeMap<String, BrokerEntry>,
 }
 
+/// One broker of a layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct BrokerEntry {
+pub struct BrokerEntry {
     /// The number of writable queues.
     queues: u16,
     /// When a Proxy first found this broker without a writable master, in wall-clock milliseconds. `None` while the
@@ -39,6 +45,7 @@ impl QueueLayout {
 
     /// Returns the new layout, given that only the brokers in `writable` accept writes. Any other broker keeps its
     /// queues until it has been absent for `timeout_millis`, so that a brief outage moves no key to another queue.
+    #[must_use]
     pub fn updated<'a>(
         &self,
         writable: impl Iterator<Item = (&'a str, u16)>,
@@ -57,12 +64,14 @@ impl QueueLayout {
     }
 
     /// Returns the layout without the named brokers.
+    #[must_use]
     pub fn without(&self, names: &[String], now: Millis) -> QueueLayout {
         let mut brokers = self.brokers.clone();
         brokers.retain(|name, _| !names.contains(name));
         self.with_brokers(brokers, now)
     }
 
+    /// Returns the brokers that keep their keys although they accept no writes.
     pub fn absent_brokers(&self) -> impl Iterator<Item = &str> {
         self.brokers.iter().filter(|(_, entry)| entry.away_since.is_some()).map(|(name, _)| name.as_str())
     }
