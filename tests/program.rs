@@ -16,5 +16,6 @@ mod program {
     pub mod load_balancers;
     pub mod load_generator;
     pub mod log_targets;
+    pub mod order;
     pub mod progress;
 }
