@@ -99,7 +99,7 @@ fn command_line_reference_is_current() {
 
 #[test]
 fn every_exit_code_is_documented() {
-    let constants = include_str!("../../src/cli.rs").lines().filter(|line| line.starts_with("const EXIT_"));
+    let constants = include_str!("../../src/cli/mod.rs").lines().filter(|line| line.starts_with("const EXIT_"));
     let mut codes: Vec<u8> = vec![0];
     for constant in constants {
         codes.push(constant.trim_end_matches(';').rsplit(' ').next().unwrap().parse().unwrap());

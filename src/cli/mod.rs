@@ -4,10 +4,11 @@
 //! `container::host_env()` returns, gives the configuration loader access to the host's files, environment variables
 //! and IP address.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod check;
+mod config_file;
+
 use std::fmt::Display;
 use std::io::{self, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::{Arc, LazyLock};
@@ -15,15 +16,16 @@ use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand, value_parser};
-use mqcontainer_config::{ClusterFile, Config, HostChoice, HostEnv, Warnings};
-use mqcontainer_env::{Bucket, Clock, HandshakeLimiter, SystemClock, SystemDisk, SystemEntropy, TlsMode, probe_bucket};
+use mqcontainer_config::{Config, HostChoice, Warnings};
+use mqcontainer_env::{Clock, SystemClock, SystemDisk};
 use mqcontainer_observe::{build_info, catalogue, logs};
 use mqcontainer_protocol::ids::Millis;
 use mqcontainer_tools::commands::{maintenance, reload};
-use mqcontainer_tools::connection::LocalCluster;
 use mqcontainer_tools::{archive, backup, bench, commands, import, mqadmin, secure};
 
-use crate::container::{self, Configuration, Outcome};
+use self::check::{check, expand};
+use self::config_file::{ConfigFile, cluster_of, load_config, local_address};
+use crate::container::{self, Outcome};
 use crate::java_commands::{self, CommandOutcome};
 
 /// The configuration is invalid, or its store directories do not match it. The same code also reports an invalid log
@@ -41,8 +43,6 @@ const EXIT_INCOMPLETE: u8 = 4;
 const EXIT_UNHEALTHY: u8 = 5;
 /// A second signal forced the exit. Shells report the same code for SIGINT.
 const EXIT_FORCED: u8 = 130;
-/// Configuration file used without `-c`. If it does not exist, the built-in configuration is used.
-const DEFAULT_CONFIG_FILE: &str = "container.toml";
 const CONFIG_HELP: &str = "The configuration: container.toml, the properties file of a Java container, broker, NameServer or Controller, \
      or a Proxy's rmq-proxy.json";
 const HOST_HELP: &str = "The host of a cluster file [default: MQCONTAINER_HOST, else the name of this machine]";
@@ -69,24 +69,6 @@ struct Arguments {
     host: Option<String>,
     #[command(subcommand)]
     command: Option<Command>,
-}
-
-/// The configuration that `-c` and `--host` select.
-#[derive(Clone, Copy)]
-struct ConfigFile<'a> {
-    path: Option<&'a Path>,
-    host: HostChoice<'a>,
-}
-
-impl<'a> ConfigFile<'a> {
-    fn path(self) -> &'a Path {
-        self.path.unwrap_or(Path::new(DEFAULT_CONFIG_FILE))
-    }
-
-    /// Lets a command that only needs to reach the cluster run on a machine that is none of its hosts.
-    fn or_any_host(self) -> Self {
-        if matches!(self.host, HostChoice::Local) { Self { host: HostChoice::Any, ..self } } else { self }
-    }
 }
 
 #[derive(Subcommand)]
@@ -324,40 +306,6 @@ fn run_bench(mut arguments: bench::Arguments, file: ConfigFile<'_>, log_filter: 
     code
 }
 
-/// Returns the settings with which the container of `config` reaches its own cluster.
-fn cluster_of(config: &Config) -> LocalCluster {
-    let inner_credentials = || config.brokers.iter().find_map(|broker| broker.access.inner_credentials.clone());
-    let uses_tls = config.tls.is_enabled || config.tls.mode == TlsMode::Enforcing;
-    LocalCluster {
-        namesrv: namesrv_address(config),
-        credentials: config.security.credentials.clone().or_else(inner_credentials),
-        tls: uses_tls.then(|| config.tls.client.clone()),
-    }
-}
-
-/// Returns the address at which local clients reach the embedded NameServer or, without one, the addresses of the
-/// external NameServers or the URL of their address server. A cluster file yields all its NameServers, because
-/// the chosen host may be down or on another machine.
-fn namesrv_address(config: &Config) -> Option<String> {
-    let embedded = config.namesrv.as_ref().map(|namesrv| local_address(namesrv.bind, namesrv.port));
-    let external = &config.container.namesrv_addrs;
-    let address_server = config.container.address_server.as_ref().map(|server| server.url.clone());
-    embedded
-        .filter(|_| config.cluster_host.is_none())
-        .map(|address| address.to_string())
-        .or_else(|| (!external.is_empty()).then(|| external.join(";")))
-        .or(address_server)
-}
-
-/// Returns the address at which this machine reaches a port that listens on `bind`.
-fn local_address(bind: IpAddr, port: u16) -> SocketAddr {
-    match bind {
-        IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
-        IpAddr::V6(ip) if ip.is_unspecified() => SocketAddr::from((Ipv6Addr::LOCALHOST, port)),
-        ip => SocketAddr::from((ip, port)),
-    }
-}
-
 /// Runs the `import` subcommand, which converts a Java DLedger log into an ordinary store.
 fn import(arguments: &import::Arguments) -> ExitCode {
     let host_env = container::host_env();
@@ -465,152 +413,10 @@ fn report_config_errors(errors: &mqcontainer_config::Errors) -> ExitCode {
     ExitCode::from(EXIT_CONFIG)
 }
 
-/// Runs the `check` subcommand, which validates the configuration, its store directories, its TLS files and the
-/// archive's bucket.
-fn check(file: ConfigFile<'_>, skips_bucket: bool) -> ExitCode {
-    let host_env = host_env_for_check(file);
-    if let Some(cluster) = read_cluster_file(file, &host_env) {
-        let has_host = matches!(file.host, HostChoice::Named(_)) || cluster.has_local_host(&host_env);
-        let warnings = match check_hosts(&cluster, file, has_host, &host_env) {
-            Ok(warnings) => warnings,
-            Err(code) => return code,
-        };
-        let code = print(&format!("{}\n", cluster.placement()));
-        if !has_host {
-            for warning in &warnings {
-                logs::print_warning(warning);
-            }
-            logs::print_stderr(
-                "The stores, TLS files and bucket were not checked; run check with --host on each host.",
-            );
-            return code;
-        }
-    }
-    match load_config(file, &host_env) {
-        Ok((config, warnings)) => {
-            for warning in &warnings.0 {
-                logs::print_warning(warning);
-            }
-            for warning in &container::machine_warnings(&config) {
-                logs::print_warning(warning);
-            }
-            let mut problems: Vec<_> =
-                container::check_store_dirs(&config, &SystemDisk).iter().map(ToString::to_string).collect();
-            problems.extend(tls_problem(&config));
-            problems.extend(bucket_problem(&config, skips_bucket));
-            for problem in &problems {
-                logs::print_error(problem);
-            }
-            if problems.is_empty() { print(&mqcontainer_config::summary(&config)) } else { ExitCode::from(EXIT_CONFIG) }
-        }
-        Err(errors) => report_config_errors(&errors),
-    }
-}
-
-/// Validates every host, and returns their warnings or reports their errors. If the command `has_host`, this machine
-/// need not have the files, such as secrets, that only other hosts use.
-fn check_hosts(
-    cluster: &ClusterFile,
-    file: ConfigFile<'_>,
-    has_host: bool,
-    host_env: &HostEnv,
-) -> Result<BTreeSet<String>, ExitCode> {
-    let mut all_warnings = BTreeSet::new();
-    let mut hosts_by_error: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    for name in cluster.host_names() {
-        match load_config(ConfigFile { host: HostChoice::Named(name), ..file }, host_env) {
-            Ok((_, warnings)) => all_warnings.extend(warnings.0.iter().map(ToString::to_string)),
-            Err(errors) => {
-                for error in errors.0 {
-                    if has_host && matches!(error, mqcontainer_config::Error::Unreadable { .. }) {
-                        logs::print_warning(&format!("the host {name} was not fully checked: {error}"));
-                    } else {
-                        hosts_by_error.entry(error.to_string()).or_default().push(name);
-                    }
-                }
-            }
-        }
-    }
-    for (error, hosts) in &hosts_by_error {
-        logs::print_error(&format!("{error} (on {})", hosts.join(", ")));
-    }
-    if hosts_by_error.is_empty() { Ok(all_warnings) } else { Err(ExitCode::from(EXIT_CONFIG)) }
-}
-
-/// Runs `check --expand`.
-fn expand(file: ConfigFile<'_>) -> ExitCode {
-    let host_env = host_env_for_check(file);
-    let config = match load_config(file, &host_env) {
-        Ok((config, _)) => config,
-        Err(errors) => return report_config_errors(&errors),
-    };
-    match read_cluster_file(file, &host_env).and_then(|cluster| cluster.expanded_text(&config, &host_env)) {
-        Some(text) => print(&text),
-        None => fail(&"--expand needs a cluster file, which has a table [hosts]", EXIT_CONFIG),
-    }
-}
-
-fn read_cluster_file(file: ConfigFile<'_>, host_env: &HostEnv) -> Option<ClusterFile> {
-    let path = file.path();
-    ClusterFile::read(path, &(host_env.read)(path).ok()?, host_env)
-}
-
-/// Returns an environment that reads `file` only once, because it may be a pipe.
-fn host_env_for_check(file: ConfigFile<'_>) -> HostEnv {
-    let host_env = container::host_env();
-    let main_path = file.path().to_owned();
-    let Ok(content) = (host_env.read)(&main_path) else { return host_env };
-    let original = host_env.read;
-    let read = move |path: &Path| if path == main_path.as_path() { Ok(content.clone()) } else { original(path) };
-    HostEnv { read: Box::new(read), ..host_env }
-}
-
-/// Loads the TLS files in the same way as at startup, and returns the first problem.
-fn tls_problem(config: &Config) -> Option<String> {
-    if let Err(error) = container::ContainerTls::load(config, &SystemDisk) {
-        return Some(error.to_string());
-    }
-    let error =
-        mqcontainer_proxy::load_certificate(config.proxy.as_ref()?, &SystemDisk, &HandshakeLimiter::for_tls()).err()?;
-    Some(error.to_string())
-}
-
-/// Tests the archive's bucket. With `skips_requests`, it only creates the client, as the server does at startup.
-fn bucket_problem(config: &Config, skips_requests: bool) -> Option<String> {
-    let bucket = config.archive.bucket.as_ref()?;
-    let result = if skips_requests { Bucket::connect(bucket).map(drop) } else { probe_bucket(bucket, &SystemEntropy) };
-    result.err().map(|error| error.to_string())
-}
-
 /// Writes `text` to stdout. A broken pipe, as caused by `head`, is not an error.
 fn print(text: &str) -> ExitCode {
     match io::stdout().write_all(text.as_bytes()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => ExitCode::FAILURE,
         _ => ExitCode::SUCCESS,
     }
-}
-
-/// Loads the given configuration file, or else `DEFAULT_CONFIG_FILE`, or else the built-in configuration.
-fn load_config(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<(Config, Warnings), mqcontainer_config::Errors> {
-    let path = file.path();
-    let Configuration { config, warnings } = match (host_env.read)(path) {
-        Err(error) if file.path.is_none() && error.kind() == io::ErrorKind::NotFound => Configuration::read(
-            Path::new(mqcontainer_config::BUILT_IN_NAME),
-            crate::config::BUILT_IN.as_bytes(),
-            file.host,
-            host_env,
-        )?,
-        read => Configuration::read(
-            path,
-            &read.map_err(|error| mqcontainer_config::Errors::unreadable(path, &error))?,
-            file.host,
-            host_env,
-        )?,
-    };
-    if matches!(file.host, HostChoice::Named(_)) && config.cluster_host.is_none() {
-        let place = mqcontainer_config::SourceLocation { file: config.main_file().into(), line: 1 };
-        let what = "--host needs a cluster file, which has a table [hosts]; name one with -c".to_owned();
-        return Err(mqcontainer_config::Errors(vec![mqcontainer_config::Error::Contradiction { place, what }]));
-    }
-    Ok((config, warnings))
 }
