@@ -4,8 +4,12 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
-use mqcontainer_config::{ClusterFile, Config, HostChoice, HostEnv, Warnings};
+use mqcontainer_config::{
+    ClusterFile, Config, Errors, HostChoice, HostEnv, OTHER_DOMAIN_WARNING, RemoteConfig, Warnings,
+};
 use mqcontainer_env::TlsMode;
+use mqcontainer_observe::logs;
+use mqcontainer_tools::commands::reload::LocalContainer;
 use mqcontainer_tools::connection::LocalCluster;
 
 use crate::container::Configuration;
@@ -32,10 +36,7 @@ impl<'a> ConfigFile<'a> {
 }
 
 /// Loads the given configuration file, or else `DEFAULT_CONFIG_FILE`, or else the built-in configuration.
-pub(super) fn load_config(
-    file: ConfigFile<'_>,
-    host_env: &HostEnv,
-) -> Result<(Config, Warnings), mqcontainer_config::Errors> {
+pub(super) fn load_config(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<(Config, Warnings), Errors> {
     let path = file.path();
     let Configuration { config, warnings } = match (host_env.read)(path) {
         Err(error) if file.path.is_none() && error.kind() == io::ErrorKind::NotFound => Configuration::read(
@@ -44,17 +45,14 @@ pub(super) fn load_config(
             file.host,
             host_env,
         )?,
-        read => Configuration::read(
-            path,
-            &read.map_err(|error| mqcontainer_config::Errors::unreadable(path, &error))?,
-            file.host,
-            host_env,
-        )?,
+        read => {
+            Configuration::read(path, &read.map_err(|error| Errors::unreadable(path, &error))?, file.host, host_env)?
+        }
     };
     if matches!(file.host, HostChoice::Named(_)) && config.cluster_host.is_none() {
         let place = mqcontainer_config::SourceLocation { file: config.main_file().into(), line: 1 };
         let what = "--host needs a cluster file, which has a table [hosts]; name one with -c".to_owned();
-        return Err(mqcontainer_config::Errors(vec![mqcontainer_config::Error::Contradiction { place, what }]));
+        return Err(Errors(vec![mqcontainer_config::Error::Contradiction { place, what }]));
     }
     Ok((config, warnings))
 }
@@ -62,6 +60,45 @@ pub(super) fn load_config(
 pub(super) fn read_cluster_file(file: ConfigFile<'_>, host_env: &HostEnv) -> Option<ClusterFile> {
     let path = file.path();
     ClusterFile::read(path, &(host_env.read)(path).ok()?, host_env)
+}
+
+/// Loads the configuration of a command that works on this machine's stores, and names its host on stderr.
+pub(super) fn load_for_stores(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<Config, Errors> {
+    let (config, warnings) = load_config(file, host_env)?;
+    warn_of_doubtful_host(&warnings);
+    let Some(host) = &config.cluster_host else { return Ok(config) };
+    if let Some(cluster) = read_cluster_file(file, host_env) {
+        cluster.check_stores_are_local(&config, host_env)?;
+    }
+    logs::print_stderr(&format!("Using the stores of host {} on this machine.", host.name));
+    Ok(config)
+}
+
+/// Returns how to reach the container of `file`. For a cluster file, this works on any machine.
+pub(super) fn container_of(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<LocalContainer, Errors> {
+    let RemoteConfig { config, warnings, credentials_error } = match load_config(file, host_env) {
+        Ok((config, warnings)) => RemoteConfig { config, warnings, credentials_error: None },
+        Err(errors) => RemoteConfig::load(file.path(), file.host, &errors, host_env).ok_or(errors)?,
+    };
+    warn_of_doubtful_host(&warnings);
+    let mqcontainer_config::Container { bind, ports, .. } = config.container;
+    let address = match (config.listed_admin_address(), file.host) {
+        (Some(address), HostChoice::Named(_)) => address,
+        // The listed address of this machine's own host may be that of a NAT, or may just have been edited.
+        _ => local_address(bind, ports.main).to_string(),
+    };
+    Ok(LocalContainer {
+        address: ports.are_enabled().then_some(address),
+        cluster: LocalCluster { credentials_error, ..cluster_of(&config) },
+        host: config.cluster_host.filter(|_| !matches!(file.host, HostChoice::Any)),
+    })
+}
+
+/// Commands leave the other warnings to `check`, but this one concerns their target.
+fn warn_of_doubtful_host(warnings: &Warnings) {
+    if let Some(warning) = warnings.0.iter().find(|warning| warning.message == OTHER_DOMAIN_WARNING) {
+        logs::print_warning(warning);
+    }
 }
 
 /// Returns the settings with which the container of `config` reaches its own cluster.
@@ -72,6 +109,7 @@ pub(super) fn cluster_of(config: &Config) -> LocalCluster {
         namesrv: namesrv_address(config),
         credentials: config.security.credentials.clone().or_else(inner_credentials),
         tls: uses_tls.then(|| config.tls.client.clone()),
+        credentials_error: None,
     }
 }
 
@@ -90,7 +128,7 @@ fn namesrv_address(config: &Config) -> Option<String> {
 }
 
 /// Returns the address at which this machine reaches a port that listens on `bind`.
-pub(super) fn local_address(bind: IpAddr, port: u16) -> SocketAddr {
+fn local_address(bind: IpAddr, port: u16) -> SocketAddr {
     match bind {
         IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
         IpAddr::V6(ip) if ip.is_unspecified() => SocketAddr::from((Ipv6Addr::LOCALHOST, port)),

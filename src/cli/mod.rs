@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand, value_parser};
-use mqcontainer_config::{Config, HostChoice, Warnings};
+use mqcontainer_config::{Errors, HostChoice};
 use mqcontainer_env::{Clock, SystemClock, SystemDisk};
 use mqcontainer_observe::{build_info, catalogue, logs};
 use mqcontainer_protocol::ids::Millis;
@@ -24,7 +24,7 @@ use mqcontainer_tools::commands::{maintenance, reload};
 use mqcontainer_tools::{archive, backup, bench, commands, import, mqadmin, secure};
 
 use self::check::{check, expand};
-use self::config_file::{ConfigFile, cluster_of, load_config, local_address};
+use self::config_file::{ConfigFile, cluster_of, container_of, load_config, load_for_stores};
 use crate::container::{self, Outcome};
 use crate::java_commands::{self, CommandOutcome};
 
@@ -197,17 +197,14 @@ fn run_shell_command(command: commands::Command, file: ConfigFile<'_>, log_filte
         return fail(&error, EXIT_CONFIG);
     }
     let host_env = container::host_env();
-    let local_config = || match load_config(file, &host_env) {
-        Ok((config, _)) => Ok(config),
-        Err(errors) => Err(errors.0.first().map(ToString::to_string).unwrap_or_default()),
-    };
-    let local_cluster = || match local_config() {
-        Ok(config) => Ok(cluster_of(&config)),
+    let first_error = |errors: Errors| errors.0.first().map(ToString::to_string).unwrap_or_default();
+    let local_cluster = || match container_of(file, &host_env).map_err(first_error) {
+        Ok(container) => Ok(container.cluster),
         Err(error) => {
             Err(format!("cannot take the NameServer from the configuration, so name it with --namesrv: {error}"))
         }
     };
-    let local_bucket = || local_config().map(|config| config.archive.bucket);
+    let local_bucket = || load_config(file, &host_env).map(|(config, _)| config.archive.bucket).map_err(first_error);
     let context = commands::CommandContext {
         host_env: &host_env,
         local_cluster: &local_cluster,
@@ -237,12 +234,7 @@ fn run_on_container(
     // The credentials of a file that merely lies in the working directory must not go to another container.
     let uses_local_file = file.path.is_some() || !target.names_container();
     let file = if target.names_container() { file.or_any_host() } else { file };
-    let local_container = |(config, _): (Config, Warnings)| {
-        let mqcontainer_config::Container { bind, ports, .. } = config.container;
-        let address = ports.are_enabled().then(|| local_address(bind, ports.main).to_string());
-        reload::LocalContainer { address, cluster: cluster_of(&config) }
-    };
-    match uses_local_file.then(|| load_config(file, &host_env).map(local_container)).transpose() {
+    match uses_local_file.then(|| container_of(file, &host_env)).transpose() {
         Ok(local) => shell_exit_code(command(local, &host_env)),
         Err(errors) => report_config_errors(&errors),
     }
@@ -280,8 +272,8 @@ fn shell_exit_code(result: Result<commands::Outcome, commands::Error>) -> ExitCo
 /// Runs `bench`. Without `--namesrv`, it uses the cluster that `mqcontainer` would use with the same configuration.
 fn run_bench(mut arguments: bench::Arguments, file: ConfigFile<'_>, log_filter: Option<&str>) -> ExitCode {
     if !arguments.names_cluster() {
-        match load_config(file, &container::host_env()) {
-            Ok((config, _)) => arguments.set_local_cluster(cluster_of(&config)),
+        match container_of(file, &container::host_env()) {
+            Ok(container) => arguments.set_local_cluster(container.cluster),
             Err(errors) => return report_config_errors(&errors),
         }
     } else if file.path.is_some() {
@@ -325,8 +317,8 @@ fn run_store_command(
     command: impl FnOnce(&backup::Context<'_>) -> Result<commands::Outcome, commands::Error>,
 ) -> ExitCode {
     let host_env = container::host_env();
-    match load_config(file, &host_env) {
-        Ok((config, _)) => shell_exit_code(command(&backup::Context {
+    match load_for_stores(file, &host_env) {
+        Ok(config) => shell_exit_code(command(&backup::Context {
             disk: Arc::new(SystemDisk),
             host_env: &host_env,
             brokers: &config.brokers,
@@ -406,7 +398,7 @@ fn fail(error: &dyn Display, code: u8) -> ExitCode {
     ExitCode::from(code)
 }
 
-fn report_config_errors(errors: &mqcontainer_config::Errors) -> ExitCode {
+fn report_config_errors(errors: &Errors) -> ExitCode {
     for error in &errors.0 {
         logs::print_error(error);
     }

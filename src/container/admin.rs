@@ -28,8 +28,8 @@ use mqcontainer_protocol::body::reload::Reload;
 use mqcontainer_protocol::codes::{own, request, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::container::{
-    AddBrokerRequest, GetReloadRequest, ID_FOR_CLIENTS_FIELD, REFUSE_RISKS_FIELD, RISKS_FIELD, RemoveBrokerRequest,
-    StartReloadRequest, WARNING_SEPARATOR,
+    AddBrokerRequest, CLUSTER_HOST_FIELD, GetReloadRequest, ID_FOR_CLIENTS_FIELD, REFUSE_RISKS_FIELD, RISKS_FIELD,
+    RemoveBrokerRequest, StartReloadRequest, WARNING_SEPARATOR,
 };
 use mqcontainer_protocol::ids::{BrokerIdentity, Millis};
 use mqcontainer_protocol::json;
@@ -40,6 +40,7 @@ use parking_lot::Mutex;
 use super::controller::Controller;
 use super::error::Error;
 use super::masters::Masters;
+use super::process::status::ProcessStatusSource;
 use super::reload::{Caller, Components, Refusal, Reloader, RouteVerdict};
 use super::shared::Shared;
 use super::supervisor::Supervisor;
@@ -81,6 +82,7 @@ struct AdminState {
     registrar: Registrar,
     reloader: Arc<Reloader>,
     masters: Arc<Masters>,
+    process_status: Arc<ProcessStatusSource>,
     host_env: Arc<HostEnv>,
     env: Env,
     /// The name under which the tasks of this service appear in logs and metrics.
@@ -123,6 +125,7 @@ impl AdminService {
                 registrar: shared.registrar.clone(),
                 reloader: Arc::new(reloader),
                 masters,
+                process_status: Arc::clone(&shared.process_status),
                 host_env,
                 env: env.clone(),
                 owner: super::CONTAINER_OWNER.into(),
@@ -291,6 +294,7 @@ impl AdminState {
         let body = mqcontainer_config::properties_text(&current.config.container.effective());
         let mut response = Command { body: body.into_bytes().into(), ..success() };
         response.ext.set("version", current.version_text());
+        response.ext.set_some(CLUSTER_HOST_FIELD, self.process_status.host_name());
         response
     }
 

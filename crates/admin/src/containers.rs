@@ -5,8 +5,8 @@ use mqcontainer_protocol::body::reload::Reload;
 use mqcontainer_protocol::codes::{own, request, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::container::{
-    AddBrokerRequest, GetReloadRequest, ID_FOR_CLIENTS_FIELD, REFUSE_RISKS_FIELD, RISKS_FIELD, RemoveBrokerRequest,
-    StartReloadRequest,
+    AddBrokerRequest, CLUSTER_HOST_FIELD, GetReloadRequest, ID_FOR_CLIENTS_FIELD, REFUSE_RISKS_FIELD, RISKS_FIELD,
+    RemoveBrokerRequest, StartReloadRequest,
 };
 use mqcontainer_protocol::headers::placement::{MaintenanceFields, RebalanceRequest};
 use mqcontainer_protocol::ids::BrokerId;
@@ -83,6 +83,20 @@ impl AdminClient {
                 Err(Error::Invalid(format!("container {container} has no replica {id} of {name}: {remark}")))
             }
             Err(error) => Err(error),
+        }
+    }
+
+    /// Fails if the container at `container` is a host other than `name`. One that runs an ordinary file or a release
+    /// before 0.1.4 reports no name, and passes.
+    #[doc(hidden)]
+    pub async fn expect_host(&self, container: &str, name: &str) -> Result<(), Error> {
+        let response = self.call_container(container, command(request::GET_BROKER_CONFIG, |_| ())).await?;
+        match response.ext.get(CLUSTER_HOST_FIELD) {
+            Some(actual) if actual != name => Err(Error::Invalid(format!(
+                "the container at {container} is host {actual}, not host {name}, so it was not changed; check the \
+                 address in [hosts], and name the host with --host"
+            ))),
+            _ => Ok(()),
         }
     }
 

@@ -89,7 +89,9 @@ pub use checked::{
 };
 pub use checked::{ArchiveOptions, ArchiveTimes, BrokerAccess, PortAccess, Security, Whitelist};
 pub use checked::{ClientNetworks, ControllerMode};
-pub use cluster_file::{ClusterFile, ClusterHost, HostChoice, MACHINE_NAME_VARIABLE};
+pub use cluster_file::{
+    ClusterFile, ClusterHost, HostChoice, MACHINE_NAME_VARIABLE, OTHER_DOMAIN_WARNING, RemoteConfig,
+};
 pub use data_dirs::DefaultDataDir;
 #[expect(deprecated, reason = "the former names stay reachable")]
 pub use deprecated::{Outside, Place, STORE_FILES, text_of_properties};

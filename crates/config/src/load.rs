@@ -83,8 +83,8 @@ impl Config {
             document.map_err(|error| diagnostics.errors.push(error)).ok().map(with_tls_keys)
         };
         let document = document.map(controller::split_from_namesrv);
-        let document = document
-            .and_then(|document| cluster_file::expand(document, content, host, host_env, &mut diagnostics.errors));
+        let document =
+            document.and_then(|document| cluster_file::expand(document, content, host, host_env, &mut diagnostics));
         let config = document.and_then(|document| build(&file_start, &document, host_env, &mut diagnostics));
         let config = diagnostics.errors.into_result(config)?;
         Ok((config, diagnostics.warnings))
@@ -249,6 +249,7 @@ pub(super) fn build(
         archive: archive.options,
         archive_times: archive.times,
         brokers,
+        listed_address: document.listed_address.clone(),
         cluster_host: document.cluster_host.clone(),
         listed_hosts: document.listed_hosts.clone(),
         declarations,

@@ -14,7 +14,7 @@ use super::values::{Value, Values};
 pub(super) const HIDDEN: &str = "<hidden>";
 
 const FILE_PREFIX: &str = "file:";
-const ENV_PREFIX: &str = "env:";
+pub(super) const ENV_PREFIX: &str = "env:";
 
 const MISTYPED_REFERENCE_WARNING: &str =
     "looks like a reference, but this text itself is used as the secret; write file:PATH or env:NAME";

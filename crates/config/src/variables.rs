@@ -3,6 +3,7 @@
 //! `${env:NAME}` is expanded as soon as a file has been parsed, so it works in the keys that name further files too.
 //! Requests do not pass through here: their senders could otherwise read the environment.
 
+use super::error::SourceLocation;
 use super::host_env::HostEnv;
 use super::keys::{Kind, Section};
 use super::raw::{RawTable, RawValue};
@@ -70,6 +71,13 @@ pub(super) fn first_unexpanded(value: &RawValue) -> Option<&str> {
         _ => return None,
     };
     texts.iter().find_map(|text| Some(text.split_once(PLACEHOLDER_START)?.1.split_once('}')?.0))
+}
+
+/// Returns whether the line at `location` has `${env:NAME}` or `env:NAME`, so that its value depends on the machine.
+pub(super) fn is_used_at(location: &SourceLocation, host_env: &HostEnv) -> bool {
+    let content = (host_env.read)(&location.file).unwrap_or_default();
+    let text = String::from_utf8_lossy(&content);
+    text.lines().nth(location.line.saturating_sub(1)).is_some_and(|line| line.contains(secrets::ENV_PREFIX))
 }
 
 /// Returns whether a shell would replace a part of `text` with a variable or with the output of a command.

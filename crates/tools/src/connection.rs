@@ -226,6 +226,8 @@ pub struct LocalCluster {
     pub credentials: Option<Credentials>,
     /// The TLS settings, or `None` for plaintext.
     pub tls: Option<TlsClientOptions>,
+    /// Why the container's credentials cannot be read on this machine.
+    pub credentials_error: Option<String>,
 }
 
 /// The connection settings are invalid.
@@ -364,7 +366,10 @@ impl ConnectionSettings {
     }
 
     /// Takes the NameServers, the credentials and the TLS settings from `local`, each unless the user has given them.
-    pub(super) fn or_local(self, local: &LocalCluster) -> Result<ConnectionSettings, InvalidConnectionSettings> {
+    pub(super) fn or_local(mut self, local: &LocalCluster) -> Result<ConnectionSettings, InvalidConnectionSettings> {
+        if let Some(error) = local.credentials_error.as_ref().filter(|_| self.credentials.is_none()) {
+            self.conflicts.warn(format!("requests are not signed ({error}); give credentials with --connection"));
+        }
         let local_tls = local.tls.as_ref().filter(|_| self.tls.is_none()).map(TlsClient::new).transpose();
         let local_tls = local_tls.map_err(|error| {
             InvalidConnectionSettings(format!("cannot set up TLS as in the configuration: {error}; use --connection"))

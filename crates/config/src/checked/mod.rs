@@ -71,6 +71,8 @@ pub struct Config {
     pub archive_times: ArchiveTimes,
     /// The brokers: first the `[[broker]]` tables in file order, then the files in `brokerConfigPaths`.
     pub brokers: Vec<Broker>,
+    /// The address of `cluster_host` in `[hosts]`.
+    pub(crate) listed_address: Option<String>,
     /// The host, if the file is a cluster file.
     pub cluster_host: Option<super::ClusterHost>,
     /// The names of all hosts of a cluster file.

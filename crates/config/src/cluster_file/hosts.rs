@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use crate::error::{Errors, SourceLocation};
+use crate::error::{Errors, SourceLocation, Warnings};
 use crate::host_env::HostEnv;
 use crate::keys::Kind;
 use crate::raw::RawTable;
@@ -14,6 +14,10 @@ const HOST_VARIABLE: &str = "MQCONTAINER_HOST";
 
 /// The variable under which [`HostEnv`] supplies the machine's name.
 pub const MACHINE_NAME_VARIABLE: &str = "HOSTNAME";
+
+/// The message of the warning about a machine that may belong to another cluster.
+pub const OTHER_DOMAIN_WARNING: &str = "the domains differ, so this may be the file of another cluster; if the host is \
+                                        right, name it in MQCONTAINER_HOST or with --host";
 
 const ID: Kind = Kind::Int { min: 0, max: 9_999 };
 
@@ -48,13 +52,17 @@ impl Host {
     }
 
     pub(super) fn endpoint(&self, port: u16) -> String {
-        self.ip().map_or_else(|| format!("{}:{port}", self.address), |ip| SocketAddr::new(ip, port).to_string())
+        endpoint(&self.address, port)
     }
 
     /// Returns the default id of the host's DLedger members and of its Controller.
     pub(super) fn member_id(&self) -> String {
         format!("n{}", self.id)
     }
+}
+
+pub(super) fn endpoint(address: &str, port: u16) -> String {
+    address.parse().map_or_else(|_| format!("{address}:{port}"), |ip| SocketAddr::new(ip, port).to_string())
 }
 
 /// Returns the hosts sorted by id, or `None` if there are errors.
@@ -106,13 +114,30 @@ fn read_host(table: &RawTable, name: &str, location: &SourceLocation, errors: &m
 
 /// Returns the name of the local host. If it comes from the environment, `hosts` may lack it.
 pub(super) fn local_name(hosts: &[Host], host_env: &HostEnv) -> Option<String> {
-    (host_env.var)(HOST_VARIABLE).filter(|name| !name.is_empty()).or_else(|| {
+    name_in_environment(host_env).or_else(|| {
         let machine = (host_env.var)(MACHINE_NAME_VARIABLE)?;
         let short_name = machine.split('.').next()?;
         let by_address = hosts.iter().find(|host| host.address.eq_ignore_ascii_case(&machine));
         let host = by_address.or_else(|| hosts.iter().find(|host| host.name.eq_ignore_ascii_case(short_name)))?;
         Some(host.name.clone())
     })
+}
+
+fn name_in_environment(host_env: &HostEnv) -> Option<String> {
+    (host_env.var)(HOST_VARIABLE).filter(|name| !name.is_empty())
+}
+
+/// Warns if only the first label of the machine's name has selected the local `host`, and the rest contradicts its
+/// address. This is no error, because a machine can have an internal and a public name.
+pub(super) fn warn_of_other_domain(host: &Host, host_env: &HostEnv, warnings: &mut Warnings) {
+    let Some(machine) = (host_env.var)(MACHINE_NAME_VARIABLE) else { return };
+    // Either name may be the short form of the other.
+    let [own, listed] = [&machine, &host.address].map(|name| name.split_terminator('.').skip(1));
+    let differs = own.zip(listed).any(|(own, listed)| !own.eq_ignore_ascii_case(listed));
+    if differs && host.ip().is_none() && name_in_environment(host_env).is_none() {
+        let subject = format!("the machine {machine} acts as host {} at {}", host.name, host.address);
+        warnings.push(&host.location, &subject, OTHER_DOMAIN_WARNING);
+    }
 }
 
 /// Returns the chosen host, or the message for the operator.

@@ -9,6 +9,7 @@
 
 mod brokers;
 mod hosts;
+mod remote;
 mod servers;
 mod tables;
 mod text;
@@ -20,8 +21,10 @@ use super::controller::split_from_namesrv;
 use super::error::{Errors, SourceLocation};
 use super::host_env::HostEnv;
 use super::raw::{Document, RawTable, read_toml};
+use super::resolve::Diagnostics;
 use hosts::Host;
-pub use hosts::{HostChoice, MACHINE_NAME_VARIABLE};
+pub use hosts::{HostChoice, MACHINE_NAME_VARIABLE, OTHER_DOMAIN_WARNING};
+pub use remote::RemoteConfig;
 use tables::{Placed, for_host, place, place_server};
 
 /// A cluster file whose placement is valid. The other keys are validated when a host's configuration is built.
@@ -46,6 +49,14 @@ pub struct ClusterHost {
     pub name: String,
     /// A checksum of the whole file's settings, by which admin tools compare the hosts.
     pub file_digest: String,
+}
+
+impl Config {
+    /// Returns the address at which other machines reach the admin port, if a cluster file lists this host.
+    #[doc(hidden)]
+    pub fn listed_admin_address(&self) -> Option<String> {
+        Some(hosts::endpoint(self.listed_address.as_ref()?, self.container.ports.main))
+    }
 }
 
 impl ClusterFile {
@@ -128,6 +139,7 @@ impl ClusterFile {
             controller: placed(&self.controllers),
             proxy: placed(&self.proxies),
             brokers: self.groups.iter().filter_map(|group| placed(&group.replicas)).collect(),
+            listed_address: Some(host.address.clone()),
             cluster_host: Some(ClusterHost { name: host.name.clone(), file_digest: self.digest.clone() }),
             listed_hosts: self.host_names().map(str::to_owned).collect(),
             listed_replicas: self
@@ -149,12 +161,15 @@ pub(super) fn expand(
     content: &[u8],
     choice: HostChoice<'_>,
     host_env: &HostEnv,
-    errors: &mut Errors,
+    Diagnostics { errors, warnings }: &mut Diagnostics,
 ) -> Option<Document> {
     if document.hosts.is_none() {
         return Some(document);
     }
     let file = ClusterFile::new(document, content, host_env, errors)?;
     let host = hosts::choose(&file.hosts, choice, host_env).map_err(|what| errors.report(&file.location, what)).ok()?;
+    if matches!(choice, HostChoice::Local) {
+        hosts::warn_of_other_domain(host, host_env, warnings);
+    }
     Some(file.document_of(host, host_env))
 }

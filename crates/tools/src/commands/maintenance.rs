@@ -10,7 +10,7 @@ use mqcontainer_protocol::body::maintenance::{Assessment, Duties};
 use mqcontainer_protocol::headers::placement::MaintenanceFields;
 
 use super::broker::masters::{report_moves, report_plan};
-use super::reload::{ContainerOptions, LocalContainer};
+use super::container_target::{ContainerOptions, LocalContainer, Target};
 use super::{Error, Outcome, Output};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -48,19 +48,20 @@ enum State {
 
 /// Begins or ends a container's maintenance. `local` supplies the connection settings that the user has not given.
 pub fn run(arguments: &Arguments, local: Option<LocalContainer>, host_env: &HostEnv) -> Result<Outcome, Error> {
-    arguments.target.run(local, host_env, async |container, admin, out| match arguments.state {
-        State::On => begin(arguments, container, admin, out).await,
+    arguments.target.run(local, host_env, async |target, admin, out| match arguments.state {
+        State::On => begin(arguments, target, admin, out).await,
         State::Off if arguments.until_restart => {
             Err(Error::Failed("--until-restart applies only to \"on\"".to_owned()))
         }
         State::Off if arguments.dry_run => {
-            report_plan(&admin.rebalance_through(container, arguments.dry_run).await?, out)
+            report_plan(&admin.rebalance_through(&target.address, arguments.dry_run).await?, out)
         }
-        State::Off => end(container, admin, out).await,
+        State::Off => end(target, admin, out).await,
     })
 }
 
-async fn begin(arguments: &Arguments, container: &str, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+async fn begin(arguments: &Arguments, target: &Target, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let container = &target.address;
     let plan = admin.check_maintenance(container).await?;
     let mut risks = Vec::new();
     for (name, reason) in &plan.immovable {
@@ -78,17 +79,17 @@ async fn begin(arguments: &Arguments, container: &str, admin: &AdminClient, out:
     if arguments.dry_run {
         return out.show(&plan, |out| {
             plan.movable.iter().try_for_each(|name| out.line(format!("Would move the master of {name}.")))?;
-            out.line(format!("After that, the container is in maintenance, and {verdict}. Nothing was changed."))
+            out.line(format!("After that, {target} is in maintenance, and {verdict}. Nothing was changed."))
         });
     }
     if !risks.is_empty() {
-        out.confirm(arguments.yes, format_args!("put the container in maintenance, although {verdict}"))?;
+        out.confirm(arguments.yes, format_args!("put {target} in maintenance, although {verdict}"))?;
     }
     admin
         .set_maintenance(container, &MaintenanceFields { is_on: true, ends_at_restart: arguments.until_restart })
         .await?;
     wait_until_spared(&plan, container, admin, out).await?;
-    out.show(&plan, |out| out.line(format!("The container is in maintenance, and {verdict}.")))
+    out.show(&plan, |out| out.line(format!("{} is in maintenance, and {verdict}.", target.capitalized())))
 }
 
 /// Waits until the container is needed only for what the operator has accepted with `plan`.
@@ -148,9 +149,13 @@ fn remaining_roles(duties: &Duties, plan: &Assessment) -> Vec<String> {
     roles
 }
 
-async fn end(container: &str, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+async fn end(target: &Target, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    let container = &target.address;
     admin.set_maintenance(container, &MaintenanceFields::default()).await?;
-    out.note("The container is in service. The masters are rebalanced once its replicas are ready.");
+    out.note(format_args!(
+        "{} is in service. The masters are rebalanced once its replicas are ready.",
+        target.capitalized()
+    ));
     let is_dry_run = false;
     match admin.rebalance_through(container, is_dry_run).await {
         Ok(moves) => report_moves(&moves, out),

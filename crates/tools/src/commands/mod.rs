@@ -11,6 +11,7 @@
 
 mod acl;
 mod broker;
+mod container_target;
 mod containers;
 mod definitions;
 mod dlq;

@@ -7,9 +7,8 @@ use mqcontainer_admin::AdminClient;
 use mqcontainer_config::HostEnv;
 use mqcontainer_protocol::body::reload::{Reload, State};
 
-use super::{Error, Outcome, Output, format, run_connected};
-use crate::conflicts::is_same_cluster;
-use crate::connection::{ConnectionOptions, LocalCluster};
+pub use super::container_target::{ContainerOptions, LocalContainer};
+use super::{Error, Outcome, Output, format};
 
 /// The interval at which the command asks for the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -29,77 +28,11 @@ pub struct Arguments {
     pub target: ContainerOptions,
 }
 
-/// The options of a command that addresses one container.
-#[derive(Args)]
-pub struct ContainerOptions {
-    /// The admin port of the container, such as 127.0.0.1:10811 [default: the one in the configuration]
-    #[arg(long, value_name = "HOST:PORT")]
-    container: Option<String>,
-    /// Print JSON instead of text
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    connection: ConnectionOptions,
-}
-
-/// How to reach the container of a local configuration file.
-pub struct LocalContainer {
-    /// The address of the admin port, if the container has one.
-    pub address: Option<String>,
-    /// The connection settings of the configuration, which are used unless the user gives others.
-    pub cluster: LocalCluster,
-}
-
-impl ContainerOptions {
-    /// Returns whether `--container` is given.
-    pub fn names_container(&self) -> bool {
-        self.container.is_some()
-    }
-
-    /// Runs `command` with the address of the container. `local` supplies the address, the credentials and the TLS
-    /// settings that the user has not given.
-    pub(super) fn run(
-        &self,
-        local: Option<LocalContainer>,
-        host_env: &HostEnv,
-        command: impl AsyncFnOnce(&str, &AdminClient, &mut Output) -> Result<(), Error>,
-    ) -> Result<Outcome, Error> {
-        const NO_PORT: &str = "this configuration is for a single server, which has no admin port; restart it instead";
-        let mut connection = self.connection.resolve(host_env)?;
-        if let Some(local) = &local {
-            if let Some(warning) = self.describe_conflict(local, connection.namesrv.as_deref()) {
-                connection.conflicts.warn(warning);
-            }
-            connection = connection.or_local(&local.cluster)?;
-        }
-        let address = self.container.clone().or_else(|| local?.address);
-        let address = address.ok_or_else(|| Error::Failed(NO_PORT.to_owned()))?;
-        run_connected(&connection, self.json, async |admin, out| {
-            out.set_target(format!("the container at {address}"));
-            command(&address, admin, out).await
-        })
-    }
-
-    /// Returns a warning if the user has named another container or cluster than that of the configuration.
-    fn describe_conflict(&self, local: &LocalContainer, namesrv: Option<&str>) -> Option<String> {
-        let configured = local.address.as_deref()?;
-        if let Some(given) = &self.container {
-            return (given != configured)
-                .then(|| format!("using the container at {given}, not the one at {configured} (from -c)"));
-        }
-        let namesrv = namesrv?;
-        (!is_same_cluster(namesrv, local.cluster.namesrv.as_deref()?)).then(|| {
-            format!(
-                "using the container at {configured} (from the configuration), which may not belong to the cluster at \
-                 {namesrv}; name another with --container"
-            )
-        })
-    }
-}
-
 /// Plans a reload and, unless it is a dry run, applies it. `local` supplies the default connection settings.
 pub fn run(arguments: &Arguments, local: Option<LocalContainer>, host_env: &HostEnv) -> Result<Outcome, Error> {
-    arguments.target.run(local, host_env, async |container, admin, out| reload(arguments, container, admin, out).await)
+    arguments
+        .target
+        .run(local, host_env, async |target, admin, out| reload(arguments, &target.address, admin, out).await)
 }
 
 async fn reload(arguments: &Arguments, container: &str, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
