@@ -15,12 +15,12 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand, value_parser};
+use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use mqcontainer_config::{Errors, HostChoice};
 use mqcontainer_env::{Clock, SystemClock, SystemDisk};
 use mqcontainer_observe::{build_info, catalogue, logs};
 use mqcontainer_protocol::ids::Millis;
-use mqcontainer_tools::commands::{maintenance, reload};
+use mqcontainer_tools::commands::{CONFIG_HELP, config_option, maintenance, reload};
 use mqcontainer_tools::{archive, backup, bench, commands, import, mqadmin, secure};
 
 use self::check::{check, expand};
@@ -43,11 +43,9 @@ const EXIT_INCOMPLETE: u8 = 4;
 const EXIT_UNHEALTHY: u8 = 5;
 /// A second signal forced the exit. Shells report the same code for SIGINT.
 const EXIT_FORCED: u8 = 130;
-const CONFIG_HELP: &str = "The configuration: container.toml, the properties file of a Java container, broker, NameServer or Controller, \
-     or a Proxy's rmq-proxy.json";
 const HOST_HELP: &str = "The host of a cluster file [default: MQCONTAINER_HOST, else the name of this machine]";
-/// The clap argument id of `-c` after the `bench` subcommand, where the option is accepted but ignored.
-const IGNORED_CONFIG_ARG_ID: &str = "ignored_config";
+/// The clap argument id of `-c` after the `bench` subcommand.
+const BENCH_CONFIG_ARG_ID: &str = "bench_config";
 
 /// The output of `--version`, which clap borrows for the life of the process.
 static VERSION_TEXT: LazyLock<String> = LazyLock::new(build_info::summary);
@@ -104,7 +102,7 @@ enum Command {
     Maintenance(Box<maintenance::Arguments>),
     #[command(flatten)]
     Shell(Box<commands::Command>),
-    #[command(arg(ignored_config_option()))]
+    #[command(arg(config_option().id(BENCH_CONFIG_ARG_ID)))]
     Bench(Box<bench::Arguments>),
     #[command(arg(config_option()))]
     Import(import::Arguments),
@@ -127,11 +125,8 @@ enum Command {
 pub fn main() -> ExitCode {
     let matches = Arguments::command().try_get_matches().unwrap_or_else(|error| add_config_hint(error).exit());
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    if matches.subcommand_matches("bench").is_some_and(|bench| bench.contains_id(IGNORED_CONFIG_ARG_ID)) {
-        logs::print_stderr("warning: -c after bench has no effect; name the cluster with --namesrv");
-    }
     let host = arguments.host.as_deref().map_or(HostChoice::Local, HostChoice::Named);
-    let file = ConfigFile { path: arguments.config.as_deref(), host };
+    let file = ConfigFile { path: config_after_bench(&matches).or(arguments.config.as_deref()), host };
     let log_filter = arguments.log.as_deref();
     match arguments.command.unwrap_or(Command::Run) {
         Command::Run => run(file, log_filter),
@@ -172,21 +167,19 @@ fn add_config_hint(error: clap::Error) -> clap::Error {
     }
 }
 
-/// Builds the `-c` option of a subcommand. It is not a program-wide option, because `bench` treats it differently.
-fn config_option() -> Arg {
-    let option = Arg::new("config").short('c').long("config").value_name("FILE").value_parser(value_parser!(PathBuf));
-    // Global within the subcommand, so that clap copies the value up to `Arguments::config`.
-    option.global(true).help(CONFIG_HELP)
-}
-
 /// Builds the `--host` option of a subcommand. It is not a program-wide option, because `secure` has one of its own.
 fn host_option() -> Arg {
     Arg::new("host").long("host").value_name("NAME").global(true).help(HOST_HELP)
 }
 
-/// `-c` after `bench` is accepted and ignored, so that scripts written for earlier releases keep working.
-fn ignored_config_option() -> Arg {
-    config_option().id(IGNORED_CONFIG_ARG_ID).hide(true)
+/// Returns the file of a `-c` after `bench`. Earlier releases ignored that option, so a missing file is no error.
+fn config_after_bench(matches: &ArgMatches) -> Option<&Path> {
+    let path: &PathBuf = matches.subcommand_matches("bench")?.get_one(BENCH_CONFIG_ARG_ID)?;
+    if matches!(path.try_exists(), Ok(false)) {
+        logs::print_warning(&format!("-c after bench has no effect, because {} does not exist", path.display()));
+        return None;
+    }
+    Some(path)
 }
 
 /// Runs a shell command. If its arguments name no NameServer, it uses the cluster of the local configuration.

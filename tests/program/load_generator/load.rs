@@ -200,7 +200,7 @@ fn invalid_arguments_produce_helpful_errors() -> TestResult<()> {
 }
 
 #[test]
-fn a_config_option_after_the_bench_subcommand_is_ignored_with_a_warning() -> TestResult<()> {
+fn bench_takes_a_config_option_on_either_side_and_ignores_a_missing_file_after_it() -> TestResult<()> {
     const WARNING: &str = "warning: -c after bench has no effect";
     let mut server = Child::start_with(&broker_table("b0", free_port()))?;
     server.wait_until_ready()?;
@@ -220,10 +220,11 @@ fn a_config_option_after_the_bench_subcommand_is_ignored_with_a_warning() -> Tes
         assert!(run(server.dir(), arguments).contains(WARNING), "{arguments}");
     }
 
-    // Before `bench`, `-c` selects the file from which the NameServer address is read. The other subcommands accept
-    // `-c` on either side.
+    // `-c` selects the file from which the NameServer address is read.
     let (other_dir, file) = (tempfile::tempdir()?, server.dir().join("container.toml"));
     let stderr = run(other_dir.path(), &format!("-c {} bench send --warmup 0s --messages 10", file.display()));
+    assert!(!stderr.contains(WARNING), "{stderr}");
+    let stderr = run(other_dir.path(), &format!("bench send --warmup 0s --messages 10 -c {}", file.display()));
     assert!(!stderr.contains(WARNING), "{stderr}");
     for arguments in ["-c missing.toml check", "check -c missing.toml", "run -c missing.toml"] {
         let output = Command::new(env!("CARGO_BIN_EXE_mqcontainer"))

@@ -40,8 +40,9 @@ mod user;
 mod values;
 
 use std::io;
+use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{Arg, Args, Subcommand, value_parser};
 
 pub use self::escape::escape;
 pub(super) use self::output::{Output, Table};
@@ -49,6 +50,10 @@ use super::connection::{ConnectionOptions, ConnectionSettings, InvalidConnection
 use mqcontainer_admin::AdminClient;
 use mqcontainer_config::HostEnv;
 use mqcontainer_env::BucketOptions;
+
+/// The help text of `-c`.
+pub const CONFIG_HELP: &str = "The configuration: container.toml, the properties file of a Java container, broker, NameServer or Controller, \
+     or a Proxy's rmq-proxy.json";
 
 #[expect(missing_docs, reason = "clap would use the comment as help text")]
 #[derive(Subcommand)]
@@ -93,6 +98,7 @@ pub enum Command {
 // The arguments of a command that connects to a cluster.
 #[expect(missing_docs, reason = "clap would use the comment as help text")]
 #[derive(Args)]
+#[command(arg(config_option()))]
 pub struct ClusterCommand<A: Args> {
     #[command(flatten)]
     arguments: A,
@@ -101,6 +107,13 @@ pub struct ClusterCommand<A: Args> {
     json: bool,
     #[command(flatten)]
     connection: ConnectionOptions,
+}
+
+/// Builds the `-c` option of a subcommand. It is not a program-wide option, because Java's commands have their own.
+pub fn config_option() -> Arg {
+    let option = Arg::new("config").short('c').long("config").value_name("FILE").value_parser(value_parser!(PathBuf));
+    // Global within the subcommand, so that clap copies the value up to the program's own `-c`.
+    option.global(true).help(CONFIG_HELP)
 }
 
 /// How a command ended if it did not return an error.
