@@ -54,8 +54,8 @@ pub(super) fn check(file: ConfigFile<'_>, skips_bucket: bool) -> ExitCode {
     }
 }
 
-/// Validates every host, and returns their warnings or reports their errors. If the command `has_host`, this machine
-/// need not have the files, such as secrets, that only other hosts use.
+/// Validates every host, reports their errors and contradictions, and returns their own warnings. If the command
+/// `has_host`, this machine need not have the files, such as secrets, that only other hosts use.
 fn check_hosts(
     cluster: &ClusterFile,
     file: ConfigFile<'_>,
@@ -63,10 +63,14 @@ fn check_hosts(
     host_env: &HostEnv,
 ) -> Result<BTreeSet<String>, ExitCode> {
     let mut all_warnings = BTreeSet::new();
+    let mut configs = Vec::new();
     let mut hosts_by_error: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for name in cluster.host_names() {
         match load_config(ConfigFile { host: HostChoice::Named(name), ..file }, host_env) {
-            Ok((_, warnings)) => all_warnings.extend(warnings.0.iter().map(ToString::to_string)),
+            Ok((config, warnings)) => {
+                all_warnings.extend(warnings.0.iter().map(ToString::to_string));
+                configs.push(config);
+            }
             Err(errors) => {
                 for error in errors.0 {
                     if has_host && matches!(error, mqcontainer_config::Error::Unreadable { .. }) {
@@ -77,6 +81,9 @@ fn check_hosts(
                 }
             }
         }
+    }
+    for warning in &cluster.contradictions(&configs, host_env) {
+        logs::print_warning(warning);
     }
     for (error, hosts) in &hosts_by_error {
         logs::print_error(&format!("{error} (on {})", hosts.join(", ")));

@@ -59,6 +59,7 @@ mod proxy;
 mod proxy_json;
 mod quotas;
 mod raw;
+mod reachability;
 mod reference_docs;
 mod resolve;
 mod risks;

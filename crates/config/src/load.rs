@@ -23,10 +23,11 @@ use super::keys::{Kind, Section};
 use super::name_servers::{container_with_name_servers, proxy_with_name_servers, warn_overridden_name_servers};
 use super::properties::read_properties;
 use super::raw::{Document, RawEntry, RawTable, RawValue, read_toml};
+use super::reachability::warn_unreachable_brokers;
 use super::resolve::{Diagnostics, broker_default, container_default, namesrv_default, resolve};
 use super::rules::{
     check_broker, check_broker_conflicts, check_client_networks, check_path_separator, check_process_ports,
-    warn_broker, warn_unreachable_brokers, wildcard_address_error, wildcard_address_keys,
+    warn_broker, wildcard_address_error, wildcard_address_keys,
 };
 use super::values::{Entry, Value, Values};
 use super::{
@@ -203,7 +204,7 @@ pub(super) fn build(
     let archive = archive::build(document.archive.as_ref(), host_env, diagnostics).unwrap_or_default();
     let sources = broker_sources(document, process.as_ref(), host_env, diagnostics);
     if sources.is_empty() {
-        check_defaults_without_brokers(file_start, &defaults, host_env, diagnostics);
+        check_defaults_without_brokers(file_start, document, &defaults, host_env, diagnostics);
     }
     let mut declarations = BrokerDeclarations::new(file_start, document);
     let brokers: Vec<Broker> = sources
@@ -548,6 +549,7 @@ fn attribute_to_defaults(defaults: &[RawEntry], errors: &mut Errors) {
 /// the first ADD_BROKER.
 fn check_defaults_without_brokers(
     file_start: &SourceLocation,
+    document: &Document,
     defaults: &[RawEntry],
     host_env: &HostEnv,
     diagnostics: &mut Diagnostics,
@@ -558,6 +560,11 @@ fn check_defaults_without_brokers(
         location: file_start.clone(),
         properties_info: None,
     };
+    if document.cluster_host.is_some() {
+        // The rules between keys need those that a cluster file derives for each replica, such as `dLegerPeers`.
+        resolve(Section::Broker, file_start, defaults.iter().chain([&name]), |_, _| None, diagnostics);
+        return attribute_to_defaults(defaults, &mut diagnostics.errors);
+    }
     let source = BrokerSource {
         location: file_start.clone(),
         declared_at: file_start.clone(),

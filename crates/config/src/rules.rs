@@ -5,7 +5,7 @@
 use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
 
-use super::checked::{Broker, ClientNetworks, Config, Container, Peer, parse_member_number, parse_network_addresses};
+use super::checked::{Broker, ClientNetworks, Config, Peer, parse_member_number, parse_network_addresses};
 use super::error::{Error, Errors, PathCollision, SourceLocation, Warnings};
 use super::host_env::HostEnv;
 use super::system_properties::PATH_SEPARATOR;
@@ -270,25 +270,6 @@ pub(crate) fn check_client_networks(values: &Values, errors: &mut Errors) {
     }
 }
 
-/// Warns about brokers that remote clients cannot reach. Either the broker advertises a non-loopback address while the
-/// container listens only on loopback, or it advertises loopback because the host has no other address.
-pub(crate) fn warn_unreachable_brokers(container: &Container, brokers: &[Broker], warnings: &mut Warnings) {
-    const WARNING: &str = "this address is advertised to remote clients, but bindAddress of [container] is loopback";
-    const ONLY_LOOPBACK_WARNING: &str = "this host has no address other than loopback, so only local clients can connect; set this \
-                              key, or start the broker after the network is up";
-    for broker in brokers {
-        let advertises_loopback = broker
-            .values
-            .host("brokerIP1")
-            .map_or_else(|name| name == "localhost", |ip| ip.is_loopback() || ip.is_unspecified());
-        if container.bind.is_loopback() && !advertises_loopback {
-            warnings.push(&broker.values.location("brokerIP1"), "brokerIP1", WARNING);
-        } else if advertises_loopback && !container.bind.is_loopback() && !broker.values.is_set("brokerIP1") {
-            warnings.push(&broker.values.location("brokerIP1"), "brokerIP1", ONLY_LOOPBACK_WARNING);
-        }
-    }
-}
-
 /// Checks that the commit log directory is a single path that does not overlap the broker's other store files.
 fn check_store_paths(values: &Values, errors: &mut Errors) {
     let root = values.path("storePathRootDir");
@@ -411,6 +392,17 @@ pub(crate) fn check_process_ports(config: &Config, errors: &mut Errors) {
 /// Returns the ports of the container, NameServer, Controller, HTTP endpoint and Proxy.
 pub(crate) fn process_port_numbers(config: &Config) -> Vec<u16> {
     process_ports(config).iter().map(|claim| claim.port).collect()
+}
+
+/// Returns the first port that two processes on one machine would both open, as an error.
+pub(crate) fn first_shared_port(one: &Config, other: &Config) -> Option<Error> {
+    let [taken, wanted] = [one, other].map(|config| {
+        let of_brokers = config.brokers.iter().flat_map(|broker| broker_ports(broker, config.container.bind));
+        Vec::from_iter(process_ports(config).into_iter().chain(of_brokers).filter(|claim| claim.port != 0))
+    });
+    let mut errors = Errors::default();
+    wanted.iter().for_each(|claim| check_port_is_free(&taken, claim, &mut errors));
+    errors.0.into_iter().next()
 }
 
 /// A port on which a component will listen.

@@ -44,8 +44,10 @@ impl Masters {
         Ok(Command { body: body.into(), ..Command::default() })
     }
 
-    async fn set_maintenance(&self, state: MaintenanceFields) -> Result<(), String> {
+    async fn set_maintenance(&self, mut state: MaintenanceFields) -> Result<(), String> {
         let markers = self.markers.lock().await;
+        // A host with only a NameServer or a Proxy has no role to keep away, and no place for a marker.
+        state.ends_at_restart |= state.is_on && self.all_store_dirs().is_empty();
         if !state.is_on {
             let removed = markers.remove(self.all_store_dirs()).await;
             removed.map_err(|reason| format!("the maintenance cannot be ended ({reason}); fix that and try again"))?;

@@ -8,6 +8,7 @@
 //! depends only on ids and addresses, never on the order of tables or lists, and an explicit key replaces it.
 
 mod brokers;
+mod contradictions;
 mod hosts;
 mod remote;
 mod servers;
