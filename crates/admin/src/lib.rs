@@ -106,7 +106,7 @@ pub use {
     copy::MessageCopy,
     groups::is_system as is_system_group,
     health::{
-        ArchiveCondition, ArchiveFault, Finding, FindingKind, ReplicaState, Subject, describe_drift, describe_lack,
+        ArchiveCondition, ArchiveFault, Finding, FindingKind, Subject, describe_drift, describe_lack,
         describe_store_findings,
     },
     inventory::Inventory,

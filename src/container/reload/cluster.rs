@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mqcontainer_admin::ReplicaState;
+use mqcontainer_admin::placement::Replica;
 use mqcontainer_broker::Duty;
 use mqcontainer_config::{Broker, Config};
 use mqcontainer_protocol::ids::BrokerIdentity;
@@ -49,7 +49,7 @@ impl Reloader {
         let names = Vec::from_iter(subjects.keys().map(|name| (*name).to_owned()));
         let queries = Vec::from_iter(subjects.into_values().map(|broker| self.replicas_elsewhere(broker)));
         let results = join_all(queries).await;
-        let elsewhere: BTreeMap<String, Option<Vec<ReplicaState>>> = names.into_iter().zip(results).collect();
+        let elsewhere: BTreeMap<String, Option<Vec<Replica>>> = names.into_iter().zip(results).collect();
         for broker in running.iter_mut() {
             broker.replicas_elsewhere = elsewhere.get(&broker.config.identity.name).cloned().flatten();
         }
@@ -100,17 +100,17 @@ impl Reloader {
     }
 
     /// Returns the registered replicas of `broker` in other containers, or `None` if no NameServer responds.
-    pub(super) async fn replicas_elsewhere(&self, broker: &Broker) -> Option<Vec<ReplicaState>> {
+    pub(super) async fn replicas_elsewhere(&self, broker: &Broker) -> Option<Vec<Replica>> {
         let name = &broker.identity.name;
         let admin = self.shared.admin_client(broker).with_timeout(QUERY_TIMEOUT);
         let has_address_server = self.current_config.lock().config.container.address_server.is_some();
         if admin.namesrvs().is_empty() && !has_address_server {
             return Some(Vec::new());
         }
-        let mut replicas = admin.replica_states(name).await.ok()?;
+        let mut replicas = admin.survey_group(name).await.ok()?.map(|group| group.replicas).unwrap_or_default();
         let mut here = self.supervisor.brokers();
         here.retain(|other| other.identity.name == *name);
-        let is_here = |ReplicaState { broker: registered, container, is_running, .. }: &ReplicaState| match container {
+        let is_here = |Replica { broker: registered, container, is_running, .. }: &Replica| match container {
             Some(container) => *container == self.shared.process_status.incarnation(),
             // This registration is left over from the broker's last run.
             None if !is_running && registered.address == broker.client_endpoint() => true,

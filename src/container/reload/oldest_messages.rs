@@ -1,7 +1,7 @@
 //! Whether a replica that is to be removed has messages that the others lack. A replica counts as in sync once it has the
 //! end of the log, even if a smaller disk or size limit has made it delete the start.
 
-use mqcontainer_admin::ReplicaState;
+use mqcontainer_admin::placement::Replica;
 use mqcontainer_config::Broker;
 
 use super::Reloader;
@@ -17,7 +17,7 @@ impl Reloader {
         &self,
         old: &Broker,
         remaining: &[Broker],
-        elsewhere: Option<&[ReplicaState]>,
+        elsewhere: Option<&[Replica]>,
     ) -> Option<String> {
         if remaining.iter().any(|other| other.identity.name == old.identity.name) {
             return None;
@@ -33,6 +33,6 @@ impl Reloader {
     }
 }
 
-fn earliest_log_start(replicas: &[ReplicaState]) -> Option<i64> {
+fn earliest_log_start(replicas: &[Replica]) -> Option<i64> {
     replicas.iter().filter_map(|replica| replica.condition).filter(|it| it.is_in_sync()).map(|it| it.log_start.0).min()
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mqcontainer_admin::ReplicaState;
+use mqcontainer_admin::placement::Replica;
 use mqcontainer_broker::Duty;
 use mqcontainer_config::keys::Section;
 use mqcontainer_config::{Broker, Config, KeyChange, Role};
@@ -33,7 +33,7 @@ pub(super) struct RunningBroker {
     pub voters: Option<BTreeSet<MemberId>>,
     pub is_ready: bool,
     /// The registered replicas of this name in other containers, or `None` if they are unknown.
-    pub replicas_elsewhere: Option<Vec<ReplicaState>>,
+    pub replicas_elsewhere: Option<Vec<Replica>>,
 }
 
 impl RunningBroker {

@@ -1,9 +1,10 @@
-//! Collects the reports from which [`can_stop`] decides whether a broker name keeps working after a change.
+//! Describes a step as an [`Absence`], with the number of replicas that sends will need after the change.
 
-use mqcontainer_admin::ReplicaState;
+use mqcontainer_admin::placement::Replica;
+use mqcontainer_admin::placement::absence::Absence;
 use mqcontainer_broker::{follower_id, replicas_needed};
 use mqcontainer_config::{Broker, Dledger, Role};
-use mqcontainer_protocol::body::condition::{Condition, Stop, StopVerdict, can_stop};
+use mqcontainer_protocol::body::condition::{Condition, StopVerdict};
 use mqcontainer_protocol::raft::MemberId;
 
 use super::plan::{RunningBroker, are_replicas};
@@ -40,8 +41,8 @@ impl RunningBroker {
         let remote_master = self.elsewhere().find(|replica| replica.broker.is_master());
         let needed = match (local_master, remote_master) {
             (Some(master), _) => replicas_needed(&master.config),
-            (None, Some(ReplicaState { replicas_needed: Some(needed), .. })) => *needed,
-            (None, Some(ReplicaState { condition: None, .. })) => return StopVerdict::Unknown,
+            (None, Some(Replica { replicas_needed: Some(needed), .. })) => *needed,
+            (None, Some(Replica { condition: None, .. })) => return StopVerdict::Unknown,
             (None, None) if self.replicas_elsewhere.is_none() => return StopVerdict::Unknown,
             // Java and older releases do not report the number, but replicas usually have the same settings.
             (None, _) => replicas_needed(&self.config),
@@ -83,23 +84,17 @@ impl RunningBroker {
 
     /// Judges a group that consists of the ready replicas `here` and those in other containers.
     fn judge(&self, here: impl Iterator<Item = Condition>, needed: usize) -> StopVerdict {
-        // A maintenance of this container does not stop one of its replicas while the reload restarts another.
-        let here = here.map(|report| Condition { is_in_maintenance: false, ..report });
-        let staying = Vec::from_iter(here.chain(self.elsewhere().filter_map(|replica| replica.condition)));
-        let unknown = match &self.replicas_elsewhere {
-            Some(replicas) => replicas.iter().filter(|replica| replica.condition.is_none()).count(),
-            None => usize::MAX,
-        };
-        can_stop(Stop {
+        let absence = Absence {
             leaving: &[self.report],
-            staying: &staying,
-            unknown,
+            staying_here: &Vec::from_iter(here),
+            elsewhere: self.replicas_elsewhere.as_ref().map(Vec::from_iter),
             needed,
             is_elected: self.config.uses_elections(),
-        })
+        };
+        absence.verdict()
     }
 
-    pub(super) fn elsewhere(&self) -> impl Iterator<Item = &ReplicaState> {
+    pub(super) fn elsewhere(&self) -> impl Iterator<Item = &Replica> {
         self.replicas_elsewhere.iter().flatten()
     }
 }

@@ -1,6 +1,6 @@
 //! Whether a broker may take its place in the routes, next to the replicas that other containers have registered.
 
-use mqcontainer_admin::ReplicaState;
+use mqcontainer_admin::placement::Replica;
 use mqcontainer_config::Broker;
 
 const NOT_CHECKED: &str =
@@ -19,11 +19,11 @@ pub(in crate::container) enum RouteVerdict {
 }
 
 /// Decides whether `new` may register. `elsewhere` is `None` if the replicas are unknown.
-pub(super) fn check(new: &Broker, elsewhere: Option<&[ReplicaState]>) -> RouteVerdict {
+pub(super) fn check(new: &Broker, elsewhere: Option<&[Replica]>) -> RouteVerdict {
     let Some(others) = elsewhere else { return RouteVerdict::Risky(NOT_CHECKED.to_owned()) };
     let label = new.log_label();
     let mut risk = None;
-    for ReplicaState { broker: other, is_running, .. } in others {
+    for Replica { broker: other, is_running, .. } in others {
         let address = &other.address;
         if other.cluster != new.identity.cluster {
             let cluster = &other.cluster;
@@ -50,7 +50,7 @@ pub(super) fn check(new: &Broker, elsewhere: Option<&[ReplicaState]>) -> RouteVe
 }
 
 /// New DLedger members that are a majority of their list could elect a leader among themselves.
-fn second_group(new: &Broker, others: &[ReplicaState]) -> Option<String> {
+fn second_group(new: &Broker, others: &[Replica]) -> Option<String> {
     let group = new.dledger.as_ref()?;
     let running = others.iter().find(|other| !other.peers.is_empty())?;
     let unknown = group.voters().filter(|voter| !running.peers.contains(voter)).count();

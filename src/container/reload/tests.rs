@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use mqcontainer_admin::ReplicaState;
+use mqcontainer_admin::placement::Replica;
 use mqcontainer_broker::Duty;
 use mqcontainer_config::{Broker, Config};
 use mqcontainer_protocol::body::condition::{Condition as Report, Participation};
@@ -40,12 +40,14 @@ fn running(config: &Config, conditions: &[Condition]) -> Vec<RunningBroker> {
 }
 
 /// Returns a replica in another container that is in sync.
-fn remote(id: i64) -> ReplicaState {
+fn remote(id: i64) -> Replica {
     let mut broker = mqcontainer_admin::Broker::from_address("10.0.0.1:7000");
     broker.cluster = "DefaultCluster".to_owned();
     broker.id = id;
-    ReplicaState {
+    Replica {
         broker,
+        id: None,
+        priority: i32::MAX,
         is_running: true,
         container: None,
         condition: Some(Report::default()),
@@ -189,7 +191,7 @@ fn a_removal_says_if_it_takes_the_last_replica_or_one_that_sends_need() {
 
 #[test]
 fn a_new_broker_must_not_displace_a_registered_one() {
-    let check = |table: &str, other: ReplicaState| super::routes::check(&load(table).brokers[0], Some(&[other]));
+    let check = |table: &str, other: Replica| super::routes::check(&load(table).brokers[0], Some(&[other]));
     let beside_master = |lines: &str| check(&broker("a", 7000, lines), remote(0));
     let slave = "brokerId = 1\nbrokerRole = 'SLAVE'";
     assert!(matches!(beside_master(""), Refused(reason) if reason.contains("already registered at 10.0.0.1:7000")));
@@ -200,16 +202,16 @@ fn a_new_broker_must_not_displace_a_registered_one() {
             matches!(beside_master(&format!("{slave}\n{key} = '{value}'")), Refused(reason) if reason.contains(key))
         );
     }
-    let silent = ReplicaState { is_running: false, ..remote(0) };
+    let silent = Replica { is_running: false, ..remote(0) };
     assert!(matches!(check(&broker("a", 7000, ""), silent), Risky(risk) if risk.contains("does not respond")));
-    let leader = |peers| ReplicaState { peers, ..remote(0) };
+    let leader = |peers| Replica { peers, ..remote(0) };
     assert!(matches!(check(&members(1, 3), leader(vec![2])), Risky(risk) if risk.contains("a second group")));
     assert_eq!(check(&members(1, 3), leader(vec![1, 2])), Safe);
 }
 
 #[test]
 fn only_replicas_that_are_known_to_be_in_sync_count() {
-    let risk = |old: &str, condition: Condition, new: &str, elsewhere: Option<Vec<ReplicaState>>| {
+    let risk = |old: &str, condition: Condition, new: &str, elsewhere: Option<Vec<Replica>>| {
         let process = load(old);
         let mut brokers = running(&process, &[condition]);
         brokers[0].replicas_elsewhere = elsewhere;
@@ -227,8 +229,8 @@ fn only_replicas_that_are_known_to_be_in_sync_count() {
         (Some(Report { is_disk_unhealthy: true, ..healthy }), Some("sends fail")),
         (None, Some("could not be checked")),
     ] {
-        let second = ReplicaState { condition, ..remote(2) };
-        let both = vec![ReplicaState { replicas_needed: Some(2), ..remote(0) }, second.clone()];
+        let second = Replica { condition, ..remote(2) };
+        let both = vec![Replica { replicas_needed: Some(2), ..remote(0) }, second.clone()];
         assert_eq!(risk(&slave(1, ""), REPLICA, &other, Some(both.clone())), expected);
         assert_eq!(risk(&members(1, 3), REPLICA, &other, Some(both)), expected);
         assert_eq!(risk(&master, LONE_MASTER, &raised, Some(vec![second])), expected);

@@ -10,7 +10,6 @@ mod drift;
 mod finding;
 mod missing;
 mod placement;
-mod replica_states;
 mod rules;
 mod store;
 #[cfg(test)]
@@ -35,7 +34,6 @@ use mqcontainer_protocol::body::route::ExtendedClusterInfo;
 use mqcontainer_protocol::body::stats::HaRuntimeInfo;
 use mqcontainer_protocol::headers::operations::{ContainerFields, ProcessStatus, UsageFields, runtime_key};
 use mqcontainer_protocol::headers::placement::MaintenanceFields;
-pub use replica_states::ReplicaState;
 pub use store::describe_store_findings;
 
 /// The state of a cluster.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mqcontainer_config::{Peer, parse_member_number};
+use mqcontainer_protocol::body::condition::Participation;
 use mqcontainer_protocol::headers::placement::ReplicaFields;
 use mqcontainer_protocol::ids::millis;
 
@@ -11,7 +12,7 @@ use super::condition::check_conditions;
 use super::{Finding, Report, Subject};
 use crate::client::concurrently;
 use crate::placement::{Group, Mode, Replica, spread};
-use crate::{AdminClient, Error, ReplicaGroup};
+use crate::{AdminClient, Error, ReplicaGroup, RuntimeInfo};
 
 /// How long after an election the former master may be missing from the NameServers. It exceeds the registration's
 /// `DEMOTION_DELAY`.
@@ -29,13 +30,22 @@ impl AdminClient {
         let reports = self.fetch_settled_reports(is_wanted).await?;
         match reports.iter().filter_map(|report| report.runtime.as_ref().err()).find(|error| error.is_denial()) {
             Some(denial) => Err(denial.clone()),
-            None => Ok(groups(&reports)),
+            None => Ok(surveyed_groups(&reports)),
         }
+    }
+
+    /// Like [`AdminClient::survey`] for one name, but a replica that refuses the caller counts as unknown.
+    ///
+    /// # Errors
+    /// No NameServer responds.
+    #[doc(hidden)]
+    pub async fn survey_group(&self, name: &str) -> Result<Option<Group>, Error> {
+        Ok(surveyed_groups(&self.fetch_settled_reports(|other| other == name).await?).pop())
     }
 
     /// Returns the reports of the broker names that `is_wanted` selects. Right after a handover, it waits for the former
     /// master to register as a slave, so that it does not count as down.
-    pub(super) async fn fetch_settled_reports(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Report>, Error> {
+    async fn fetch_settled_reports(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Report>, Error> {
         let deadline = self.clock.monotonic() + REGISTRATION_WAIT;
         loop {
             let mut registered = self.replica_groups().await?;
@@ -97,7 +107,10 @@ impl Report {
             broker: self.broker.clone(),
             id: fields.id,
             container: self.container.incarnation,
+            is_running: self.runtime.as_ref().err().is_none_or(Error::is_denial),
             condition: self.condition(),
+            replicas_needed: fields.replicas_needed.and_then(|needed| needed.try_into().ok()),
+            peers: self.peers().unwrap_or_default(),
             priority: priority.unwrap_or(i32::MAX),
         }
     }
@@ -122,6 +135,26 @@ fn groups(reports: &[Report]) -> Vec<Group> {
         }
     };
     reports.chunk_by(|a, b| a.broker.name == b.broker.name).map(group).collect()
+}
+
+/// Returns the groups on which a stop or a handover may rely. A Java slave does not say whether it has caught up, and
+/// its master does not say which link is whose, so it counts as in sync only if all links are.
+fn surveyed_groups(reports: &[Report]) -> Vec<Group> {
+    let mut groups = groups(reports);
+    for (group, reports) in groups.iter_mut().zip(reports.chunk_by(|a, b| a.broker.name == b.broker.name)) {
+        let links = reports.iter().filter_map(|it| it.replication.as_ref()).flat_map(|it| &it.ha_connection_info);
+        if links.filter(|link| link.in_sync).count() + 1 >= reports.len() {
+            continue;
+        }
+        for (replica, report) in group.replicas.iter_mut().zip(reports) {
+            if let Some(slave) = replica.condition.as_mut().filter(|it| it.participation == Participation::InSync)
+                && !report.runtime.as_ref().is_ok_and(RuntimeInfo::has_own_keys)
+            {
+                slave.participation = Participation::CatchingUp;
+            }
+        }
+    }
+    groups
 }
 
 /// Reports containers in maintenance, incomplete replicas, conflicting preferences and an uneven spread of the masters.

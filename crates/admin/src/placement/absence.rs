@@ -1,9 +1,35 @@
 //! Decides whether the broker names of a container can do without it.
 
-use mqcontainer_protocol::body::condition::{Stop, StopVerdict, can_stop};
+use mqcontainer_protocol::body::condition::{Condition, Stop, StopVerdict, can_stop};
 use mqcontainer_protocol::body::maintenance::Assessment;
 
 use super::{Group, Mode, Replica, conditions};
+
+/// The stop of a container's replicas of one broker name: of all in a maintenance, and of one in a reload.
+pub struct Absence<'a> {
+    /// The replicas that stop.
+    pub leaving: &'a [Condition],
+    /// The replicas that keep running in the same container.
+    pub staying_here: &'a [Condition],
+    /// The surveyed replicas in other containers, or `None` if the survey has failed.
+    pub elsewhere: Option<Vec<&'a Replica>>,
+    /// The fewest replicas with which a send is acknowledged.
+    pub needed: usize,
+    /// Whether the group elects its master.
+    pub is_elected: bool,
+}
+
+impl Absence<'_> {
+    /// Decides what the stop means for clients.
+    pub fn verdict(&self) -> StopVerdict {
+        let reported = conditions(self.elsewhere.iter().flatten().copied());
+        let unknown = self.elsewhere.as_ref().map_or(usize::MAX, |replicas| replicas.len() - reported.len());
+        // A container's own maintenance does not stop one of its replicas while it restarts another.
+        let here = self.staying_here.iter().map(|report| Condition { is_in_maintenance: false, ..*report });
+        let staying = &Vec::from_iter(here.chain(reported));
+        can_stop(Stop { leaving: self.leaving, staying, unknown, needed: self.needed, is_elected: self.is_elected })
+    }
+}
 
 /// Assesses the stop of the process with the incarnation `container`. `names` are those of its ready brokers.
 pub fn assess<'a>(groups: &[Group], container: i64, names: impl IntoIterator<Item = &'a String>) -> Assessment {
@@ -47,14 +73,15 @@ fn assess_group(group: &Group, container: i64, assessment: &mut Assessment) {
         return;
     };
     let is_master_here = master.container == Some(container);
-    let verdict = can_stop(Stop {
+    let absence = Absence {
         leaving: &conditions(here.iter().copied()),
-        staying: &conditions(others.iter().copied()),
-        // A maintenance does not rely on a replica that has not responded.
-        unknown: 0,
+        staying_here: &[],
+        // A maintenance cannot be confirmed on the chance that a silent replica works, so it counts as down.
+        elsewhere: Some(others.iter().copied().filter(|replica| replica.condition.is_some()).collect()),
         needed: *replicas_needed,
         is_elected: group.mode != Mode::MasterSlave,
-    });
+    };
+    let verdict = absence.verdict();
     let reason = if is_master_here && group.mode == Mode::MasterSlave {
         "it is in neither DLedger nor Controller mode"
     } else if here.len() >= group.size {

@@ -47,8 +47,14 @@ pub struct Replica {
     pub id: Option<i64>,
     /// The incarnation of the replica's process.
     pub container: Option<i64>,
+    /// Whether a process has responded at the address, even if with a denial.
+    pub is_running: bool,
     /// What the replica reports, or `None` if it does not respond.
     pub condition: Option<Condition>,
+    /// The fewest replicas with which it would acknowledge a send as master.
+    pub replicas_needed: Option<usize>,
+    /// The member numbers in its `dLegerPeers`.
+    pub peers: Vec<u32>,
     /// The configured preference as master. The smallest value is the best.
     pub priority: i32,
 }

@@ -12,7 +12,10 @@ fn group(containers: &[i64]) -> Group {
         broker: Broker { id, ..Broker::from_address(&container.to_string()) },
         id: Some(id),
         container: Some(*container),
+        is_running: true,
         condition: Some(Condition::default()),
+        replicas_needed: None,
+        peers: Vec::new(),
         priority: i32::MAX,
     };
     Group {
