@@ -253,6 +253,7 @@ pub(super) fn build(
         listed_address: document.listed_address.clone(),
         cluster_host: document.cluster_host.clone(),
         listed_hosts: document.listed_hosts.clone(),
+        listed_brokers: document.listed_replicas.keys().cloned().collect(),
         declarations,
         defaults,
         written_keys: WrittenKeys::new(document),

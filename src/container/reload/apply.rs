@@ -16,7 +16,7 @@ use mqcontainer_protocol::ids::{BrokerIdentity, Millis};
 use tokio::sync::OwnedRwLockWriteGuard;
 use tokio_util::sync::CancellationToken;
 
-use super::plan::{Condition, Step, Work, are_replicas, is_replaced};
+use super::plan::{Condition, Step, Work, are_replicas, is_replaced, is_retired};
 use super::{BROKER_TIMEOUT, Caller, Prepared, Reloader, departure, live_state};
 use crate::container::{BrokerStatus, CONTAINER_OWNER, Error, State};
 
@@ -176,7 +176,8 @@ impl Run {
         file: &Config,
     ) -> Result<StepOutcome, String> {
         let mut voter_note = None;
-        if self.has_remaining_replicas(old, step, file).await {
+        let is_retired = is_retired(old, file);
+        if !is_retired && self.has_remaining_replicas(old, step, file).await {
             if old.uses_elections() {
                 let advice = "; to remove all replicas of a broker, remove the master last";
                 self.wait_for_successor(&old.identity).await.map_err(|reason| reason + advice)?;
@@ -195,7 +196,7 @@ impl Run {
         supervisor.remove(&old.identity).await.map_err(|error| error.to_string())?;
         self.reloader.history.lock().unproven.remove(&old.identity);
         let replica_id = status.controller_mode_status().and_then(|replica| replica.id);
-        let note = departure::announce(shared, old, replica_id).await.err().or(voter_note);
+        let note = departure::announce(shared, old, replica_id, is_retired).await.err().or(voter_note);
         Ok(note.map_or(StepOutcome::Complete, StepOutcome::NeedsFollowUp))
     }
 

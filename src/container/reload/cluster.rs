@@ -36,7 +36,7 @@ impl Reloader {
         let mut subjects: BTreeMap<&str, &Broker> = BTreeMap::new();
         for step in &draft.steps {
             let subject = match &step.work {
-                Work::Remove(old) => Some(old),
+                Work::Remove(old) if !plan::is_retired(old, file) => Some(old),
                 Work::Restart(new) if hands_over(new, running) => Some(new),
                 work => work.new_settings().filter(|_| step.is_unchecked() || step.changes_routes()),
             };

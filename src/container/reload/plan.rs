@@ -19,6 +19,7 @@ const NO_HANDOVER: &str = "no other replica can take over, so sends fail until t
 const NO_QUORUM: &str = "too few other replicas are in sync, so sends fail until this one is back";
 const NEEDED_REPLICA: &str = "too few other replicas are in sync, so sends fail without this one";
 const NEEDED_MASTER: &str = "no other replica can take over, so sends fail without this master";
+const NAME_FORGOTTEN: &str = "the Controller may forget the name, so that another replica would begin empty";
 const TOO_FEW_REPLICAS: &str = "fewer replicas are in sync than the master will wait for, so sends fail";
 
 /// A broker of the running container.
@@ -252,9 +253,21 @@ fn removal(old: &RunningBroker, kept: &[&RunningBroker], file: &Config) -> Step 
     let config = &old.config;
     let mut risks =
         vec![format!("the file does not have this broker; its store stays in {}", config.store.root.display())];
-    risks.extend(removal_risks(old, kept, &file.brokers));
+    if is_retired(config, file) {
+        let name = &config.identity.name;
+        risks.push(format!("no host keeps {name}, so sends to it fail and its messages become unavailable"));
+        risks.extend(config.controller_mode.is_some().then(|| NAME_FORGOTTEN.to_owned()));
+    } else {
+        risks.extend(removal_risks(old, kept, &file.brokers));
+    }
     let phase = if old.is_master() { Phase::RemoveMaster } else { Phase::RemoveReplica };
     Step { risks, ..Step::new(Work::Remove(Arc::clone(config)), Vec::new(), phase) }
+}
+
+/// Returns whether a cluster file removes `old` from all hosts. No replica then needs a successor or a majority, so the
+/// hosts can reload in any order.
+pub(super) fn is_retired(old: &Broker, file: &Config) -> bool {
+    file.cluster_host.is_some() && !file.listed_brokers.contains(&old.identity.name)
 }
 
 /// Returns whether one of the `remaining` brokers takes over the store of `old`.
@@ -277,7 +290,7 @@ pub(super) fn removal_risks(old: &RunningBroker, kept: &[&RunningBroker], remain
     } else if !has_replica && old.replicas_elsewhere.as_ref().is_some_and(Vec::is_empty) {
         let mut risks = vec![format!("no other replica of {name} is running, so its messages become unavailable")];
         if config.controller_mode.is_some() {
-            risks.push("the Controller may forget the name, so that another replica would begin empty".to_owned());
+            risks.push(NAME_FORGOTTEN.to_owned());
         }
         return risks;
     } else if !has_replica {

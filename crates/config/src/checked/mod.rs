@@ -78,6 +78,9 @@ pub struct Config {
     /// The names of all hosts of a cluster file.
     #[doc(hidden)]
     pub listed_hosts: Vec<String>,
+    /// The names of the brokers on all hosts of a cluster file.
+    #[doc(hidden)]
+    pub listed_brokers: Vec<String>,
     /// The locations at which the brokers are declared, used to advise operators who add or remove a broker.
     pub(crate) declarations: BrokerDeclarations,
     /// `[defaults]`, kept for brokers that are added at run time.
