@@ -54,6 +54,7 @@ mod masters;
 mod peer_names;
 mod process;
 mod reload;
+pub(crate) mod secured_stores;
 mod shared;
 mod supervisor;
 #[cfg(test)]
@@ -249,6 +250,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         link_security,
         client: Client::new(&CONTAINER_OWNER.into(), &transport, Arc::clone(&env.clock), &env.tasks, None),
         security: config.security.clone(),
+        process_access: secured_stores::ProcessAccess::of(&config),
         access: access.clone(),
         archive: mqcontainer_broker::ArchiveResources::new(&config.archive),
         disk_shares: DiskShares::expecting(config.brokers.iter().map(|it| it.store.commit_log.clone())),

@@ -42,6 +42,8 @@ pub(crate) struct Shared {
     pub(crate) client: Client,
     /// The container's credentials and the settings of its ports.
     pub(crate) security: Security,
+    /// The access control outside the brokers, which each store compares with its record.
+    pub(crate) process_access: super::secured_stores::ProcessAccess,
     /// The audit log and the guards that enforce access control on the ports.
     pub(crate) access: Access,
     /// The bucket, cache and threads of the brokers' archives.

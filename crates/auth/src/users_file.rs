@@ -50,6 +50,11 @@ struct Envelope {
     content: Content,
 }
 
+/// Returns whether the file has a user that a configuration created, whose stamp is negative. The file may be damaged.
+pub fn has_seed(bytes: &[u8]) -> bool {
+    String::from_utf8_lossy(bytes).contains(r#""since":-"#)
+}
+
 /// Returns the bytes of the file.
 pub fn encode(content: &Content) -> Vec<u8> {
     let mut bytes =

@@ -39,6 +39,11 @@ pub(super) fn build(
     values.expand_home("audit.file", host_env);
     check_credentials(&values, &mut diagnostics.errors);
     check_ports(&values, &mut diagnostics.errors);
+    if values.bool("allow_open_access") {
+        const WARNING: &str =
+            "this file can open a secured store without a confirmation; remove the key after the start";
+        diagnostics.warnings.push(&values.location("allow_open_access"), "allow_open_access", WARNING);
+    }
     Some(Security::from_values(&values))
 }
 

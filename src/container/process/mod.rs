@@ -34,7 +34,7 @@ use mqcontainer_observe::logs;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::supervisor::store_dirs::check_host_name;
-use super::{Container, StartError, State};
+use super::{Container, StartError, State, secured_stores};
 use notifications::Phase;
 pub(crate) use reporter::Announcer;
 use reporter::Reporter;
@@ -141,7 +141,7 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
     let status_file = StatusFile::create(&options.roles).inspect_err(|error| {
         tracing::warn!(%error, "cannot publish the status, so `mqcontainer health` and mqshutdown miss this process");
     });
-    if let Err(reason) = check_host_name(&config, env).await {
+    if let Err(reason) = tokio::try_join!(check_host_name(&config, env), secured_stores::check_process(&config, env)) {
         return report_start_failure(&reason);
     }
     let startup_config = config.clone();

@@ -79,6 +79,7 @@ impl Run {
         for change in &description.pending {
             tracing::warn!(change, "this change needs a new process; restart the container to apply it");
         }
+        self.reloader.record_access_control(&file).await;
         for (step, shown) in plan.steps.iter().zip(&description.steps) {
             self.record(wire::State::Running, None);
             let result = self.run_step(step, &plan.steps[self.index..], &file).await;
@@ -114,6 +115,7 @@ impl Run {
             }
         }
         match &step.work {
+            Work::PermitOpening(stores) => self.reloader.permit_opening(stores.clone()).await?,
             Work::UpdateProcess(section) => self.update_process(*section, file).await,
             Work::UpdateDefaults => Arc::make_mut(&mut self.reloader.current_config.lock().config).adopt_defaults(file),
             Work::Update(new) => self.update(new).await?,

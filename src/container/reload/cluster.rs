@@ -72,6 +72,9 @@ impl Reloader {
                 }
             }
         }
+        if let Some(step) = self.plan_opening(running, file).await {
+            plan.steps.insert(0, step);
+        }
         Ok(plan)
     }
 

@@ -21,6 +21,7 @@ mod cluster;
 mod departure;
 mod majority;
 mod oldest_messages;
+mod opening;
 mod pending;
 mod plan;
 mod quorum;

@@ -14,6 +14,7 @@ use mqcontainer_protocol::raft::MemberId;
 
 use super::pending::PendingSettings;
 use super::quorum::{NOT_CHECKED, listed_members, risk_of};
+use crate::container::secured_stores::StoreAccess;
 
 const NO_HANDOVER: &str = "no other replica can take over, so sends fail until the master is back";
 const NO_QUORUM: &str = "too few other replicas are in sync, so sends fail until this one is back";
@@ -83,6 +84,8 @@ pub(super) struct Step {
 /// What a step does. Except in `Remove`, a broker's settings are those of the file.
 #[derive(Clone, Debug)]
 pub(super) enum Work {
+    /// Lets these stores start with less access control, now or in the next process.
+    PermitOpening(Vec<StoreAccess>),
     UpdateProcess(Section),
     UpdateDefaults,
     Update(Arc<Broker>),
@@ -114,7 +117,7 @@ impl Work {
     pub(super) fn new_settings(&self) -> Option<&Arc<Broker>> {
         match self {
             Work::Update(broker) | Work::Add(broker) | Work::Restart(broker) => Some(broker),
-            Work::UpdateProcess(_) | Work::UpdateDefaults | Work::Remove(_) => None,
+            Work::PermitOpening(_) | Work::UpdateProcess(_) | Work::UpdateDefaults | Work::Remove(_) => None,
         }
     }
 }
@@ -122,6 +125,10 @@ impl Work {
 impl Step {
     fn new(work: Work, changes: Vec<KeyChange>, phase: Phase) -> Step {
         Step { work, changes, requires_replicas: false, risks: Vec::new(), phase }
+    }
+
+    pub(super) fn opening(stores: Vec<StoreAccess>, risks: Vec<String>) -> Step {
+        Step { risks, ..Step::new(Work::PermitOpening(stores), Vec::new(), Phase::Update) }
     }
 
     /// Returns whether the operator is told that stopping the broker can make sends fail.
@@ -144,6 +151,7 @@ impl Step {
     /// Returns the step as the operator sees it.
     pub(super) fn describe(&self) -> wire::Step {
         let (action, target) = match &self.work {
+            Work::PermitOpening(_) => (Action::Update, "the access control of the stores".to_owned()),
             Work::UpdateProcess(section) => (Action::Update, section.title().to_owned()),
             Work::UpdateDefaults => (Action::Update, "[defaults]".to_owned()),
             Work::Update(broker) => (Action::Update, broker.log_label()),
@@ -438,7 +446,7 @@ impl Draft {
             Work::Update(other) | Work::Restart(other) => {
                 step.requires_replicas && are_replicas(&other.identity, &new.identity)
             }
-            Work::UpdateProcess(_) | Work::UpdateDefaults | Work::Add(_) => false,
+            Work::PermitOpening(_) | Work::UpdateProcess(_) | Work::UpdateDefaults | Work::Add(_) => false,
         };
         self.held.iter().any(|held| matches!(&held.step.work, Work::Add(new) if relies_on(new)))
     }
@@ -459,7 +467,7 @@ impl Draft {
             match &step.work {
                 Work::Remove(old) => drop(brokers.remove(&old.identity)),
                 Work::Add(new) | Work::Restart(new) => drop(brokers.insert(new.identity.clone(), Arc::clone(new))),
-                Work::UpdateProcess(_) | Work::UpdateDefaults | Work::Update(_) => {}
+                Work::PermitOpening(_) | Work::UpdateProcess(_) | Work::UpdateDefaults | Work::Update(_) => {}
             }
             self.steps.push(step);
         }

@@ -70,6 +70,7 @@ impl Fixture {
         let registrar = Registrar::start(name_servers, &env, &transport);
         let link_security = mqcontainer_replication::link::security::LinkSecurity::unsecured(&env);
         let shared = Arc::new(Shared {
+            process_access: Default::default(),
             access: mqcontainer_ports::access::Access::start(&config.security, &env).unwrap(),
             port_table: PortTable::new(&transport, &env.tasks),
             registrar,

@@ -40,6 +40,8 @@ pub struct Security {
     pub trusted_proxies: AddressList,
     /// `audit`: the audit log's file, or `None` to write audit records to the ordinary log.
     pub audit: Option<LogFile>,
+    /// `allow_open_access`: whether a store may start with less access control than it last ran with.
+    pub allows_open_access: bool,
 }
 
 /// Access to one kind of port.
@@ -108,6 +110,7 @@ impl Security {
             http_user: credentials("http.user", "http.password"),
             alternate_http_user: credentials("http.user", "http.alternate_password"),
             trusted_proxies: values.networks("trusted_proxies"),
+            allows_open_access: values.bool("allow_open_access"),
             audit: values.optional_path("audit.file").map(|path| LogFile {
                 path,
                 size: values.number("audit.size"),

@@ -26,6 +26,12 @@ pub(super) const KEYS: &[Key] = &[
         "How much directory switches on. To close a running cluster, take all containers through the stages in order.",
     ),
     Key::new(
+        "allow_open_access",
+        Kind::Bool,
+        "false",
+        "Let a store start with less access control than it last ran with in a cluster file. Remove the key afterwards.",
+    ),
+    Key::new(
         "access_key",
         Kind::Text,
         "",

@@ -93,6 +93,7 @@ table! {
     QUARANTINE         = "set-aside",               Backup::Omitted, Restore::Kept;
     LOSSES             = "losses",                  Backup::Omitted, Restore::Kept;
     MAINTENANCE        = "maintenance",             Backup::Omitted, Restore::Kept;
+    ACCESS_CONTROL     = "access-control",          Backup::Omitted, Restore::Kept;
     OWNER              = "owner",                   Backup::Omitted, Restore::OwnStep;
     RESTORE_MARKER     = "restoring",               Backup::Omitted, Restore::OwnStep;
     RESYNC_MARKER      = "give-way",                Backup::Omitted, Restore::OwnStep;

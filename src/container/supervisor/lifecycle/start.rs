@@ -17,6 +17,7 @@ use super::{LifecycleTask, RunningBroker, StopReason};
 use crate::cluster::escape;
 use crate::container::dledger::group_member::DledgerMember;
 use crate::container::dledger::peers;
+use crate::container::secured_stores::on_pool;
 use crate::container::supervisor::own_address;
 use crate::container::supervisor::ports::{BrokerPorts, StartupGate};
 use crate::container::supervisor::registration::registration;
@@ -31,6 +32,7 @@ impl LifecycleTask {
         let progress = Arc::new(Progress::default());
         self.state.send_replace(State::Starting { progress: Arc::clone(&progress) });
         self.resolve_config().await;
+        self.check_access_control().await.map_err(StopReason::Failed)?;
         own_address::check(&self.shared, &self.config).await.map_err(StopReason::Failed)?;
         self.prepare_founding(&progress).await?;
         let gate = StartupGate::new(&self.config, &progress, &self.shared);
@@ -118,6 +120,19 @@ impl LifecycleTask {
         self.config = peers::with_effective_peers(&self.shared.env, &self.config).await;
     }
 
+    async fn check_access_control(&self) -> Result<(), String> {
+        let store = self.shared.process_access.for_store(&self.config);
+        on_pool(&self.shared.env, move |disk| store.refusal(disk)).await?.map_or(Ok(()), Err)
+    }
+
+    /// A full disk must not prevent the start, because only a running broker frees space.
+    async fn record_access_control(&self) {
+        let store = self.shared.process_access.for_store(&self.config);
+        if let Err(reason) = on_pool(&self.shared.env, move |disk| store.record(disk)).await {
+            tracing::warn!(broker = %self.label, "{reason}; the next start or reload tries again");
+        }
+    }
+
     /// Binds the client ports. A guard applies access control and quotas to each request on them. `users` is the table
     /// in which the broker publishes its ACL users. The container's Proxy is given access to these users too.
     async fn open_ports(
@@ -143,6 +158,7 @@ impl LifecycleTask {
         gate: &StartupGate,
         is_online: bool,
     ) -> Result<(), String> {
+        self.record_access_control().await;
         self.shared.access.set_users_loaded(&self.config.identity);
         // An election can take place before the broker is listed as serving and gets its full placement.
         let is_in_maintenance = self.shared.process_status.maintenance().is_on;
