@@ -8,6 +8,7 @@ use mqcontainer_test_support as support;
 
 mod program {
     pub mod archive;
+    pub mod cluster_file;
     pub mod commands;
     pub mod example_files;
     pub mod examples;

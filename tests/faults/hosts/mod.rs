@@ -4,6 +4,7 @@
 
 mod host_names;
 mod memory_limit;
+mod named_hosts;
 mod port_mapping;
 mod sandbox;
 

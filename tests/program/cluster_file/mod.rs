@@ -1,0 +1,18 @@
+//! Tests of the commands with a cluster file. `faults/hosts/named_hosts.rs` has those that need real addresses.
+
+mod check;
+mod commands;
+mod secured_stores;
+
+use crate::support::paths;
+use crate::support::process::isolated;
+use crate::support::shell::Exited;
+
+/// Runs a command with a file that has this `text`, on a machine with these environment `variables`.
+fn run_with_file(text: &str, line: &str, variables: &[(&str, &str)]) -> Exited {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("cluster.toml"), text).unwrap();
+    let mut command = isolated(paths::program());
+    command.args(line.split(' ')).args(["-c", "cluster.toml"]).current_dir(dir.path());
+    Exited::run(command.env("HOSTNAME", "operator").envs(variables.iter().copied()), b"")
+}
