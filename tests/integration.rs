@@ -14,6 +14,7 @@ mod integration {
     pub mod dledger;
     pub mod log_names;
     pub mod namesrv;
+    pub mod pasted_text;
     pub mod remoting;
     pub mod repair;
     pub mod store_compatibility;

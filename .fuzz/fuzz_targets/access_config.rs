@@ -1,6 +1,6 @@
 //! Fuzz target for the settings of access control, quotas and TLS: `cargo +nightly fuzz run access_config`. Loading a
 //! configuration must not panic, whatever its values, the JVM options and the files that it refers to contain. The
-//! value is also loaded as an `rmq-proxy.json`, and the file as the `tools.yml` of a Proxy.
+//! value is also loaded as an `rmq-proxy.json` and as TOML, and the file as the `tools.yml` of a Proxy.
 #![no_main]
 
 use std::net::Ipv4Addr;
@@ -10,7 +10,8 @@ use libfuzzer_sys::fuzz_target;
 use mqcontainer::config::{Config, HostEnv};
 
 /// Keys whose values have a syntax of their own, or name a file that has one.
-const KEYS: [&str; 8] = [
+const KEYS: [&str; 9] = [
+    "fileReservedTime",
     "initAuthenticationUser",
     "innerClientAuthenticationCredentials",
     "authenticationWhitelist",
@@ -33,7 +34,12 @@ fuzz_target!(|input: (u8, String, String, Vec<u8>)| {
     let key = KEYS[usize::from(key_index) % KEYS.len()];
     let text = format!("brokerName=a\nauthenticationEnabled=true\n{key}={value}\n");
     let signing_proxy = r#"{"enableAclRpcHookForClusterMode": true}"#;
-    for (file, text) in [("broker.conf", &*text), ("rmq-proxy.json", &value), ("rmq-proxy.json", signing_proxy)] {
+    for (file, text) in [
+        ("broker.conf", &*text),
+        ("rmq-proxy.json", &value),
+        ("container.toml", &value),
+        ("rmq-proxy.json", signing_proxy),
+    ] {
         if let Err(errors) = Config::load(Path::new(file), text.as_bytes(), &host_env) {
             assert!(!errors.to_string().is_empty());
         }

@@ -27,9 +27,9 @@ pub fn parse_retention(text: &str) -> Result<String, String> {
 /// Converts a size such as "50GiB" to the value of its attribute, which is empty for no limit.
 pub fn parse_max_size(text: &str) -> Result<String, String> {
     match parse_bytes(text) {
-        Some(bytes) if bytes > 0 && text.ends_with(char::is_alphabetic) => Ok(bytes.to_string()),
+        Some(bytes) if bytes > 0 && text.trim_end().ends_with(char::is_alphabetic) => Ok(bytes.to_string()),
         _ if text == NO_LIMIT => Ok(String::new()),
-        _ => Err("expected a whole positive number with a unit: KiB, MiB, GiB or TiB, as in 50GiB".to_owned()),
+        _ => Err("expected a positive number with a unit: KiB, MiB, GiB or TiB, as in 50GiB".to_owned()),
     }
 }
 

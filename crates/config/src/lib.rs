@@ -48,11 +48,14 @@ mod java_paths;
 mod java_server;
 mod java_store;
 pub mod keys;
+mod likely_mistakes;
 mod load;
 mod memory_limit;
 mod metrics_port;
 mod name_servers;
 mod parse_value;
+#[doc(hidden)]
+pub mod pasted_text;
 mod peer_history;
 mod properties;
 mod proxy;

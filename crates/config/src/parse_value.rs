@@ -1,6 +1,7 @@
 //! Parsing of raw values, with type and range checks. A raw value is a value as written in a file, and a `Kind` is a
 //! key's type and range.
 
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use mqcontainer_auth::{AddressList, Secret};
@@ -65,10 +66,26 @@ impl Kind {
         (!(min..=max).contains(&number)).then(|| Value::Int(number.clamp(min, max)))
     }
 
+    /// Describes the accepted values to the author of the invalid value `raw`, with an example unless it is only out of
+    /// range.
+    pub(crate) fn expected_instead_of(&self, raw: &RawValue) -> String {
+        let example = match self {
+            _ if self.bounds_and_number(raw).is_some() => "",
+            Kind::Bytes { .. } => ", written like \"64KiB\" or \"100G\"",
+            Kind::Time { unit: TimeUnit::Hours, .. } => ", in whole hours, written like \"72h\" or \"7 days\"",
+            Kind::Time { .. } => ", written like \"30s\", \"10m\" or \"7 days\"",
+            Kind::Ip => ", such as \"127.0.0.1\", or \"0.0.0.0\" for all interfaces",
+            Kind::Endpoint => ", such as \"localhost:5557\", or \"0.0.0.0:5557\" for all interfaces",
+            Kind::Rates => ", such as \"1000;orders=50\"",
+            _ => "",
+        };
+        self.describe() + example
+    }
+
     /// Returns the minimum, the maximum and the parsed number, without checking the range.
     fn bounds_and_number(&self, raw: &RawValue) -> Option<(i64, i64, i64)> {
         let (min, max, parsed) = match *self {
-            Kind::Int { min, max } => (min, max, parse_number(raw, |text| text.parse().ok())),
+            Kind::Int { min, max } => (min, max, parse_number(raw, |text| text.trim().parse().ok())),
             Kind::Bytes { min, max } => (min, max, parse_number(raw, parse_bytes)),
             Kind::Time { unit, min, max } => (min, max, parse_number(raw, |text| parse_time(text, unit))),
             _ => return None,
@@ -83,14 +100,14 @@ impl Kind {
             Kind::Name => is_name(text).then(|| Value::Text(text.to_owned())),
             Kind::Text => Some(Value::Text(text.to_owned())),
             Kind::Path => (!text.is_empty()).then(|| Value::Path(PathBuf::from(text))),
-            Kind::Ip => text.parse().ok().map(Value::Ip),
+            Kind::Ip => parse_ip(text.trim()).map(Value::Ip),
             Kind::Host => parse_host(text),
-            // An `Address` is `host:port` and may use a host name. An `Endpoint` must be `ip:port`.
+            // An `Address` is `host:port` and may use a host name. An `Endpoint` may use only `localhost`.
             Kind::Address => (text.is_empty() || is_host_and_port(text)).then(|| Value::Text(text.to_owned())),
             Kind::Member => {
                 (text.is_empty() || parse_member_number(text).is_some()).then(|| Value::Text(text.to_owned()))
             }
-            Kind::Endpoint => text.parse().ok().map(Value::SocketAddr),
+            Kind::Endpoint => parse_endpoint(text.trim()).map(Value::SocketAddr),
             Kind::Delays => parse_delay_levels(text),
             Kind::Secret => Some(Value::Secret(Secret::new(text))),
             _ => None,
@@ -141,6 +158,17 @@ fn parse_time_range(min: i64, max: i64, raw: &RawValue) -> Option<Value> {
         }
         _ => None,
     }
+}
+
+/// Accepts no name but `localhost`, because loading a configuration must not depend on DNS.
+fn parse_ip(text: &str) -> Option<IpAddr> {
+    if text.eq_ignore_ascii_case("localhost") { Some(Ipv4Addr::LOCALHOST.into()) } else { text.parse().ok() }
+}
+
+fn parse_endpoint(text: &str) -> Option<SocketAddr> {
+    let address = HostPort::split(text);
+    let is_localhost = address.host().eq_ignore_ascii_case("localhost");
+    if is_localhost { Some((Ipv4Addr::LOCALHOST, address.port()?).into()) } else { text.parse().ok() }
 }
 
 fn is_host_and_port(text: &str) -> bool {

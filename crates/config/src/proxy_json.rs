@@ -10,13 +10,14 @@ use serde_json::{Map, Value as Json};
 use super::error::{Error, Errors, SourceLocation};
 use super::host_env::HostEnv;
 use super::keys::{Key, Kind, Section};
+use super::pasted_text::plain_json;
 use super::raw::{PropertiesEntryInfo, RawEntry, RawTable, RawValue, line_number_at};
 use super::variables;
 
 /// Parses the text of an `rmq-proxy.json`.
 pub(super) fn read_json(file: &Arc<Path>, text: &str, host_env: &HostEnv, errors: &mut Errors) -> Option<RawTable> {
     let location = |line: usize| SourceLocation { file: Arc::clone(file), line: line.max(1) };
-    let text = without_comments(text);
+    let text = plain_json(&without_comments(text)).into_owned();
     // If both parsers fail, the error of the strict one is reported, because it has the line.
     let object = serde_json::from_str(&text).or_else(|error| json::from_request(text.as_bytes()).map_err(|_| error));
     let object: Map<String, Json> = object

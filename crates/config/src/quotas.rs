@@ -3,7 +3,7 @@
 
 use mqcontainer_auth::quota::{DirectionLimits, QuotaLimits, Rate, Rates};
 
-use super::units::parse_bytes;
+use super::units::parse_per_second;
 use super::values::Values;
 
 /// Reads all quotas.
@@ -30,7 +30,7 @@ pub(super) fn limits(values: &Values) -> QuotaLimits {
 /// Returns `None` if the rate is invalid or the name is empty.
 pub(super) fn parse_rate(text: &str) -> Option<(Option<&str>, u64)> {
     let (name, rate) = text.rsplit_once('=').map_or((None, text), |(name, rate)| (Some(name.trim()), rate));
-    let rate = u64::try_from(parse_bytes(rate.trim())?).ok()?;
+    let rate = u64::try_from(parse_per_second(rate.trim())?).ok()?;
     (name != Some("")).then_some((name, rate))
 }
 

@@ -13,7 +13,8 @@ use super::encoding::decode;
 use super::error::{Error, Errors, SourceLocation};
 use super::host_env::HostEnv;
 use super::java_server::JavaOptions;
-use super::keys::nearest;
+use super::keys::{Section, nearest};
+use super::pasted_text::{explain_toml_error, plain_toml};
 use super::toml_memory::check_toml_memory;
 use super::variables;
 
@@ -177,12 +178,12 @@ pub(crate) fn read_toml(file: &Arc<Path>, content: &[u8], host_env: &HostEnv, er
             return None;
         }
     };
-    let text = &*text;
-    let source = TomlSource { file, text, host_env };
-    if let Err(message) = check_toml_memory(text) {
-        errors.push(Error::Syntax { place: source.location(0), message });
+    if let Err(message) = check_toml_memory(&text) {
+        errors.push(Error::Syntax { place: SourceLocation { file: file.clone(), line: 1 }, message });
         return None;
     }
+    let text = &*plain_toml(&text);
+    let source = TomlSource { file, text, host_env };
     let (root, parse_errors) = DeTable::parse_recoverable(text);
     if !parse_errors.is_empty() {
         // Stop here: checking what the parser recovered after a syntax error would only produce spurious errors.
@@ -243,7 +244,7 @@ impl TomlSource<'_> {
     fn syntax_error(&self, parse_error: &toml::de::Error) -> Error {
         Error::Syntax {
             place: self.location(parse_error.span().map_or(0, |span| span.start)),
-            message: parse_error.message().to_owned(),
+            message: explain_toml_error(self.text, parse_error),
         }
     }
 
@@ -285,7 +286,9 @@ impl TomlSource<'_> {
     /// Appends the keys of `table` and of its sub-tables to `entries`, as dotted keys that start with `prefix`.
     fn flatten(&self, prefix: &str, table: &DeTable<'_>, entries: &mut Vec<RawEntry>) {
         for (name, value) in table {
-            let key = format!("{prefix}{}", name.get_ref());
+            // A table with both spellings is ambiguous, so there the other one remains an unknown key.
+            let java_name = java_spelling(name.get_ref()).filter(|java| table.keys().all(|it| it.get_ref() != java));
+            let key = format!("{prefix}{}", java_name.unwrap_or(name.get_ref()));
             match value.get_ref() {
                 DeValue::Table(inner) => self.flatten(&format!("{key}."), inner, entries),
                 other => entries.push(RawEntry {
@@ -297,6 +300,19 @@ impl TomlSource<'_> {
             }
         }
     }
+}
+
+/// Returns the key for a name with "DLedger", which Java's keys misspell as "DLeger". Properties files have no such
+/// aliases: Java ignores them, so honoring one would change the HA mode of an existing broker.
+fn java_spelling(name: &str) -> Option<&'static str> {
+    let name = name.to_ascii_lowercase();
+    let (before, after) = name.split_once("dledger")?;
+    let misspelled = format!("{before}dleger{after}");
+    Section::ALL
+        .into_iter()
+        .flat_map(Section::keys)
+        .map(|key| key.name)
+        .find(|key| key.eq_ignore_ascii_case(&misspelled))
 }
 
 fn raw_value(value: &DeValue<'_>, source_text: &str) -> RawValue {

@@ -11,9 +11,10 @@ use super::host_env::HostEnv;
 use super::java_store::LAYOUT_KEYS;
 use super::keys::{Default, Key, Kind, Section};
 use super::metrics_port::is_unavailable_exporter;
+use super::pasted_text::is_special_space;
 use super::raw::{RawEntry, RawValue};
 use super::values::{Entry, Value, Values};
-use super::{access, address_server, archive, secrets, security, variables};
+use super::{access, address_server, archive, likely_mistakes, secrets, security, variables};
 
 /// Java keys that an earlier release ignored, whatever their value was. A file that it accepted must still start.
 const FORMERLY_IGNORED_KEYS: [&str; 10] = [
@@ -120,6 +121,8 @@ fn select_implemented_entries<'a>(
             // `idle` is set for a Java key that is accepted but has no effect, and gives the reason.
             if let Some(reason) = key.idle.filter(|_| !is_default) {
                 diagnostics.warnings.push(&entry.location, name, reason);
+            } else if let Some(warning) = likely_mistakes::warning(key, entry) {
+                diagnostics.warnings.push(&entry.location, name, warning);
             }
         } else if let Some(fixed_key) = section.fixed_value_keys().iter().find(|key| key.name == name) {
             // Such a key configures an unsupported feature, so any value other than Java's default is an error.
@@ -147,6 +150,10 @@ fn select_implemented_entries<'a>(
             diagnostics.warnings.push(&entry.location, name, WARNING);
         } else if is_java_format && section == Section::Container && Section::Broker.key(name).is_some() {
             const WARNING: &str = "has no effect in a container's file, as in Java; set it in the file of each broker";
+            diagnostics.warnings.push(&entry.location, name, WARNING);
+        } else if is_java_format && name.contains(is_special_space) {
+            const WARNING: &str =
+                "ignored, as in Java, because the key has a no-break or similar space; retype the line";
             diagnostics.warnings.push(&entry.location, name, WARNING);
         } else if is_java_format {
             const WARNING: &str = "Java ignores this key too";
@@ -229,7 +236,10 @@ fn resolve_entry(
         place: Some(entry.location.clone()),
         key: entry.key.clone(),
         value: if is_secret { secrets::HIDDEN.to_owned() } else { entry.value.to_string() },
-        expected: key.kind.describe(),
+        expected: match likely_mistakes::literal_syntax(key, entry) {
+            Some(cause) => format!("{}; {cause}", key.kind.describe()),
+            None => key.kind.expected_instead_of(raw),
+        },
     })?;
     Ok((Entry { value, location: Some(entry.location.clone()) }, clamped_value.is_some()))
 }

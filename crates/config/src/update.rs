@@ -227,7 +227,7 @@ fn validate_change(
         place: None,
         key: name.to_owned(),
         value: request.value.to_string(),
-        expected: key.kind.describe(),
+        expected: key.kind.expected_instead_of(&request.value),
     })?;
     let old = values.entries.get(key.name);
     if old.is_some_and(|old| old.value == value) {

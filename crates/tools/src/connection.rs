@@ -11,6 +11,7 @@ use clap::Args;
 use mqcontainer_admin::AdminClient;
 use mqcontainer_auth::yaml::{Node, YamlError};
 use mqcontainer_auth::{Credentials, Secret};
+use mqcontainer_config::pasted_text::plain_yaml;
 use mqcontainer_config::security_directory::{CA_CERTIFICATE_FILE, CONTAINER_SECRET_FILE, CONTAINER_USER};
 use mqcontainer_config::{HostEnv, decode_yaml_text};
 use mqcontainer_remoting::{TlsClient, TlsClientOptions, TlsIdentity, Transport, address_server};
@@ -88,7 +89,8 @@ struct ConnectionFile {
     tls_key: Option<PathBuf>,
     tls_key_password: Option<String>,
     tls_verify_host_name: bool,
-    has_unknown_keys: bool,
+    /// Why the file probably fails to name the cluster that its author meant.
+    defect: Option<&'static str>,
 }
 
 /// The connection file as the source of a setting in a warning.
@@ -141,9 +143,8 @@ impl ConnectionFile {
             }
         };
         conflicts.add_cluster(&source, file.namesrv_addr.clone());
-        if file.namesrv_addr.is_none() && file.has_unknown_keys {
-            conflicts
-                .add_unusable_source(format!("{source} has no namesrvAddr, but an unknown key; check its spelling"));
+        if let Some(defect) = file.defect {
+            conflicts.add_unusable_source(format!("{source} {defect}"));
         }
         Ok(file)
     }
@@ -174,7 +175,8 @@ impl ConnectionFile {
     }
 
     fn parse(content: &str) -> Result<ConnectionFile, YamlError> {
-        let file = Node::parse(content)?;
+        let content = plain_yaml(content);
+        let file = Node::parse(&content)?;
         // Ignoring a misspelled TLS key would silently switch off encryption or verification.
         let is_misspelled = |key: &str| key.to_lowercase().starts_with("tls") && !TLS_KEYS.contains(&key);
         if let Some(member) = file.members("the file")?.iter().find(|member| is_misspelled(member.key())) {
@@ -182,7 +184,16 @@ impl ConnectionFile {
             return Err(YamlError { line: member.line(), reason });
         }
         let is_known = |key: &str| BASIC_KEYS.contains(&key) || TLS_KEYS.contains(&key);
-        let has_unknown_keys = file.members("the file")?.iter().any(|member| !is_known(member.key()));
+        let members = file.members("the file")?;
+        let defect = if file.get_text("namesrvAddr")?.is_some() {
+            None
+        } else if members.iter().any(|member| !is_known(member.key())) {
+            Some("has no namesrvAddr, but an unknown key; check its spelling")
+        } else if members.is_empty() {
+            Some("is empty; to name a cluster, write namesrvAddr: HOST:9876")
+        } else {
+            file.get("namesrvAddr")?.and(Some("has an empty namesrvAddr; write namesrvAddr: HOST:9876"))
+        };
         let text = |key| file.get_text(key).map(|text| text.map(str::to_owned));
         // An empty path is kept, so that it fails instead of switching off verification.
         let path = |key| file.get(key)?.map_or(Ok(None), |value| value.text(key).map(|text| text.map(PathBuf::from)));
@@ -197,7 +208,7 @@ impl ConnectionFile {
             tls_key: path("tlsKey")?,
             tls_key_password: text("tlsKeyPassword")?,
             tls_verify_host_name: flag("tlsVerifyHostName")?,
-            has_unknown_keys,
+            defect,
         })
     }
 }
@@ -329,7 +340,11 @@ impl AccessOptions {
         options.trusted = path(&self.tls_ca, "MQCONTAINER_TLS_CA", &file.tls_ca);
         options.verifies_host_name = self.tls_verify_host_name || file.tls_verify_host_name;
         let is_enabled_by_env_or_file = match env_var(host, "MQCONTAINER_TLS") {
-            Some(text) => text.parse().map_err(|_| invalid("MQCONTAINER_TLS must be true or false"))?,
+            Some(text) => text
+                .trim()
+                .to_ascii_lowercase()
+                .parse()
+                .map_err(|_| invalid("MQCONTAINER_TLS must be true or false"))?,
             None => file.tls,
         };
         // Any TLS option, such as a CA file, also enables TLS.

@@ -25,7 +25,7 @@ mod tests {
         assert_eq!(parse_duration("1h30m"), Ok(Duration::from_secs(5_400)));
         assert_eq!(parse_duration("1s500ms"), Ok(Duration::from_millis(1_500)));
         assert_eq!(parse_duration_or_seconds("30"), Ok(Duration::from_secs(30)));
-        for text in ["", "h", "1h30", "1h-30m", "1.5h", "1x"] {
+        for text in ["", "h", "1h30", "1h-30m", "1,5h", "1x"] {
             assert!(parse_duration(text).is_err() && parse_duration_or_seconds(text).is_err(), "{text}");
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mqcontainer_auth::Secret;
+use mqcontainer_config::pasted_text::{explain_toml_error, plain_json, plain_toml};
 use mqcontainer_protocol::body::group::SubscriptionGroupConfig;
 use mqcontainer_protocol::body::topic::TopicConfig;
 use mqcontainer_protocol::json;
@@ -56,11 +57,17 @@ impl Document {
     pub fn parse(text: &str) -> Result<Document, String> {
         if !text.trim_start().starts_with('{') {
             mqcontainer_config::check_toml_memory(text)?;
+            let text = &*plain_toml(text);
             return Document::from_table(text.parse().map_err(|error: toml::de::Error| {
                 let before = text.bytes().take(error.span().map_or(0, |span| span.start));
-                format!("line {}: {}", 1 + before.filter(|byte| *byte == b'\n').count(), error.message())
+                format!(
+                    "line {}: {}",
+                    1 + before.filter(|byte| *byte == b'\n').count(),
+                    explain_toml_error(text, &error)
+                )
             })?);
         }
+        let text = &*plain_json(text);
         let tables: JavaTables = json::from_java(text.as_bytes()).map_err(|error| error.to_string())?;
         if tables.topic_config_table.is_some() || tables.subscription_group_table.is_some() {
             return Document::from_java(tables);
@@ -107,6 +114,17 @@ impl Document {
             document.add(Variant { definition, brokers: None })?;
         }
         Ok(document)
+    }
+
+    /// Returns the kinds of definitions that a plan for this document needs from the brokers. The rules for a policy
+    /// depend on its user, and those for a request mode on its topic and group.
+    pub fn kinds_to_fetch(&self) -> BTreeSet<Kind> {
+        let mut kinds = self.kinds.clone();
+        kinds.extend(self.kinds.contains(&Kind::Policy).then_some(Kind::User));
+        if self.kinds.contains(&Kind::RequestMode) {
+            kinds.extend([Kind::Topic, Kind::Group]);
+        }
+        kinds
     }
 
     /// Returns the users whose password looks as if it should have been replaced, such as `${PASSWORD}`.

@@ -305,7 +305,7 @@ pub enum Kind {
     Ip,
     /// An IP address or the name of a host.
     Host,
-    /// A socket address, `ip:port`. Unlike `Address`, it does not accept a host name.
+    /// A socket address, `ip:port`. Unlike `Address`, it accepts no host name but `localhost`.
     Endpoint,
     /// `host:port`, where the host is a name or an IP address, or an empty string.
     Address,

@@ -207,7 +207,7 @@ fn errors_for_invalid_values_say_what_is_expected() {
             "container.toml:5: brokerIP1 = \"10.0.1\": expected IP address or host name",
             "container.toml:6: deleteWhen = \"24\": expected hours of the day, 00 to 23, separated by ;",
             "container.toml:7: mappedFileSizeCommitLog = \"3GiB\": expected bytes, 4KiB to 2147483647",
-            "container.toml:8: fileReservedTime = \"90m\": expected time in h, 0h to 1000000h",
+            "container.toml:8: fileReservedTime = \"90m\": expected time in h, 0h to 1000000h, in whole hours, written like \"72h\" or \"7 days\"",
             "container.toml:9: autoCreateTopicEnable = \"yes\": expected true or false",
             "container.toml:10: messageDelayLevel = \"1s 2x\": expected delays such as \"1s 5m 2h\", separated by \
              spaces",

@@ -73,7 +73,7 @@ fn reloadable_keys_change_and_others_are_refused() {
         "brokerPermission=4\nhaListenPort=7777\nfileReservedTime=never",
         Err("\
         haListenPort cannot be changed while the broker runs: change it in container.toml and restart the broker\n\
-        fileReservedTime = \"never\": expected time in h, 0h to 1000000h"),
+        fileReservedTime = \"never\": expected time in h, 0h to 1000000h, in whole hours, written like \"72h\" or \"7 days\""),
     );
     check(a, "timerStopEnqueue=false", Err("timerStopEnqueue is known to Java but not implemented by mqcontainer"));
     check(a, "storeType=x", Err("storeType is known to Java but not implemented by mqcontainer"));
