@@ -5,9 +5,12 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use mqcontainer_admin::{Message, MessageCopy};
+use mqcontainer_config::pasted_text::plain_json;
 use mqcontainer_protocol::properties::key;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
+use super::json_source::JsonSource;
 use crate::durations::parse_duration;
 
 /// The properties with which a producer delays a message.
@@ -64,23 +67,22 @@ impl<'a> MessageJson<'a> {
     }
 }
 
-/// The fields of a line. Only a body is required.
+/// The fields of a line that are text, for which any JSON value is accepted. Only a body is required.
+const TEXT_FIELDS: [&str; 6] = ["body", "delay", "id", "keys", "message_group", "tag"];
+
+/// The fields of a line that have a fixed type.
 #[derive(Default, Deserialize)]
-#[serde(default)]
-struct LineFields {
-    body: Option<String>,
+#[serde(default, expecting = "an object")]
+struct TypedFields {
     body_base64: Option<String>,
-    id: Option<String>,
-    tag: Option<String>,
-    keys: Option<Vec<String>>,
-    properties: BTreeMap<String, String>,
-    message_group: Option<String>,
-    delay: Option<String>,
+    /// Only checked to be an object. The values are text.
+    #[serde(rename = "properties")]
+    _properties: Option<BTreeMap<String, IgnoredAny>>,
     flag: i32,
     broker: String,
     queue: Option<i32>,
     #[serde(flatten)]
-    others: BTreeMap<String, serde_json::Value>,
+    others: BTreeMap<String, IgnoredAny>,
 }
 
 /// One line of `send --from-json`.
@@ -95,35 +97,51 @@ pub(super) struct Line {
 /// Parses one line. The fields `id`, `tag`, `keys` and `message_group` take precedence over the properties that they
 /// repeat, so that a filter such as `jq` can change them.
 pub(super) fn parse_line(line: &[u8]) -> Result<Line, String> {
-    let fields: LineFields = serde_json::from_slice(line).map_err(|error| error.to_string())?;
-    let body = match (fields.body, fields.body_base64) {
+    let line = plain_json(str::from_utf8(line).map_err(|_| "it is not UTF-8")?);
+    let fields: TypedFields = serde_json::from_str(&line).map_err(|error| error.to_string())?;
+    let mut sources = BTreeMap::new();
+    for (name, source) in JsonSource::parse(&line).map_err(|error| error.to_string())?.members() {
+        if sources.insert(name.clone(), source).is_some() && TEXT_FIELDS.contains(&name.as_str()) {
+            return Err(format!("duplicate field `{name}`"));
+        }
+    }
+    let text_of = |source: JsonSource<'_>| source.text().map_err(|error| error.to_string());
+    let text = |name: &str| sources.get(name).copied().map_or(Ok(None), text_of);
+    let body = match (text("body")?, fields.body_base64) {
         (Some(text), None) => text.into_bytes(),
         (None, Some(encoded)) => STANDARD.decode(encoded).map_err(|error| format!("body_base64: {error}"))?,
         _ => return Err("expected either body or body_base64".to_owned()),
     };
-    if fields.keys.iter().flatten().any(|name| name.contains(key::KEY_SEPARATOR)) {
+    let mut keys = Vec::new();
+    for source in sources.get("keys").into_iter().flat_map(|keys| keys.items()) {
+        keys.extend(text_of(source)?);
+    }
+    if keys.iter().any(|name| name.contains(key::KEY_SEPARATOR)) {
         return Err("a key must not contain a space".to_owned());
     }
-    let keys = fields.keys.map(|keys| keys.join(" "));
-    let mut properties = fields.properties;
+    let mut properties = BTreeMap::new();
+    for (name, source) in sources.get("properties").into_iter().flat_map(|properties| properties.members()) {
+        properties.insert(name, text_of(source)?.unwrap_or_default());
+    }
     for (name, value) in [
-        (key::UNIQ_KEY, fields.id),
-        (key::TAGS, fields.tag),
-        (key::KEYS, keys),
-        (key::SHARDING_KEY, fields.message_group),
+        (key::UNIQ_KEY, text("id")?),
+        (key::TAGS, text("tag")?),
+        (key::KEYS, text("keys")?.map(|_| keys.join(" "))),
+        (key::SHARDING_KEY, text("message_group")?),
     ] {
         properties.extend(value.map(|value| (name.to_owned(), value)));
     }
     // RocketMQ treats an empty property as a missing one.
     properties.retain(|_, value| !value.is_empty());
-    let delay = fields.delay.as_deref().map(parse_duration).transpose().map_err(|reason| format!("delay: {reason}"))?;
+    let delay =
+        text("delay")?.as_deref().map(parse_duration).transpose().map_err(|reason| format!("delay: {reason}"))?;
     if delay.is_some() && properties.contains_key(key::SHARDING_KEY) {
         return Err("a message cannot have both a delay and a message group".to_owned());
     }
     let ignored_delay = DELAY_PROPERTIES.into_iter().find(|name| properties.contains_key(*name));
     let ignored_delay = ignored_delay.filter(|_| !fields.others.contains_key("stored_at") && delay.is_none());
-    let unknown_fields =
-        fields.others.into_keys().filter(|name| !FIELDS_OF_ORIGINAL.contains(&name.as_str())).collect();
+    let is_known = |name: &str| TEXT_FIELDS.contains(&name) || FIELDS_OF_ORIGINAL.contains(&name);
+    let unknown_fields = fields.others.into_keys().filter(|name| !is_known(name)).collect();
     let source = fields.queue.map(|queue| (fields.broker, queue));
     let copy = MessageCopy { body: body.into(), properties, flag: fields.flag, source, delay, compression: None };
     Ok(Line { copy, ignored_delay, unknown_fields })
@@ -146,13 +164,27 @@ mod tests {
 
     #[test]
     fn a_line_without_exactly_one_valid_body_is_refused() {
-        for line in ["text", "{}", r#"{"body":"a","body_base64":"YQ=="}"#, r#"{"body_base64":"?"}"#, r#"{"body":1}"#] {
+        for line in [
+            "text",
+            "{}",
+            r#"{"body":"a","body_base64":"YQ=="}"#,
+            r#"{"body_base64":"?"}"#,
+            r#"{"body":null}"#,
+            r#"{"body":"a","body":"b"}"#,
+        ] {
             assert!(parse_line(line.as_bytes()).is_err(), "{line}");
         }
     }
 
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 64, ..ProptestConfig::default() })]
+
+        #[test]
+        fn a_structured_body_is_sent_as_it_was_written(text in "[\"'\\\\{}\\[\\],: a\u{a0}]*", number: u128) {
+            let body = format!("{{\"z\": {}, \"a\":[{number}, 1.10]}}", json!(text));
+            let line = format!("{{\"tag\":\u{a0}{}, \"body\" : {body} }}", json!(text));
+            prop_assert_eq!(parse_line(line.as_bytes()).unwrap().copy.body, body);
+        }
 
         #[test]
         fn every_body_survives_and_no_truncated_line_is_accepted(body: Vec<u8>, cut: prop::sample::Index) {

@@ -22,6 +22,7 @@ mod group;
 mod help_files;
 mod input;
 mod interruption;
+mod json_source;
 mod key_moves;
 pub mod maintenance;
 mod message_json;
@@ -44,6 +45,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, Args, Subcommand, value_parser};
 
+pub use self::definitions::read_definitions;
 pub use self::escape::escape;
 pub(super) use self::output::{Output, Table};
 use super::connection::{ConnectionOptions, ConnectionSettings, InvalidConnectionSettings, LocalCluster};

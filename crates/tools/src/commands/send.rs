@@ -34,6 +34,10 @@ const BODY_BYTES_MAX: usize = DECOMPRESSED_BYTES_MAX;
 /// Maximum length of a line of `--from-json`. JSON writes a control character as six bytes.
 const JSON_LINE_BYTES_MAX: usize = 7 * BODY_BYTES_MAX;
 
+const CARRIAGE_RETURN_ADVICE: &str =
+    r"a carriage return (CR) alone does not end a line, so convert such input with tr '\r' '\n'";
+const JSON_LINE_ADVICE: &str = r#"write one object per line, such as {"body": "text", "tag": "paid", "keys": ["k1"]}"#;
+
 #[derive(Args)]
 pub struct Arguments {
     /// The topic; it is created if a broker has autoCreateTopicEnable
@@ -164,7 +168,15 @@ fn read_file(path: &Path) -> Result<Vec<u8>, Error> {
 impl Sender {
     async fn send_lines(&mut self, out: &mut Output) -> Result<(), Error> {
         let mut lines = stdin_lines(BODY_BYTES_MAX)?;
+        let mut has_warned = false;
         while let Some(line) = self.interruption.cancel(lines.recv()).await?.transpose()? {
+            if !has_warned && line.text.contains(&b'\r') {
+                has_warned = true;
+                out.note(format_args!(
+                    "warning: line {} is sent as one message; {CARRIAGE_RETURN_ADVICE}",
+                    line.number
+                ));
+            }
             self.send(line.text, out).await?;
         }
         Ok(())
@@ -188,7 +200,13 @@ impl Sender {
         let mut has_warned_of_delay = false;
         let mut has_warned_of_fields = false;
         while let Some(line) = self.interruption.cancel(lines.recv()).await?.transpose()? {
-            let invalid = |reason| Error::Failed(format!("line {} is not a message: {reason}", line.number));
+            if str::from_utf8(&line.text).is_ok_and(|text| text.trim().is_empty()) {
+                continue;
+            }
+            let invalid = |reason| {
+                let advice = if line.text.contains(&b'\r') { CARRIAGE_RETURN_ADVICE } else { JSON_LINE_ADVICE };
+                Error::Failed(format!("line {} is not a message: {reason}; {advice}", line.number))
+            };
             let Line { copy, ignored_delay, unknown_fields } = parse_line(&line.text).map_err(invalid)?;
             if !unknown_fields.is_empty() && !has_warned_of_fields {
                 has_warned_of_fields = true;

@@ -19,7 +19,8 @@ const STDIN_BYTES_MAX: u64 = 256 << 20;
 /// The fields that identify an entry, which are printed first.
 const LEADING_FIELDS: [&str; 5] = ["name", "user", "group", "topic", "resource"];
 
-pub(super) fn read(path: &Path) -> Result<Document, Error> {
+/// Reads and parses a file of definitions, or stdin if `path` is `-`.
+pub fn read(path: &Path) -> Result<Document, Error> {
     let is_stdin = path == Path::new("-");
     let name = if is_stdin { "stdin".to_owned() } else { path.display().to_string() };
     let invalid = |reason: &str| Error::Failed(format!("cannot read {name}: {reason}"));

@@ -13,6 +13,7 @@ use mqcontainer_admin::{AdminClient, Broker, Scope};
 use serde_json::json;
 
 use self::changes::ApplyOptions;
+pub use self::file::read as read_definitions;
 use super::values::ScopeOptions;
 use super::{Error, Output, key_moves};
 
@@ -131,13 +132,7 @@ async fn plan_for_file(source: Source, admin: &AdminClient, out: &mut Output) ->
         );
     }
     let scope = Scope::from(source.scope);
-    // The rules for a policy depend on its user, and those for a request mode on its topic and group.
-    let mut kinds = document.kinds.clone();
-    kinds.extend(document.kinds.contains(&Kind::Policy).then_some(Kind::User));
-    if document.kinds.contains(&Kind::RequestMode) {
-        kinds.extend([Kind::Topic, Kind::Group]);
-    }
-    let cluster = admin.cluster_definitions(&scope, &kinds).await?;
+    let cluster = admin.cluster_definitions(&scope, &document.kinds_to_fetch()).await?;
     let unknown = document.named_brokers().into_iter().filter(|name| !cluster.broker_names.contains(*name));
     let gaps = unknown.map(|name| format!("the file names {name}, which is not a registered broker of the cluster"));
     let options = PlanOptions { brokers: &scope.brokers, prunes: source.prune, caller: admin.access_key() };
