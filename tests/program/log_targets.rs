@@ -33,3 +33,12 @@ fn a_path_selects_only_its_own_code() -> TestResult<()> {
     assert!(!log.contains(" mqcontainer::namesrv::") && !log.contains(" mqcontainer::container::"), "{log}");
     Ok(())
 }
+
+#[test]
+fn a_misspelled_filter_is_reported_and_does_not_silence_the_log() -> TestResult<()> {
+    for filter in ["inof", "store=debug"] {
+        let log = log_with_filter(filter)?;
+        assert!(log.contains("is neither a level nor") && log.contains(" INFO "), "{log}");
+    }
+    Ok(())
+}

@@ -13,7 +13,7 @@ use std::time::Duration;
 use mqcontainer_config::LogFile;
 use mqcontainer_env::{Output, RotatedFile, is_stderr_journal, with_write_access_hint};
 use tracing::{Level, Metadata};
-use tracing_subscriber::filter::{ParseError, Targets};
+use tracing_subscriber::filter::{LevelFilter, ParseError, Targets};
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
@@ -108,7 +108,15 @@ fn start_outputs(
     let on_terminal = file.is_none() && !has_copy && io::stderr().is_terminal();
     let default = if on_terminal { TERMINAL_FILTER } else { DEFAULT_FILTER };
     let filter = filter.or(env_filter).filter(|filter| !filter.is_empty()).unwrap_or(default);
-    let targets = parse_filter(filter)?;
+    let mut targets = parse_filter(filter)?;
+    // This is no error, because `RUST_LOG` may be meant for another program.
+    if let Some(name) = misspelled_directive(filter) {
+        print_warning(&format_args!(
+            "log filter {filter:?}: {name:?} is neither a level nor a part of mqcontainer, so the default level applies; \
+             write error, warn, info, debug or trace, or a target as in mqcontainer::store=debug"
+        ));
+        targets = parse_filter(&format!("{default},{filter}"))?;
+    }
     let stderr = Output::start("stderr", io::stderr(), |lines| {
         for_stderr(Level::WARN, &dropped_lines_notice(lines)).into_owned()
     })?;
@@ -146,6 +154,19 @@ fn parse_filter(filter: &str) -> Result<Targets, BadFilter> {
     with_crate_targets(&with_current_targets(directives))
         .parse()
         .map_err(|error: ParseError| BadFilter { filter: filter.to_owned(), reason: error.to_string() })
+}
+
+/// Returns the unknown word of a filter that has no general level, and would therefore hide even errors. The filter's
+/// syntax takes any such word for a target.
+fn misspelled_directive(filter: &str) -> Option<&str> {
+    let directives = || filter.split(',').map(str::trim).filter(|part| !part.is_empty());
+    if directives().any(|directive| directive.parse::<LevelFilter>().is_ok()) {
+        return None;
+    }
+    let is_own = |directive: &str| directive.starts_with("mqcontainer");
+    // Next to one of our targets, `h2=debug` deliberately selects a library.
+    let has_own = directives().any(is_own);
+    directives().find(|directive| !(is_own(directive) || has_own && directive.contains('=')))
 }
 
 /// Writes a line to stderr regardless of the log filter.
