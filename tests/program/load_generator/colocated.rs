@@ -147,7 +147,7 @@ async fn an_interrupted_run_leaves_no_process_or_directory() -> TestResult<()> {
 
 #[tokio::test]
 async fn broker_counts_that_need_too_many_open_files_are_skipped() -> TestResult<()> {
-    let stderr = interrupt_long_run(Signal::TERM, &["--hosts", "32,128"]).await?;
+    let stderr = interrupt_long_run(Signal::TERM, &["--broker-counts", "32,128"]).await?;
     assert!(stderr.contains("skipped 128 brokers: they need 2176 open files, but the limit is 1024"), "{stderr}");
     assert!(!stderr.contains("skipped 32"), "{stderr}");
     Ok(())

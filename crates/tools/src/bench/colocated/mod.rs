@@ -84,7 +84,7 @@ pub struct Arguments {
     /// Duration of the measurement for each load
     #[arg(long, default_value = "1500ms", value_parser = parse_load_duration)]
     duration: Duration,
-    /// Body size of all messages; lower --rates and --hosts for large ones
+    /// Body size of all messages; lower --rates and --broker-counts for large ones
     #[arg(long, default_value = "1KiB", value_parser = parse_size)]
     size: usize,
     /// Number of brokers for the increasing loads, which are spread evenly over them
@@ -96,7 +96,7 @@ pub struct Arguments {
     rates: Vec<u32>,
     /// Broker counts to compare, in any order, with 100 messages per second per broker; a deployment that cannot
     /// sustain a count skips the higher ones
-    #[arg(id = "hosts", long = "hosts", value_name = "BROKERS,...", value_delimiter = ',', default_value = "2,8,32",
+    #[arg(long, alias = "hosts", value_name = "BROKERS,...", value_delimiter = ',', default_value = "2,8,32",
           value_parser = clap::value_parser!(u32).range(1..=1000))]
     broker_counts: Vec<u32>,
     /// Make each broker a group of three replicas, and compare three processes with a process per replica; this also
@@ -108,7 +108,7 @@ pub struct Arguments {
     #[arg(long, value_name = "DIR")]
     java: Option<PathBuf>,
     /// Run one short round with few brokers, as a smoke test that gives no verdict
-    #[arg(long, conflicts_with_all = ["rounds", "duration", "rates", "hosts"])]
+    #[arg(long, conflicts_with_all = ["rounds", "duration", "rates", "broker_counts"])]
     quick: bool,
 }
 
