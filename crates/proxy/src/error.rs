@@ -38,7 +38,10 @@ pub enum Error {
     #[error("the Proxy has reached its limit of {0} {1}, try again later")]
     FixedLimitReached(usize, &'static str),
     /// The NameServer does not know this topic.
-    #[error("no broker has the topic {0}: create it with mqadmin updateTopic")]
+    #[error(
+        "no broker has the topic {0}: create it with mqadmin updateTopic or `mqcontainer topic create {0}`, adding \
+         --type fifo, delay or transaction for such messages"
+    )]
     NoRoute(String),
     /// The brokers do not know this consumer group.
     #[error("no broker has the group {0}: create it with mqadmin updateSubGroup")]

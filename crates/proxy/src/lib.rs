@@ -38,6 +38,7 @@ mod cache;
 mod certificate;
 mod error;
 mod failures;
+mod first_use;
 pub mod grpc;
 mod message;
 mod metadata;

@@ -36,6 +36,10 @@ const NEW_TOPIC_ROUTE_POLLS: (usize, Duration) = (200, Duration::from_millis(50)
 /// Java.
 const DEFAULT_LITE_QUOTA: i32 = 2_000;
 
+/// The message types that a topic of the type `MIXED` accepts.
+pub(super) const MIXED_TYPES: &[MessageType] =
+    &[MessageType::Normal, MessageType::Fifo, MessageType::Delay, MessageType::Transaction];
+
 /// The cached message types of topics and configurations of consumer groups.
 #[derive(Default)]
 pub(super) struct MetadataCache {
@@ -157,7 +161,7 @@ async fn load_message_types(shared: &Shared, topic: &str, route: &Route) -> Resu
         Some("TRANSACTION") => &[Transaction],
         Some("PRIORITY") => &[Priority],
         Some("LITE") => &[Lite],
-        Some("MIXED") => &[Normal, Fifo, Delay, Transaction],
+        Some("MIXED") => MIXED_TYPES,
         // A topic of type UNSPECIFIED is also reported as NORMAL, because clients would throw an exception otherwise.
         _ => &[Normal],
     })

@@ -347,6 +347,10 @@ pub struct Proxy {
     pub repeats_port: bool,
     /// `topics.auto_create`: whether the Proxy creates an unknown topic that a gRPC client requests.
     pub creates_topics: bool,
+    /// Whether topics and groups get the attributes for lite and priority messages on first use. This has no key and is
+    /// only for `mqcontainer dev`, because it lets any client change them.
+    #[doc(hidden)]
+    pub configures_on_first_use: bool,
     /// `topics.broker_absence_timeout`: how long a broker group may lack a writable master. After that, the Proxy
     /// reassigns its FIFO message groups and lite topics to other queues.
     pub broker_absence: Duration,
@@ -450,6 +454,7 @@ impl Proxy {
             cluster: values.text("rocketMQClusterName").to_owned(),
             advertised: values.text("grpc.advertised_address").to_owned(),
             repeats_port: values.bool("useEndpointPortFromRequest"),
+            configures_on_first_use: false,
             creates_topics: values.bool("topics.auto_create"),
             broker_absence: values.duration("topics.broker_absence_timeout"),
             writes_traces: values.bool("trace.enabled"),

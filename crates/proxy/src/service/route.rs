@@ -29,7 +29,11 @@ pub(crate) async fn route(caller: &Caller, request: &api::QueryRouteRequest) -> 
     if route.brokers.is_empty() {
         return Err(no_queue_error(shared, topic, "readable or writable"));
     }
-    let types = metadata::message_types(shared, topic, &route, Duration::ZERO).await?;
+    let mut types = metadata::message_types(shared, topic, &route, Duration::ZERO).await?;
+    // A client checks the type itself until it has received its settings, which its first send need not wait for.
+    if !shared.options.checks_message_type && types == [api::MessageType::Normal] {
+        types = metadata::MIXED_TYPES;
+    }
     let queues = route.brokers.iter().flat_map(|broker_queues| {
         (0..broker_queues.read_queues.max(broker_queues.write_queues).max(1)).map(|id| MessageQueue {
             accept_message_types: types.iter().map(|kind| i32::from(*kind)).collect(),

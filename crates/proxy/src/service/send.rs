@@ -17,7 +17,7 @@ use crate::error::{PROXY_EXCEPTION_PREFIX, require};
 use crate::grpc::Caller;
 use crate::message::ValidatedMessage;
 use crate::routes::{CACHE_MAX_AGE, Route};
-use crate::{Error, Shared, TransactionId, metadata, placement};
+use crate::{Error, Shared, TransactionId, first_use, metadata, placement};
 
 /// The minimum and maximum timeout of a send to a broker. Between these limits, the Proxy times out slightly before the
 /// client does. An unresponsive broker is therefore already marked as failed when the client retries, and the retry can
@@ -46,6 +46,9 @@ pub(crate) async fn send(
     }
     let route = shared.routes.topic(topic).await?;
     for message in &messages {
+        if shared.options.configures_on_first_use && matches!(message.kind, MessageType::Lite | MessageType::Priority) {
+            Box::pin(first_use::set_topic_type(shared, topic, message.kind)).await?;
+        }
         check_message_type(shared, topic, &route, message.kind).await?;
     }
     let (mut entries, mut status) = (Vec::with_capacity(messages.len()), api::Status::from(Code::Ok));
@@ -98,7 +101,9 @@ async fn check_message_type(shared: &Shared, topic: &str, route: &Route, kind: M
             types.contains(&kind),
             MessagePropertyConflictWithType,
             "{PROXY_EXCEPTION_PREFIX}TopicMessageType validate failed, the expected type is {expected}, but actual \
-             type is {name}; mqadmin updateTopic -a +message.type={name} makes a topic that takes such messages"
+             type is {name}; a topic takes one type of message, so send to another topic, or change this one with \
+             `mqcontainer topic update {topic} --type {}` or mqadmin updateTopic -a +message.type={name}",
+            name.to_lowercase()
         );
     }
     Ok(())

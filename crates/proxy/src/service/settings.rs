@@ -17,7 +17,7 @@ use crate::api::{
 use crate::error::require;
 use crate::metadata::{self, Group};
 use crate::session::ClientProfile;
-use crate::{Error, Shared};
+use crate::{Error, Shared, first_use};
 
 /// The delays between delivery attempts for a group that configures none.
 const DEFAULT_RETRY_SECONDS: [i64; 18] =
@@ -63,7 +63,8 @@ fn complete_producer_settings(
     let options = &shared.options;
     let body_bytes_max = options.body_bytes;
     publishing.max_body_size = i32::try_from(body_bytes_max).unwrap_or(i32::MAX);
-    publishing.validate_message_type = options.checks_message_type;
+    // A client's own check names no remedy, and keeps failing until it next fetches the route. The Proxy checks instead.
+    publishing.validate_message_type = false;
     let topics =
         publishing.topics.iter().map(|topic| filter::to_subscription(checked_topic(topic)?, None, shared.wall_now()));
     let profile = ClientProfile { group: None, is_lite: false, topics: topics.collect::<Result<_, _>>()? };
@@ -100,7 +101,10 @@ async fn complete_consumer_settings(
     };
     // A maximum cache age of zero fetches the group's current settings. A client decides only once whether it consumes
     // in order, so it would never recover from an outdated `fifo` value.
-    let group = metadata::group(shared, requester, &group_name, route.as_deref(), Duration::ZERO).await?;
+    let mut group = metadata::group(shared, requester, &group_name, route.as_deref(), Duration::ZERO).await?;
+    if let Some(parent) = topics.first().filter(|_| is_lite && options.configures_on_first_use) {
+        group = Box::pin(first_use::bind_lite_group(shared, group, &parent.topic)).await?;
+    }
     require!(
         is_lite == group.lite_parent().is_some(),
         IllegalConsumerGroup,

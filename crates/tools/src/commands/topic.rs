@@ -90,7 +90,8 @@ struct SettingOptions {
     #[arg(long)]
     permission: Option<Permission>,
     /// The topic's message type, by default normal for a new topic; a Proxy rejects messages of other types
-    #[arg(long = "type", value_name = "TYPE", value_parser = ["normal", "fifo", "delay", "transaction", "lite", "mixed"])]
+    #[arg(long = "type", value_name = "TYPE", ignore_case = true,
+          value_parser = ["normal", "fifo", "delay", "transaction", "priority", "lite", "mixed"])]
     message_type: Option<String>,
     #[command(flatten)]
     retention: RetentionOptions,
