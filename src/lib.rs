@@ -34,6 +34,8 @@ pub mod container;
 #[cfg_attr(not(semver_checks), doc(hidden))]
 pub use {mqcontainer_namesrv as namesrv, mqcontainer_protocol as protocol, mqcontainer_remoting as remoting};
 
+mod dev;
+
 // Modules that are always hidden are public only for tests and benchmarks.
 
 #[doc(hidden)]

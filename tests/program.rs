@@ -10,6 +10,7 @@ mod program {
     pub mod archive;
     pub mod cluster_file;
     pub mod commands;
+    pub mod dev;
     pub mod example_files;
     pub mod examples;
     pub mod first_steps;
@@ -19,4 +20,5 @@ mod program {
     pub mod log_targets;
     pub mod order;
     pub mod progress;
+    pub mod typed_input;
 }

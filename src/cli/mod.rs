@@ -6,6 +6,7 @@
 
 mod check;
 mod config_file;
+mod help;
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -26,6 +27,7 @@ use mqcontainer_tools::{archive, backup, bench, commands, import, mqadmin, secur
 use self::check::{check, expand};
 use self::config_file::{ConfigFile, cluster_of, container_of, load_config, load_for_stores};
 use crate::container::{self, Outcome};
+use crate::dev;
 use crate::java_commands::{self, CommandOutcome};
 
 /// The configuration is invalid, or its store directories do not match it. The same code also reports an invalid log
@@ -74,6 +76,7 @@ enum Command {
     /// Start and serve until SIGTERM, SIGINT or SIGHUP (the default)
     #[command(arg(config_option()), arg(host_option()))]
     Run,
+    Dev(dev::Arguments),
     /// Validate the configuration, test the archive's bucket and show what would run; exit code 0 or 1
     #[command(arg(config_option()), arg(host_option()))]
     Check {
@@ -120,16 +123,31 @@ enum Command {
     Java(java_commands::Command),
 }
 
+impl Command {
+    /// Returns whether the command addresses the throw-away container when it runs under `mqcontainer dev`.
+    fn follows_dev(&self) -> bool {
+        match self {
+            Command::Run | Command::Dev(_) | Command::Check { .. } | Command::Java(_) => false,
+            Command::Bench(arguments) => !arguments.names_cluster(),
+            _ => true,
+        }
+    }
+}
+
 /// Runs `mqcontainer` with the arguments of this process and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
-    let matches = Arguments::command().try_get_matches().unwrap_or_else(|error| add_config_hint(error).exit());
+    let matches = help::with_grouped_commands(Arguments::command()).try_get_matches();
+    let matches = matches.unwrap_or_else(|error| help::add_paste_hint(add_config_hint(error)).exit());
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let host = arguments.host.as_deref().map_or(HostChoice::Local, HostChoice::Named);
-    let file = ConfigFile { path: config_after_bench(&matches).or(arguments.config.as_deref()), host };
+    let dev_config = dev::enclosing_config().filter(|_| arguments.command.as_ref().is_some_and(Command::follows_dev));
+    let path = config_after_bench(&matches).or(arguments.config.as_deref()).or(dev_config.as_deref());
+    let file = ConfigFile { path, host };
     let log_filter = arguments.log.as_deref();
     match arguments.command.unwrap_or(Command::Run) {
         Command::Run => run(file, log_filter),
+        Command::Dev(arguments) => run_dev(&arguments, file, log_filter),
         Command::Check { keys: true, .. } => print(&mqcontainer_config::document()),
         Command::Check { ignored_keys: true, .. } => print(&mqcontainer_config::ignored_keys()),
         Command::Check { metrics: true, .. } => print(&catalogue::metrics_reference()),
@@ -240,6 +258,11 @@ fn run_mqadmin(arguments: &mqadmin::Arguments, log_filter: Option<&str>) -> Exit
         return fail(&error, EXIT_CONFIG);
     }
     let invocation = arguments.parse().unwrap_or_else(|error| error.exit());
+    if dev::enclosing_config().is_some() {
+        // Java's options and tools.yml are meant for another cluster, and could override this variable.
+        let var = Box::new(|name: &str| std::env::var(name).ok().filter(|_| name == "NAMESRV_ADDR"));
+        return shell_exit_code(invocation.run(&mqcontainer_config::HostEnv { var, ..container::host_env() }));
+    }
     match java_commands::mqadmin_host_env() {
         Ok(host_env) => shell_exit_code(invocation.run(&host_env)),
         Err(error) => fail(&error, EXIT_CONFIG),
@@ -271,6 +294,10 @@ fn run_bench(mut arguments: bench::Arguments, file: ConfigFile<'_>, log_filter: 
         }
     } else if file.path.is_some() {
         logs::print_stderr("warning: -c is ignored, because the other arguments of bench select the cluster");
+    }
+    if dev::enclosing_config().is_some() {
+        // With only credentials in --connection, bench would use the default address.
+        arguments.set_default_namesrv(std::env::var("NAMESRV_ADDR").ok());
     }
     if let Some(log_filter) = log_filter
         && let Err(error) = logs::start_with_optional_file(None, Some(log_filter), None)
@@ -350,6 +377,22 @@ fn run(file: ConfigFile<'_>, log_filter: Option<&str>) -> ExitCode {
         tracing::warn!("{warning}");
     }
     server_exit_code(container::run_to_end(config, host_env))
+}
+
+/// Runs `dev`. It ignores `RUST_LOG`, which is probably meant for the user's command.
+fn run_dev(arguments: &dev::Arguments, file: ConfigFile<'_>, log_filter: Option<&str>) -> ExitCode {
+    if file.path.is_some() || matches!(file.host, HostChoice::Named(_)) {
+        return fail(
+            &"dev has its own configuration, so it takes neither -c nor --host; to run a file, omit dev",
+            EXIT_CONFIG,
+        );
+    }
+    if let Err(error) = logs::start(log_filter.or(Some("warn")), None) {
+        return fail(&error, EXIT_CONFIG);
+    }
+    let code = dev::run(arguments).unwrap_or_else(|error| fail(&commands::escape(&error.to_string()), EXIT_FAILED));
+    logs::flush();
+    code
 }
 
 fn run_java_command(command: java_commands::Command, log_filter: Option<&str>) -> ExitCode {

@@ -73,7 +73,8 @@ fn push_help(page: &mut String, command: &[&str], connection_options: &str) {
     let lines: Vec<&str> = text.trim_end().lines().map(str::trim_end).collect();
     let text = lines.join("\n").replace(connection_options, "Connection: see \"Connection options\"");
     page.push_str(&format!("\n## {}\n\n```text\n{text}\n```\n", title.trim_end()));
-    let listed = lines.iter().skip_while(|line| **line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    let lists_commands = |section: &&[&str]| section.first().is_some_and(|it| it.to_lowercase().ends_with("commands:"));
+    let listed = lines.split(|line| line.is_empty()).filter(lists_commands).flatten();
     // A line with more than two spaces of indentation continues a description, and yields an empty name.
     for name in listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next()) {
         if !matches!(name, "" | "help") {
@@ -94,6 +95,7 @@ fn command_line_reference_is_current() {
     assert!(page.contains("\n## mqcontainer bench send\n"), "nested subcommands were not found in the help");
     page.push_str("\n## Exit codes\n\n| Code | Meaning |\n|---|---|\n");
     page.extend(EXIT_CODES.iter().map(|(code, meaning)| format!("| {code} | {meaning} |\n")));
+    page.push_str("\nWith a command, [`dev`](../getting-started/dev.md) returns that command's exit code.\n");
     check_page("command-line.md", &page);
 }
 

@@ -36,7 +36,7 @@ impl Language {
     }
 }
 
-fn source(file: &str) -> PathBuf {
+pub(super) fn source(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interop/grpc").join(file)
 }
 
@@ -50,6 +50,13 @@ fn command(line: &str, dir: &Path, last_arg: impl AsRef<std::ffi::OsStr>) -> Com
 
 /// Like `Language::Java.command()`, with this version of the library.
 pub fn java(version: &str) -> Option<Command> {
+    let mut java = jvm(&java_class_path(version)?);
+    java.args(["-Duser.home=.", "Client"]);
+    Some(java)
+}
+
+/// Returns the class path of the client program and this version of the library.
+pub(super) fn java_class_path(version: &str) -> Option<String> {
     if !is_installed("java", "-version") || !is_installed("mvn", "-v") {
         return None;
     }
@@ -59,9 +66,7 @@ pub fn java(version: &str) -> Option<Command> {
         command(&line, source, format!("-Dinterop.build={}", build_dir.display()))
     });
     let jars = fs::read_to_string(build_dir.join("grpc/classpath")).unwrap();
-    let mut java = jvm(&format!("{}:{}", build_dir.join("grpc/classes").display(), jars.trim()));
-    java.args(["-Duser.home=.", "Client"]);
-    Some(java)
+    Some(format!("{}:{}", build_dir.join("grpc/classes").display(), jars.trim()))
 }
 
 fn go() -> Command {

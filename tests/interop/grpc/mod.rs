@@ -10,6 +10,7 @@
 
 pub mod client;
 pub mod deployment;
+mod dev_examples;
 mod java_5_2_2;
 pub mod language;
 mod proxy_failover;

@@ -1,0 +1,68 @@
+//! The list of commands in `--help`, and hints for a mistyped command line.
+
+use clap::Command;
+use clap::error::{ContextKind, ContextValue};
+use mqcontainer_config::pasted_text::is_special_space;
+
+/// The headings and their commands. clap itself can list subcommands under only one heading.
+const GROUPS: [(&str, &[&str]); 7] = [
+    ("Server commands", &["run", "dev", "check", "reload", "maintenance", "broker"]),
+    ("Messaging commands", &["send", "read", "trace", "topic", "group", "dlq", "definitions"]),
+    ("Monitoring and benchmark commands", &["status", "top", "doctor", "health", "support-bundle", "bench"]),
+    ("Security commands", &["secure", "user", "acl"]),
+    ("Backup and migration commands", &["backup", "restore", "archive", "import"]),
+    (
+        "Java-compatible commands",
+        &["mqadmin", "mqnamesrv", "mqbroker", "mqproxy", "mqcontroller", "mqbrokercontainer", "mqshutdown"],
+    ),
+    ("Help commands", &["completions", "man", "help"]),
+];
+
+/// clap adds the command `help` only while it parses.
+const HELP_ABOUT: &str = "Print this message, or the help of a command";
+
+/// Makes the help of `program` list its commands by task.
+pub(super) fn with_grouped_commands(program: Command) -> Command {
+    let (header, literal) = (program.get_styles().get_header(), program.get_styles().get_literal());
+    let width = program.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or(0);
+    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    for (heading, names) in GROUPS {
+        template += &format!("\n{header}{heading}:{header:#}\n");
+        for name in names {
+            let about = program.find_subcommand(name).and_then(Command::get_about);
+            let about = about.map_or_else(|| HELP_ABOUT.to_owned(), ToString::to_string);
+            template += &format!("  {literal}{name:width$}{literal:#}  {about}\n");
+        }
+    }
+    template += &format!("\n{header}Options:{header:#}\n{{options}}");
+    program.help_template(template)
+}
+
+/// Adds a hint if the refused argument only looks right, as after copying a command from a web page.
+pub(super) fn add_paste_hint(mut error: clap::Error) -> clap::Error {
+    const HINT: &str =
+        "this has a no-break space or a typographic dash or quote; retype it with plain spaces, - and \"";
+    let is_lookalike = |character| is_special_space(character) || "–—−“”‘’".contains(character);
+    if error.context().any(|(_, value)| matches!(value, ContextValue::String(text) if text.contains(is_lookalike))) {
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![HINT.into()]));
+    }
+    error
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn every_command_is_in_exactly_one_group() {
+        let program = crate::cli::Arguments::command();
+        let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
+        let mut commands: Vec<&str> = visible.map(Command::get_name).chain(["help"]).collect();
+        let mut grouped = GROUPS.map(|(_, names)| names).concat();
+        commands.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, commands);
+    }
+}

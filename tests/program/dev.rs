@@ -1,0 +1,248 @@
+//! Tests of `mqcontainer dev`.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::{Command, Stdio};
+
+use mqcontainer::protocol::ids::Millis;
+use mqcontainer::proxy::api::{
+    ClientType, Code, FilterType, LiteSubscriptionAction, MessageType, SyncLiteSubscriptionRequest,
+    TransactionResolution,
+};
+use rustix::process::Signal;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::support::grpc::{self, Client, GROUP, HOUR, TOPIC, message_with, simple_poll};
+use crate::support::process::{Process, isolated};
+use crate::support::shell::{Exited, Shell};
+use crate::support::{TestResult, free_port, paths};
+
+/// A working directory with a `TMPDIR`, in which another instance has left its store.
+struct Machine(TempDir);
+
+const FOREIGN_DIR: &str = "mqcontainer-dev-1-0";
+
+impl Machine {
+    fn new() -> Machine {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir_all(dir.path().join("tmp").join(FOREIGN_DIR).join("data")).unwrap();
+        Machine(dir)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.0.path().join(name), text).unwrap();
+    }
+
+    fn dev(&self, options: &str) -> Command {
+        // The tests may run under nohup, which would make the program ignore SIGHUP.
+        let mut command = isolated("env");
+        command.args(["--default-signal", paths::program(), "dev"]).args(options.split_whitespace());
+        command.current_dir(&self.0).stdin(Stdio::null()).env("TMPDIR", "tmp").env("MQ", paths::program());
+        command
+    }
+
+    fn script(&self, options: &str, script: &str) -> Command {
+        let mut command = self.dev(options);
+        command.args(["--", "sh", "-ec", script]);
+        command
+    }
+
+    fn start(&self, options: &str) -> Instance {
+        let (process, line) = Process::start_until_output(self.dev(options).arg("--json"), "}").unwrap();
+        Instance { process, addresses: serde_json::from_str(&line).unwrap() }
+    }
+
+    #[track_caller]
+    fn assert_clean(&self) {
+        let tmp = self.0.path().join("tmp");
+        let names: Vec<_> = fs::read_dir(&tmp).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        assert_eq!(names, [FOREIGN_DIR]);
+        assert!(tmp.join(FOREIGN_DIR).join("data").exists());
+    }
+}
+
+struct Instance {
+    process: Process,
+    addresses: Value,
+}
+
+impl Instance {
+    fn address(&self, name: &str) -> &str {
+        self.addresses[name].as_str().unwrap()
+    }
+
+    fn shell(&self) -> Shell {
+        Shell::new(self.address("namesrv"))
+    }
+
+    /// Connects, and asks for the route of `TOPIC` as every client does first.
+    async fn client(&self) -> Client {
+        let client = Client::connect_to(self.address("grpc").parse().unwrap(), "c").await;
+        assert_eq!(client.call_for_code("QueryRoute", &grpc::route_request(TOPIC)).await, Code::Ok);
+        client
+    }
+}
+
+#[test]
+fn several_run_at_once_and_every_stop_signal_removes_the_store() -> TestResult<()> {
+    let machine = Machine::new();
+    let instances = [Signal::INT, Signal::TERM, Signal::HUP].map(|signal| {
+        let instance = machine.start("--topic orders");
+        instance.shell().ok("send orders hello");
+        (signal, instance)
+    });
+    for (signal, instance) in instances {
+        instance.shell().await_messages("orders", 1);
+        for name in ["namesrv", "grpc", "broker", "container"] {
+            // This fails if the port is open on all addresses.
+            TcpListener::bind(instance.address(name).replace("127.0.0.1", "127.0.0.99"))?;
+        }
+        instance.process.signal(signal)?;
+        assert!(instance.process.wait_for_exit()?.success());
+    }
+    machine.assert_clean();
+    Ok(())
+}
+
+#[test]
+fn definitions_exist_when_it_is_ready_and_the_page_shows_messages() -> TestResult<()> {
+    let machine = Machine::new();
+    machine.write("app.toml", "[[topic]]\nname = 'invoices'\n[[group]]\nname = 'billing'\nordered = true\n");
+    let port = free_port();
+    let instance = machine.start(&format!("--topic orders,payments:FIFO --definitions app.toml --http-port {port}"));
+    let exported = instance.shell().ok("definitions export --without-users");
+    for expected in ["orders", "payments", "type = \"fifo\"", "invoices", "ordered = true"] {
+        assert!(exported.contains(expected), "{expected}: {exported}");
+    }
+    instance.shell().ok("send orders hello --tag visible-tag");
+    instance.shell().await_messages("orders", 1);
+    assert_eq!(instance.address("url"), format!("http://127.0.0.1:{port}"));
+    let mut page = TcpStream::connect(("127.0.0.1", port))?;
+    write!(page, "GET /api/messages/list?topic=orders HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
+    let mut response = String::new();
+    page.read_to_string(&mut response)?;
+    assert!(response.contains("visible-tag"), "{response}");
+    instance.process.stop()
+}
+
+#[test]
+fn a_failed_start_runs_no_command_and_leaves_nothing() -> TestResult<()> {
+    let machine = Machine::new();
+    let occupied = TcpListener::bind("127.0.0.1:0")?;
+    machine.write("refused.toml", "[[topic]]\nname = 't'\nattributes = { nonsense = '1' }\n");
+    for (options, reason) in [
+        (&*format!("--grpc-port {}", occupied.local_addr()?.port()), "omit the option"),
+        ("--topic orders:ordered", "expected one of normal, fifo"),
+        ("--definitions missing.toml", "cannot read missing.toml"),
+        ("--definitions refused.toml", "cannot create the definitions"),
+    ] {
+        assert_eq!(Exited::run(&mut machine.script(options, "echo ran"), b"").expect(2, reason), "");
+        machine.assert_clean();
+    }
+    Ok(())
+}
+
+#[test]
+fn the_command_decides_the_exit_code_and_receives_the_stop_signal() -> TestResult<()> {
+    let machine = Machine::new();
+    let link = format!("ln -s \"$PWD/tmp/{FOREIGN_DIR}\" \"$MQCONTAINER_DEV_CONFIG.link\"");
+    assert_eq!(
+        Exited::run(&mut machine.script("", &format!("{link}; cat; exit 42")), b"input").expect(42, ""),
+        "input"
+    );
+    Exited::run(&mut machine.dev("-- ./missing"), b"").expect(127, "cannot run");
+    for (setup, code) in [("true", 128 + 15), ("trap '' TERM", 128 + 9)] {
+        let mut command = machine.script("", &format!("{setup}; echo started; exec sleep 600"));
+        let (process, _) = Process::start_until_output(&mut command, "started")?;
+        process.signal(Signal::TERM)?;
+        assert_eq!(process.wait_for_exit()?.code(), Some(code));
+    }
+    machine.assert_clean();
+    Ok(())
+}
+
+#[test]
+fn shell_commands_reach_no_other_cluster() -> TestResult<()> {
+    let machine = Machine::new();
+    let other_cluster = TcpListener::bind(("127.0.0.1", free_port()))?;
+    let other = other_cluster.local_addr()?;
+    machine.write("container.toml", &format!("[container]\nlistenPort = {}\nnamesrvAddr = '{other}'\n", other.port()));
+    machine.write("other.yml", &format!("namesrvAddr: {other}\n"));
+    let script = "$MQ send sent hello --timeout 1m
+        $MQ mqadmin updateTopic -c DefaultCluster -t administered
+        $MQ bench send --topic measured --duration 100ms --warmup 0 --connections 1
+        $MQ reload --dry-run --timeout 1m
+        for topic in sent administered measured; do $MQ topic show $topic --timeout 1m; done";
+    let mut command = machine.script("--topic sent", script);
+    command.env("NAMESRV_ADDR", other.to_string()).env("JAVA_OPT_EXT", format!("-Drocketmq.namesrv.addr={other}"));
+    command.envs([
+        ("MQCONTAINER_CONNECTION", "other.yml"),
+        ("MQCONTAINER_TLS_CA", "ca.pem"),
+        ("MQCONTAINER_HOST", "a"),
+    ]);
+    let exited = Exited::run(&mut command, b"");
+    assert!(exited.code == 0 && !exited.stderr.contains("using the"), "{exited:#?}");
+    other_cluster.set_nonblocking(true)?;
+    assert!(other_cluster.accept().is_err());
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_new_topic_takes_fifo_delayed_and_transactional_messages_and_filters() {
+    let machine = Machine::new();
+    let instance = machine.start("");
+    let client = instance.client().await;
+    client.send(message_with("fifo", |it| it.message_group = Some("g".into()))).await;
+    client.send(message_with("delayed", |it| it.delivery_timestamp = Some(Millis(grpc::now().0 + 500).into()))).await;
+    let half = client.send(message_with("committed", |it| it.message_type = MessageType::Transaction.into())).await;
+    let commit = grpc::end_transaction_request("committed", &half.transaction_id, TransactionResolution::Commit);
+    assert_eq!(client.call_for_code("EndTransaction", &commit).await, Code::Ok);
+    let mut bodies = Vec::new();
+    for _ in 0..3 {
+        bodies.push(client.next_message(&simple_poll(HOUR)).await.body);
+    }
+    bodies.sort();
+    assert_eq!(bodies, ["committed", "delayed", "fifo"]);
+    for (kind, expression) in [(FilterType::Sql, "TAGS = 'paid'"), (FilterType::Tag, "paid")] {
+        for tag in ["open", "paid"] {
+            client.send(message_with(tag, |it| it.tag = Some(tag.into()))).await;
+        }
+        assert_eq!(client.next_message(&grpc::filtered_poll(kind, expression)).await.body, "paid");
+    }
+}
+
+#[tokio::test]
+async fn priorities_need_no_setup() {
+    let machine = Machine::new();
+    let instance = machine.start("");
+    let client = instance.client().await;
+    for priority in [1, 3, 0, 2] {
+        client.send(message_with(&priority.to_string(), |it| it.priority = Some(priority))).await;
+    }
+    instance.shell().await_messages(TOPIC, 4);
+    for expected in ["3", "2", "1", "0"] {
+        assert_eq!(client.next_message(&simple_poll(HOUR)).await.body, expected);
+    }
+}
+
+#[tokio::test]
+async fn lite_topics_need_no_setup() {
+    let machine = Machine::new();
+    let instance = machine.start("");
+    let client = instance.client().await;
+    let _telemetry = client.open_telemetry(grpc::consumer_settings(ClientType::LiteSimpleConsumer)).await;
+    let subscription = SyncLiteSubscriptionRequest {
+        action: LiteSubscriptionAction::PartialAdd.into(),
+        topic: Some(TOPIC.into()),
+        group: Some(GROUP.into()),
+        lite_topic_set: vec!["mine".to_owned()],
+        ..Default::default()
+    };
+    assert_eq!(client.call_for_code("SyncLiteSubscription", &subscription).await, Code::Ok);
+    for name in ["other", "mine"] {
+        client.send(message_with(name, |it| it.lite_topic = Some(name.into()))).await;
+    }
+    assert_eq!(client.next_message(&simple_poll(HOUR)).await.body, "mine");
+}
