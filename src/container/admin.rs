@@ -7,6 +7,8 @@
 //! 26  GET_BROKER_CONFIG     the current configuration, or a task: describe the removal of the broker that it names
 //! PLAN_RELOAD, START_RELOAD task: read the container's file, plan and start a reload (see `reload`)
 //! GET_RELOAD                immediate response with the progress of a reload
+//! CHECK_RESTART, RESTART_CONTAINER   task: try the program file, then make the process restart
+//! GET_HOST_STATE, CHECK_PEER_ACCESS  immediate responses for `reload --all`
 //! *_MAINTENANCE, REBALANCE_MASTERS   task: query or move the masters (see `masters`)
 //! anything else             REQUEST_CODE_NOT_SUPPORTED (3)
 //! ```
@@ -24,7 +26,6 @@ use mqcontainer_env::{Env, TaskKind};
 use mqcontainer_ports::access::verified_access_key;
 use mqcontainer_ports::not_supported;
 use mqcontainer_protocol::body::data_version::DataVersion;
-use mqcontainer_protocol::body::reload::Reload;
 use mqcontainer_protocol::codes::{own, request, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::container::{
@@ -36,6 +37,7 @@ use mqcontainer_protocol::json;
 use mqcontainer_proxy::Proxy;
 use mqcontainer_remoting::{Connection, ReplySlot, Request, Service};
 use parking_lot::Mutex;
+use serde::Serialize;
 
 use super::controller::Controller;
 use super::error::Error;
@@ -66,6 +68,8 @@ enum Change {
     /// The address is the caller's.
     PlanReload(IpAddr),
     StartReload(IpAddr),
+    CheckRestart(IpAddr),
+    Restart(IpAddr),
     Maintenance,
 }
 
@@ -143,8 +147,12 @@ impl AdminService {
 
     /// Begins to accept reloads, once everything that they can change has been started.
     pub(super) fn enable_reloads(&self, controller: Option<&Controller>, proxy: Option<&Proxy>) {
-        let controller = controller.map(|controller| controller.handle.clone());
+        let controller = controller.cloned();
         self.shared.reloader.enable(Components { controller, proxy_quotas: proxy.map(Proxy::quotas) });
+    }
+
+    pub(super) fn reloader(&self) -> Arc<Reloader> {
+        Arc::clone(&self.shared.reloader)
     }
 
     /// Returns the `[container]` settings in force.
@@ -168,6 +176,10 @@ impl AdminService {
                     Ok(reload_response(shared.reloader.plan(&shared.caller(&command, source)).await))
                 }
                 Change::StartReload(source) => shared.start_reload(&command, source).await,
+                Change::CheckRestart(source) => {
+                    Ok(reload_response(shared.reloader.check_restart(&shared.caller(&command, source)).await))
+                }
+                Change::Restart(source) => shared.restart(&command, source).await,
                 Change::Maintenance => Ok(shared.masters.respond(&command).await),
             };
             drop(permit);
@@ -197,6 +209,10 @@ impl Service for AdminService {
                 Ok(header) => reload_response(self.shared.reloader.progress(header.number)),
                 Err(error) => error_response(&Error::Header(error.to_string())),
             }),
+            own::GET_HOST_STATE => reply.respond(json_response(&self.shared.reloader.host_state())),
+            own::CHECK_PEER_ACCESS => reply.respond(json_response(&self.shared.reloader.peer_access(&command))),
+            own::CHECK_RESTART => self.spawn_change(Change::CheckRestart(connection.remote().ip()), command, reply),
+            own::RESTART_CONTAINER => self.spawn_change(Change::Restart(connection.remote().ip()), command, reply),
             own::CHECK_MAINTENANCE | own::SET_MAINTENANCE | own::GET_MAINTENANCE | own::REBALANCE_MASTERS => {
                 self.spawn_change(Change::Maintenance, command, reply)
             }
@@ -328,6 +344,11 @@ impl AdminState {
         Ok(reload_response(self.reloader.start(&header, self.caller(command, source)).await))
     }
 
+    async fn restart(&self, command: &Command, source: IpAddr) -> Result<Command, Error> {
+        let header = StartReloadRequest::decode(&command.ext).map_err(|error| Error::Header(error.to_string()))?;
+        Ok(reload_response(self.reloader.restart(&header, &self.caller(command, source)).await))
+    }
+
     /// The guard also admits a wrong signature from `admin.unsigned_addresses`, so this verifies it again.
     fn caller(&self, command: &Command, source: IpAddr) -> Caller {
         let security = &self.config().security;
@@ -387,9 +408,13 @@ fn with_warnings(mut response: Command, warnings: &[Warning]) -> Command {
     response
 }
 
-fn reload_response(result: Result<Reload, Refusal>) -> Command {
+fn json_response(body: &impl Serialize) -> Command {
+    Command { body: json::to_java(body).into(), ..success() }
+}
+
+fn reload_response(result: Result<impl Serialize, Refusal>) -> Command {
     match result {
-        Ok(reload) => Command { body: json::to_java(&reload).into(), ..success() },
+        Ok(body) => json_response(&body),
         Err(refusal) => refusal_response(&refusal),
     }
 }

@@ -112,6 +112,7 @@ const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// A running container.
 pub struct Container {
     supervisor: Supervisor,
+    reloader: Arc<reload::Reloader>,
     /// Registers the brokers with the NameServers.
     registrar: Registrar,
     dledger_transport: DledgerTransport,
@@ -295,12 +296,13 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         tls,
         controller: controller.as_ref().map(|(controller, _)| controller.clone()),
     };
-    let api = http::api::Api::new(&scraper, admin_service, namesrv.as_ref().map(|namesrv| namesrv.handle.clone()));
+    let api = http::api::Api::new(&scraper, admin_service.clone(), namesrv.as_ref().map(|it| it.handle.clone()));
     let routes = Arc::new(http::routes::ContainerRoutes::new(scraper, api));
     http::metrics_ports::start(&routes, &env.tasks);
     let http = http.map(|bound| bound.serve(routes, &env.tasks));
     Ok(Container {
         supervisor,
+        reloader: admin_service.reloader(),
         registrar,
         dledger_transport: shared.dledger_transport.clone(),
         namesrv,

@@ -64,7 +64,7 @@ pub(super) fn run(
         logs::write_to_file(&lines);
         lines
     });
-    let process = ProcessOptions { roles, announcer: Some(announcer) };
+    let process = ProcessOptions { roles, announcer: Some(announcer), program: None };
     Ok(CommandOutcome::ServerEnded(container::run_with_options(config, host_env, process)))
 }
 

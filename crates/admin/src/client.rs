@@ -39,6 +39,9 @@ const RELOAD_WAIT: Duration = Duration::from_secs(15);
 /// How long a container may need to query all brokers of its cluster and to move masters.
 const MAINTENANCE_WAIT: Duration = Duration::from_secs(120);
 
+/// How long a container may need to try its program file and to query its peers.
+const RESTART_WAIT: Duration = Duration::from_secs(130);
+
 /// Maximum number of concurrent requests in one step of an operation.
 pub(super) const CONCURRENT_CALLS_MAX: usize = 32;
 
@@ -220,6 +223,7 @@ impl AdminClient {
             request::ADD_BROKER | request::GET_BROKER_CONFIG => RELOAD_WAIT,
             own::SET_MAINTENANCE | own::GET_MAINTENANCE => RELOAD_WAIT,
             own::CHECK_MAINTENANCE | own::REBALANCE_MASTERS => MAINTENANCE_WAIT,
+            own::CHECK_RESTART | own::RESTART_CONTAINER => RESTART_WAIT,
             _ => Duration::ZERO,
         };
         match self.call_address(address, command, self.timeout.saturating_add(extra_time)).await {

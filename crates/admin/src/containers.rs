@@ -2,6 +2,7 @@
 
 use mqcontainer_protocol::body::maintenance::{Assessment, Duties, MasterMove};
 use mqcontainer_protocol::body::reload::Reload;
+use mqcontainer_protocol::body::restart::{HostState, PeerAccess, RestartCheck};
 use mqcontainer_protocol::codes::{own, request, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::container::{
@@ -120,6 +121,33 @@ impl AdminClient {
         self.call_for_reload(container, command(own::GET_RELOAD, |ext| header.encode(ext))).await
     }
 
+    /// Returns what the container is doing, or `None` if it runs a release before 0.1.4.
+    #[doc(hidden)]
+    pub async fn host_state(&self, container: &str) -> Result<Option<HostState>, Error> {
+        let result = self.call_server("container", container, command(own::GET_HOST_STATE, |_| ())).await;
+        let response = none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, result)?;
+        response.map(|response| decode_body(&container, &response)).transpose()
+    }
+
+    /// Fails unless the container would accept a restart.
+    #[doc(hidden)]
+    pub async fn check_restart(&self, container: &str) -> Result<RestartCheck, Error> {
+        decode_body(&container, &self.call_for_restart(container, command(own::CHECK_RESTART, |_| ())).await?)
+    }
+
+    /// Makes the container restart if it still has this plan, whose risks the operator has accepted.
+    #[doc(hidden)]
+    pub async fn restart_container(&self, container: &str, plan_id: &str) -> Result<(), Error> {
+        let header = StartReloadRequest { plan_id, is_confirmed: true };
+        self.call_for_restart(container, command(own::RESTART_CONTAINER, |ext| header.encode(ext))).await.map(drop)
+    }
+
+    /// Returns how the container would treat a peer that has this client's credentials.
+    #[doc(hidden)]
+    pub async fn peer_access(&self, container: &str) -> Result<PeerAccess, Error> {
+        decode_body(&container, &self.call_for_restart(container, command(own::CHECK_PEER_ACCESS, |_| ())).await?)
+    }
+
     /// Returns what stopping the container at `container` would mean for its cluster.
     #[doc(hidden)]
     pub async fn check_maintenance(&self, container: &str) -> Result<Assessment, Error> {
@@ -148,6 +176,12 @@ impl AdminClient {
         none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, result)?.ok_or_else(|| {
             Error::Invalid(format!("{address} is not a container's admin port, or runs Java or a release before 0.1.3"))
         })
+    }
+
+    async fn call_for_restart(&self, address: &str, command: Command) -> Result<Command, Error> {
+        let result = self.call_server("container", address, command).await;
+        none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, result)?
+            .ok_or_else(|| Error::Invalid(format!("{address} runs a release before 0.1.4; upgrade it first")))
     }
 
     async fn call_for_reload(&self, address: &str, command: Command) -> Result<Reload, Error> {

@@ -12,6 +12,8 @@ pub enum Notification {
     Ready,
     /// Shutdown has begun.
     Stopping,
+    /// The process is about to replace itself, and will send `Ready` again.
+    Reloading,
     /// The line that `systemctl status` shows.
     Status(String),
     /// The process is alive, so the watchdog timer starts again.
@@ -31,6 +33,7 @@ pub fn notify_systemd(notifications: &[Notification]) -> io::Result<()> {
     let states = notifications.iter().map(|notification| match notification {
         Notification::Ready => NotifyState::Ready,
         Notification::Stopping => NotifyState::Stopping,
+        Notification::Reloading => NotifyState::Reloading,
         // Send only the first line, because a line break would start another notification.
         Notification::Status(text) => NotifyState::Status(text.split(['\n', '\r']).next().unwrap_or_default()),
         Notification::Watchdog => NotifyState::Watchdog,
@@ -38,7 +41,8 @@ pub fn notify_systemd(notifications: &[Notification]) -> io::Result<()> {
             NotifyState::ExtendTimeoutUsec(time.as_micros().try_into().unwrap_or(u32::MAX))
         }
     });
-    sd_notify::notify(&states.collect::<Vec<_>>())
+    let time = notifications.contains(&Notification::Reloading).then(NotifyState::monotonic_usec_now).transpose()?;
+    sd_notify::notify(&states.chain(time).collect::<Vec<_>>())
 }
 
 /// Returns the unit's `WatchdogSec`, if it has one.

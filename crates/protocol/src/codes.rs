@@ -77,6 +77,14 @@ pub mod own {
     pub const START_RELOAD: i32 = 990_451;
     /// Query for the progress of a reload (headers/container.rs).
     pub const GET_RELOAD: i32 = 990_452;
+    /// Query for what a container is doing, and which of its servers are ready (body/restart.rs).
+    pub const GET_HOST_STATE: i32 = 990_453;
+    /// Asks a container whether its program file could start with its configuration file (body/restart.rs).
+    pub const CHECK_RESTART: i32 = 990_454;
+    /// Makes a container stop and run its program file. It has the header of [`START_RELOAD`].
+    pub const RESTART_CONTAINER: i32 = 990_455;
+    /// A container asks another whether the two would accept each other after its restart (body/restart.rs).
+    pub const CHECK_PEER_ACCESS: i32 = 990_456;
 
     /// Makes a DLedger leader hand over to another member (headers/placement.rs).
     pub const TRANSFER_LEADERSHIP: i32 = 990_465;

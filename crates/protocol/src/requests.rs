@@ -420,6 +420,10 @@ table! {
         own::PLAN_RELOAD                   | ClusterUpdate;
         own::START_RELOAD                  | ClusterUpdate;
         own::GET_RELOAD                    | ClusterGet;
+        own::GET_HOST_STATE                | ClusterGet;
+        own::CHECK_RESTART                 | ClusterUpdate;
+        own::RESTART_CONTAINER             | ClusterUpdate;
+        own::CHECK_PEER_ACCESS             | ClusterGet;
         own::CHECK_MAINTENANCE             | ClusterUpdate;
         own::SET_MAINTENANCE               | ClusterUpdate;
         own::GET_MAINTENANCE               | ClusterGet;

@@ -4,7 +4,8 @@
 //! connections. `banner` prints the table of brokers after startup, and `shutdown_deadline` decides how long a shutdown
 //! may take. `reporter` periodically publishes the state of the process and sends `notifications` to systemd. `health`
 //! reads that state for `mqcontainer health`. `watchdog` runs a callback periodically, so a missing call
-//! shows that the runtime is stuck. `orphans` reaps child processes if this process is PID 1.
+//! shows that the runtime is stuck. `orphans` reaps child processes if this process is PID 1. `replacement` ends a
+//! restart.
 //!
 //! Invariants:
 //!
@@ -17,8 +18,9 @@ pub(super) mod fd_budget;
 pub(super) mod health;
 pub(super) mod host;
 mod notifications;
-mod orphans;
+pub(super) mod orphans;
 pub(super) mod preflight;
+mod replacement;
 mod reporter;
 pub(super) mod shutdown_deadline;
 pub(super) mod status;
@@ -29,23 +31,26 @@ use std::path::Path;
 use std::time::Duration;
 
 use mqcontainer_config::{Config, HostEnv};
-use mqcontainer_env::{Env, Output, StatusFile, ignores_hangup, with_write_access_hint};
+use mqcontainer_env::{Env, Output, Program, StatusFile, ignores_hangup, with_write_access_hint};
 use mqcontainer_observe::logs;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::supervisor::store_dirs::check_host_name;
 use super::{Container, StartError, State, secured_stores};
 use notifications::Phase;
+use replacement::Replacement;
 pub(crate) use reporter::Announcer;
 use reporter::Reporter;
 
-/// Additional behavior of a process that was started by one of Java's start commands, such as `mqbroker`.
+/// Additional behavior of a process, which depends on the command that has started it.
 #[derive(Default)]
 pub(crate) struct ProcessOptions {
     /// The names by which `mqshutdown` finds the process.
     pub roles: Vec<&'static str>,
     /// Produces the lines that Java prints to stdout after a successful start.
     pub announcer: Option<Announcer>,
+    /// What a restart runs. Without it, the container refuses to restart.
+    pub program: Option<Program>,
 }
 
 /// The way a process ended, as returned by [`run`]. It is a coarser form of `Outcome`: its `Forced` also covers
@@ -130,13 +135,13 @@ pub(crate) fn run_with_options(config: Config, host_env: HostEnv, options: Proce
     outcome
 }
 
-/// Starts the container, prints the banner, waits for a stop signal and shuts the container down.
+/// Starts the container, prints the banner, waits for a stop signal or a restart, and shuts the container down.
 async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: &Env) -> Outcome {
     env.tasks.start_spare_worker();
-    let mut signals = match Signals::listen() {
-        Ok(signals) => signals,
+    let (mut signals, replacement) = match (Signals::listen(), options.program.map(Replacement::new).transpose()) {
+        (Ok(signals), Ok(replacement)) => (signals, replacement),
         // `StartError` has no variant for signal handlers, so this is reported like a failure to start the runtime.
-        Err(error) => return report_start_failure(&StartError::Threads(error)),
+        (Err(error), _) | (_, Err(error)) => return report_start_failure(&StartError::Threads(error)),
     };
     let status_file = StatusFile::create(&options.roles).inspect_err(|error| {
         tracing::warn!(%error, "cannot publish the status, so `mqcontainer health` and mqshutdown miss this process");
@@ -155,6 +160,8 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
             ));
         }
     };
+    let restart = replacement.as_ref().map(|it| container.reloader.enable_restarts(it.program.clone()));
+    let restart = restart.unwrap_or_default();
     let mut reporter = Reporter::new(&container, env, status_file.ok(), options.announcer);
     // `settled` completes when the first start attempt of every broker has succeeded or failed.
     let early_signal = async {
@@ -164,7 +171,7 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
         }
     };
     let signal_name = match reporter.report_during(Phase::Starting, early_signal).await {
-        Some(signal_name) => signal_name,
+        Some(signal_name) => Some(signal_name),
         None => {
             let now = env.clock.monotonic();
             let mut brokers = container.supervisor().brokers();
@@ -187,15 +194,25 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
                 container.stop().await;
                 return report_start_failure(&StartError::NoBroker(brokers.len()));
             }
-            reporter.report_during(Phase::Running, signals.next_stop_signal()).await
+            reporter.report_during(Phase::Running, restart.run_until_cancelled(signals.next_stop_signal())).await
         }
     };
+    if let (None, Some(replacement)) = (signal_name, replacement) {
+        // The first signal only turns the restart into a stop.
+        let forced = async {
+            signals.next_stop_signal().await;
+            signals.second_signal(env).await
+        };
+        let outcome = reporter.report_during(Phase::Restarting, shut_down(container, forced, env)).await;
+        // Unsaved data means a failing disk, which needs the operator's attention and could block `exec`.
+        return if outcome == Outcome::Clean { replacement.exec() } else { outcome };
+    }
     tracing::info!(signal = signal_name, "stopping; a second signal ends the process at once");
-    reporter.report_during(Phase::Stopping, shut_down(container, &mut signals, env)).await
+    reporter.report_during(Phase::Stopping, shut_down(container, signals.second_signal(env), env)).await
 }
 
 /// Shuts the container down gracefully, unless a second signal arrives first.
-async fn shut_down(container: Container, signals: &mut Signals, env: &Env) -> Outcome {
+async fn shut_down(container: Container, second_signal: impl Future<Output = &'static str>, env: &Env) -> Outcome {
     let started_at = env.clock.monotonic();
     tokio::select! {
         unsaved = container.shutdown() => {
@@ -214,7 +231,7 @@ async fn shut_down(container: Container, signals: &mut Signals, env: &Env) -> Ou
                 }
             }
         }
-        signal_name = signals.second_signal(env) => {
+        signal_name = second_signal => {
             tracing::warn!(signal = signal_name, "exiting without waiting; data that was not flushed is recovered at the next start");
             Outcome::Forced
         }

@@ -15,6 +15,9 @@ pub(super) enum Phase {
     Starting,
     Running,
     Stopping,
+    /// The shutdown of a restart. If it were reported as a stop, systemd would kill the new program after
+    /// `TimeoutStopSec`.
+    Restarting,
 }
 
 /// Remembers what systemd has been sent.
@@ -50,6 +53,7 @@ impl Notifier {
             Phase::Starting if has_advanced => notifications.push(Notification::ExtendTimeout(STARTUP_STALL_TIMEOUT)),
             Phase::Running if is_new_phase => notifications.push(Notification::Ready),
             Phase::Stopping if is_new_phase => notifications.push(Notification::Stopping),
+            Phase::Restarting if is_new_phase => notifications.push(Notification::Reloading),
             _ => {}
         }
         if self.has_watchdog {
@@ -61,7 +65,7 @@ impl Notifier {
 
 #[cfg(test)]
 mod tests {
-    use super::Notification::{ExtendTimeout, Ready, Status, Stopping, Watchdog};
+    use super::Notification::{ExtendTimeout, Ready, Reloading, Status, Stopping, Watchdog};
     use super::*;
 
     #[test]
@@ -80,6 +84,7 @@ mod tests {
         let mut notifier = Notifier::new(true);
         assert_eq!(notifier.update(Phase::Running, "a", 0), [Status("a".into()), Ready, Watchdog]);
         assert_eq!(notifier.update(Phase::Running, "a", 0), [Watchdog]);
+        assert_eq!(notifier.update(Phase::Restarting, "a", 0), [Reloading, Watchdog]);
         assert_eq!(notifier.update(Phase::Stopping, "b", 0), [Status("b".into()), Stopping, Watchdog]);
         assert_eq!(notifier.update(Phase::Stopping, "b", 0), [Watchdog]);
     }

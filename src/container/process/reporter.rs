@@ -91,8 +91,10 @@ impl Reporter {
 
     /// Returns whether the process is ready, by the rules of `/readyz`, and a summary in one line.
     fn readiness(&self, phase: Phase, brokers: &[BrokerStatus]) -> (bool, String) {
-        if phase == Phase::Stopping {
-            return (false, "stopping".to_owned());
+        match phase {
+            Phase::Stopping => return (false, "stopping".to_owned()),
+            Phase::Restarting => return (false, "restarting".to_owned()),
+            Phase::Starting | Phase::Running => {}
         }
         let now = self.env.clock.monotonic();
         let unready: Vec<&BrokerStatus> = brokers.iter().filter(|broker| !broker.is_ready(now)).collect();

@@ -133,7 +133,7 @@ impl Run {
             && let Some(controller) = components.and_then(|it| it.controller.as_ref())
             && let Some(settings) = &file.controller
         {
-            return controller.apply_live_values(settings);
+            return controller.handle.apply_live_values(settings);
         }
         let process = {
             let mut current = self.reloader.current_config.lock();

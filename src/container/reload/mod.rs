@@ -6,6 +6,8 @@
 //! GET_RELOAD     the state of each step
 //! ```
 //!
+//! Pending changes need a new process, for which `restart.rs` accepts a request.
+//!
 //! Invariants:
 //!
 //! - The container reads its own file. No request supplies a path or a setting.
@@ -19,12 +21,15 @@ mod addresses;
 mod apply;
 mod cluster;
 mod departure;
+mod host_state;
 mod majority;
 mod oldest_messages;
 mod opening;
+mod peer_access;
 mod pending;
 mod plan;
 mod quorum;
+mod restart;
 mod routes;
 #[cfg(test)]
 mod tests;
@@ -41,6 +46,7 @@ use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
 use tokio_util::sync::CancellationToken;
 
 use super::admin::CurrentConfig;
+use super::controller::Controller;
 use super::masters::Masters;
 use super::shared::Shared;
 use super::supervisor::store_dirs::check_store_dirs;
@@ -92,6 +98,10 @@ pub(super) enum Refusal {
     Unconfirmed,
     #[error("the container knows no reload {0}; it may have been restarted")]
     Unknown(i64),
+    #[error("the container is embedded or was started by one of Java's commands, so it cannot restart itself")]
+    NoProgram,
+    #[error("the container cannot restart, because {0}")]
+    Unstartable(String),
 }
 
 /// Who has requested a reload, for the audit log.
@@ -115,7 +125,7 @@ impl Caller {
 
 /// The parts of the process, other than brokers, that have live keys.
 pub(super) struct Components {
-    pub controller: Option<mqcontainer_controller::Handle>,
+    pub controller: Option<Controller>,
     pub proxy_quotas: Option<Arc<Quotas>>,
 }
 
@@ -134,6 +144,7 @@ pub(super) struct Reloader {
     /// Held from the start of a reload's planning until its last step has ended. ADD_BROKER and REMOVE_BROKER share it.
     turn: Arc<RwLock<()>>,
     history: Mutex<History>,
+    restart: restart::Restart,
 }
 
 #[derive(Default)]
@@ -190,6 +201,7 @@ impl Reloader {
             hasher: RandomState::new(),
             turn: Arc::default(),
             history: Mutex::default(),
+            restart: restart::Restart::default(),
         }
     }
 
@@ -221,7 +233,9 @@ impl Reloader {
     fn audit_refusal(&self, caller: &Caller, refusal: &Refusal) {
         let reason = match refusal {
             // The details can quote values of the file, which no record may contain.
-            Refusal::Invalid(_) => "the file cannot be applied; see the container's log".to_owned(),
+            Refusal::Invalid(_) | Refusal::Unstartable(_) => {
+                "the file cannot be applied; see the container's log".to_owned()
+            }
             _ => refusal.to_string(),
         };
         let record = AuditRecord { reason: Some(reason), ..caller.audit_record(AuditVerdict::Refused) };
@@ -287,7 +301,7 @@ impl Reloader {
     async fn prepare(&self) -> Result<Prepared, Refusal> {
         let components = self.components.get().ok_or(Refusal::Starting)?;
         let mut process = Config::clone(&self.current_config.lock().config);
-        process.controller = components.controller.as_ref().map(mqcontainer_controller::Handle::config);
+        process.controller = components.controller.as_ref().map(|controller| controller.handle.config());
         let process = Arc::new(process);
         let (file, Warnings(warnings)) = self.read_file(Arc::clone(&process)).await?;
         self.history.lock().replaceable_by(&file)?;
@@ -298,9 +312,12 @@ impl Reloader {
         self.check_stores(&plan, &file, &running).await?;
         let description = Reload {
             file: normalize_path(&self.host_env.current_dir.join(process.main_file())).display().to_string(),
+            file_digest: file.cluster_host.as_ref().map(|host| host.file_digest.clone()),
             plan_id: self.plan_id(&plan, &file),
             steps: plan.steps.iter().map(plan::Step::describe).collect(),
             pending: plan.pending.clone(),
+            pending_risks: plan.pending_risks.clone(),
+            has_new_program: self.has_new_program().await?,
             warnings: warnings.iter().take(WARNINGS_MAX).map(ToString::to_string).collect(),
             ..Reload::default()
         };
@@ -392,7 +409,8 @@ impl Reloader {
             hasher.finish()
         };
         let digests: BTreeSet<u64> = plan.steps.iter().map(digest).collect();
-        format!("{:016x}", self.hasher.hash_one((digests, &plan.pending)))
+        let file_digest = file.cluster_host.as_ref().map(|host| &host.file_digest);
+        format!("{:016x}", self.hasher.hash_one((digests, &plan.pending, &plan.pending_risks, file_digest)))
     }
 }
 

@@ -68,6 +68,8 @@ pub(super) struct Plan {
     pub steps: Vec<Step>,
     /// The changes that need a new process.
     pub pending: Vec<String>,
+    /// The risks that a new process would take with these changes.
+    pub pending_risks: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -216,8 +218,9 @@ pub(super) fn plan(process: &Config, running: &[RunningBroker], file: &Config) -
         draft.push(Step::new(Work::UpdateDefaults, defaults, Phase::UpdateDefaults), pending.holds_defaults());
     }
     let Draft { steps, held } = draft.ordered(process, running);
+    let pending_risks = held.iter().flat_map(Held::risks).collect();
     let held = held.iter().map(|Held { step, reason }| format!("{}, {reason}", step.describe().title()));
-    Ok(Plan { steps, pending: changes.pending.into_iter().chain(held).collect() })
+    Ok(Plan { steps, pending: changes.pending.into_iter().chain(held).collect(), pending_risks })
 }
 
 /// Refuses a cluster file whose list of hosts would add or remove a Controller. Its group would not follow.
@@ -417,6 +420,16 @@ struct Held {
     step: Step,
     /// A clause that continues the title of the step.
     reason: String,
+}
+
+impl Held {
+    /// Returns the lasting risks of the step. A maintenance judges the stop of the process itself.
+    fn risks(&self) -> Vec<String> {
+        let mut step = self.step.clone();
+        step.risks.retain(|risk| ![NO_HANDOVER, NO_QUORUM, NOT_CHECKED].contains(&risk.as_str()));
+        let step = step.describe();
+        step.risks.iter().map(|risk| format!("{}: {risk}", step.title())).collect()
+    }
 }
 
 impl Draft {

@@ -13,7 +13,8 @@ use crate::values::Values;
 pub struct Security {
     /// `access_key` and `secret_key`. They must be set if any port other than HTTP requires credentials.
     pub credentials: Option<Credentials>,
-    /// `alternate_access_key` and `alternate_secret_key`: accepted like `credentials`, but never sent.
+    /// `alternate_access_key` and `alternate_secret_key`: accepted like `credentials`, and sent only in the
+    /// check before a restart.
     /// Both pairs may have the same access key.
     pub alternate_credentials: Option<Credentials>,
     /// `namesrv`: the embedded NameServer's port.

@@ -1,7 +1,10 @@
 //! The derived keys of the container, the NameServers and the Controllers.
 
+use std::collections::BTreeMap;
+
+use super::ClusterFile;
 use super::hosts::Host;
-use super::tables::Placed;
+use super::tables::{Placed, for_host};
 use crate::checked::{Peer, parse_member_number};
 use crate::controller::{DEFAULT_PORT, PEERS_KEY, SELF_ID_KEY};
 use crate::error::Errors;
@@ -10,11 +13,24 @@ use crate::keys::Section;
 use crate::raw::{Document, RawTable};
 use crate::values::Value;
 
+const ADMIN_PORT: u16 = 10811;
 const NAMESRV_PORT: u16 = 9876;
 const HTTP_PORT: u16 = 5557;
 
 /// The default of `masters.rebalance_delay` in a cluster file.
 const REBALANCE_DELAY: &str = "30s";
+
+impl ClusterFile {
+    /// Returns the address of each host's admin port, by the host's name.
+    #[doc(hidden)]
+    pub fn admin_addresses(&self) -> BTreeMap<String, String> {
+        let port = |host| {
+            let container = for_host(self.shared.container.as_ref()?, host);
+            container.port(Section::Container, "listenPort", &mut Errors::default())
+        };
+        self.hosts.iter().map(|host| (host.name.clone(), host.endpoint(port(host).unwrap_or(ADMIN_PORT)))).collect()
+    }
+}
 
 /// A DLedger member or a Controller, as its peers know it.
 pub(super) struct Member {

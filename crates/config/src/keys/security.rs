@@ -43,7 +43,7 @@ pub(super) const KEYS: &[Key] = &[
         "alternate_access_key",
         Kind::Text,
         "",
-        "The name in a second pair of credentials, which is accepted but never sent. It allows rotation without \
+        "The name in a second pair of credentials, which is accepted besides the first. It allows rotation without \
          downtime, and may be the same as access_key.",
     ),
     Key::new("alternate_secret_key", Kind::Secret, "", "The secret of alternate_access_key."),

@@ -36,6 +36,8 @@ pub mod register;
 #[doc(hidden)]
 pub mod reload;
 #[doc(hidden)]
+pub mod restart;
+#[doc(hidden)]
 pub mod resync;
 pub mod route;
 pub mod static_topic;

@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 pub struct Reload {
     /// The file that the container has read.
     pub file: String,
+    /// The checksum of its settings, if it is a cluster file. It does not cover secrets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file_digest: Option<String>,
     /// Identifies the steps, so that a confirmation applies to no others.
     pub plan_id: String,
     /// Counts the reloads that the container has started. It is 0 for a plan.
@@ -21,6 +24,12 @@ pub struct Reload {
     pub steps: Vec<Step>,
     /// The changes that need a new process.
     pub pending: Vec<String>,
+    /// The risks of the pending changes, which a restart would apply.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pending_risks: Vec<String>,
+    /// Whether the program file has been replaced since the start.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_new_program: bool,
     /// The warnings about the file.
     pub warnings: Vec<String>,
 }

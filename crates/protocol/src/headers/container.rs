@@ -25,7 +25,7 @@ header! {
 }
 
 header! {
-    /// Carry out a plan (990451 START_RELOAD).
+    /// Carry out a plan (990451 START_RELOAD, 990455 RESTART_CONTAINER).
     StartReloadRequest<'a> = "StartReloadRequest" {
         /// The id from the response to PLAN_RELOAD. The container refuses the request if its plan is another one now.
         plan_id: &'a str => "planId",
