@@ -18,15 +18,15 @@ use std::time::Duration;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use mqcontainer_config::{Errors, HostChoice};
-use mqcontainer_env::{Clock, SystemClock, SystemDisk};
+use mqcontainer_env::{Clock, Program, SystemClock, SystemDisk};
 use mqcontainer_observe::{build_info, catalogue, logs};
 use mqcontainer_protocol::ids::Millis;
-use mqcontainer_tools::commands::{CONFIG_HELP, config_option, maintenance, reload};
+use mqcontainer_tools::commands::{CONFIG_HELP, config_option, maintenance, reload, rollout};
 use mqcontainer_tools::{archive, backup, bench, commands, import, mqadmin, secure};
 
 use self::check::{check, expand};
-use self::config_file::{ConfigFile, cluster_of, container_of, load_config, load_for_stores};
-use crate::container::{self, Outcome};
+use self::config_file::{ConfigFile, cluster_of, container_of, load_config, load_for_stores, read_cluster_file};
+use crate::container::{self, Outcome, ProcessOptions};
 use crate::dev;
 use crate::java_commands::{self, CommandOutcome};
 
@@ -154,6 +154,7 @@ pub fn main() -> ExitCode {
         Command::Check { built_in: true, .. } => print(crate::config::BUILT_IN),
         Command::Check { expand: true, .. } => expand(file),
         Command::Check { skip_bucket, .. } => check(file, skip_bucket),
+        Command::Reload(arguments) if arguments.all => reload_all(&arguments, file, log_filter),
         Command::Reload(arguments) => run_on_container(&arguments.target, file, log_filter, |local, host_env| {
             reload::run(&arguments, local, host_env)
         }),
@@ -247,6 +248,29 @@ fn run_on_container(
     let file = if target.names_container() { file.or_any_host() } else { file };
     match uses_local_file.then(|| container_of(file, &host_env)).transpose() {
         Ok(local) => shell_exit_code(command(local, &host_env)),
+        Err(errors) => report_config_errors(&errors),
+    }
+}
+
+/// Runs `reload --all`.
+fn reload_all(arguments: &reload::Arguments, file: ConfigFile<'_>, log_filter: Option<&str>) -> ExitCode {
+    if let Some(log_filter) = log_filter
+        && let Err(error) = logs::start_with_optional_file(None, Some(log_filter), None)
+    {
+        return fail(&error, EXIT_CONFIG);
+    }
+    if matches!(file.host, HostChoice::Named(_)) {
+        return fail(&"--all acts on every host, so it cannot be used with --host", EXIT_FAILED);
+    }
+    let host_env = container::host_env();
+    let container = |host: HostChoice<'_>| container_of(ConfigFile { path: file.path, host }, &host_env);
+    let containers = match read_cluster_file(file, &host_env) {
+        Some(cluster) => cluster.host_names().map(|name| container(HostChoice::Named(name))).collect(),
+        // This reports the errors of an invalid file. The command refuses a valid one of another kind.
+        None => container(HostChoice::Any).map(|only| vec![only]),
+    };
+    match containers {
+        Ok(containers) => shell_exit_code(rollout::run(arguments, &containers, &host_env)),
         Err(errors) => report_config_errors(&errors),
     }
 }
@@ -376,7 +400,11 @@ fn run(file: ConfigFile<'_>, log_filter: Option<&str>) -> ExitCode {
     for warning in &warnings.0 {
         tracing::warn!("{warning}");
     }
-    server_exit_code(container::run_to_end(config, host_env))
+    let program = Program::current().inspect_err(|error| {
+        tracing::warn!(%error, "cannot find the program file, so `reload --restart` cannot restart this container");
+    });
+    let options = ProcessOptions { program: program.ok(), ..ProcessOptions::default() };
+    server_exit_code(container::run_with_options(config, host_env, options))
 }
 
 /// Runs `dev`. It ignores `RUST_LOG`, which is probably meant for the user's command.

@@ -93,7 +93,7 @@ async fn begin(arguments: &Arguments, target: &Target, admin: &AdminClient, out:
 }
 
 /// Waits until the container is needed only for what the operator has accepted with `plan`.
-async fn wait_until_spared(
+pub(super) async fn wait_until_spared(
     plan: &Assessment,
     container: &str,
     admin: &AdminClient,

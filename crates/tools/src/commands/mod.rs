@@ -31,6 +31,7 @@ pub(crate) mod position;
 mod read;
 pub mod reload;
 mod retention;
+pub mod rollout;
 mod send;
 mod status;
 mod support_bundle;

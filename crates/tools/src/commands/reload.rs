@@ -16,13 +16,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Make a running container match its file: add, remove, update and restart brokers
 #[derive(Args)]
 pub struct Arguments {
+    /// Reload every host of the cluster file, one at a time; copy the file to them first
+    #[arg(long, conflicts_with = "container")]
+    pub all: bool,
+    /// With --all: also restart, under maintenance, each host that has pending changes or a new program file
+    #[arg(long, requires = "all", conflicts_with = "container")]
+    pub(super) restart: bool,
     /// Show the plan without changing anything
     #[arg(long)]
-    dry_run: bool,
-    /// Do not ask before removing a broker, lowering a retention or size, opening access, or restarting a master that
-    /// cannot hand over
+    pub(super) dry_run: bool,
+    /// Do not ask before removing a broker, lowering a retention or size, opening access, or restarting a host or a
+    /// master that cannot hand over
     #[arg(short, long)]
-    yes: bool,
+    pub(super) yes: bool,
     /// The container to reload, and how to connect to it.
     #[command(flatten)]
     pub target: ContainerOptions,
@@ -51,14 +57,20 @@ async fn reload(arguments: &Arguments, container: &str, admin: &AdminClient, out
     let started = admin.start_reload(container, &plan.plan_id, !risky.is_empty()).await?;
     let finished = follow(started, container, admin, out).await?;
     let printed = printed.and_then(|()| out.show(&finished, |out| out.line(summary(&finished, "Applied"))));
+    ensure_done(&finished).map_err(|error| Error::Failed(format!("{error}; fix the cause and reload again")))?;
+    printed
+}
+
+/// Reports the step at which a reload has failed.
+pub(super) fn ensure_done(finished: &Reload) -> Result<(), Error> {
     let mut undone = finished.steps.iter().filter(|step| step.state != State::Done);
-    let Some(failed) = undone.next() else { return printed };
+    let Some(failed) = undone.next() else { return Ok(()) };
     let reason = failed.note.as_deref().unwrap_or("see the container's log");
     let skipped = match undone.count() {
         0 => String::new(),
         count => format!("; skipped the remaining {}", format::count(count, "change")),
     };
-    Err(Error::Failed(format!("cannot {}: {reason}{skipped}; fix the cause and reload again", failed.title())))
+    Err(Error::Failed(format!("cannot {}: {reason}{skipped}", failed.title())))
 }
 
 fn print_plan(plan: &Reload, out: &mut Output) -> Result<(), Error> {
@@ -68,7 +80,12 @@ fn print_plan(plan: &Reload, out: &mut Output) -> Result<(), Error> {
 }
 
 /// Waits for the end of a reload, and reports each step that is done.
-async fn follow(mut reload: Reload, container: &str, admin: &AdminClient, out: &mut Output) -> Result<Reload, Error> {
+pub(super) async fn follow(
+    mut reload: Reload,
+    container: &str,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<Reload, Error> {
     let mut reported = 0;
     let mut last_wait = None;
     loop {

@@ -1,0 +1,136 @@
+//! `mqcontainer reload --all`: applies a cluster file to all its hosts.
+//!
+//! ```text
+//! survey.rs: ask each host --> plan.rs: order, risks --> confirm --> reload each host --> restart.rs: restart each host
+//! ```
+//!
+//! Invariants:
+//!
+//! - Nothing changes unless every host that responds has the command's version of the file, and can apply it.
+//! - Each host is planned again at its turn, and does nothing that the operator has not seen.
+//! - The command keeps no state. Hosts that are not ready or in maintenance come first, so a repeated command
+//!   continues with the host at which the last one has ended.
+
+mod plan;
+mod restart;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod wait;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use mqcontainer_admin::AdminClient;
+use mqcontainer_config::{ClusterHost, HostEnv};
+use mqcontainer_protocol::body::reload::Reload;
+
+use super::reload::{Arguments, LocalContainer, ensure_done, follow};
+use super::{Error, Outcome, Output, run_connected};
+use plan::{HostPlan, Plan};
+use wait::{PEERS_TIMEOUT, Wait};
+
+/// A host of the cluster file.
+struct Host {
+    name: String,
+    /// The address of its admin port.
+    address: String,
+    /// The checksum of the command's copy of the file.
+    file_digest: String,
+    admin: AdminClient,
+}
+
+/// All hosts of the cluster file, by name.
+type Hosts = BTreeMap<String, Host>;
+
+/// Reloads the hosts of a cluster file and, with `--restart`, restarts those that need it.
+pub fn run(arguments: &Arguments, containers: &[LocalContainer], host_env: &HostEnv) -> Result<Outcome, Error> {
+    let connection = arguments.target.settings(containers.first(), host_env)?;
+    run_connected(&connection, arguments.target.json, async |_, out| {
+        let mut hosts = Hosts::new();
+        for container in containers {
+            let (Some(ClusterHost { name, file_digest, .. }), Some(address)) =
+                (container.host.clone(), container.address.clone())
+            else {
+                return Err(Error::Failed("--all needs a cluster file, which has a table [hosts]".to_owned()));
+            };
+            let admin = arguments.target.settings(Some(container), host_env)?.admin_client();
+            hosts.insert(name.clone(), Host { name, address, file_digest, admin });
+        }
+        out.set_target(format!("the hosts {}", Vec::from_iter(hosts.keys().cloned()).join(", ")));
+        roll_out(arguments, &hosts, out).await
+    })
+}
+
+async fn roll_out(arguments: &Arguments, hosts: &Hosts, out: &mut Output) -> Result<(), Error> {
+    let mut plan = survey::survey(hosts, arguments, out).await?;
+    plan.warnings().iter().for_each(|warning| out.note(format_args!("warning: {warning}")));
+    // An error is returned only at the end, so that a closed pipe cannot make the command succeed without changes.
+    let lines = if out.is_json() { Vec::new() } else { plan.lines() };
+    let printed = lines.iter().try_for_each(|line| out.line(line)).and_then(|()| out.flush());
+    let mut applied = Ok(());
+    if !arguments.dry_run {
+        if let Some(action) = plan.question() {
+            out.confirm(arguments.yes, action)?;
+        }
+        applied = apply(&mut plan, hosts, out).await;
+    }
+    plan.omissions(arguments.restart).iter().for_each(|omission| out.warn_incomplete(omission));
+    let summary = plan.summary(arguments.dry_run);
+    applied.and(printed.and_then(|()| out.show(&plan, |out| out.line(summary))))
+}
+
+/// All reloads precede the restarts, because a restarted host may rely on what the others learn from their reload, such
+/// as a new member.
+async fn apply(plan: &mut Plan, hosts: &Hosts, out: &mut Output) -> Result<(), Error> {
+    for planned in &mut plan.hosts {
+        let host = &hosts[&planned.name];
+        reload(host, planned, out).await.map_err(|error| host.stopped_by(error))?;
+    }
+    restart::restart_all(plan, hosts, out).await
+}
+
+/// A host without steps is reloaded too, because it then reports the new file and its pending changes to `status`.
+async fn reload(host: &Host, planned: &mut HostPlan, out: &mut Output) -> Result<(), Error> {
+    let current = host.confirmed_plan(planned, out).await?;
+    if !current.steps.is_empty() {
+        out.note(format_args!("reloading host {}", host.name));
+    }
+    let is_confirmed = current.steps.iter().any(|step| !step.risks.is_empty());
+    let started = host.admin.start_reload(&host.address, &current.plan_id, is_confirmed).await?;
+    planned.reload = follow(started, &host.address, &host.admin, out).await?;
+    ensure_done(&planned.reload)
+}
+
+impl Host {
+    /// Returns the host's plan, if it has the command's version of the file.
+    async fn plan(&self) -> Result<Reload, Error> {
+        let plan = self.admin.plan_reload(&self.address).await?;
+        if plan.file_digest.as_ref().is_some_and(|digest| *digest != self.file_digest) {
+            return Err(different_file(&plan));
+        }
+        Ok(plan)
+    }
+
+    /// Plans again, and waits until the plan is one that the operator has seen. A new risk usually ends when the
+    /// replicas of the previous host have caught up.
+    async fn confirmed_plan(&self, shown: &HostPlan, out: &mut Output) -> Result<Reload, Error> {
+        let mut wait = Wait::new(PEERS_TIMEOUT);
+        loop {
+            let current = self.plan().await?;
+            if current.file_digest != shown.reload.file_digest {
+                return Err(different_file(&current));
+            }
+            let Some(surprise) = shown.surprise_in(&current) else { return Ok(current) };
+            wait.pause(format!("the plan did not show this: {surprise}"), out).await?;
+        }
+    }
+
+    fn stopped_by(&self, error: impl Display) -> Error {
+        Error::Failed(format!("stopped at host {}: {error}; fix the cause and repeat the command", self.name))
+    }
+}
+
+fn different_file(plan: &Reload) -> Error {
+    Error::Failed(format!("its {} differs from this command's file, so copy the file there", plan.file))
+}
