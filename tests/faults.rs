@@ -24,6 +24,7 @@ mod faults {
     pub mod moves;
     pub mod proxy_consumers;
     pub mod queued_requests;
+    pub mod rollout;
     pub mod routes;
     pub mod shared_disk;
     pub mod site;

@@ -7,6 +7,7 @@
 //!   kubernetes     the chart on a Kubernetes cluster
 //!   package        the Debian package and the tarball
 //!   release        the scripts that build a release
+//!   restart        a restart within the process, under systemd and in Docker
 //!   unit           the server's log and errors under the systemd unit
 //!   isolation      the test host itself
 //!
@@ -24,6 +25,7 @@ mod kubernetes;
 mod package;
 mod quick_starts;
 mod release;
+mod restart;
 mod unit;
 
 use std::path::{Path, PathBuf};

@@ -5,3 +5,4 @@ mod consumer_pauses;
 mod keyed_sends;
 mod outage;
 mod rolling_restart;
+mod rollout;

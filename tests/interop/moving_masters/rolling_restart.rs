@@ -103,7 +103,7 @@ fn restart_in_turn(cluster: &mut Cluster) {
     }
 }
 
-fn create_application(cluster: &Cluster, name: &str) {
+pub(super) fn create_application(cluster: &Cluster, name: &str) {
     let password_file = cluster.dir().join("password");
     fs::write(&password_file, password(name)).unwrap();
     cluster.shell().ok(&format!("topic create {name} --queues 2"));
@@ -113,7 +113,7 @@ fn create_application(cluster: &Cluster, name: &str) {
     cluster.shell().ok(&format!("acl create {name} Group:{name} Sub"));
 }
 
-fn java_client(class_path: &str, home: &Path, secrets: &Path) -> Command {
+pub(super) fn java_client(class_path: &str, home: &Path, secrets: &Path) -> Command {
     let mut command = jvm(class_path);
     command
         .arg(format!("-Duser.home={}", home.display()))

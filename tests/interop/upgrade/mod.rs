@@ -5,6 +5,7 @@
 //! place of the program under test.
 
 mod handover;
+mod rollout;
 mod round_trip;
 
 use std::path::{Path, PathBuf};

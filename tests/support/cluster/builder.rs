@@ -27,6 +27,7 @@ pub struct ClusterBuilder {
     broker_names: &'static [&'static str],
     program: PathBuf,
     has_proxies: bool,
+    is_installed: bool,
     is_secured: bool,
     has_ordinary_files: bool,
     dns: Option<NameService>,
@@ -41,6 +42,7 @@ impl ClusterBuilder {
             broker_names: &["a"],
             program: paths::program().into(),
             has_proxies: false,
+            is_installed: false,
             is_secured: false,
             has_ordinary_files: false,
             dns: None,
@@ -66,6 +68,11 @@ impl ClusterBuilder {
     /// return IP addresses.
     pub fn host_names(self, dns: &NameService) -> ClusterBuilder {
         ClusterBuilder { dns: Some(dns.clone()), ..self }
+    }
+
+    /// Gives each host a program file of its own, which [`Host::install_copy`] replaces.
+    pub fn installed(self) -> ClusterBuilder {
+        ClusterBuilder { is_installed: true, ..self }
     }
 
     /// Runs a Proxy on every host.
@@ -101,6 +108,9 @@ impl ClusterBuilder {
             if let Some(dns) = &self.dns {
                 cluster.publish_host(dns, name, &cluster.host(name).ip());
             }
+        }
+        if self.is_installed {
+            cluster.hosts.iter_mut().for_each(Host::install_link);
         }
         if self.is_secured {
             secure(&cluster);

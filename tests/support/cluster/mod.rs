@@ -3,6 +3,7 @@
 mod builder;
 mod config_file;
 mod host;
+mod installation;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -29,6 +29,7 @@ import org.apache.rocketmq.remoting.RPCHook;
  *
  * The name is that of its topic, group and user. It prints "WANT restarts", and sends until it can read a line.
  * With -Dcrash=true, it tolerates failed sends and duplicates. -Dacknowledged=FILE saves the acknowledged bodies.
+ * -DrouteMillis=N changes the interval of its route queries.
  */
 public final class Steady {
     private static final int PAUSE_MILLIS = 300;
@@ -66,6 +67,7 @@ public final class Steady {
     private void run(String namesrv, RPCHook keys) throws Exception {
         DefaultMQProducer producer = new DefaultMQProducer(name, keys);
         producer.setNamesrvAddr(namesrv);
+        producer.setPollNameServerInterval(Integer.getInteger("routeMillis", producer.getPollNameServerInterval()));
         producer.start();
         // The first TLS handshakes of a JVM can take longer than the default timeout, which fails a consumer's start.
         env.eventually("the route is fetched", DEADLINE_SECONDS, () -> hasRoute(producer));
@@ -102,6 +104,7 @@ public final class Steady {
     private void startConsumer(String namesrv, RPCHook keys) throws Exception {
         DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(name, keys, new AllocateMessageQueueAveragely());
         consumer.setNamesrvAddr(namesrv);
+        consumer.setPollNameServerInterval(Integer.getInteger("routeMillis", consumer.getPollNameServerInterval()));
         consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
         consumer.subscribe(name, "*");
         consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
