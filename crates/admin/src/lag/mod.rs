@@ -244,7 +244,7 @@ impl AdminClient {
         Ok(Partial { value: group, errors })
     }
 
-    /// Queries one consumer, through `broker`, for its own subscriptions. The broker itself keeps only one set of
+    /// Queries one consumer, through `broker`, for its own subscriptions. The broker itself reports only one set of
     /// subscriptions for the whole group.
     ///
     /// # Errors

@@ -60,7 +60,7 @@ use crate::handlers::metadata::record_creation_latency;
 use crate::handlers::offsets::added_queues;
 use crate::handlers::offsets::deferred_queries::deferred_queries_deadline;
 use crate::handlers::pull::credit::serve_granted_pulls;
-use crate::handlers::pull::{on_empty_pull, read_again};
+use crate::handlers::pull::read_again;
 use crate::handlers::responses::DurabilityAdvanced;
 use crate::handlers::scheduled::delay::{DelayLevelScan, on_delay_level_read, on_escaped};
 use crate::handlers::scheduled::timer::dequeue::maintain_timers;
@@ -252,7 +252,7 @@ impl Core {
             Event::PullCompleted(pull) => self.on_pull_completed(&pull),
             Event::PullCreditUnused { group, messages } => consumer_state.throttles.refund(&group, messages),
             Event::PopScanned(scanned) => self.pop_handler().on_scan_result(scanned, actions),
-            Event::PullEmpty { pull, read } => on_empty_pull(consumer_state, ha, stats, context, pull, &read, actions),
+            Event::PullEmpty { pull, read } => self.on_pull_empty(pull, &read, actions),
             Event::SendBackRead { send_back, lookup } => {
                 ha.term_state.pending_writes.remove(&send_back.request_id);
                 self.send_back_handler().on_send_back_read(&send_back, lookup, actions)
@@ -325,6 +325,7 @@ impl Core {
         let now = self.set_time(now);
         let steady = self.context.time.steady;
         self.responder().respond_to_timed_out(actions);
+        self.end_outdated_polls(actions);
         self.wake_polls_with_credit(actions);
         let due_pulls = self.consumer_state.pending_pulls.release_due(steady);
         read_again(&mut self.consumer_state, &self.context, due_pulls, actions);

@@ -24,6 +24,7 @@ mod appends;
 mod borrows;
 pub mod core;
 mod deletions;
+mod filter_changes;
 pub mod ha;
 mod housekeeping;
 pub mod machine;

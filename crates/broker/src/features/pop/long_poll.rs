@@ -20,6 +20,7 @@ use super::inflight::GroupQueue;
 use super::obstacles::{Obstacle, Obstacles};
 use super::reader::FetchResult;
 use crate::basics::request::RequestId;
+use crate::tables::clients::subscriptions::FilterChange;
 use crate::tables::offsets::TopicGroup;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -239,6 +240,18 @@ impl Polls {
             .iter()
             .flat_map(|topic_group| self.take(topic_group, &|poll| poll.connection == connection))
             .collect()
+    }
+
+    /// Removes and returns the filtered polls that a consumer sent before it changed a filter. The caller must respond.
+    pub fn take_outdated(&mut self, change: &FilterChange) -> Vec<Arc<Poll>> {
+        let earlier = (change.connection, RequestId(0))..(change.connection, change.heartbeat);
+        let topic_groups = self.by_connection.range(earlier.clone()).map(|(_, topic_group)| topic_group);
+        let topic_groups: BTreeSet<TopicGroup> = topic_groups.filter(|it| it.group == change.group).cloned().collect();
+        let is_outdated = |poll: &Poll| {
+            earlier.contains(&(poll.connection, poll.request_id))
+                && (poll.tags != TagFilter::All || poll.sql_filter.is_some())
+        };
+        topic_groups.iter().flat_map(|topic_group| self.take(topic_group, &is_outdated)).collect()
     }
 
     /// Removes and returns the polls of all groups. The caller must respond to them.

@@ -25,6 +25,7 @@ use super::{AdminChange, BrokerProgress, Context, DeferredRequest, PopEffect, Po
 use crate::basics::context::BrokerContext;
 use crate::basics::effects::Effects;
 use crate::basics::error::Error;
+use crate::tables::clients::subscriptions::FilterChange;
 use crate::tables::offsets::TopicGroup;
 
 /// The interval between offset commit rounds.
@@ -257,6 +258,18 @@ impl PopState {
         if let Some(service) = &mut self.service {
             let polls = service.polls.take_for_connection(connection);
             effects.extend(polls.iter().map(|poll| empty_response(poll, context)));
+        }
+    }
+
+    /// Cancels the polls that still have a consumer's previous filter.
+    pub(crate) fn on_filter_changed(
+        &mut self,
+        change: &FilterChange,
+        context: &BrokerContext,
+        effects: &mut dyn Effects<PopEffect>,
+    ) {
+        if let Some(service) = &mut self.service {
+            effects.extend(service.polls.take_outdated(change).iter().map(|poll| empty_response(poll, context)));
         }
     }
 

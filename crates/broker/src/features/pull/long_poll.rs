@@ -21,6 +21,7 @@ use mqcontainer_protocol::ids::{Moment, QueueId, QueueOffset};
 use mqcontainer_remoting::ConnectionId;
 
 use crate::basics::request::RequestId;
+use crate::tables::clients::subscriptions::FilterChange;
 use crate::tables::filter::retry::RetryFilter;
 use crate::tables::filter::sql::SqlSearch;
 use crate::tables::rate::Claimant;
@@ -230,6 +231,16 @@ impl PendingPulls {
     pub(crate) fn release_connection(&mut self, connection: ConnectionId) -> Vec<Pull> {
         let pulls = self.by_connection.range((connection, RequestId(0))..=(connection, RequestId(u64::MAX)));
         let ids: Vec<RequestId> = pulls.map(|(_, id)| *id).collect();
+        ids.into_iter().filter_map(|id| self.release(id)).collect()
+    }
+
+    /// Releases the filtered pulls that a consumer sent before it changed a filter.
+    pub(crate) fn release_outdated(&mut self, change: &FilterChange) -> Vec<Pull> {
+        let earlier =
+            self.by_connection.range((change.connection, RequestId(0))..(change.connection, change.heartbeat));
+        let pulls = earlier.filter_map(|(_, id)| self.held.get(id)).filter(|pull| pull.group == change.group);
+        let filtered = pulls.filter(|pull| pull.tags != TagFilter::All || pull.sql_search.is_some());
+        let ids: Vec<RequestId> = filtered.map(|pull| pull.request_id).collect();
         ids.into_iter().filter_map(|id| self.release(id)).collect()
     }
 

@@ -366,3 +366,12 @@ fn messages_are_found_by_offset_key_and_time() {
     assert_eq!(match_counts, [1, 2]);
     assert_eq!(response_parts(&broker.call(QUERY_MESSAGE, &query_fields("k3"), "")).0, 22);
 }
+
+#[test]
+fn a_pull_whose_filter_changes_during_its_read_is_not_held() {
+    let (mut broker, _) = broker_with_sql_filter("a = 1");
+    let (id, read_results) = broker.send_in_single_turn(command(PULL_MESSAGE, &pull_fields("t", "0", "0", "2"), ""));
+    broker.heartbeat(1, "g", &["t"]);
+    read_results.into_iter().for_each(|event| broker.handle_event(event));
+    assert_eq!(pull_result(&mut broker, id), (19, "0".to_owned(), 0));
+}

@@ -179,7 +179,7 @@ pub(super) fn connected_consumers(clients: &Clients, group: &str) -> Option<Cons
         consume_from_where: group.consume_from_where,
         consume_type: group.consume_type,
         message_model: group.message_model,
-        subscription_table: group.subscriptions.clone(),
+        subscription_table: (*group.subscriptions).clone(),
     })
 }
 

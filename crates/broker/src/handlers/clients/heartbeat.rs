@@ -43,7 +43,9 @@ pub(crate) fn handle(
         return Ok(unregister_client(clients, context, client, command)?.into());
     }
     if command.body.len() <= TURN_JSON_BYTES_MAX {
-        return Ok(register(metadata, clients, context, client, command, Heartbeat::decode(command)?).into());
+        return Ok(
+            register(metadata, clients, context, request_id, client, command, Heartbeat::decode(command)?).into()
+        );
     }
     clients.deferred_requests.insert(client.connection, DeferredClientRequests::default());
     let request = OffloadedHeartbeat { request_id, client: client.clone(), command: std::mem::take(command) };
@@ -63,7 +65,7 @@ pub(crate) fn on_decoded(
     let mut deferred = clients.deferred_requests.remove(&client.connection).unwrap_or_default();
     let response = match decoded.content {
         Ok(heartbeat) if !deferred.is_connection_closed => {
-            register(metadata, clients, context, &client, &command, heartbeat)
+            register(metadata, clients, context, request_id, &client, &command, heartbeat)
         }
         // The connection closed during decoding, so do not register the client. Rebalancing would otherwise assign
         // queues to it until its heartbeat times out.
@@ -94,6 +96,7 @@ fn register(
     metadata: &mut Metadata,
     clients: &mut Clients,
     context: &BrokerContext,
+    request_id: RequestId,
     client: &Client,
     command: &Command,
     heartbeat: Heartbeat,
@@ -114,7 +117,8 @@ fn register(
             continue;
         };
         create_retry_topic(metadata, context, &group, settings.retry_queue_nums, &group_heartbeat);
-        let has_changed = clients.consumers.register(&group, group_heartbeat, client.connection, member.clone());
+        let has_changed =
+            clients.consumers.register(&group, group_heartbeat, request_id, client.connection, member.clone());
         let needs_rebalance = has_changed && !is_replay;
         clients.notifier.on_changed(needs_rebalance.then_some(group), context.time.steady);
     }
@@ -148,7 +152,7 @@ fn create_retry_topic(
         && !metadata.is_being_deleted(context, &retry_topic);
     // A `%LMQ%` group gets no retry topic if its name contains characters that are illegal in a topic name.
     if may_create && (!context.serves_lmq_group(group) || topic_name::check_group(group).is_ok()) {
-        let mut topics = heartbeat.subscriptions.iter().flat_map(|subscriptions| subscriptions.keys());
+        let mut topics = heartbeat.subscriptions.iter().flat_map(|subscriptions| subscriptions.by_topic.keys());
         let ordered = topics.any(|topic| metadata.topics.get(topic).is_some_and(|(_, topic)| topic.order));
         let sys_flag = if heartbeat.data.unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };
         metadata.topics.get_or_create(context.time.wall, &retry_topic, queue_count, ordered, sys_flag);

@@ -231,8 +231,7 @@ pub(crate) fn clone_group_offset(
 /// Returns whether the group subscribes to the topic. Returns true for an offline group, because its subscriptions are
 /// unknown.
 pub(crate) fn is_subscribed_or_offline(clients: &Clients, group: &str, topic: &str) -> bool {
-    let subscriptions = clients.consumers.get(group).map(|group| &group.subscriptions);
-    subscriptions.is_none_or(|topics| topics.is_empty() || topics.contains_key(topic))
+    clients.consumers.get(group).is_none_or(|group| group.subscriptions.is_empty() || group.subscribes_to(topic))
 }
 
 /// QUERY_CORRECTION_OFFSET: returns, per queue, the smallest offset among the groups that `filterGroups` does not list,

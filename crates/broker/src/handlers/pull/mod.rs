@@ -38,6 +38,7 @@ use crate::features::pull::consumer_state::ConsumerState;
 use crate::features::pull::long_poll::{Pull, PullCredit, PullResponsePolicy, SlavePullPolicy};
 use crate::messages::action::Action;
 use crate::tables::clients::Clients;
+use crate::tables::clients::subscriptions::PullSubscription;
 use crate::tables::filter::retry;
 use crate::tables::filter::sql::{self, SqlSearch};
 use crate::tables::metadata::Metadata;
@@ -149,7 +150,7 @@ impl PullHandler<'_> {
         Ok(())
     }
 
-    /// Returns the tag filter or SQL92 filter of a pull, taken from its header or from the group's last heartbeat.
+    /// Returns the tag filter or SQL92 filter of a pull, taken from its header or from its consumer's heartbeat.
     fn resolve_subscription(
         &mut self,
         client: &Client,
@@ -179,24 +180,26 @@ impl PullHandler<'_> {
             return Err(Error::BroadcastForbidden { group: group.to_owned() });
         }
         let (topic, group) = (|| header.topic.to_owned(), || group.to_owned());
-        let subscription = consumer_group.subscriptions.get(header.topic);
-        let subscription =
-            subscription.ok_or_else(|| Error::SubscriptionNotExist { group: group(), topic: topic() })?;
-        if subscription.sub_version < header.sub_version {
-            let last_heartbeat =
-                consumer_group.members.get(&client.connection).map(|member| member.last_heartbeat.steady);
-            // A relay opens with an old heartbeat, which is no sign that a newer one is in transit.
-            let within_grace_period = last_heartbeat
-                .filter(|_| !self.clients.consumers.is_relayed(client.connection))
-                .is_some_and(|last_heartbeat| self.context.time.steady.since(last_heartbeat) < HEARTBEAT_GRACE_MILLIS);
-            // Clients filter by tag again but do not evaluate SQL92, so an SQL92 pull must never be served unfiltered.
-            if within_grace_period || (is_sql_enabled && !filter::is_tag_type(Some(expression_type))) {
-                return Err(Error::SubscriptionNotLatest { group: group(), topic: topic() });
+        let subscription = match consumer_group.subscription_of(client.connection, header.topic, header.sub_version) {
+            PullSubscription::Known(subscription) => subscription,
+            PullSubscription::Absent => return Err(Error::SubscriptionNotExist { group: group(), topic: topic() }),
+            PullSubscription::Unknown { may_be_sql } => {
+                let member = consumer_group.members.get(&client.connection);
+                // A relay opens with an old heartbeat, which is no sign that a newer one is in transit.
+                let within_grace_period =
+                    member.filter(|_| !self.clients.consumers.is_relayed(client.connection)).is_some_and(|it| {
+                        self.context.time.steady.since(it.last_heartbeat.steady) < HEARTBEAT_GRACE_MILLIS
+                    });
+                // Clients filter by tag again but do not evaluate SQL92, so an SQL92 pull is never served unfiltered.
+                let is_sql = is_sql_enabled && !filter::is_tag_type(Some(expression_type));
+                if within_grace_period || is_sql || may_be_sql {
+                    return Err(Error::SubscriptionNotLatest { group: group(), topic: topic() });
+                }
+                // This call only rejects an expression type that is unknown or disabled.
+                self.consumer_state.filters.get_or_parse_filter(is_sql_enabled, expression_type, "")?;
+                return Ok((TagFilter::All, None));
             }
-            // This call only rejects an expression type that is unknown or disabled.
-            self.consumer_state.filters.get_or_parse_filter(is_sql_enabled, expression_type, "")?;
-            return Ok((TagFilter::All, None));
-        }
+        };
         let filter = self.consumer_state.filters.get_or_parse_filter(
             is_sql_enabled,
             &subscription.expression_type,

@@ -3,15 +3,16 @@
 //! A heartbeat lists all subscriptions of its client, which can be megabytes of JSON. The conversion does not depend on
 //! the broker's state, so a large heartbeat is converted on the compute pool (`OffloadedHeartbeat`).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use mqcontainer_env::Computation;
-use mqcontainer_protocol::body::heartbeat::{ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
+use mqcontainer_protocol::body::heartbeat::{ConsumerData, HeartbeatData, ProducerData};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::json;
 
-use super::registry::{GroupHeartbeat, Subscriptions};
+use super::registry::GroupHeartbeat;
+use super::subscriptions::SubscriptionList;
 use crate::basics::error::Error;
 use crate::basics::request::{Client, RequestId};
 
@@ -32,7 +33,7 @@ impl Heartbeat {
         let has_subscriptions = !data.without_sub || data.heartbeat_fingerprint == 0;
         let to_group_heartbeat = |mut data: ConsumerData| {
             let subscriptions = std::mem::take(&mut data.subscription_data_set);
-            GroupHeartbeat { data, subscriptions: has_subscriptions.then(|| index_by_topic(subscriptions)) }
+            GroupHeartbeat { data, subscriptions: has_subscriptions.then(|| SubscriptionList::new(subscriptions)) }
         };
         Ok(Heartbeat {
             client_id: data.client_id.into(),
@@ -40,17 +41,6 @@ impl Heartbeat {
             producer_groups: data.producer_data_set,
         })
     }
-}
-
-/// Indexes subscriptions by topic. Of several subscriptions to one topic, the one with the highest version is kept.
-fn index_by_topic(listed: Vec<SubscriptionData>) -> Subscriptions {
-    let mut subscriptions: Subscriptions = BTreeMap::new();
-    for subscription in listed {
-        if subscriptions.get(&subscription.topic).is_none_or(|other| other.sub_version < subscription.sub_version) {
-            subscriptions.insert(subscription.topic.clone(), subscription);
-        }
-    }
-    subscriptions
 }
 
 /// The state of a connection while one of its heartbeats is being decoded outside the actor.

@@ -10,6 +10,7 @@ pub mod lock_quorum;
 pub mod locks;
 pub mod notifier;
 pub mod registry;
+pub mod subscriptions;
 #[cfg(test)]
 mod tests;
 

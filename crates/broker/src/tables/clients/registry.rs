@@ -16,6 +16,8 @@ use mqcontainer_protocol::ids::{Moment, Now};
 use mqcontainer_remoting::ConnectionId;
 
 use super::client_ids::ClientIds;
+use super::subscriptions::{Consumption, FilterChange, SUBSCRIPTION_BYTES_MAX, SubscriptionList};
+use crate::basics::request::RequestId;
 
 /// A member is removed after this long without a heartbeat (Java: `CHANNEL_EXPIRED_TIMEOUT`).
 pub(crate) const HEARTBEAT_TIMEOUT_MILLIS: i64 = 120_000;
@@ -171,8 +173,10 @@ pub struct ConsumerGroup {
     pub message_model: MessageModel,
     /// Where the group starts in a queue for which it has no consumer offset.
     pub consume_from_where: ConsumeFromWhere,
-    /// The group's subscriptions by topic.
-    pub subscriptions: Subscriptions,
+    /// The subscriptions of the latest heartbeat, which stand for the group in reports. They do not filter pulls.
+    pub subscriptions: Arc<Subscriptions>,
+    /// How each of `members` consumes.
+    pub(crate) consumption: BTreeMap<ConnectionId, Consumption>,
     /// The connected members.
     pub members: ClientsByConnection,
     /// The client ids of `members`.
@@ -197,6 +201,10 @@ pub struct Consumers {
     offline: BTreeMap<Arc<str>, ConsumerGroup>,
     /// The connections over which a former master relays for a client, which may also have a connection of its own.
     relayed: BTreeSet<ConnectionId>,
+    /// The memory of all members' subscriptions.
+    subscription_bytes: usize,
+    /// The changes of the current turn.
+    filter_changes: Vec<FilterChange>,
     memberships: Memberships,
 }
 
@@ -207,7 +215,7 @@ pub struct GroupHeartbeat {
     pub data: ConsumerData,
     /// `None` if the client omits its unchanged subscriptions, as RocketMQ's heartbeat V2 allows. The broker then keeps
     /// the ones that it already has.
-    pub subscriptions: Option<Subscriptions>,
+    pub subscriptions: Option<SubscriptionList>,
 }
 
 impl Consumers {
@@ -217,6 +225,7 @@ impl Consumers {
         &mut self,
         group: &Arc<str>,
         heartbeat: GroupHeartbeat,
+        request_id: RequestId,
         connection: ConnectionId,
         member: Member,
     ) -> bool {
@@ -229,7 +238,8 @@ impl Consumers {
             consume_type: data.consume_type,
             message_model: data.message_model,
             consume_from_where: data.consume_from_where,
-            subscriptions: BTreeMap::new(),
+            subscriptions: Arc::default(),
+            consumption: BTreeMap::new(),
             members: ClientsByConnection::new(),
             client_ids: ClientIds::default(),
         });
@@ -246,10 +256,24 @@ impl Consumers {
             consumer_group.client_ids.add(&client_id);
             self.memberships.0.insert((connection, Arc::clone(group)));
         }
-        let topics_changed = heartbeat
-            .subscriptions
-            .is_some_and(|listed| update_subscriptions(&mut consumer_group.subscriptions, listed));
+        let own = consumer_group.consumption.entry(connection).or_default();
+        own.consume_type = data.consume_type;
+        let Some(listed) = heartbeat.subscriptions else { return joined };
+        let topics_changed = !listed.by_topic.keys().eq(consumer_group.subscriptions.keys());
+        consumer_group.subscriptions = Arc::clone(&listed.by_topic);
+        if listed.changes_filter_of(&own.subscriptions) {
+            own.changed_by = Some(request_id);
+            self.filter_changes.push(FilterChange { group: Arc::clone(group), connection, heartbeat: request_id });
+        }
+        self.subscription_bytes -= own.subscriptions.bytes;
+        let fits = self.subscription_bytes + listed.bytes <= SUBSCRIPTION_BYTES_MAX;
+        own.subscriptions = if fits { listed } else { SubscriptionList::default() };
+        self.subscription_bytes += own.subscriptions.bytes;
         joined || topics_changed
+    }
+
+    pub(crate) fn take_filter_changes(&mut self) -> Vec<FilterChange> {
+        std::mem::take(&mut self.filter_changes)
     }
 
     /// Removes a connection from one consumer group. Returns the group's name if the connection was a member.
@@ -257,6 +281,14 @@ impl Consumers {
         let group = self.groups.get_mut(name)?;
         let member = group.members.remove(&connection)?;
         group.client_ids.remove(&member.client_id);
+        let departed = group.consumption.remove(&connection).unwrap_or_default().subscriptions;
+        self.subscription_bytes -= departed.bytes;
+        let mut remaining = group.consumption.values().rev().map(|other| &other.subscriptions.by_topic);
+        if Arc::ptr_eq(&departed.by_topic, &group.subscriptions)
+            && let Some(newest) = remaining.find(|subscriptions| !subscriptions.is_empty())
+        {
+            group.subscriptions = Arc::clone(newest);
+        }
         if group.members.is_empty() {
             let emptied = self.groups.remove_entry(name);
             self.offline.extend(emptied.filter(|_| self.offline.len() < GROUPS_MAX));
@@ -375,30 +407,10 @@ impl Consumers {
     }
 }
 
-/// Replaces a group's subscriptions with those that a heartbeat lists. An existing subscription to a listed topic is
-/// kept if its version is the same or newer. Returns whether a topic was added or removed (Java:
-/// `ConsumerGroupInfo.updateSubscription`).
-///
-/// Both maps are sorted by topic, so one pass over each is enough.
-fn update_subscriptions(subscriptions: &mut Subscriptions, listed: Subscriptions) -> bool {
-    let previous = std::mem::replace(subscriptions, listed);
-    let (previous_count, mut common_topics) = (previous.len(), 0);
-    let mut previous = previous.into_iter().peekable();
-    for (topic, subscription) in subscriptions.iter_mut() {
-        while previous.next_if(|(other, _)| other < topic).is_some() {}
-        if let Some((_, existing)) = previous.next_if(|(other, _)| other == topic) {
-            common_topics += 1;
-            if existing.sub_version >= subscription.sub_version {
-                *subscription = existing;
-            }
-        }
-    }
-    common_topics != previous_count || common_topics != subscriptions.len()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tables::clients::subscriptions::PullSubscription;
 
     fn member(last_heartbeat_millis: i64) -> Member {
         Member {
@@ -414,12 +426,14 @@ mod tests {
     /// Registers a heartbeat for group `g` that lists these topics and versions. Returns whether the group needs a
     /// rebalance.
     fn heartbeat(consumers: &mut Consumers, connection: u64, member: Member, topics: &[(&str, i64)]) -> bool {
-        let subscription = |(topic, version): &(&str, i64)| {
-            ((*topic).to_owned(), SubscriptionData { sub_version: *version, ..SubscriptionData::default() })
+        let subscription = |(topic, version): &(&str, i64)| SubscriptionData {
+            topic: (*topic).to_owned(),
+            sub_version: *version,
+            ..SubscriptionData::default()
         };
-        let subscriptions = Some(topics.iter().map(subscription).collect());
+        let subscriptions = Some(SubscriptionList::new(topics.iter().map(subscription).collect()));
         let heartbeat = GroupHeartbeat { data: ConsumerData::default(), subscriptions };
-        consumers.register(&"g".into(), heartbeat, ConnectionId(connection), member)
+        consumers.register(&"g".into(), heartbeat, RequestId(0), ConnectionId(connection), member)
     }
 
     #[test]
@@ -476,12 +490,24 @@ mod tests {
     }
 
     #[test]
-    fn an_older_subscription_does_not_replace_a_newer() {
+    fn a_group_does_not_keep_the_subscriptions_of_a_member_that_has_left() {
         let mut consumers = Consumers::default();
-        heartbeat(&mut consumers, 1, member(0), &[("a", 5), ("b", 5), ("d", 5), ("e", 5)]);
-        heartbeat(&mut consumers, 2, member(0), &[("b", 4), ("c", 4), ("d", 6)]);
-        let subscriptions = consumers.get("g").unwrap().subscriptions.iter();
-        let versions: Vec<_> = subscriptions.map(|(topic, data)| (&**topic, data.sub_version)).collect();
-        assert_eq!(versions, [("b", 5), ("c", 4), ("d", 6)]);
+        heartbeat(&mut consumers, 1, member(0), &[("t", 5)]);
+        heartbeat(&mut consumers, 2, member(0), &[("t", i64::MAX)]);
+        consumers.on_connection_closed(ConnectionId(2));
+        assert_eq!(consumers.get("g").unwrap().subscriptions["t"].sub_version, 5);
+        consumers.on_connection_closed(ConnectionId(1));
+        assert_eq!(consumers.subscription_bytes, 0);
+    }
+
+    #[test]
+    fn subscriptions_beyond_the_memory_limit_do_not_leave_the_previous_ones_in_use() {
+        let mut consumers = Consumers::default();
+        heartbeat(&mut consumers, 1, member(0), &[("t", 1)]);
+        consumers.subscription_bytes = SUBSCRIPTION_BYTES_MAX;
+        heartbeat(&mut consumers, 1, member(0), &[("t", 2), ("u", 2)]);
+        let found = consumers.get("g").unwrap().subscription_of(ConnectionId(1), "t", 0);
+        assert!(matches!(found, PullSubscription::Unknown { may_be_sql: false }), "{found:?}");
+        assert!(consumers.subscription_bytes < SUBSCRIPTION_BYTES_MAX);
     }
 }

@@ -160,7 +160,7 @@ async fn is_on_this_machine(address: &str) -> bool {
     resolved.iter().any(|address| UdpSocket::bind((address.ip(), 0)).is_ok())
 }
 
-/// Fetches the subscriptions from each consumer of the group (through a broker), because a broker keeps only the
+/// Fetches the subscriptions from each consumer of the group (through a broker), because a broker reports only the
 /// subscriptions of the latest heartbeat.
 async fn fetch_subscriptions(
     admin: &AdminClient,

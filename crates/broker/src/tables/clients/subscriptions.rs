@@ -1,0 +1,137 @@
+//! The subscriptions of each member of a consumer group.
+//!
+//! Members differ during a rollout. A pull usually names only the version of its filter, and with another member's filter
+//! it would skip messages that its consumer wants. Versions are timestamps of the clients, in different units, so those
+//! of two members cannot be ordered.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mqcontainer_protocol::body::heartbeat::{ConsumeType, SubscriptionData};
+use mqcontainer_protocol::filter;
+use mqcontainer_remoting::ConnectionId;
+
+use super::registry::{ConsumerGroup, Subscriptions};
+use crate::basics::request::RequestId;
+
+/// The memory for the subscriptions of all members. Those of further members count as unknown.
+pub(super) const SUBSCRIPTION_BYTES_MAX: usize = 256 << 20;
+
+/// The version in a pull that does not identify its subscription. Go's push consumer always sends it, together with the
+/// expression type TAG, even if it filters by SQL92.
+const NO_VERSION: i64 = 0;
+
+/// The subscriptions that one heartbeat lists for a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SubscriptionList {
+    pub(crate) by_topic: Arc<Subscriptions>,
+    /// An estimate of their memory.
+    pub(super) bytes: usize,
+}
+
+impl SubscriptionList {
+    /// Of several subscriptions to one topic, the one with the highest version is kept.
+    pub(super) fn new(listed: Vec<SubscriptionData>) -> SubscriptionList {
+        let mut by_topic: Subscriptions = BTreeMap::new();
+        for subscription in listed {
+            if by_topic.get(&subscription.topic).is_none_or(|other| other.sub_version < subscription.sub_version) {
+                by_topic.insert(subscription.topic.clone(), subscription);
+            }
+        }
+        SubscriptionList { bytes: by_topic.values().map(estimated_bytes).sum(), by_topic: Arc::new(by_topic) }
+    }
+
+    /// Returns whether both lists have a topic for which their filters differ.
+    pub(super) fn changes_filter_of(&self, previous: &SubscriptionList) -> bool {
+        self.by_topic
+            .iter()
+            .any(|(topic, new)| previous.by_topic.get(topic).is_some_and(|old| !is_same_filter(old, new)))
+    }
+}
+
+fn estimated_bytes(subscription: &SubscriptionData) -> usize {
+    let SubscriptionData { topic, expression_type, sub_string, tags_set, code_set, .. } = subscription;
+    // The topic is stored a second time as the key.
+    let texts = [topic, topic, expression_type, sub_string].into_iter().chain(tags_set);
+    let text_bytes: usize = texts.map(|text| size_of::<String>() + text.len()).sum();
+    size_of::<SubscriptionData>() + text_bytes + code_set.len() * size_of::<i32>()
+}
+
+fn is_same_filter(one: &SubscriptionData, other: &SubscriptionData) -> bool {
+    one.expression_type == other.expression_type && one.sub_string == other.sub_string
+}
+
+/// How one member consumes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Consumption {
+    pub(crate) consume_type: ConsumeType,
+    /// Empty until a heartbeat on this connection has listed them.
+    pub(crate) subscriptions: SubscriptionList,
+    /// The last heartbeat that has changed one of the member's filters.
+    pub(super) changed_by: Option<RequestId>,
+}
+
+/// A heartbeat with which a running consumer has changed a filter. Its earlier polls still have the old one.
+#[derive(Debug)]
+pub(crate) struct FilterChange {
+    pub(crate) group: Arc<str>,
+    pub(crate) connection: ConnectionId,
+    pub(crate) heartbeat: RequestId,
+}
+
+/// What the broker knows of the subscription that a pull refers to.
+#[derive(Debug)]
+pub(crate) enum PullSubscription<'a> {
+    Known(&'a SubscriptionData),
+    /// The group subscribes to the topic, but this consumer's filter has not arrived.
+    Unknown {
+        /// Whether it may be an SQL92 expression, whatever type the pull names.
+        may_be_sql: bool,
+    },
+    /// No member subscribes to the topic.
+    Absent,
+}
+
+impl ConsumerGroup {
+    /// Finds the subscription of a pull by its connection or else by its version.
+    pub(crate) fn subscription_of(&self, connection: ConnectionId, topic: &str, version: i64) -> PullSubscription<'_> {
+        let own = self.consumption.get(&connection).and_then(|member| member.subscriptions.by_topic.get(topic));
+        if let Some(own) = own.filter(|own| own.sub_version >= version) {
+            return PullSubscription::Known(own);
+        }
+        // Members that rebalance together can have the same version, so a known client uses only its own connections.
+        let client_of = |connection| self.members.get(&connection).map(|member| &member.client_id);
+        let client = client_of(connection);
+        let mut same_version = self
+            .subscribers_of(topic)
+            .filter(|(_, subscription)| version != NO_VERSION && subscription.sub_version == version)
+            .filter(|(other, _)| client.is_none() || client_of(*other) == client);
+        if let Some((_, first)) = same_version.next()
+            && same_version.all(|(_, other)| is_same_filter(first, other))
+        {
+            return PullSubscription::Known(first);
+        }
+        let of_members = self.subscribers_of(topic).map(|(_, subscription)| subscription);
+        let mut all = of_members.chain(self.subscriptions.get(topic)).peekable();
+        if all.peek().is_none() {
+            return PullSubscription::Absent;
+        }
+        let may_be_sql = version == NO_VERSION && all.any(|it| !filter::is_tag_type(Some(&it.expression_type)));
+        PullSubscription::Unknown { may_be_sql }
+    }
+
+    /// Returns whether any member subscribes to a topic.
+    pub(crate) fn subscribes_to(&self, topic: &str) -> bool {
+        self.subscriptions.contains_key(topic) || self.subscribers_of(topic).next().is_some()
+    }
+
+    /// Returns whether the member on `connection` has changed a filter since it sent `request`.
+    pub(crate) fn has_changed_filter_since(&self, connection: ConnectionId, request: RequestId) -> bool {
+        self.consumption.get(&connection).is_some_and(|member| member.changed_by > Some(request))
+    }
+
+    fn subscribers_of<'a>(&'a self, topic: &str) -> impl Iterator<Item = (ConnectionId, &'a SubscriptionData)> {
+        let members = self.consumption.iter();
+        members.filter_map(move |(connection, member)| Some((*connection, member.subscriptions.by_topic.get(topic)?)))
+    }
+}
