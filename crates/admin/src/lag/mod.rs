@@ -15,7 +15,7 @@ use super::{AdminClient, Broker, ClientConnection, Error, Partial, groups};
 use mqcontainer_protocol::body::MessageQueue;
 use mqcontainer_protocol::body::connection::ConsumerConnection;
 use mqcontainer_protocol::body::group::SubscriptionGroupConfig;
-use mqcontainer_protocol::body::heartbeat::{MessageModel, SubscriptionData};
+use mqcontainer_protocol::body::heartbeat::{ConsumeType, MessageModel, SubscriptionData};
 use mqcontainer_protocol::body::progress::ConsumeStats;
 use mqcontainer_protocol::body::topic::TopicList;
 use mqcontainer_protocol::codes::{request, response};
@@ -63,6 +63,10 @@ pub struct Group {
     /// Whether the caller lacks the rights of an administrator, so that all fields cover only the topics that it may read.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_limited_by_rights: bool,
+    /// How the connected consumers receive messages, or `None` if there are none.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub consume_type: Option<ConsumeType>,
     /// The limit that each broker with the group enforces.
     #[serde(skip)]
     pub(crate) enforced_limits: BTreeMap<String, DeliveryLimit>,
@@ -142,6 +146,7 @@ pub(super) fn merge(name: String, parts: Vec<GroupOnBroker<'_>>) -> Group {
         group.queues.extend(part.queues);
         group.is_limited_by_rights |= part.is_limited_by_rights;
         let Some(connected) = part.connected_consumers else { continue };
+        group.consume_type = Some(connected.consume_type);
         group.is_broadcasting |= connected.message_model == MessageModel::Broadcasting;
         group
             .subscriptions

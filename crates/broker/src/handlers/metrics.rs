@@ -12,6 +12,7 @@ use mqcontainer_protocol::body::topic::TopicConfig;
 use mqcontainer_protocol::ids::{Moment, QueueId, QueueOffset};
 use mqcontainer_protocol::pop::Source;
 use mqcontainer_protocol::sys_flag::perm;
+use mqcontainer_protocol::topic_name::RETRY_PREFIX;
 use mqcontainer_protocol::{lite, topic_name};
 
 use crate::basics::context::BrokerContext;
@@ -126,10 +127,11 @@ impl ChunkCollector<'_> {
             let group = clients.consumers.last_known(&pair.group);
             // A group that now subscribes only to other topics has unsubscribed from the pair's topic. An empty
             // subscription list does not mean that, because a consumer with manually assigned queues subscribes to
-            // nothing.
+            // nothing. A group's retries count whatever its consumers subscribe to.
             let has_unsubscribed = group.is_some_and(|group| {
                 let topic = Source::popped_topic(lite::parent_or_self(&pair.topic), &pair.group);
-                !group.subscriptions.is_empty() && !group.subscriptions.contains_key(topic)
+                let is_own_retry_topic = topic.strip_prefix(RETRY_PREFIX) == Some(&*pair.group);
+                !is_own_retry_topic && !group.subscriptions.is_empty() && !group.subscriptions.contains_key(topic)
             });
             if !has_unsubscribed && (group.is_some() || metadata.groups.get(&pair.group).is_some()) {
                 progress.extend(self.measured_pair(pair.clone()));

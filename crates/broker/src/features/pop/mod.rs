@@ -40,6 +40,7 @@ mod read_plan;
 mod reader;
 pub(crate) mod replica_pin;
 mod requests;
+pub(crate) mod retry_transfer;
 pub(crate) mod revive;
 pub(crate) mod revive_log_reader;
 mod revive_log_writer;
@@ -49,6 +50,7 @@ mod tests;
 mod timer_records;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 use mqcontainer_protocol::command::Command;
@@ -225,6 +227,8 @@ pub(crate) enum ScanOutput {
     Congested(TopicGroup, Vec<ConnectionId>),
     /// In-flight messages that were read in order to append copies of them, or the reason why the read failed.
     MessagesToCopy(Result<Vec<revive::MessageToCopy>, String>),
+    /// Retries that were read in order to transfer them, or the reason why the read failed.
+    Retries(Result<retry_transfer::RetryBatch, String>),
 }
 
 /// Identifies the run of the POP service that requested an append, and the append's purpose.
@@ -245,15 +249,16 @@ pub(crate) enum AppendPurpose {
     RetryCopy { id: CheckpointId, lease: Lease, topic: Arc<str> },
     /// The copy of an in-flight message whose commit log file is about to be deleted by retention.
     RetentionCopy { id: CheckpointId, lease: Lease },
+    /// The copies of the retries at these offsets, for a group that has changed its kind of consumer.
+    RetryTransfer { offsets: Range<QueueOffset> },
 }
 
 impl PopAppendTag {
     /// Returns whether the append is stored even while the disk is too full for sends, so that consumers can continue.
-    /// The only exception is a copy to the retry topic: if that is rejected, the message is redelivered from its
-    /// original queue instead.
+    /// The only exception is a copy to a retry topic: if that is rejected, the message stays in its queue.
     #[must_use]
     pub(crate) fn is_allowed_on_full_disk(&self) -> bool {
-        !matches!(self.purpose, AppendPurpose::RetryCopy { .. })
+        !matches!(self.purpose, AppendPurpose::RetryCopy { .. } | AppendPurpose::RetryTransfer { .. })
     }
 }
 
@@ -273,6 +278,8 @@ pub(crate) enum PopEffect {
     Fetch(Arc<reader::Fetch>),
     /// Read popped messages in order to copy them.
     ReadMessagesToCopy(Arc<revive::ReadMessagesToCopy>),
+    /// Read retries in order to transfer them.
+    ReadRetries(Arc<retry_transfer::ReadRetries>),
     /// Read a batch of the revive log.
     ReadReviveLog(Arc<revive_log_reader::ReviveBatchScan>),
     /// Append checkpoints, acks or the copy of a popped message to the commit log.

@@ -333,7 +333,7 @@ impl PopService {
 
 /// Builds a copy of a record, addressed to `POP_KEPT`. For a retry, the caller replaces the topic and queue. The
 /// properties are returned separately for editing.
-fn build_copy(record: &Bytes, context: &BrokerContext) -> Option<(NewMessage, String)> {
+pub(crate) fn build_copy(record: &Bytes, context: &BrokerContext) -> Option<(NewMessage, String)> {
     let stored = RecordView::parse(record, BodyCrc::Trust).ok()?;
     let mut properties_text = checksum::without_trailer(&stored).properties_text().into_owned();
     // The copy must not end a transaction or be dispatched to a light message queue (LMQ).
@@ -353,7 +353,10 @@ fn build_copy(record: &Bytes, context: &BrokerContext) -> Option<(NewMessage, St
 /// Returns the retry topic and queue for the messages of a queue, creating the topic if it is missing. Returns `None`
 /// if that is impossible, for example because the name would be too long or the queue is a light message queue. The
 /// messages are then redelivered from their own queue.
-fn retry_queue(GroupQueue { topic_group, id }: &GroupQueue, cx: &mut Context<'_>) -> Option<(Arc<str>, QueueId)> {
+pub(crate) fn retry_queue(
+    GroupQueue { topic_group, id }: &GroupQueue,
+    cx: &mut Context<'_>,
+) -> Option<(Arc<str>, QueueId)> {
     let (options, now) = (&cx.broker.config.pop, cx.broker.time.wall);
     let source = match topic_name::is_retry(&topic_group.topic) {
         // This is another group's retry topic. A copy there would reach that group too, so none is made.

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mqcontainer_protocol::ids::{Millis, Moment, QueueOffset};
+use mqcontainer_protocol::ids::{Millis, Moment, PhysicalOffset, QueueOffset};
 use mqcontainer_remoting::ConnectionId;
 use mqcontainer_store::Arrival;
 
@@ -17,6 +17,7 @@ use super::inflight::{CheckpointKey, LeaseTable};
 use super::long_poll::Polls;
 use super::reader::ReadResult;
 use super::requests::empty_response;
+use super::retry_transfer::RetryTransfers;
 use super::revive::ReviveState;
 use super::revive_log_reader::ReviveLogReader;
 use super::revive_log_writer::ReviveWriteBuffer;
@@ -63,6 +64,7 @@ pub(crate) struct PopService {
     pub write_buffer: ReviveWriteBuffer,
     pub offset_commits: OffsetCommits,
     pub revive_state: ReviveState,
+    pub retry_transfers: RetryTransfers,
     /// The state for checkpoints and acks that reach the revive topic as timer messages. An *early ack* is one that
     /// arrived before its checkpoint.
     pub timer_records: TimerCheckpointFilter,
@@ -91,6 +93,7 @@ impl PopService {
             write_buffer: ReviveWriteBuffer::default(),
             offset_commits: OffsetCommits::default(),
             revive_state: ReviveState::default(),
+            retry_transfers: RetryTransfers::new(cx.broker.time.steady),
             timer_records: TimerCheckpointFilter::default(),
             next_late_poll_warning_at: cx.broker.time.steady,
             read_results: Vec::new(),
@@ -118,6 +121,7 @@ impl PopService {
             }
             ScanOutput::Fetched(result) => self.polls.on_fetched(cx.broker.time.steady, *result),
             ScanOutput::MessagesToCopy(to_copy) => self.revive_state.on_read(to_copy, cx.broker),
+            ScanOutput::Retries(batch) => self.retry_transfers.on_read(batch, cx.broker),
         }
     }
 
@@ -132,7 +136,9 @@ impl PopService {
     ) {
         for change in admin_changes.drain(..) {
             self.apply_admin_change(&change, cx);
+            self.retry_transfers.on_admin_change(&change);
         }
+        self.retry_transfers.commit(self.durable_end(progress, cx.broker), cx);
         self.finish_commit_round(progress, cx);
         // The write buffer counts the bytes of the responses that wait for a flush or for replicas, so tell it which
         // have been sent. If the broker holds no response back, all have been sent. Otherwise, only those whose records
@@ -173,6 +179,8 @@ impl PopService {
         let deadlines = [
             (can_serve_polls || !self.write_buffer.is_empty()).then_some(Moment(0)),
             (self.offset_commits.is_round_in_progress() || self.needs_commit_round()).then_some(self.next_commit_round),
+            self.retry_transfers.is_ready().then_some(Moment(0)),
+            self.retry_transfers.has_uncommitted().then_some(self.next_commit_round),
             self.revive_log.next_deadline(),
             self.polls.next_deadline(),
             self.leases.next_to_expire().map(|(until, _)| until),
@@ -200,13 +208,16 @@ impl PopService {
         }
     }
 
+    /// During a shutdown, everything dispatched counts as durable, because the broker flushes it before it stops.
+    fn durable_end(&self, progress: BrokerProgress, context: &BrokerContext) -> PhysicalOffset {
+        if self.is_stopping { context.view.dispatched() } else { progress.durable_end }
+    }
+
     fn finish_commit_round(&mut self, progress: BrokerProgress, cx: &mut Context<'_>) {
         if !self.offset_commits.is_round_in_progress() {
             return;
         }
-        // During a shutdown, everything dispatched counts as durable, because the broker flushes all that it has
-        // written before it stops.
-        let durable_end = if self.is_stopping { cx.broker.view.dispatched() } else { progress.durable_end };
+        let durable_end = self.durable_end(progress, cx.broker);
         let Some(round) = self.offset_commits.finish_if_durable(cx.broker.view.log_range().1, durable_end) else {
             return;
         };

@@ -227,18 +227,22 @@ impl PendingPulls {
         pulls
     }
 
+    /// Iterates over the held pulls of a connection.
+    pub(crate) fn of_connection(&self, connection: ConnectionId) -> impl Iterator<Item = &Pull> {
+        let ids = self.by_connection.range((connection, RequestId(0))..=(connection, RequestId(u64::MAX)));
+        ids.filter_map(|(_, id)| self.held.get(id))
+    }
+
     /// Releases the pulls of a closed connection, so that the caller can finish their requests.
     pub(crate) fn release_connection(&mut self, connection: ConnectionId) -> Vec<Pull> {
-        let pulls = self.by_connection.range((connection, RequestId(0))..=(connection, RequestId(u64::MAX)));
-        let ids: Vec<RequestId> = pulls.map(|(_, id)| *id).collect();
+        let ids: Vec<RequestId> = self.of_connection(connection).map(|pull| pull.request_id).collect();
         ids.into_iter().filter_map(|id| self.release(id)).collect()
     }
 
     /// Releases the filtered pulls that a consumer sent before it changed a filter.
     pub(crate) fn release_outdated(&mut self, change: &FilterChange) -> Vec<Pull> {
-        let earlier =
-            self.by_connection.range((change.connection, RequestId(0))..(change.connection, change.heartbeat));
-        let pulls = earlier.filter_map(|(_, id)| self.held.get(id)).filter(|pull| pull.group == change.group);
+        let earlier = self.of_connection(change.connection).filter(|pull| pull.request_id < change.heartbeat);
+        let pulls = earlier.filter(|pull| pull.group == change.group);
         let filtered = pulls.filter(|pull| pull.tags != TagFilter::All || pull.sql_search.is_some());
         let ids: Vec<RequestId> = filtered.map(|pull| pull.request_id).collect();
         ids.into_iter().filter_map(|id| self.release(id)).collect()

@@ -7,6 +7,7 @@
 
 pub(crate) mod admin;
 pub mod assignment;
+mod retry_transfer;
 
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::ids::PhysicalOffset;
@@ -17,6 +18,7 @@ use crate::basics::durability::Durability;
 use crate::basics::error::Error;
 use crate::basics::request::{Client, RequestId};
 use crate::features::ha::HaState;
+use crate::features::pop::retry_transfer::Stage;
 use crate::features::pop::revive::needed_log_start;
 use crate::features::pop::revive_log_reader::ReviveLogReader;
 use crate::features::pop::service::{RETRY_MILLIS, not_loaded_error};
@@ -27,6 +29,7 @@ use crate::features::pop::{
 use crate::features::pull::consumer_state::ConsumerState;
 use crate::features::responses::{GatedBatch, PendingResponses, ResponseGate};
 use crate::messages::action::{Action, AfterAppend};
+use crate::tables::clients::registry::Consumers;
 use crate::tables::metadata::Metadata;
 use crate::tables::metrics::stats::Stats;
 use crate::tables::offsets::ConsumerOffsets;
@@ -42,6 +45,7 @@ pub(crate) struct PopHandler<'a> {
     pub pop: &'a mut PopState,
     pub metadata: &'a mut Metadata,
     pub consumer_state: &'a mut ConsumerState,
+    pub consumers: &'a Consumers,
     pub stats: &'a mut Stats,
     pub responses: &'a PendingResponses,
     pub ha: &'a HaState,
@@ -109,6 +113,7 @@ impl PopHandler<'_> {
             if let Some(content) = pop.order_info_to_import.take_if(|_| service.is_replay_complete) {
                 service.import_order_info(&content, &cx);
             }
+            service.retry_transfers.start_search_if_due(cx.broker.time.steady);
             // Apply the POP records that acting masters have handed over to this master.
             if service.is_replay_complete && !pop.handovers.is_empty() {
                 std::mem::take(&mut pop.handovers)
@@ -138,7 +143,22 @@ impl PopHandler<'_> {
         );
         // The responses are held until the commit log is durable up to `end`, so 0 releases them at once.
         let end = if is_already_durable { PhysicalOffset(0) } else { self.context.view.log_range().1 };
+        self.transfer_retries(actions);
         Some(after_durable(self.ha, self.context, responses, end))
+    }
+
+    fn transfer_retries(&mut self, actions: &mut Vec<Action>) {
+        let PopHandler { pop, metadata, consumer_state, consumers, stats, ha, context, .. } = self;
+        let Some(service) = pop.service.as_deref_mut().filter(|service| service.retry_transfers.is_ready()) else {
+            return;
+        };
+        if !service.can_write || service.is_stopping || !ha.may_deliver_delayed(context) {
+            service.retry_transfers.stage = Stage::Idle;
+            return;
+        }
+        let ConsumerState { offsets, filters, throttles, pending_pulls, .. } = consumer_state;
+        let cx = Context { broker: context, metadata, offsets, filters, throttles, stats, effects: actions };
+        retry_transfer::Transfer { service, consumers, pending_pulls, cx }.advance();
     }
 
     /// Handles the result of an append that the POP service requested. Returns the responses that waited for it, unless
@@ -177,7 +197,11 @@ impl PopHandler<'_> {
             (AppendPurpose::RetentionCopy { id, lease }, Some(service), result) => {
                 service.on_retention_copy_appended(id, lease, result, &cx)
             }
-            (AppendPurpose::RetryCopy { .. } | AppendPurpose::RetentionCopy { .. }, None, _) => {}
+            (AppendPurpose::RetryTransfer { offsets }, Some(service), result) => {
+                let result = result.map(|appended| appended.end).map_err(|error| error.to_string());
+                service.retry_transfers.on_copied(offsets, result, cx.broker);
+            }
+            (_, None, _) => {}
         }
         None
     }
@@ -292,6 +316,7 @@ impl From<PopEffect> for Action {
             PopEffect::ReadQueues(scan) => Action::Scan(scan),
             PopEffect::Fetch(scan) => Action::Scan(scan),
             PopEffect::ReadMessagesToCopy(scan) => Action::Scan(scan),
+            PopEffect::ReadRetries(scan) => Action::Scan(scan),
             PopEffect::ReadReviveLog(scan) => Action::Scan(scan),
             PopEffect::Append { messages, tag } => Action::Append { messages, then: AfterAppend::Pop(tag) },
         }

@@ -33,7 +33,7 @@ use mqcontainer_protocol::topic_name::{self, RETRY_PREFIX};
 use crate::basics::context::BrokerContext;
 use crate::features::pop::PopState;
 use crate::features::pop::inflight::GroupQueue;
-use crate::tables::filter::retry::{Discard, PULL_GROUP_DELETED, RetryOwner, may_hold_pull_retries};
+use crate::tables::filter::retry::{Discard, PULL_GROUP_DELETED, RetryOwner, has_pop_consumers, may_hold_pull_retries};
 use crate::tables::metadata::Metadata;
 use crate::tables::offsets::reset_plan::{self, QueueReset, ResetTarget};
 use crate::tables::offsets::{ConsumerOffsets, TopicGroup};
@@ -126,7 +126,7 @@ impl<'a> RetryTopics<'a> {
     /// Prepares for the deletion of a topic. Returns the topics to delete, usually the topic itself and its POP retry
     /// topics. Returns none if the topic is a group's pull retry topic that also holds another group's POP retries.
     pub fn prepare_topics_to_delete(&mut self, topic: &Arc<str>) -> Vec<Arc<str>> {
-        if may_hold_pull_retries(self.metadata, self.offsets, topic) && self.has_pop_consumers(topic) {
+        if may_hold_pull_retries(self.metadata, self.offsets, topic) && has_pop_consumers(self.offsets, topic) {
             tracing::info!(broker = %self.context.label, %topic,
                 "retry topic not deleted, because it also holds the POP retries of another group; its pull retries \
                  are discarded");
@@ -151,7 +151,7 @@ impl<'a> RetryTopics<'a> {
         let pull_retry_topic: Arc<str> = topic_name::retry_topic(group).into();
         // `mqadmin deleteSubGroup` deletes `%RETRY%group` next. If another group has POP retries in that topic, this
         // attribute makes `prepare_topics_to_delete` keep it.
-        if self.has_pop_consumers(&pull_retry_topic) {
+        if has_pop_consumers(self.offsets, &pull_retry_topic) {
             self.update_topic(&pull_retry_topic, |config| {
                 drop(config.attributes.insert(PULL_GROUP_DELETED.to_owned(), "true".to_owned()))
             });
@@ -207,11 +207,6 @@ impl<'a> RetryTopics<'a> {
                 .map(to_topic_group)
                 .filter(|other| other != topic_group)
                 .any(may_pop)
-    }
-
-    /// Returns whether `retry_topic` is the POP retry topic of any pair of group and topic that has consumer offsets.
-    fn has_pop_consumers(&self, retry_topic: &str) -> bool {
-        possible_group_topic_pairs(retry_topic).any(|owner| self.offsets.contains(&to_topic_group(owner)))
     }
 
     /// Returns the existing POP retry topics of a topic and group, in both the v1 and v2 naming. A topic that a crash

@@ -272,6 +272,12 @@ pub(crate) fn retry_filter_for(
     })
 }
 
+/// Returns whether `retry_topic` is the POP retry topic of any pair of group and topic that has consumer offsets.
+pub(crate) fn has_pop_consumers(offsets: &ConsumerOffsets, retry_topic: &str) -> bool {
+    possible_group_topic_pairs(retry_topic)
+        .any(|(group, topic)| offsets.contains(&TopicGroup { topic: topic.into(), group: group.into() }))
+}
+
 /// Whether the group that a retry topic is named after exists, or may have left retries in it.
 pub(crate) fn may_hold_pull_retries(metadata: &Metadata, offsets: &ConsumerOffsets, retry_topic: &Arc<str>) -> bool {
     let Some(group) = retry_topic.strip_prefix(RETRY_PREFIX) else { return false };

@@ -8,6 +8,7 @@ mod definitions;
 pub(super) mod facts;
 mod placement;
 mod replicas;
+mod retries;
 mod rules;
 
 use clap::{Args, ValueEnum};

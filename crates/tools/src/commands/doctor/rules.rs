@@ -8,7 +8,7 @@ use mqcontainer_protocol::host_port::HostPort;
 use mqcontainer_protocol::retention::RESERVE_TIME;
 
 use super::facts::{BrokerFacts, Facts, Subscriptions};
-use super::{Check, Report, placement, replicas};
+use super::{Check, Report, placement, replicas, retries};
 use crate::commands::format;
 use crate::commands::retention::USE_RESERVE_TIME_KEY;
 
@@ -78,6 +78,7 @@ pub(in crate::commands) fn diagnose(facts: &Facts) -> Report {
     }
     for group in &facts.groups {
         check_retention(group, &facts.brokers, &mut report);
+        retries::check(group, &mut report);
     }
     report.findings.sort_by_key(|advice| advice.check);
     report

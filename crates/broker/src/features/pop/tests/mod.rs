@@ -15,6 +15,7 @@ mod permissions;
 mod positions;
 mod recovery;
 mod retry_names;
+mod retry_transfer;
 mod roles;
 mod timer_records;
 mod unordered;

@@ -18,7 +18,7 @@ fn pop_as(broker: &mut TestBroker, group: &str, topic: &str) -> String {
 
 /// Returns a broker at which three groups have one retry each in `%RETRY%a_b_d`: group `a` pops topic `b_d`, group
 /// `a_b` pops topic `d`, and group `a_b_d` pulls topic `t`. Each message's body is the name of its topic.
-fn broker_with_shared_retry_topic() -> TestBroker {
+pub(super) fn broker_with_shared_retry_topic() -> TestBroker {
     let mut test_broker = broker("", &[]);
     for (group, topic) in [("a", "b_d"), ("a_b", "d")] {
         test_broker.create_topic(topic);
