@@ -56,6 +56,7 @@ mod interop {
     pub mod light_queues;
     pub mod lite_topics;
     pub mod live_migration;
+    pub mod messaging_pages;
     pub mod moving_masters;
     pub mod order;
     pub mod pending_state;

@@ -10,6 +10,7 @@ mod program {
     pub mod archive;
     pub mod cluster_file;
     pub mod commands;
+    pub mod consumer_rollouts;
     pub mod dev;
     pub mod example_files;
     pub mod examples;

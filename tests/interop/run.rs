@@ -13,7 +13,7 @@ use crate::toolchain::Java;
 const DEADLINE: Duration = Duration::from_secs(900);
 
 /// Makes consumers rebalance every 2 s instead of 20 s, so that they start reading a new `%RETRY%` topic promptly.
-const FAST_REBALANCE: &str = "-Drocketmq.client.rebalance.waitInterval=2000";
+pub const FAST_REBALANCE: &str = "-Drocketmq.client.rebalance.waitInterval=2000";
 
 /// Returns a `java` command tuned for fast startup and low resource use. Server-side TLS is disabled: it is unused
 /// here, and generating the certificate takes two thirds of a server's startup CPU time.
