@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use mqcontainer_protocol::body::group::SubscriptionGroupConfig;
+use mqcontainer_protocol::body::oversized;
 use mqcontainer_protocol::codes::{response, version};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::json;
@@ -38,6 +39,12 @@ pub(crate) fn ok_json(body: &impl serde::Serialize) -> Command {
 
 /// The first client version that sends its own maximum number of retries (Java: `V3_4_9`).
 const CLIENT_RECONSUME_TIMES_MIN_VERSION: i32 = version::V3_4_9;
+
+/// Returns whether a response that has `response_bytes` of records can take another without exceeding a frame. The first
+/// record always fits.
+pub(crate) fn fits_into_response(response_bytes: usize, record: &[u8]) -> bool {
+    response_bytes == 0 || response_bytes + record.len() <= oversized::BODY_BYTES_MAX
+}
 
 /// Returns the maximum number of retries: `requested` if the client sent it and has version 3.4.9 or later, otherwise
 /// the group's setting.

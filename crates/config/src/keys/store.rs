@@ -166,7 +166,7 @@ pub(super) const KEYS: &[Key] = &[
         "maxMessageSize",
         bytes(KIB, 16 * MIB),
         "4MiB",
-        "Maximum size of a message body. A whole request is limited to 16MiB.",
+        "Maximum size of a message body. No body may exceed 16MiB minus 64KiB, so that its retries fit into a response.",
     )
     .clamped()
     .reloadable(),

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use mqcontainer_env::File;
+use mqcontainer_protocol::body::oversized;
 use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 use mqcontainer_protocol::properties;
 use mqcontainer_protocol::record::{self, BLANK_SIZE, NewRecord};
@@ -35,6 +36,9 @@ use crate::record::{checksum, topic_or_properties_have_zero_sector};
 /// Bytes by which a record may exceed `maxMessageSize`, for its header, topic and properties (Java:
 /// `MessageExtEncoder`).
 const RECORD_OVERHEAD_MAX: usize = 64 * 1024;
+
+/// The most that a record needs besides its body: full properties, and 1 KiB for its header and topic.
+const COPY_OVERHEAD_MAX: usize = properties::LENGTH_MAX + 1024;
 
 /// The outcome of appending a batch.
 pub(crate) struct AppendOutcome {
@@ -109,6 +113,13 @@ fn checked_size(record: &NewRecord<'_>, body_max: usize) -> Result<usize, Append
     if size > max { Err(AppendError::MessageTooLarge { size, max }) } else { Ok(size) }
 }
 
+/// Returns the size of the largest body that still fits into a response and into a commit log file after a retry or a
+/// timer has added its properties. A very small file reserves only a sixteenth for them.
+fn deliverable_body_max(log: &CommitLog) -> usize {
+    let file_bytes = usize::try_from(log.segment_bytes()).unwrap_or(usize::MAX);
+    oversized::BODY_BYTES_MAX.min(file_bytes - COPY_OVERHEAD_MAX.min(file_bytes / 16))
+}
+
 /// Returns the most that an entry of `size` bytes needs with record checksums, or `None` if they do not fit into its
 /// properties or into a file. The entry is then stored without them, because it may be a copy of an accepted message.
 fn size_with_checksums(log: &CommitLog, entry: &AppendItem<'_>, size: usize) -> Option<usize> {
@@ -173,7 +184,7 @@ impl Writer {
         let mut outcome = AppendOutcome { results, chunks: SmallVec::new(), failure: None, zero_sector_end: None };
         outcome.failure = self.erase_failed_write(log).err();
         let mut pending = self.begin_batch(log, (0..count).map(entry), writes_checksums);
-        let body_max = settings.max_message_bytes;
+        let body_max = settings.max_message_bytes.min(deliverable_body_max(log));
         let mut has_waiting_copy = false;
         for (index, entry) in (0..count).map(entry).enumerate() {
             let is_copy = matches!(entry, AppendItem::Copies(_));

@@ -30,7 +30,7 @@ use super::ready_queues::WildcardListing;
 use super::subscriptions::{LiteConsumer, PollAttempt};
 use super::{Lite, LiteContext, LiteEffect, ReadOutcome};
 use crate::basics::error::Error;
-use crate::basics::request::RequestId;
+use crate::basics::request::{RequestId, fits_into_response};
 use crate::basics::scan::Scan;
 use crate::tables::offsets::TopicGroup;
 use crate::tables::rate::Claimant;
@@ -200,18 +200,24 @@ impl<E: From<ReadOutcome>> Scan<E> for LeasedRead {
     }
 
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<E, ReadError> {
-        let (mut queue_scans, mut bytes_left) = (Vec::new(), RESPONSE_BYTES_MAX);
+        let (mut queue_scans, mut bytes_read) = (Vec::new(), 0);
         for (pair, from, count) in &self.queues {
+            let bytes_left = RESPONSE_BYTES_MAX.saturating_sub(bytes_read);
             let limit = ScanLimit { messages: if bytes_left == 0 { 0 } else { *count }, bytes: bytes_left };
-            let queue_scan = match view.scan_queue(&pair.topic, LMQ_QUEUE_ID, *from, limit, read_mode) {
+            let mut queue_scan = match view.scan_queue(&pair.topic, LMQ_QUEUE_ID, *from, limit, read_mode) {
                 Err(error) if error.is_awaiting_repair() => {
                     queue_scans.push(None);
                     continue;
                 }
                 scan => scan?,
             };
-            bytes_left = bytes_left
-                .saturating_sub(queue_scan.entries.iter().flat_map(|entry| &entry.record).map(bytes::Bytes::len).sum());
+            bytes_read +=
+                queue_scan.entries.iter().flat_map(|entry| &entry.record).map(bytes::Bytes::len).sum::<usize>();
+            // A scan includes the record that exceeds its limit. If that is too large, the next poll gets it.
+            let overflows = |record: &[u8]| !fits_into_response(bytes_read - record.len(), record);
+            if let Some(last) = queue_scan.entries.pop_if(|last| last.record.as_deref().is_some_and(overflows)) {
+                queue_scan.next = last.offset;
+            }
             queue_scans.push(Some(queue_scan));
         }
         Ok(ReadOutcome::Popped(PopResult(Box::new(self.clone()), Ok(queue_scans))).into())

@@ -22,6 +22,7 @@ use super::inflight::{CheckpointId, GroupQueue, Lease};
 use super::long_poll::Poll;
 use super::obstacles::Obstacle;
 use super::{PopScanResult, ScanOutput};
+use crate::basics::request::fits_into_response;
 use crate::basics::scan::Scan;
 use crate::tables::filter::budget::FilterBudget;
 use crate::tables::filter::retry::RetryFilter;
@@ -376,6 +377,11 @@ impl<'a> Reader<'a> {
                 // Another user may have popped the message, or a forged handle may have created its lease. It stays in
                 // flight for a consumer that may read it.
                 Some(record) if !backlog.is_in_scope(poll, &record) => self.bytes_read += record.len(),
+                // So large a record also ends the read. A later poll gets it.
+                Some(record) if !fits_into_response(self.response_bytes, &record) => {
+                    self.bytes_read += record.len();
+                    backlog.redeliveries.insert(0, (id, lease));
+                }
                 Some(record) => {
                     self.bytes_read += record.len();
                     self.add_message(PoppedMessage { lease, previous_checkpoint: Some(id), record }, &mut messages);
@@ -435,6 +441,9 @@ impl<'a> Reader<'a> {
                 Selection::Deliver => {}
                 Selection::Skip => continue,
                 Selection::Withhold => return Ok(offset),
+            }
+            if !fits_into_response(self.response_bytes, &record) {
+                return Ok(offset);
             }
             // After an offset reset, a message may be both in flight and unread.
             let is_taken = messages.iter().any(|message| message.lease.offset == offset);
