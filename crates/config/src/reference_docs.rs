@@ -85,7 +85,7 @@ Many published `.conf` files contain these keys, but Java 5 does not read them e
 const UNIMPLEMENTED_SECTION: &str = "
 ## Known to Java, not implemented
 
-The remaining configuration keys of Java 5.5.0.
+The remaining configuration keys of Java 5.5.0 and 5.5.1.
 ";
 
 /// Returns the contents of docs/reference/configuration.md.

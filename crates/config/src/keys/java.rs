@@ -1,6 +1,6 @@
-//! Configuration keys that Java accepts and mqcontainer does not implement, taken from the setters in the 5.5.0 jars. A
-//! key may stay in these lists after mqcontainer implements it, because `Section::unimplemented_java_keys` filters such
-//! keys out.
+//! Configuration keys that Java accepts and mqcontainer does not implement, taken from the setters in 5.5.0 and 5.5.1.
+//! A key may stay in these lists after mqcontainer implements it, because `Section::unimplemented_java_keys` filters
+//! such keys out.
 
 use super::{Refused, Section};
 
@@ -75,9 +75,10 @@ const READ_FROM_PROPERTIES: &str = "
 const BROKER_CONFIG: &str = "
     accountStatsEnable accountStatsPrintZeroValues ackMessageThreadPoolNums ackThreadPoolQueueCapacity
     adminBrokerThreadPoolNums adminBrokerThreadPoolQueueCapacity allowRecallWhenBrokerNotWriteable appendAckAsync
-    appendCkAsync asyncSendEnable autoDeleteUnusedStats broadcastOffsetExpireMaxSecond broadcastOffsetExpireSecond
-    brokerConfigPath brokerElectionPriority brokerFastFailureEnable brokerNotActiveTimeoutMillis cgColdReadThreshold
-    channelExpiredTimeout checkSyncStateSetPeriod cleanOfflineBrokerInterval clearRetryTopicWhenDeleteTopic
+    appendCkAsync asyncSendEnable autoDeleteUnusedStats batchDeleteSubscriptionGroupMaxRate batchDeleteTopicMaxRate
+    broadcastOffsetExpireMaxSecond broadcastOffsetExpireSecond brokerConfigPath brokerElectionPriority
+    brokerFastFailureEnable brokerNotActiveTimeoutMillis cgColdReadThreshold channelExpiredTimeout
+    checkSyncStateSetPeriod cleanOfflineBrokerInterval clearRetryTopicWhenDeleteTopic
     clientManagerThreadPoolQueueCapacity clientManageThreadPoolNums coldCtrStrategyEnable commercialBaseCount
     commercialSizePerMsg compatibleWithOldNameSrv compressedRegister consumerFallbehindThreshold
     consumerManagerThreadPoolQueueCapacity consumerManageThreadPoolNums consumerOffsetUpdateVersionStep controllerAddr
@@ -94,19 +95,21 @@ const BROKER_CONFIG: &str = "
     fetchNameSrvAddrByDnsLookup fetchNamesrvAddrInterval filterDataCleanTimeSpan filterSupportRetry
     flushConsumerOffsetHistoryInterval forwardTimeout globalColdReadThreshold heartbeatThreadPoolNums
     heartbeatThreadPoolQueueCapacity highSpeedMode inBrokerContainer initPopOffsetByCheckMsgInMem isolateLogEnable
-    liteEventCheckInterval liteEventFullDispatchDelayTime liteEventFullDispatchDelayTimeForWildcardGroup
-    liteLagCountMetricsEnable liteLagLatencyCollectEnable liteLagLatencyMetricsEnable liteLagLatencyTopK
-    litePullMessageEnable litePullMessageThreadPoolNums litePullThreadPoolQueueCapacity liteSubscriptionCheckInterval
-    liteSubscriptionCheckTimeoutMills liteTtlCheckInterval loadBalancePollNameServerInterval
-    loadBalanceProcessorThreadPoolNums loadBalanceThreadPoolQueueCapacity lockInStrictMode maxClientEventCount
-    maxErrorRateOfBloomFilter maxLiteSubscriptionCount maxMessageFilterNumForNotification maxPopPollingSize
-    maxStatsIdleTimeInMinutes metricGrpcExporterIntervalInMills metricGrpcExporterTimeOutInMills
-    metricLoggingExporterIntervalInMills metricsExportBatchMaxDataPoints metricsExporterType metricsGrpcExporterHeader
-    metricsGrpcExporterTarget metricsInDelta metricsLabel metricsOtelCardinalityLimit metricsPromExporterHost
-    metricsPromExporterPort minLiteTTl namesrvAddr persistConsumerOffsetIncrementally popCkMaxBufferSize
-    popCkOffsetMaxQueueSize popCkStayBufferTime popCkStayBufferTimeOut popConsumerFSServiceInit
-    popConsumerKVServiceEnable popConsumerKVServiceInit popConsumerKVServiceLog popFromRetryProbability
-    popFromRetryProbabilityForPriority popInflightMessageThreshold popLongPollingForceNotifyInterval
+    liteEventCapacityCacheTtlMs liteEventCheckInterval liteEventFullDispatchDelayTime
+    liteEventFullDispatchDelayTimeForWildcardGroup liteLagCountMetricsEnable liteLagLatencyCollectEnable
+    liteLagLatencyMetricsEnable liteLagLatencyTopK litePullMessageEnable litePullMessageThreadPoolNums
+    litePullThreadPoolQueueCapacity liteSubscriptionCheckInterval liteSubscriptionCheckTimeoutMills
+    liteTtlCheckInterval loadBalancePollNameServerInterval loadBalanceProcessorThreadPoolNums
+    loadBalanceThreadPoolQueueCapacity lockInStrictMode maxClientEventCount maxErrorRateOfBloomFilter
+    maxLiteSubscriptionCount maxMessageFilterNumForNotification maxPopPollingSize maxStatsIdleTimeInMinutes
+    metricGrpcExporterIntervalInMills metricGrpcExporterTimeOutInMills metricLoggingExporterIntervalInMills
+    metricsExportBatchMaxConcurrent metricsExportBatchMaxDataPoints metricsExportBatchSplitEnabled metricsExporterType
+    metricsExportOtelMemoryMode metricsGrpcExporterHeader metricsGrpcExporterTarget metricsInDelta metricsLabel
+    metricsOtelCardinalityLimit metricsPromExporterHost metricsPromExporterPort minLiteTTl namesrvAddr
+    persistConsumerOffsetIncrementally popCkMaxBufferSize popCkOffsetMaxQueueSize popCkStayBufferTime
+    popCkStayBufferTimeOut popConsumerFSServiceInit popConsumerKVServiceEnable popConsumerKVServiceInit
+    popConsumerKVServiceLog popFromRetryProbability popFromRetryProbabilityForPriority popInflightMessageThreshold
+    popLongPollingForceNotifyInterval popOrderLockTimerTickMs popOrderLockTimerTicksPerWheel
     popPollingMapExpireTimeSeconds popPollingMapSize popPollingSize popResponseReturnActualRetryTopic
     popReviveConcurrency popReviveMaxAttemptTimes popReviveMaxReturnSizePerRead popReviveSkipIfGroupAbsent
     printChannelGroups printChannelGroupsMinNum priorityOrderAsc processReplyMessageThreadPoolNums
@@ -136,11 +139,11 @@ const MESSAGE_STORE_CONFIG: &str = "
     combineCQUseRocksdbForLmq commitCommitLogLeastPages commitCommitLogThoroughInterval commitIntervalCommitLog
     commitLogForceSwapMapInterval commitLogRecoverMaxNum commitLogSwapMapInterval commitLogSwapMapReserveFileNum
     compactionCqMappedFileSize compactionMappedFileSize compactionScheduleInternal compactionThreadNum
-    correctLogicMinOffsetForceInterval correctLogicMinOffsetSleepInterval dataReadAheadEnable debugLockEnable
-    defaultQueryMaxNum deleteConsumeQueueFilesInterval disappearTimeAfterStart diskFallRecorded dispatchCqCacheNum
-    dispatchCqThreads dispatchFromSenderThread dLegerGroup dLegerPeers dLegerSelfId enableAcceleratedRecovery
-    enableAsyncReput enableAutoInSyncReplicas enableBatchPush enableBuildConsumeQueueConcurrently
-    enableCleanExpiredOffset enableCompaction enabledAppendPropCRC enableLmqQuota
+    correctLogicMinOffsetForceInterval correctLogicMinOffsetSleepInterval correctMinOffsetMadviseEnable
+    dataReadAheadEnable debugLockEnable defaultQueryMaxNum deleteConsumeQueueFilesInterval disappearTimeAfterStart
+    diskFallRecorded dispatchCqCacheNum dispatchCqThreads dispatchFromSenderThread dLegerGroup dLegerPeers
+    dLegerSelfId enableAcceleratedRecovery enableAsyncReput enableAutoInSyncReplicas enableBatchPush
+    enableBuildConsumeQueueConcurrently enableCleanExpiredOffset enableCompaction enabledAppendPropCRC enableLmqQuota
     enableLogConsumeQueueRepeatedlyBuildWhenRecover enableMultiDispatch enableRocksDBLog enableRunningFlagsInFlush
     enableScheduleAsyncDeliver enableScheduleMessageStats fastFailIfNoBufferInStorePool flushCommitLogTimed
     flushLeastPagesWhenWarmMapedFile forceVerifyPropCRC haFlowControlEnable haHousekeepingInterval haMasterAddress
@@ -148,13 +151,14 @@ const MESSAGE_STORE_CONFIG: &str = "
     indexFileWriteEnable indexRocksDBEnable iteratorWhenUseRocksdbConsumeQueue logicalDiskSpaceCleanForciblyThreshold
     logicQueueForceSwapMapInterval logicQueueSwapMapInterval logicQueueSwapMapReserveFileNum
     mappedFileSizeConsumeQueueExt mappedFileSizeTimerLog mappedFileSwapEnable mapperFileSizeBatchConsumeQueue
-    maxAsyncPutMessageRequests maxBatchDeleteFilesNum maxChecksumRange maxConsumeQueueScan maxFilterMessageSize
-    maxHaTransferByteInSecond maxLmqConsumeQueueNum maxOffsetMapSize maxRecoveryCommitlogFiles
-    maxRocksDBIndexQueryDays maxSlaveResendLength maxTopicLength memTableFlushIntervalMs offsetCheckInSlave
-    preferredLeaderId pullBatchMaxMessageCount putConsumeQueueDataByFileChannel putMessageTimeout
-    putMsgIndexHightWater readOnlyCommitLogStorePaths readUnCommitted realTimePersistRocksDBConfig
-    recheckReputOffsetFromCq redeleteHangedFileInterval replicasPerDiskPartition rocksdbCompressionType
-    rocksdbCQDoubleWriteEnable rocksdbFlushWalFrequency rocksdbWalFileRollingThreshold sampleCountThreshold
+    maxAsyncPutMessageRequests maxBatchDeleteFilesNum maxCheckMessageReuseBufferSize maxChecksumRange
+    maxConsumeQueueScan maxFilterMessageSize maxHaTransferByteInSecond maxLmqConsumeQueueNum maxOffsetMapSize
+    maxRecoveryCommitlogFiles maxRocksDBIndexQueryDays maxSlaveResendLength maxTopicLength memTableFlushIntervalMs
+    offsetCheckInSlave popRocksdbBlockCacheSize popRocksdbWriteBufferSize preferredLeaderId pullBatchMaxMessageCount
+    putConsumeQueueDataByFileChannel putMessageTimeout putMsgIndexHightWater readOnlyCommitLogStorePaths
+    readUnCommitted realTimePersistRocksDBConfig recheckReputOffsetFromCq redeleteHangedFileInterval
+    replicasPerDiskPartition rocksdbCompressionType rocksdbCQDoubleWriteEnable rocksdbCQSelectiveDoubleWriteEnable
+    rocksdbFlushWalFrequency rocksdbMaxSizeAmplificationPercent rocksdbWalFileRollingThreshold sampleCountThreshold
     sampleSteps scheduleAsyncDeliverMaxPendingLimit scheduleAsyncDeliverMaxResendNum2Blocked searchBcqByCacheEnable
     sharedByteBufferNum slaveTimeout spinLockCollisionRetreatOptimalDegree statRocksDBCQIntervalSec
     storePathBrokerIdentity storePathDLedgerCommitLog storePathEpochFile syncFromLastFile

@@ -118,7 +118,7 @@ impl Section {
         }
     }
 
-    /// Returns the keys that Java 5.5.0 accepts and mqcontainer does not implement.
+    /// Returns the keys that Java 5.5.0 or 5.5.1 accepts and mqcontainer does not implement.
     pub fn unimplemented_java_keys(self) -> impl Iterator<Item = &'static str> {
         java::key_names(self).filter(move |name| self.key(name).is_none())
     }

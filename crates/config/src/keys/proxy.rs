@@ -290,7 +290,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
 ];
 
-/// The fields of Java 5.5.0's `ProxyConfig`.
+/// The fields of Java 5.5.1's `ProxyConfig`.
 pub(super) const JAVA_KEY_NAMES: &str = "
     aclCacheExpiredSeconds aclCacheMaxNum aclCacheRefreshSeconds brokerConfigPath channelExpiredInSeconds
     channelExpiredTimeout consumerProcessorThreadPoolNums consumerProcessorThreadPoolQueueCapacity
@@ -303,7 +303,8 @@ pub(super) const JAVA_KEY_NAMES: &str = "
     grpcClientProducerMaxAttempts grpcConsumerThreadPoolNums grpcConsumerThreadQueueCapacity
     grpcMaxConcurrentCallsPerConnection grpcMaxInboundMessageSize grpcProducerThreadPoolNums
     grpcProducerThreadQueueCapacity grpcProxyRelayRequestTimeoutInSeconds grpcRouteThreadPoolNums
-    grpcRouteThreadQueueCapacity grpcServerPort grpcShutdownTimeSeconds grpcThreadPoolNums grpcThreadPoolQueueCapacity
+    grpcRouteThreadQueueCapacity grpcServerPermitKeepAliveTimeMillis grpcServerPermitKeepAliveWithoutCalls
+    grpcServerPort grpcShutdownTimeSeconds grpcThreadPoolNums grpcThreadPoolQueueCapacity
     grpcTransactionThreadPoolNums grpcTransactionThreadQueueCapacity grpcWorkerLoopNum heartbeatSyncerThreadPoolNums
     heartbeatSyncerThreadPoolQueueCapacity heartbeatSyncerTopicClusterName heartbeatSyncerTopicName
     invisibleTimeMillisWhenClear localProxyConnectTimeoutMs localServeAddr lockTimeoutMsInHandleGroup

@@ -120,6 +120,15 @@ fn encoding_and_line_endings_do_not_matter() {
 }
 
 #[test]
+fn the_new_keys_of_5_5_1_are_known_to_java() {
+    for key in ["batchDeleteTopicMaxRate", "maxCheckMessageReuseBufferSize"] {
+        let warning = format!("warning: x.conf:5: {key}: known to Java, not implemented here");
+        check(format!("{BROKER_CONF}{key}=1\n").as_bytes(), &[warning.as_str()]);
+    }
+    assert!(crate::keys::Section::Proxy.knows("grpcServerPermitKeepAliveTimeMillis"));
+}
+
+#[test]
 fn input_that_java_tolerates_is_accepted_with_a_warning() {
     let broker_with = |keys: &str| format!("{BROKER_CONF}{keys}\n");
     check(
