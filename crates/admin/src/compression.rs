@@ -2,7 +2,7 @@
 
 use std::io::{self, Read, Write};
 
-use flate2::read::ZlibDecoder;
+use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use flate2::write::ZlibEncoder;
 use lz4_flex::frame::{FrameDecoder, FrameEncoder};
 use mqcontainer_protocol::sys_flag::{COMPRESSED, COMPRESSION_TYPE_MASK};
@@ -11,6 +11,9 @@ use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
 /// Maximum size of a decompressed body. A few kilobytes can otherwise expand to gigabytes.
 pub const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+
+/// The start of a gzip stream. No zlib stream starts like this.
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// A compression format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +85,8 @@ impl Compression {
     /// Returns at most the first `length` bytes of the decompressed body.
     pub(super) fn decompress_start(self, body: &[u8], length: usize) -> io::Result<Vec<u8>> {
         let decoder: Box<dyn Read + '_> = match self {
+            // A Proxy stores the gzip body of a gRPC client with the flag of zlib.
+            Compression::Zlib if body.starts_with(&GZIP_MAGIC) => Box::new(MultiGzDecoder::new(body)),
             Compression::Zlib => Box::new(ZlibDecoder::new(body)),
             Compression::Lz4 => Box::new(FrameDecoder::new(body)),
             Compression::Zstd => {
