@@ -22,6 +22,7 @@ use mqcontainer_remoting::{CallError, Client, Limits, PushError, Transport};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
+use super::java_4::{OffsetTables, explain_unsupported};
 use super::{Broker, Error, Viewer, send_timeout};
 
 const NAMESRV_PORT: u16 = 9876;
@@ -59,6 +60,7 @@ pub struct AdminClient {
     viewer: Option<Arc<Viewer>>,
     /// With complete lookups, the error of each NameServer that has not answered one, by address.
     unreached_namesrvs: Option<Arc<Mutex<BTreeMap<String, Error>>>>,
+    pub(super) offset_tables: Arc<OffsetTables>,
     _close_on_drop: Option<Arc<CancelOnDrop>>,
 }
 
@@ -94,6 +96,7 @@ impl AdminClient {
             clock,
             viewer: None,
             unreached_namesrvs: None,
+            offset_tables: Arc::default(),
             _close_on_drop: Some(Arc::new(CancelOnDrop(tasks))),
         }
     }
@@ -108,6 +111,7 @@ impl AdminClient {
             clock,
             viewer: None,
             unreached_namesrvs: None,
+            offset_tables: Arc::default(),
             _close_on_drop: None,
         }
     }
@@ -404,7 +408,8 @@ pub(super) fn ensure_success(server: &impl Display, request: i32, response: Comm
 
 /// Converts an error response into an error. `request` is the request code.
 pub(super) fn rejection(server: &impl Display, request: i32, response: Command) -> Error {
-    let remark = response.remark.unwrap_or_else(|| "no reason given".to_owned());
+    let remark =
+        explain_unsupported(request, &response).or(response.remark).unwrap_or_else(|| "no reason given".to_owned());
     Error::Rejected { server: server.to_string(), request, code: response.code, remark }
 }
 

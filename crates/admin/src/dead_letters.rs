@@ -30,7 +30,9 @@ use super::groups::TOOLS_GROUP;
 use super::producer::PRODUCER_GROUP;
 use super::reader::cursor::{Cursor, ReadContext};
 use super::resend_record::{Commit, RecordFull, ResendRecord};
-use super::{AdminClient, Broker, Error, GroupSettings, Message, MessageFilter, Partial, Position, Scope};
+use super::{
+    AdminClient, Broker, Error, GroupSettings, Java5Feature, Message, MessageFilter, Partial, Position, Scope,
+};
 
 /// Properties that describe an earlier delivery, and would delay or misdirect a resent message.
 pub(super) const DELIVERY_PROPERTIES: [&str; 17] = [
@@ -257,7 +259,9 @@ impl AdminClient {
         mode: Option<ConsumeMode>,
     ) -> Result<Partial<Resender>, Error> {
         let topic = topic_name::dlq_topic(group);
-        let Partial { value: brokers, mut errors } = self.brokers_to_query_for(&topic, &Scope::default()).await?;
+        let brokers = self.brokers_to_query_for(&topic, &Scope::default()).await?;
+        let feature = (mode == Some(ConsumeMode::Pop)).then_some(Java5Feature::Pop);
+        let Partial { value: brokers, mut errors } = self.require_of_all(brokers, feature).await?;
         let filter = id.map_or_else(MessageFilter::default, |id| MessageFilter::default().with_id(id));
         let context = &ReadContext::new(self, &topic, None, filter);
         let takes_pending = from.is_none() && id.is_none();

@@ -11,7 +11,7 @@ use mqcontainer_protocol::{json, topic_name};
 
 use super::client::{command, concurrently};
 use super::error::split_off_errors;
-use super::{AdminClient, Applied, Broker, Change, Error, Partial, Scope};
+use super::{AdminClient, Applied, Broker, Change, Error, Java5Feature, Partial, Scope};
 
 /// The built-in group under which tools read messages.
 pub(super) const TOOLS_GROUP: &str = "TOOLS_CONSUMER";
@@ -26,6 +26,12 @@ pub struct GroupSettings {
 }
 
 impl GroupSettings {
+    /// Returns the feature without which a broker would ignore these settings.
+    #[doc(hidden)]
+    pub fn needed_feature(&self) -> Option<Java5Feature> {
+        Java5Feature::of_group(&self.applied_to(&SubscriptionGroupConfig::default()))
+    }
+
     /// Returns a copy of `config` with these settings applied.
     fn applied_to(&self, config: &SubscriptionGroupConfig) -> SubscriptionGroupConfig {
         SubscriptionGroupConfig {
@@ -76,7 +82,8 @@ impl AdminClient {
         scope: &Scope,
     ) -> Result<Partial<Vec<Applied>>, Error> {
         topic_name::check_group(group).map_err(Error::invalid)?;
-        let Partial { value: masters, mut errors } = self.masters_for_creation(scope).await?;
+        let masters = self.masters_for_creation(scope).await?;
+        let Partial { value: masters, mut errors } = self.require_of_all(masters, settings.needed_feature()).await?;
         let create = |broker| async move {
             match self.group_config(broker, group).await? {
                 None => self
@@ -105,7 +112,8 @@ impl AdminClient {
         settings: &GroupSettings,
         scope: &Scope,
     ) -> Result<Partial<Vec<Applied>>, Error> {
-        let Partial { value: masters, mut errors } = self.masters(scope).await?;
+        let masters = self.masters(scope).await?;
+        let Partial { value: masters, mut errors } = self.require_of_all(masters, settings.needed_feature()).await?;
         let update = |broker| async move {
             let Some(config) = self.group_config(broker, group).await? else { return Ok(None) };
             let updated = settings.applied_to(&config);
@@ -155,7 +163,10 @@ impl AdminClient {
         clean_offset: bool,
     ) -> Result<(), Error> {
         let header = DeleteGroupRequest { group_name: group, clean_offset };
-        self.call(broker, command(request::DELETE_SUBSCRIPTIONGROUP, |ext| header.encode(ext))).await.map(drop)
+        let mut deletion = command(request::DELETE_SUBSCRIPTIONGROUP, |ext| header.encode(ext));
+        // This is RocketMQ 4's name for the field.
+        deletion.ext.set("removeOffset", clean_offset);
+        self.call(broker, deletion).await.map(drop)
     }
 
     /// Deletes a group with its consumer offsets and its retry topic from all masters. Its dead letters are kept. If

@@ -46,6 +46,7 @@ mod group_limits;
 mod groups;
 mod health;
 mod inventory;
+mod java_4;
 mod key_moves;
 mod kv_config;
 mod lag;
@@ -110,6 +111,7 @@ pub use {
         describe_store_findings,
     },
     inventory::Inventory,
+    java_4::Java5Feature,
     key_moves::KeyMove,
     reader::range::ReadRange,
     removal::Removal,

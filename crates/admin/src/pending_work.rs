@@ -100,7 +100,9 @@ impl AdminClient {
 
     /// Returns the number of waiting timers of each topic that has had one.
     pub(super) async fn timers_by_topic(&self, broker: &Broker) -> Result<BTreeMap<String, i64>, Error> {
-        let metrics: TimerMetrics = self.call_json(broker, command(request::GET_TIMER_METRICS, |_| ())).await?;
+        let metrics = self.call_json::<TimerMetrics>(broker, command(request::GET_TIMER_METRICS, |_| ())).await;
+        // RocketMQ 4 has no timers.
+        let metrics = none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, metrics)?.unwrap_or_default();
         Ok(metrics.timing_count.into_iter().map(|(topic, timers)| (topic, timers.count.max(0))).collect())
     }
 
@@ -117,6 +119,12 @@ impl AdminClient {
 
     async fn system_queues(&self, broker: &Broker, topic: &str) -> Result<Vec<QueueRange>, Error> {
         let ranges = none_if_rejected_with(response::TOPIC_NOT_EXIST, self.queue_ranges(broker, topic).await)?;
+        if ranges.is_none() && topic == topic_name::TRANSACTION_HALF {
+            // RocketMQ 4 stores half messages at once, but creates their topic only in its first round of check-backs.
+            let min_offset = self.min_offset(broker, topic, 0).await?;
+            let max_offset = self.max_offset(broker, topic, 0).await?;
+            return Ok(vec![QueueRange { min_offset, max_offset, ..QueueRange::default() }]);
+        }
         Ok(ranges.unwrap_or_default())
     }
 }

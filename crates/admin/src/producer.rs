@@ -1,5 +1,6 @@
 //! Sending single messages to a topic.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use mqcontainer_remoting::CallError;
 use serde::Serialize;
 
 use super::client::{command, malformed_response_error, rejection};
-use super::{AdminClient, Broker, Compression, Error};
+use super::{AdminClient, Broker, Compression, Error, Java5Feature};
 
 /// The producer group named in send requests. Brokers keep no state for it.
 pub(super) const PRODUCER_GROUP: &str = mqcontainer_protocol::lite::TOOLS_PRODUCER_GROUP;
@@ -71,6 +72,11 @@ pub(super) struct Outgoing<'a> {
 }
 
 impl Outgoing<'_> {
+    fn has_timer(&self) -> bool {
+        let timer_keys = [key::TIMER_DELAY_MS, key::TIMER_DELAY_SEC, key::TIMER_DELIVER_MS];
+        self.properties.iter().any(|(name, _)| timer_keys.contains(name))
+    }
+
     /// Encodes the properties. `new_id` is used unless the message has an id.
     fn encode_properties(&self, new_id: &str) -> Result<String, Error> {
         let is_invalid = |text: &str| text.is_empty() || text.contains(['\u{1}', '\u{2}']);
@@ -124,6 +130,8 @@ pub struct Producer {
     targets: Vec<Target>,
     creates_topic: bool,
     may_have_stored: bool,
+    /// The names of the targets that are known to support timers.
+    brokers_with_timers: BTreeSet<String>,
     /// Identifies this producer in message ids.
     id_prefix: String,
     /// The number of messages sent, wrapping around. It is the last part of a message id.
@@ -170,6 +178,7 @@ impl AdminClient {
             targets: Vec::new(),
             creates_topic: false,
             may_have_stored: false,
+            brokers_with_timers: BTreeSet::new(),
             id_prefix: format!("{first:016X}{:04X}", second >> 48),
             sequence: 0,
             next_target: usize::from(second as u16),
@@ -326,9 +335,10 @@ impl Producer {
         loop {
             let (broker, queue) = self.select_target(message.placement, failed_broker.as_ref());
             header.queue_id = QueueId(queue);
-            let result = match broker.is_master() {
-                true => self.admin.send_to(&broker, &header, body.clone()).await,
-                false => Err(Error::NoMaster { broker: broker.name.clone() }),
+            let checked = self.check_target(&broker, &message).await;
+            let result = match &checked {
+                Ok(()) => self.admin.send_to(&broker, &header, body.clone()).await,
+                Err(error) => Err(error.clone()),
             };
             let error = match result {
                 Ok(receipt) => {
@@ -338,7 +348,7 @@ impl Producer {
                 Err(error) => error,
             };
             let is_unsent = matches!(error, Error::Unreachable { source: CallError::Connect { .. }, .. });
-            self.may_have_stored |= broker.is_master() && error.is_retryable_send() && !is_unsent;
+            self.may_have_stored |= checked.is_ok() && error.is_retryable_send() && !is_unsent;
             // The first failure is retried even if that attempt took until after `give_up_at`.
             let may_retry =
                 error.is_retryable_send() && (failed_broker.is_none() || self.admin.clock.monotonic() < give_up_at);
@@ -347,6 +357,18 @@ impl Producer {
             self.refresh_addresses().await;
             failed_broker = Some(broker);
         }
+    }
+
+    /// Checks that `broker` can take the message. RocketMQ 4 would deliver one with a timer at once.
+    async fn check_target(&mut self, broker: &Broker, message: &Outgoing<'_>) -> Result<(), Error> {
+        if !broker.is_master() {
+            return Err(Error::NoMaster { broker: broker.name.clone() });
+        }
+        if message.has_timer() && !self.brokers_with_timers.contains(&broker.name) {
+            self.admin.require(broker, Java5Feature::Timers).await?;
+            self.brokers_with_timers.insert(broker.name.clone());
+        }
+        Ok(())
     }
 
     /// Selects a queue. The next queue in turn is one of a master other than `failed_broker` or, if there is no such

@@ -7,7 +7,8 @@ use mqcontainer_protocol::body::MessageQueue;
 use mqcontainer_protocol::body::connection::ConsumerConnection;
 use mqcontainer_protocol::body::heartbeat::MessageModel;
 use mqcontainer_protocol::body::progress::ResetOffsetBody;
-use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::codes::{language, request, response, version};
+use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::group_admin::{BROADCAST_CONSUMERS_FIELD, ResetOffsetRequest};
 use mqcontainer_protocol::headers::offset::UpdateConsumerOffsetRequest;
 use mqcontainer_protocol::ids::{Millis, QueueId, QueueOffset};
@@ -17,7 +18,7 @@ use serde::Serialize;
 
 use super::client::{command, concurrently, decode_body, try_concurrently};
 use super::error::{none_if_rejected_with, split_off_errors};
-use super::{AdminClient, Broker, Error, Partial, Position, ReadRange, Scope};
+use super::{AdminClient, Broker, Error, Java5Feature, Partial, Position, ReadRange, Scope};
 
 /// The change of a group's consumer offset in one queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -209,6 +210,9 @@ impl AdminClient {
         if !master.exists {
             return Err(Error::not_found("group", &format!("{group} on {}", broker.name)));
         }
+        if master.consumers.is_some() {
+            self.require(broker, Java5Feature::QueueReset).await?;
+        }
         let name = format!("{queue} of topic {topic} on {}", broker.name);
         let changes = self.plan_on_broker(broker, group, &BTreeSet::from([topic.to_owned()]), Position::Last).await?;
         let change = changes.into_iter().find(|change| change.topic == topic && change.queue == queue);
@@ -313,9 +317,8 @@ impl AdminClient {
                 header.is_force = false;
             }
         }
-        let reset = self.call(broker, command(request::INVOKE_BROKER_TO_RESET_OFFSET, |ext| header.encode(ext)));
         let mut changes = planned.to_vec();
-        let Some(response) = none_if_rejected_with(response::CONSUMER_NOT_ONLINE, reset.await)? else {
+        let Some(response) = self.request_reset(broker, &header).await? else {
             // Without `useServerSideResetOffset`, a Java broker resets only through connected consumers. None is
             // connected, so commit the planned offsets directly.
             for change in planned {
@@ -339,6 +342,20 @@ impl AdminClient {
         }
         let reported = response.ext.get(BROADCAST_CONSUMERS_FIELD).and_then(|count| count.parse().ok());
         Ok(Partial { value: changes, errors: Vec::from_iter(plan.missed_consumers(broker, reported)) })
+    }
+
+    /// Returns `None` if the broker resets only through connected consumers, and none is connected.
+    async fn request_reset(&self, broker: &Broker, header: &ResetOffsetRequest<'_>) -> Result<Option<Command>, Error> {
+        let reset = command(request::INVOKE_BROKER_TO_RESET_OFFSET, |ext| header.encode(ext));
+        // Java chooses the format for the consumers by the caller's language, and knows RUST only from 4.9.4 on.
+        let result = self.call(broker, Command { language: language::JAVA, version: version::CURRENT, ..reset }).await;
+        // Such a broker denies that the group exists if any queue lacks an offset, before it looks for consumers.
+        let lacks_offset =
+            matches!(&result, Err(Error::Rejected { remark, .. }) if remark.starts_with("THe consumer group"));
+        if lacks_offset && self.consumers(broker, header.group).await?.is_none() {
+            return Ok(None);
+        }
+        none_if_rejected_with(response::CONSUMER_NOT_ONLINE, result)
     }
 
     pub(super) async fn commit_offset(

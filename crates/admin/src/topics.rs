@@ -22,7 +22,7 @@ use super::client::{command, concurrently, decode_body, try_concurrently};
 use super::error::{none_if_rejected_with, split_off_errors, successes_or_error};
 use super::retention::RetentionRules;
 use super::topic_kind::is_internal;
-use super::{AdminClient, Broker, Error, Partial, PendingWork, Retention, Scope};
+use super::{AdminClient, Broker, Error, Java5Feature, Partial, PendingWork, Retention, Scope};
 
 /// The number of queues per broker of a new topic. `mqadmin` uses the same.
 pub(super) const DEFAULT_QUEUES: i32 = 8;
@@ -123,6 +123,10 @@ pub struct TopicSettings {
 }
 
 impl TopicSettings {
+    fn needed_feature(&self) -> Option<Java5Feature> {
+        Java5Feature::of_topic(&self.attributes)
+    }
+
     /// Returns a copy of `config` with these settings applied.
     pub(super) fn applied_to(&self, config: &TopicConfig) -> TopicConfig {
         let mut attributes = config.attributes.clone();
@@ -322,7 +326,11 @@ impl AdminClient {
     }
 
     pub(super) async fn topic_config(&self, broker: &Broker, topic: &str) -> Result<TopicConfig, Error> {
-        self.call_json(broker, command(request::GET_TOPIC_CONFIG, |ext| TopicRequest { topic }.encode(ext))).await
+        let query = command(request::GET_TOPIC_CONFIG, |ext| TopicRequest { topic }.encode(ext));
+        match none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, self.call_json(broker, query).await)? {
+            Some(config) => Ok(config),
+            None => Box::pin(self.topic_config_from_table(broker, topic)).await,
+        }
     }
 
     pub(super) async fn describe_topic_on(&self, broker: &Broker, config: TopicConfig) -> Result<TopicOnBroker, Error> {
@@ -377,7 +385,8 @@ impl AdminClient {
         scope: &Scope,
     ) -> Result<Partial<Vec<Applied>>, Error> {
         topic_name::check_topic(topic).map_err(Error::invalid)?;
-        let Partial { value: masters, mut errors } = self.masters_for_creation(scope).await?;
+        let masters = self.masters_for_creation(scope).await?;
+        let Partial { value: masters, mut errors } = self.require_of_all(masters, settings.needed_feature()).await?;
         let (read_queue_nums, write_queue_nums) = (DEFAULT_QUEUES, DEFAULT_QUEUES);
         let base =
             &TopicConfig { topic_name: topic.to_owned(), read_queue_nums, write_queue_nums, ..Default::default() };
@@ -407,7 +416,8 @@ impl AdminClient {
         settings: &TopicSettings,
         scope: &Scope,
     ) -> Result<Partial<Vec<Applied>>, Error> {
-        let Partial { value: brokers, mut errors } = self.brokers_to_query_for(topic, scope).await?;
+        let brokers = self.brokers_to_query_for(topic, scope).await?;
+        let Partial { value: brokers, mut errors } = self.require_of_all(brokers, settings.needed_feature()).await?;
         let update = |broker| async move {
             let config = self.topic_config(broker, topic).await?;
             if settings.applied_to(&config) == config {

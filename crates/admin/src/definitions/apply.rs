@@ -26,7 +26,7 @@ use crate::key_moves::QueueChange;
 use crate::topic_kind::{MESSAGE_TYPE, TopicOrder};
 use crate::topics::attribute_changes;
 use crate::users::user_command;
-use crate::{AdminClient, Applied, Broker, Change, Error, Partial, Removal, TopicSettings, UserSettings};
+use crate::{AdminClient, Applied, Broker, Change, Error, Java5Feature, Partial, Removal, TopicSettings, UserSettings};
 
 impl AdminClient {
     /// Adds to a plan what only the brokers know: how many messages its steps affect, and which groups are in use.
@@ -35,6 +35,7 @@ impl AdminClient {
     /// A request fails.
     #[doc(hidden)]
     pub async fn assess_plan(&self, plan: &mut Plan) -> Result<(), Error> {
+        self.hold_back_unsupported_steps(plan).await?;
         let risky = plan.steps.iter_mut().filter(|step| step.risk.is_some());
         try_concurrently(risky.map(|step| self.assess_step(step)).collect()).await?;
         let possible = plan.steps.iter_mut().filter(|step| step.obstacle.is_none());
@@ -48,6 +49,22 @@ impl AdminClient {
         for step in plan.steps.iter_mut().filter(|step| is_group_deletion(step)) {
             step.obstacle = obstacles.get(&step.difference.key).cloned();
             step.risk.take_if(|_| step.obstacle.is_some());
+        }
+        Ok(())
+    }
+
+    /// Adds an obstacle to each step that a broker of RocketMQ 4 would reject, or accept without its settings.
+    async fn hold_back_unsupported_steps(&self, plan: &mut Plan) -> Result<(), Error> {
+        let mut runs_java_4 = BTreeMap::new();
+        for step in &mut plan.steps {
+            let Some(feature) = step.difference.desired.as_ref().and_then(needed_feature) else { continue };
+            if !runs_java_4.contains_key(&step.broker) {
+                runs_java_4.insert(step.broker.clone(), self.runs_java_4(&step.broker).await?);
+            }
+            if runs_java_4[&step.broker] {
+                step.obstacle = Some(feature.lacking_on(&step.broker).to_string());
+                step.risk = None;
+            }
         }
         Ok(())
     }
@@ -346,6 +363,17 @@ fn mark_copied_steps(steps: &mut [&mut Step], on_slave: &Definitions) {
     let remaining: BTreeSet<Key> = diff(on_slave, &desired.collect()).into_iter().map(|found| found.key).collect();
     for step in steps {
         step.is_applied = !remaining.contains(&step.difference.key);
+    }
+}
+
+fn needed_feature(definition: &Definition) -> Option<Java5Feature> {
+    match definition {
+        Definition::Topic(topic) => Java5Feature::of_topic(&topic.to_config().attributes),
+        Definition::Group(group) => Java5Feature::of_group(&group.to_config()),
+        Definition::RequestMode(_) => Some(Java5Feature::Pop),
+        Definition::ForbiddenTopic(_) => Some(Java5Feature::ForbiddenTopics),
+        // The broker's snapshot already shows whether it can have users.
+        Definition::User(_) | Definition::Policy(_) => None,
     }
 }
 

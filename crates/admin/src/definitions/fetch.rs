@@ -15,7 +15,7 @@ use mqcontainer_protocol::topic_name;
 use super::drift::{Drift, find_drift};
 use super::model::{Definition, ForbiddenTopic, Kind, Policy, PolicyEntry, RequestMode, Snapshot, User};
 use crate::client::{command, concurrently};
-use crate::error::split_off_errors;
+use crate::error::{none_if_rejected_with, split_off_errors};
 use crate::topic_kind::is_internal;
 use crate::users::lacks_provider;
 use crate::{AdminClient, Broker, Error, Partial, ReplicaGroup, Scope};
@@ -122,7 +122,7 @@ impl AdminClient {
         let (mut topics, groups, modes) = tokio::try_join!(
             self.topic_configs(broker),
             self.call_json::<SubscriptionGroupTable>(broker, table_query(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG)),
-            self.call_json::<MessageRequestModeTable>(broker, table_query(request::GET_ALL_MESSAGE_REQUEST_MODE)),
+            self.request_modes(broker),
         )?;
         // A Java broker keeps the settings of deleted groups and topics.
         let both_exist = |group: &str, topic: &str| {
@@ -148,6 +148,12 @@ impl AdminClient {
         found.extend(groups.subscription_group_table.into_values().map(|config| Definition::Group(config.into())));
         found.retain(|definition| !definition.is_internal());
         Ok(found)
+    }
+
+    async fn request_modes(&self, broker: &Broker) -> Result<MessageRequestModeTable, Error> {
+        let modes = self.call_json(broker, table_query(request::GET_ALL_MESSAGE_REQUEST_MODE)).await;
+        // RocketMQ 4 has no request modes.
+        Ok(none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, modes)?.unwrap_or_default())
     }
 
     /// Returns a broker's users and policies, or `None` if it cannot have any.

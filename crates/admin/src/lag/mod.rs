@@ -341,7 +341,10 @@ impl AdminClient {
     /// Returns the topics in which a group has consumer offsets.
     pub(super) async fn consumed_topics(&self, broker: &Broker, group: &str) -> Result<BTreeSet<String>, Error> {
         let query = command(request::QUERY_TOPICS_BY_CONSUMER, |ext| GroupRequest { group }.encode(ext));
-        Ok(self.call_json::<TopicList>(broker, query).await?.topic_list)
+        match none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, self.call_json(broker, query).await)? {
+            Some(TopicList { topic_list, .. }) => Ok(topic_list),
+            None => Box::pin(self.consumed_topics_from_table(broker, group)).await,
+        }
     }
 
     /// Returns a group's offsets as one broker reports them: in `topic` if it is given, otherwise in all topics that

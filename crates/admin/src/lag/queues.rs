@@ -18,6 +18,7 @@ use tokio::sync::OnceCell;
 use super::QueueLag;
 use crate::client::{command, decode_body};
 use crate::error::none_if_rejected_with;
+use crate::java_4::is_from_java_4;
 use crate::{AdminClient, Broker, Error, QueueRange};
 
 /// A group's progress in some topics of one broker.
@@ -77,14 +78,23 @@ fn consume_stats_query(group: &str, topics: &BTreeSet<String>) -> Command {
     command(request::GET_CONSUME_STATS, |ext| header.encode(ext))
 }
 
-/// Filters the response too, because older Java brokers ignore the topic list.
-fn decode_stats(broker: &Broker, response: &Command, topics: &BTreeSet<String>) -> Result<ConsumeStats, Error> {
-    let mut stats: ConsumeStats = decode_body(broker, response)?;
-    stats.offset_table.retain(|queue, _| topics.contains(&queue.topic));
-    Ok(stats)
-}
-
 impl AdminClient {
+    /// Returns the offsets in exactly `topics`, although older Java brokers ignore the topic list.
+    async fn stats_from_response(
+        &self,
+        broker: &Broker,
+        group: &str,
+        response: &Command,
+        topics: &BTreeSet<String>,
+    ) -> Result<ConsumeStats, Error> {
+        let mut stats: ConsumeStats = decode_body(broker, response)?;
+        stats.offset_table.retain(|queue, _| topics.contains(&queue.topic));
+        if is_from_java_4(response) {
+            Box::pin(self.add_omitted_topics(broker, group, topics, &mut stats)).await?;
+        }
+        Ok(stats)
+    }
+
     /// Returns a group's offsets in `topics`.
     pub(crate) async fn consume_stats_for_topics(
         &self,
@@ -95,7 +105,8 @@ impl AdminClient {
         if topics.is_empty() {
             return Ok(ConsumeStats::default());
         }
-        decode_stats(broker, &self.call(broker, consume_stats_query(group, topics)).await?, topics)
+        let response = self.call(broker, consume_stats_query(group, topics)).await?;
+        self.stats_from_response(broker, group, &response, topics).await
     }
 
     /// Returns a group's lag in those of `topics` that the broker has.
@@ -116,7 +127,7 @@ impl AdminClient {
             let lags = progress.queues.iter().map(reported_lag).collect();
             return Ok(Queues { lags, get_rate: progress.consume_tps, is_estimated: false });
         }
-        let stats = decode_stats(broker, &response, topics)?;
+        let stats = self.stats_from_response(broker, group, &response, topics).await?;
         let mut by_topic: BTreeMap<&str, Vec<(&MessageQueue, &OffsetWrapper)>> = BTreeMap::new();
         for (queue, offsets) in &stats.offset_table {
             by_topic.entry(&queue.topic).or_default().push((queue, offsets));

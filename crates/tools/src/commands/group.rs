@@ -195,8 +195,10 @@ async fn update_with_limit(
     scope: &Scope,
     admin: &AdminClient,
 ) -> Result<Partial<Vec<Applied>>, Error> {
+    // The two changes below report the brokers that do not respond.
+    let _masters = admin.require_of_all(admin.masters(scope).await?, settings.needed_feature()).await?;
     let mut result = admin.limit_group(group, change, scope).await?;
-    if *settings == GroupSettings::default() {
+    if *settings == GroupSettings::default() || result.value.is_empty() {
         return Ok(result);
     }
     let Partial { value: updates, mut errors } = admin.update_group(group, settings, scope).await?;

@@ -3,7 +3,7 @@
 
 use clap::Args;
 use futures_util::future::join_all;
-use mqcontainer_admin::{AdminClient, Broker, Partial, Scope};
+use mqcontainer_admin::{AdminClient, Broker, Java5Feature, Partial, Scope};
 
 use crate::commands::{Error, Output};
 
@@ -70,4 +70,16 @@ pub(super) async fn request_each<'a, T>(
     let failure = if values.is_empty() { errors.pop() } else { None };
     errors.into_iter().for_each(|error| out.warn_incomplete(error));
     failure.map_or(Ok(values), |error| Err(error.into()))
+}
+
+/// Warns if a broker will ignore settings. The command still sends them, as Java's `mqadmin` does.
+pub(super) async fn warn_if_lacking(
+    brokers: &[Broker],
+    feature: Option<Java5Feature>,
+    admin: &AdminClient,
+    out: &mut Output,
+) {
+    if let Err(error) = admin.require_of_all(Partial { value: brokers.to_vec(), errors: Vec::new() }, feature).await {
+        out.note(format_args!("warning: {error}; it ignores those settings"));
+    }
 }

@@ -1,7 +1,7 @@
 //! `mqadmin updateSubGroup`.
 
 use clap::Args;
-use mqcontainer_admin::AdminClient;
+use mqcontainer_admin::{AdminClient, Java5Feature};
 use mqcontainer_protocol::body::group::{
     ExponentialRetryPolicy, GroupRetryPolicy, GroupRetryPolicyType, SubscriptionGroupConfig,
 };
@@ -75,6 +75,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         ..SubscriptionGroupConfig::default()
     };
     let masters = arguments.brokers.masters(admin, out).await?;
+    brokers::warn_if_lacking(&masters, Java5Feature::of_group(&config), admin, out).await;
     let updated =
         brokers::request_each(&masters, out, async |broker| admin.put_group_config(broker, &config).await).await?;
     for (broker, ()) in updated {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgAction, Args};
-use mqcontainer_admin::{AdminClient, Broker};
+use mqcontainer_admin::{AdminClient, Broker, Java5Feature};
 use mqcontainer_protocol::body::route::{QueueData, TopicRouteData};
 use mqcontainer_protocol::body::topic::TopicConfig;
 use mqcontainer_protocol::headers::namesrv::ORDER_TOPICS;
@@ -58,6 +58,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         ..TopicConfig::default()
     };
     let (masters, changes) = (arguments.brokers.masters(admin, out).await?, attributes.to_text());
+    brokers::warn_if_lacking(&masters, Java5Feature::of_topic(&attributes.0), admin, out).await;
     let updated_brokers =
         brokers::request_each(&masters, out, async |broker| admin.put_topic_config(broker, &config, &changes).await)
             .await?;
