@@ -7,6 +7,7 @@
 use mqcontainer_test_support as support;
 
 mod program {
+    pub mod accepted_messages;
     pub mod archive;
     pub mod cluster_file;
     pub mod commands;

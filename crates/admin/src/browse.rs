@@ -12,6 +12,7 @@ use super::client::concurrently;
 use super::error::split_off_errors;
 use super::reader::cursor::{Cursor, ReadContext};
 use super::reader::open_cursors;
+use super::trace::waiting::WaitingMessage;
 use super::{AdminClient, Compression, Error, Message, MessageFilter, Partial, Position, ReadRange};
 
 /// Maximum number of messages in a list.
@@ -57,6 +58,9 @@ pub struct Details {
 pub struct Listing {
     pub items: Vec<Excerpt>,
     has_older: bool,
+    /// If a search has found nothing in the topic, the matches that have yet to reach it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub waiting: Vec<WaitingMessage>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -162,15 +166,21 @@ impl AdminClient {
         range: &ReadRange,
     ) -> Result<Partial<Listing>, Error> {
         let Partial { value: brokers, mut errors } = range.brokers(self, topic).await?;
-        if let Some(found) = self.search_indexes(&brokers, topic, filter).await {
+        if let Some(found) = self.search_indexes(&brokers, topic, filter, range.before).await {
             let found = found.collect_errors_into(&mut errors);
             if found.may_be_truncated {
                 errors.push(Error::invalid("there may be more matches; \"mqcontainer read\" finds all"));
             }
             let mut matches = found.messages.iter().rev().filter(|message| range.contains(message));
-            let items = matches.by_ref().take(LISTED_MAX).map(|it| Excerpt::new(it, PREVIEW_BYTES_MAX)).collect();
+            let items: Vec<_> =
+                matches.by_ref().take(LISTED_MAX).map(|it| Excerpt::new(it, PREVIEW_BYTES_MAX)).collect();
             let has_older = matches.next().is_some();
-            return Ok(Partial { value: Listing { items, has_older }, errors });
+            let mut waiting = Vec::new();
+            if items.is_empty() && errors.is_empty() {
+                waiting = self.waiting_messages(&brokers, topic, filter).await.collect_errors_into(&mut errors);
+                waiting.truncate(LISTED_MAX);
+            }
+            return Ok(Partial { value: Listing { items, has_older, waiting }, errors });
         }
         let mut queues = self.route(topic).await?.unwrap_or_default().queue_datas;
         queues.retain(|data| brokers.iter().any(|broker| broker.name == data.broker_name));
@@ -192,7 +202,7 @@ impl AdminClient {
                 Err(error) => errors.push(error),
             }
         }
-        Ok(Partial { value: Listing { items, has_older: !ends.is_empty() }, errors })
+        Ok(Partial { value: Listing { items, has_older: !ends.is_empty(), waiting: Vec::new() }, errors })
     }
 
     /// Reads the message at a queue offset.

@@ -1,14 +1,18 @@
 //! Lookups in the brokers' stores: a queue's min and max offsets, offsets by time, and messages by key or id.
 
+use std::time::Duration;
+
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::offset::{MaxOffsetRequest, OffsetResponse, QueueRequest, SearchOffsetRequest};
-use mqcontainer_protocol::headers::query::{QueryMessageRequest, ViewMessageRequest};
+use mqcontainer_protocol::headers::query::{MAY_HAVE_MORE_FIELD, QueryMessageRequest, ViewMessageRequest};
 use mqcontainer_protocol::ids::{Millis, QueueId};
 use mqcontainer_protocol::message_id;
+use mqcontainer_remoting::CallError;
 
-use super::client::{command, concurrently, malformed_response_error};
+use super::client::{command, concurrently, ensure_success, malformed_response_error};
 use super::error::{none_if_rejected_with, split_off_errors};
+use super::java_4::is_from_java_4;
 use super::{AdminClient, Broker, Error, Message, MessageFilter, Partial};
 
 /// The number of messages requested from a broker's key index. For a query by message id, brokers never return more,
@@ -24,6 +28,21 @@ pub(super) struct IndexMatches {
     pub may_be_truncated: bool,
 }
 
+/// Returns whether a query may have failed because its matches exceed a frame. Releases up to 0.1.3 say so. Java sends the
+/// frame, which closes the connection.
+fn may_exceed_frame(error: &Error) -> bool {
+    match error {
+        Error::Rejected { remark, .. } => remark.contains("exceeds the maximum frame length"),
+        error => matches!(error, Error::Unreachable { source: CallError::Closed(_), .. }),
+    }
+}
+
+/// Returns the queue offset in a response. A negative offset becomes 0.
+fn decode_offset(broker: &Broker, response: &Command) -> Result<i64, Error> {
+    let header = OffsetResponse::decode(&response.ext).map_err(|error| malformed_response_error(broker, error))?;
+    Ok(header.offset.0.max(0))
+}
+
 impl AdminClient {
     pub(super) async fn min_offset(&self, broker: &Broker, topic: &str, queue: i32) -> Result<i64, Error> {
         let header = QueueRequest { topic, queue_id: QueueId(queue) };
@@ -37,18 +56,22 @@ impl AdminClient {
 
     /// Returns the queue offset of the first message that was stored at or after `time`.
     pub(super) async fn offset_at(&self, broker: &Broker, topic: &str, queue: i32, time: Millis) -> Result<i64, Error> {
-        let header = SearchOffsetRequest { topic, queue_id: QueueId(queue), timestamp: time, ..Default::default() };
-        self.query_offset(broker, command(request::SEARCH_OFFSET_BY_TIMESTAMP, |ext| header.encode(ext))).await
+        let search = |timestamp| {
+            let header = SearchOffsetRequest { topic, queue_id: QueueId(queue), timestamp, ..Default::default() };
+            command(request::SEARCH_OFFSET_BY_TIMESTAMP, |ext| header.encode(ext))
+        };
+        let response = self.call(broker, search(time)).await?;
+        if !is_from_java_4(&response) {
+            return decode_offset(broker, &response);
+        }
+        // RocketMQ 4 finds the nearest message, even an older one, and any of several with the same time.
+        let nearest = self.query_offset(broker, search(Millis(time.0.saturating_sub(1)))).await?;
+        Box::pin(self.skip_older_messages(broker, topic, queue, nearest, time)).await
     }
 
-    /// Sends a request whose response holds a queue offset, and returns that offset. A negative offset becomes 0.
+    /// Sends a request whose response holds a queue offset, and returns that offset.
     async fn query_offset(&self, broker: &Broker, query: Command) -> Result<i64, Error> {
-        let response = self.call(broker, query).await?;
-        Ok(OffsetResponse::decode(&response.ext)
-            .map_err(|error| malformed_response_error(broker, error))?
-            .offset
-            .0
-            .max(0))
+        decode_offset(broker, &self.call(broker, query).await?)
     }
 
     /// Finds the messages that match `filter` in the key indexes of `brokers`, oldest first. Returns `None` if the
@@ -60,20 +83,24 @@ impl AdminClient {
         topic: &str,
         filter: &MessageFilter,
     ) -> Option<Partial<Vec<Message>>> {
-        let Partial { value: found, errors } = self.search_indexes(brokers, topic, filter).await?;
-        (!found.may_be_truncated).then_some(Partial { value: found.messages, errors })
+        let Partial { value: found, errors } = self.search_indexes(brokers, topic, filter, None).await?;
+        let needs_scan = found.may_be_truncated || errors.iter().any(may_exceed_frame);
+        (!needs_scan).then_some(Partial { value: found.messages, errors })
     }
 
-    /// Like [`AdminClient::look_up_in_indexes`], but also returns a result that may be truncated.
+    /// Like [`AdminClient::look_up_in_indexes`], but also returns a result that may be truncated. A Java broker applies
+    /// `before` only to the second, so the caller must check the store times.
     pub(super) async fn search_indexes(
         &self,
         brokers: &[Broker],
         topic: &str,
         filter: &MessageFilter,
+        before: Option<Millis>,
     ) -> Option<Partial<IndexMatches>> {
         let key = filter.id.as_deref().or(filter.key.as_deref())?;
         let is_id = filter.id.is_some();
-        let results = concurrently(brokers.iter().map(|broker| self.query_index(broker, topic, key, is_id)).collect());
+        let results =
+            concurrently(brokers.iter().map(|broker| self.query_index(broker, topic, key, is_id, before)).collect());
         let mut errors = Vec::new();
         let found = split_off_errors(results.await, &mut errors);
         let may_be_truncated = found.iter().any(|matches| matches.may_be_truncated);
@@ -97,21 +124,26 @@ impl AdminClient {
         topic: &str,
         key: &str,
         is_id: bool,
+        before: Option<Millis>,
     ) -> Result<IndexMatches, Error> {
         let header = QueryMessageRequest {
             topic,
             key,
             max_num: INDEX_RESULTS_MAX as i32,
             begin_timestamp: Millis(0),
-            end_timestamp: Millis(i64::MAX),
+            end_timestamp: Millis(before.map_or(i64::MAX, |time| time.0.saturating_sub(1))),
             index_type: Some(if is_id { "U" } else { "K" }),
             last_key: None,
             unique_key_query: is_id,
         };
-        let response = self.call(broker, command(request::QUERY_MESSAGE, |ext| header.encode(ext))).await;
+        let query = command(request::QUERY_MESSAGE, |ext| header.encode(ext));
+        let response = self.call_accepting_any_code(broker, query, Duration::ZERO).await?;
+        let may_have_more = response.ext.get(MAY_HAVE_MORE_FIELD).is_some();
+        let response = ensure_success(broker, request::QUERY_MESSAGE, response);
         let records = none_if_rejected_with(response::QUERY_NOT_FOUND, response)?.unwrap_or_default().body.to_bytes();
         let messages = Message::decode_all(broker, &records)?;
-        let may_be_truncated = messages.len() >= INDEX_RESULTS_MAX || records.len() >= INDEX_RESULT_BYTES_MAX;
+        let may_be_truncated =
+            may_have_more || messages.len() >= INDEX_RESULTS_MAX || records.len() >= INDEX_RESULT_BYTES_MAX;
         Ok(IndexMatches { messages, may_be_truncated })
     }
 

@@ -20,7 +20,7 @@ impl AdminClient {
     ) -> Result<TraceFacts, Error> {
         let mut facts = TraceFacts::default();
         for topic in search.topics() {
-            match self.query_index(broker, &topic, selector.text(), matches!(selector, Selector::Id(_))).await {
+            match self.query_index(broker, &topic, selector.text(), matches!(selector, Selector::Id(_)), None).await {
                 Ok(found) => {
                     facts.gaps.extend(found.may_be_truncated.then(|| format!("{topic} may have further matches")));
                     let messages = found.messages.into_iter().filter(|message| message.topic == topic);

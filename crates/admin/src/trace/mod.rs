@@ -6,6 +6,7 @@
 mod fallback;
 mod records;
 mod verdict;
+pub(crate) mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -115,8 +116,7 @@ impl<'a> Tracer<'a> {
     /// Returns the ids to trace, oldest first. An offset id is replaced with the id of its message.
     pub async fn find_ids(&mut self, selector: Selector<'_>) -> Vec<String> {
         if let Selector::Id(id) = selector {
-            let message = self.admin.read_by_offset_id(self.topic, id).await.into_iter().find(|it| it.offset_id == id);
-            return vec![message.map_or_else(|| id.to_owned(), |message| message.id)];
+            return vec![self.admin.unique_id(self.topic, id).await];
         }
         // The groups are searched too, because a retry or dead letter outlives its original.
         let findings = self.search_everywhere(selector).await;
@@ -225,6 +225,12 @@ impl<'a> Tracer<'a> {
 }
 
 impl AdminClient {
+    /// Returns `id` or, if that is an offset id, the id of its message.
+    async fn unique_id(&self, topic: &str, id: &str) -> String {
+        let message = self.read_by_offset_id(topic, id).await.into_iter().find(|it| it.offset_id == id);
+        message.map_or_else(|| id.to_owned(), |message| message.id)
+    }
+
     async fn trace_facts(
         &self,
         broker: &Broker,

@@ -13,7 +13,7 @@ impl AdminClient {
         let Partial { value: brokers, mut errors } = self.brokers_to_query_for(trace_topic, &Scope::default()).await?;
         // The traced ids are the keys of a trace message.
         let is_id = false;
-        let queries = brokers.iter().map(|broker| self.query_index(broker, trace_topic, id, is_id));
+        let queries = brokers.iter().map(|broker| self.query_index(broker, trace_topic, id, is_id, None));
         let results = split_off_errors(concurrently(queries.collect()).await, &mut errors);
         if results.iter().any(|found| found.may_be_truncated) {
             errors.push(Error::Invalid(format!("{trace_topic} may have further records of message {id}")));

@@ -6,6 +6,10 @@ use crate::ids::{Millis, PhysicalOffset};
 /// The header field of QUERY_MESSAGE that, when "true", searches by `UNIQ_KEY` instead of by one of the `KEYS`.
 pub const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
 
+/// The field with which an mqcontainer broker marks a response to a query by key that may lack matches.
+#[doc(hidden)]
+pub const MAY_HAVE_MORE_FIELD: &str = "mayHaveMore";
+
 header! {
     /// Messages by key (12 QUERY_MESSAGE).
     QueryMessageRequest<'a> = "QueryMessageRequestHeader" {

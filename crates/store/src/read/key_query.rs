@@ -15,6 +15,15 @@ use crate::record::{self, RecordParseResult};
 /// Maximum number of records that one key query returns (Java: `maxMsgsNumBatch`).
 pub(crate) const QUERY_RECORDS_MAX: usize = 64;
 
+/// Maximum number of records that one key query examines.
+const CANDIDATES_MAX: usize = 4_096;
+
+/// A key query gives up once it has read this many bytes of records that do not match.
+const MISMATCHED_BYTES_MAX: usize = 256 << 20;
+
+/// The most by which the index rounds a store time down.
+const INDEX_ROUNDING_MILLIS: i64 = 999;
+
 /// A query for messages by key.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyQuery<'a> {
@@ -37,6 +46,8 @@ pub struct KeyQuery<'a> {
 pub struct KeyRecords {
     /// Records, oldest first.
     pub records: Vec<Bytes>,
+    /// Whether the query gave up before it had examined all candidates or found the requested number of records.
+    pub is_incomplete: bool,
     /// Store time of the newest indexed message.
     pub index_last_update_time: Millis,
     /// Position of the newest indexed message.
@@ -52,26 +63,52 @@ impl LogReader<'_> {
             java_hash::index_key_hash(query.topic, query.key)
         };
         let max = query.max.min(QUERY_RECORDS_MAX);
-        let mut lookup = index.query(hash, max, query.begin, query.end)?;
-        let floor = self.floors.of(query.topic);
+        let found = self.check_candidates(index, hash, query, max)?;
+        // The index knows only hash codes and whole seconds, so false candidates may have displaced matches.
+        if found.is_incomplete { self.check_candidates(index, hash, query, CANDIDATES_MAX) } else { Ok(found) }
+    }
+
+    /// Reads the newest `candidates_max` records that the index lists for `hash`, until enough of them match.
+    fn check_candidates(
+        &self,
+        index: &Index,
+        hash: i32,
+        query: &KeyQuery<'_>,
+        candidates_max: usize,
+    ) -> Result<KeyRecords, Error> {
+        let max = query.max.min(QUERY_RECORDS_MAX);
+        let begin = Millis(query.begin.0.saturating_sub(INDEX_ROUNDING_MILLIS));
+        let mut lookup = index.query(hash, candidates_max, begin, query.end)?;
+        let floor = self.floors.of(query.topic).max(self.log.start());
         lookup.positions.retain(|position| *position >= floor);
         lookup.positions.sort();
-        let mut records = Vec::with_capacity(lookup.positions.len());
-        for position in lookup.positions {
+        let has_further_candidates = lookup.positions.len() >= candidates_max;
+        let mut records = Vec::new();
+        let mut mismatched_bytes = 0;
+        while records.len() < max
+            && mismatched_bytes < MISMATCHED_BYTES_MAX
+            && let Some(position) = lookup.positions.pop()
+        {
             let record = match self.log.record_if_any_at(position, ReadMode::Blocking) {
                 Ok(Some(record)) => record,
                 Ok(None) | Err(ReadError::WouldBlock) => continue,
                 Err(ReadError::Failed(error)) => return Err(error),
             };
             let matches = match record::parse_at(&record, position, BodyCrc::Trust) {
-                RecordParseResult::Record(view) => has_key(&view, query),
+                RecordParseResult::Record(view) => {
+                    has_key(&view, query) && (query.begin..=query.end).contains(&view.store_timestamp)
+                }
                 _ => false,
             };
             if matches {
                 records.push(record);
+            } else {
+                mismatched_bytes += record.len();
             }
         }
+        records.reverse();
         Ok(KeyRecords {
+            is_incomplete: records.len() < max && (has_further_candidates || !lookup.positions.is_empty()),
             records,
             index_last_update_time: lookup.last_update_time,
             index_last_update_offset: lookup.last_physical_offset,

@@ -193,9 +193,10 @@ pub(super) async fn print_topic(
         }
     }
     match selection.id {
-        Some(id) if printed_count == 0 => {
-            Err(Error::Failed(format!("no message with the id {id} was found in {topic}")))
-        }
+        Some(id) if printed_count == 0 => Err(Error::Failed(format!(
+            "no message with the id {id} was found in {topic}; \"mqcontainer trace\" also finds one that waits \
+                 for a delay or a commit"
+        ))),
         _ => Ok(()),
     }
 }

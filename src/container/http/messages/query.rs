@@ -80,7 +80,7 @@ impl Query {
         let Partial { value: mut body, errors } = match kind {
             Kind::List { filter, range } => {
                 let Partial { value, mut errors } = admin.newest_messages(&topic, &filter, &range).await?;
-                if let Some(error) = errors.pop_if(|_| value.items.is_empty()) {
+                if let Some(error) = errors.pop_if(|_| value.items.is_empty() && value.waiting.is_empty()) {
                     return Err(error);
                 }
                 Partial { value: json!(value), errors }

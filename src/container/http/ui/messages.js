@@ -196,6 +196,11 @@ export async function messagesView({ parameters }) {
   if (!topic) return [...top, div('card', emptyNote(hint))];
   const list = await read('list', parameters);
   if ('error' in list) return [...top, ...failureCards(list)];
+  const waiting = list.waiting?.map(({ id, detail, until }) => {
+    const due = until === null ? '' : `; due on ${format.time(until)}`;
+    return notice(`Message ${printable(id)} is not in the topic yet`, detail + due);
+  });
+  if (waiting) return [...top, ...gaps(list.warnings), ...waiting];
   // The next page includes the last millisecond again, because that may have further messages.
   const oldest = list.items.at(-1)?.stored_at ?? 0;
   const isOneInstant = list.items[0]?.stored_at === oldest;

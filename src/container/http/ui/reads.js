@@ -5,13 +5,14 @@
 /** @typedef {Place & {id: string, tag: string, keys: string, body: Body}} Excerpt */
 /** @typedef {Place & {kind: string, topic: string}} Copy */
 /** @typedef {{state: string, detail: string, until: ?number, copies: Copy[]}} Verdict */
+/** @typedef {{id: string, detail: string, until: ?number}} Waiting */
 /** @typedef {{is_success?: boolean, millis?: number, state?: string}} Outcome */
 /** @typedef {Outcome & {time: ?number, group: string, type: string}} Report */
 
 /**
  * @typedef {{
  *   access: {},
- *   list: {items: Excerpt[], has_older: boolean, warnings: string[]},
+ *   list: {items: Excerpt[], has_older: boolean, waiting?: Waiting[], warnings: string[]},
  *   message: Excerpt & {
  *     offset_id: string, born_at: number, retries: number, original_topic: ?string, properties: Record<string, string>,
  *   },

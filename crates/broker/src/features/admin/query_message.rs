@@ -5,14 +5,14 @@ use std::sync::Arc;
 use mqcontainer_auth::{RecordScope, destination};
 use mqcontainer_protocol::command::{Body, Command};
 use mqcontainer_protocol::headers::offset::{Boundary, EarliestStoreTimeResponse, OffsetResponse};
-use mqcontainer_protocol::headers::query::QueryMessageResponse;
+use mqcontainer_protocol::headers::query::{MAY_HAVE_MORE_FIELD, QueryMessageResponse};
 use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueId};
 use mqcontainer_protocol::record::{BodyCrc, RecordView};
 use mqcontainer_store::{KeyQuery, MessageLookup, PeerRequest, ReadError, ReadMode, View};
 
 use super::stats::StatsQuery;
 use crate::basics::error::Error;
-use crate::basics::request::ok;
+use crate::basics::request::{fits_into_response, ok};
 
 /// A QUERY_MESSAGE that is ready to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -130,6 +130,14 @@ fn query_by_key(view: &View, lookup: &KeyLookup, read_mode: ReadMode) -> Result<
     let query = KeyQuery { topic, key, is_tag: *by_tag, max: *messages_max, begin: *begin, end: *end };
     let mut found = view.query_key_with_archive(&query)?;
     found.records.retain(|record| scope.contains_record(record) && !waits_for_deleted_topic(view, record));
+    let mut response_bytes = 0;
+    let newest_excess = found.records.iter().rposition(|record| {
+        let fits = fits_into_response(response_bytes, record);
+        response_bytes += record.len();
+        !fits
+    });
+    let may_have_more = found.is_incomplete || newest_excess.is_some() || found.records.len() >= *messages_max;
+    found.records.drain(..newest_excess.map_or(0, |index| index + 1));
     let mut response = if found.records.is_empty() {
         let reason = "can not find message, maybe time range not correct".to_owned();
         Error::NotFound { reason }.to_response()
@@ -141,5 +149,8 @@ fn query_by_key(view: &View, lookup: &KeyLookup, read_mode: ReadMode) -> Result<
         index_last_update_offset: found.index_last_update_offset,
     }
     .encode(&mut response.ext);
+    if may_have_more {
+        response.ext.set(MAY_HAVE_MORE_FIELD, true);
+    }
     Ok(response)
 }
