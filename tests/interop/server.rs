@@ -214,6 +214,11 @@ impl Server {
 
     /// Starts a Java NameServer without brokers.
     pub fn java_namesrv(java: &Java, directory: &Path) -> Server {
+        Server::namesrv_of_release(&java.server_5_5_0, directory)
+    }
+
+    /// Like `java_namesrv`, with the class path of any release.
+    pub fn namesrv_of_release(class_path: &str, directory: &Path) -> Server {
         let port = free_ports(&[0]);
         let mut server = Server::empty(directory, format!("127.0.0.1:{port}"), Vec::new());
         let home = directory.join("namesrv");
@@ -221,7 +226,7 @@ impl Server {
         let paths = format!("kvConfigPath={0}/kv.json\nconfigStorePath={0}/namesrv.properties\n", home.display());
         let acting_master_settings = "supportActingMaster=true\nscanNotActiveBrokerInterval=500\n";
         fs::write(&conf, format!("listenPort={port}\n{acting_master_settings}{paths}")).unwrap();
-        server.start_java_server("namesrv", java, "org.apache.rocketmq.namesrv.NamesrvStartup", &conf);
+        server.start_java_server("namesrv", class_path, "org.apache.rocketmq.namesrv.NamesrvStartup", &conf);
         server
     }
 
@@ -245,10 +250,15 @@ impl Server {
 
     /// Starts Java brokers that register at this server's NameServer.
     pub fn add_java_brokers(&mut self, java: &Java, brokers: Vec<Broker>) {
+        self.add_brokers_of_release(&java.server_5_5_0, brokers);
+    }
+
+    /// Like `add_java_brokers`, with the class path of any release.
+    pub fn add_brokers_of_release(&mut self, class_path: &str, brokers: Vec<Broker>) {
         for broker in brokers {
             let conf = broker.conf(&self.directory);
             fs::write(&conf, broker.properties(&self.namesrv)).unwrap();
-            self.start_java_server(broker.name, java, "org.apache.rocketmq.broker.BrokerStartup", &conf);
+            self.start_java_server(broker.name, class_path, "org.apache.rocketmq.broker.BrokerStartup", &conf);
             self.brokers.push(broker);
         }
     }
@@ -258,7 +268,12 @@ impl Server {
         let port = free_ports(&[-2, 0]);
         let conf = self.directory.join("container.conf");
         fs::write(&conf, format!("listenPort={port}\nnamesrvAddr={}\n", self.namesrv)).unwrap();
-        self.start_java_server("container", java, "org.apache.rocketmq.container.BrokerContainerStartup", &conf);
+        self.start_java_server(
+            "container",
+            &java.server_5_5_0,
+            "org.apache.rocketmq.container.BrokerContainerStartup",
+            &conf,
+        );
         self.container = Some(format!("127.0.0.1:{port}"));
     }
 
@@ -266,7 +281,7 @@ impl Server {
     pub fn add_process(&mut self, java: &Java, implementation: Implementation, class: &str, conf: &Path) {
         let name = conf.file_stem().unwrap().to_string_lossy();
         if implementation == Implementation::Java {
-            return self.start_java_server(&name, java, class, conf);
+            return self.start_java_server(&name, &java.server_5_5_0, class, conf);
         }
         let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
         command.arg("-c").arg(conf).current_dir(&self.directory);
@@ -291,16 +306,24 @@ impl Server {
         panic!("Java's Proxy did not start\n{}", self.logs());
     }
 
-    fn start_java_server(&mut self, name: &str, java: &Java, class: &str, conf: &Path) {
-        let log = self.spawn_jvm(name, &java.server_5_5_0, [class, "-c"], conf);
+    fn start_java_server(&mut self, name: &str, class_path: &str, class: &str, conf: &Path) {
+        let log = self.spawn_jvm(name, class_path, [class, "-c"], conf);
         self.await_ready(name, || fs::read_to_string(&log).is_ok_and(|text| text.contains("success")));
     }
 
     fn spawn_jvm(&mut self, name: &str, class_path: &str, class_and_flag: [&str; 2], conf: &Path) -> PathBuf {
         let home = self.directory.join(name);
-        fs::create_dir_all(&home).unwrap();
+        fs::create_dir_all(home.join("conf")).unwrap();
+        // RocketMQ 4 needs these files, and on Java 17 the open packages below.
+        for file in ["conf/logback_broker.xml", "conf/logback_namesrv.xml"] {
+            fs::write(home.join(file), r#"<configuration><root level="OFF"/></configuration>"#).unwrap();
+        }
         let mut command = jvm(class_path);
         command
+            .args(
+                ["java.nio", "sun.nio.ch", "jdk.internal.ref"]
+                    .map(|it| format!("--add-opens=java.base/{it}=ALL-UNNAMED")),
+            )
             .arg(format!("-Duser.home={}", home.display()))
             .arg(format!("-Drocketmq.home.dir={}", home.display()))
             .args(class_and_flag)

@@ -11,7 +11,7 @@ use mqcontainer::store::{Checksum, verify_checksum};
 use serde_json::{Value, json};
 
 use crate::server::{Broker, Implementation, Server, implementation_under_test};
-use crate::support::shell::Shell;
+use crate::support::shell::{Shell, run_with_config};
 use crate::toolchain::Java;
 use crate::{run, toolchain};
 
@@ -36,6 +36,53 @@ fn a_java_store_is_taken_over_and_given_back() {
     run::java(java, &server, "StoreReader", &[&manifest]);
     run::java(java, &server, "StoreWriter", &[&manifest, "500", "3"]);
     run::java(java, &server, "StoreReader", &[&manifest]);
+}
+
+#[test]
+fn a_store_of_5_5_1_is_taken_over_and_given_back() {
+    let (Some(java), Some(release)) = (toolchain::java(), toolchain::java_release("5.5.1")) else { return };
+    let directory = tempfile::tempdir().unwrap();
+    let manifest = directory.path().join("manifest").display().to_string();
+    let broker = Broker::new("broker-a", directory.path());
+    let start_java = || {
+        let mut server = Server::namesrv_of_release(&release, directory.path());
+        server.add_brokers_of_release(&release, vec![broker.clone()]);
+        server
+    };
+
+    let server = start_java();
+    run::java_5_5_1(java, &server, "StoreWriter", &[&manifest, "2000", "11"]);
+    let shell = Shell::new(&server.namesrv);
+    shell.ok("send waiting timer --delay 1h");
+    shell.ok("send waiting half -p TRAN_MSG=true -p PGROUP=p");
+    assert_check_knows_all_keys(&shell, &broker, directory.path());
+    server.stop();
+
+    let server = start(java, Implementation::Native, directory.path(), &broker);
+    run::java_5_5_1(java, &server, "StoreReader", &[&manifest]);
+    Shell::new(&server.namesrv).json_when("topic show waiting", |topic| {
+        ["timers", "transactions"].iter().all(|kind| topic["brokers"][0]["pending"][kind] == 1)
+    });
+    run::java_5_5_1(java, &server, "StoreWriter", &[&manifest, "500", "12"]);
+    server.stop();
+
+    run::java_5_5_1(java, &start_java(), "StoreReader", &[&manifest]);
+}
+
+/// Checks a file with all keys that a Java broker reports. Only the fields without a setter may count as ignored by Java.
+fn assert_check_knows_all_keys(shell: &Shell, broker: &Broker, directory: &Path) {
+    let config = shell.ok(&format!("mqadmin getBrokerConfig -b {}", broker.address()));
+    let lines: Vec<&str> = config.lines().filter(|line| line.starts_with(char::is_alphabetic)).collect();
+    assert!(lines.iter().any(|line| line.starts_with("popOrderLockTimerTickMs")), "{config}");
+    let file = directory.join("all-keys.conf");
+    std::fs::write(&file, lines.join("\n")).unwrap();
+    let checked = run_with_config(&file, "check");
+    let output = checked.stdout + &checked.stderr;
+    assert!(output.contains("popOrderLockTimerTickMs: known to Java"), "{output}");
+    let ignored = output.lines().filter_map(|line| line.split_once(": Java ignores")?.0.rsplit(' ').next());
+    let without_setter = "isBrokerContainer isInBrokerContainer isScanAvailableNameSrv timerCheckMetricsWhen \
+                          timerEnableDisruptor timerStopDequeue timerWarmEnable";
+    assert_eq!(Vec::from_iter(ignored.filter(|key| !without_setter.contains(key))), [""; 0]);
 }
 
 /// Java must be able to open a store that mqcontainer wrote, both after kill -9 and after a graceful shutdown. It

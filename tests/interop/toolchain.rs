@@ -24,6 +24,19 @@ pub fn java() -> Option<&'static Java> {
         .then(|| JAVA.get_or_init(build_java))
 }
 
+/// Returns the class path of the servers and the client of a RocketMQ release, or `None` if java or mvn is missing.
+pub fn java_release(version: &str) -> Option<String> {
+    (is_installed("java", "-version") && is_installed("mvn", "-v")).then(|| {
+        let _maven_guard = lock_maven();
+        let build_dir = build_cached_variant("java_release", version, |source, build_dir| {
+            let mut mvn = maven(source, build_dir);
+            mvn.arg(format!("-Drocketmq.version={version}"));
+            mvn
+        });
+        class_path_of(&build_dir.join("release"))
+    })
+}
+
 /// Builds the Go program and returns its path, or `None` if go is missing.
 pub fn go() -> Option<&'static Path> {
     static GO: OnceLock<PathBuf> = OnceLock::new();
@@ -48,20 +61,23 @@ pub fn lock_maven() -> MutexGuard<'static, ()> {
     MAVEN_LOCK.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+fn maven(source: &Path, build_dir: &Path) -> Command {
+    let mut mvn = Command::new("mvn");
+    mvn.args(["-B", "-q", "process-classes"])
+        .arg(format!("-Dinterop.build={}", build_dir.display()))
+        .current_dir(source);
+    mvn
+}
+
+fn class_path_of(module: &Path) -> String {
+    let jars = fs::read_to_string(module.join("classpath")).expect("class path written by maven");
+    format!("{}:{}", module.join("classes").display(), jars.trim())
+}
+
 fn build_java() -> Java {
     let _maven_guard = lock_maven();
-    let build_dir = build_cached("java", |source, build_dir| {
-        let mut mvn = Command::new("mvn");
-        mvn.args(["-B", "-q", "process-classes"])
-            .arg(format!("-Dinterop.build={}", build_dir.display()))
-            .current_dir(source);
-        mvn
-    });
-    let class_path = |module: &str| {
-        let module = build_dir.join(module);
-        let jars = fs::read_to_string(module.join("classpath")).expect("class path written by maven");
-        format!("{}:{}", module.join("classes").display(), jars.trim())
-    };
+    let build_dir = build_cached("java", maven);
+    let class_path = |module: &str| class_path_of(&build_dir.join(module));
     Java {
         client_5_5_1: class_path("client-5.5.1"),
         client_5_5_0: class_path("client-5.5.0"),
