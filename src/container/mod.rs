@@ -284,10 +284,18 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     // Serve HTTP only now: with an empty broker table, `/readyz` would report that all brokers are ready.
     let scraper = Scraper {
         metrics,
-        cluster: http::cluster_state::ClusterState::new(&supervisor, &registrar, &config, &transport, env),
+        cluster: http::cluster_state::ClusterState::new(
+            &supervisor,
+            &registrar,
+            &shared.process_status,
+            &config,
+            &transport,
+            env,
+        ),
         supervisor: supervisor.clone(),
         registrar: registrar.clone(),
         port_table: port_table.clone(),
+        process_status: Arc::clone(&shared.process_status),
         dledger_transport: shared.dledger_transport.clone(),
         access: access.clone(),
         env: env.clone(),

@@ -113,6 +113,12 @@ fn choose(cluster: &Cluster, kept: Messages) {
         plan.code == 0 && plan.stderr.matches("to set-aside").count() == losers.len()
     });
     assert_conflict(cluster);
+    wait_until("status shows that all replicas run", || {
+        let status = cluster.shell().run("status --json").stdout;
+        let Ok(status) = serde_json::from_str::<serde_json::Value>(&status) else { return false };
+        let hosts = status["containers"].as_array().unwrap();
+        hosts.iter().all(|host| host["down"] == 0) && !status["problems"].to_string().contains(" is down")
+    });
     cluster.shell().ok(&format!("{command} --yes"));
     kept.assert_served(cluster);
     for host in &cluster.hosts {
@@ -231,6 +237,11 @@ mod all {
     fn check_old_host_wins_election(mode: Mode, kept: Messages) {
         let mut cluster = let_old_host_win_election(mode, Some(NEW));
         assert_conflict(&cluster);
+        if mode == Mode::Dledger {
+            wait_until("the broker is not shown as writable", || {
+                !cluster.shell().run("broker show a").stdout.contains("Writable:  yes")
+            });
+        }
         cluster.start();
         choose(&cluster, kept);
     }

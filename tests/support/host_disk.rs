@@ -6,8 +6,8 @@ pub use mqcontainer::env::testing::HostDisk;
 use mqcontainer::env::testing::is_on_host_disk;
 use mqcontainer::env::{Disk, SystemDisk};
 
-/// Returns the broker setting, if any, that a child process needs to accept sends in `dir`. It sees the real usage.
+/// Returns the broker settings, if any, that a child process needs to be healthy in `dir`. It sees the real usage.
 pub fn warning_level_setting(dir: &Path) -> &'static str {
-    let is_nearly_full = is_on_host_disk(dir) && SystemDisk.space(dir).is_ok_and(|space| space.used_ratio() > 0.85);
-    if is_nearly_full { "diskSpaceWarningLevelRatio = 98\n" } else { "" }
+    let is_nearly_full = is_on_host_disk(dir) && SystemDisk.space(dir).is_ok_and(|space| space.used_ratio() > 0.7);
+    if is_nearly_full { "diskSpaceWarningLevelRatio = 98\ndiskMaxUsedSpaceRatio = 95\n" } else { "" }
 }

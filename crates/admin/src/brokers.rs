@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use mqcontainer_config::ClusterHost;
 use mqcontainer_protocol::body::connection::{Connection, ConsumerConnection, ProducerTable};
+use mqcontainer_protocol::body::hosts::RELEASE_FIELD;
 use mqcontainer_protocol::body::route::BrokerData;
 use mqcontainer_protocol::body::stats::{HaRuntimeInfo, KvTable};
 use mqcontainer_protocol::codes::{language, own, request, response, version};
@@ -223,6 +224,7 @@ pub(super) struct ProcessReport {
     /// What the last reload has left pending.
     pub pending_changes: Option<String>,
     pub cluster_host: Option<ClusterHost>,
+    pub release: Option<String>,
     pub maintenance: MaintenanceFields,
 }
 
@@ -335,6 +337,7 @@ impl AdminClient {
                 .get(CLUSTER_HOST_FIELD)
                 .zip(response.ext.get(CLUSTER_FILE_FIELD))
                 .map(|(name, digest)| ClusterHost { name: name.to_owned(), file_digest: digest.to_owned() }),
+            release: response.ext.get(RELEASE_FIELD).map(str::to_owned),
             maintenance: MaintenanceFields::decode(&response.ext).unwrap_or_default(),
         })
     }

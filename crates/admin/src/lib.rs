@@ -107,8 +107,8 @@ pub use {
     copy::MessageCopy,
     groups::is_system as is_system_group,
     health::{
-        ArchiveCondition, ArchiveFault, Finding, FindingKind, Subject, describe_drift, describe_lack,
-        describe_store_findings,
+        Activity, ArchiveCondition, ArchiveFault, Availability, ClientImpact, Finding, FindingKind, HostHealth,
+        HostState, HostedReplica, Subject, describe_capacity, describe_drift, describe_lack, describe_store_findings,
     },
     inventory::Inventory,
     java_4::Java5Feature,

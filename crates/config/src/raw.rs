@@ -111,7 +111,7 @@ pub struct Document {
     /// The host for which a cluster file has been expanded.
     pub(crate) cluster_host: Option<ClusterHost>,
     /// The names of all hosts of that file.
-    pub(crate) listed_hosts: Vec<String>,
+    pub(crate) listed_hosts: Vec<mqcontainer_protocol::body::hosts::ListedHost>,
     /// The addresses of the replicas that a cluster file places on the other hosts, by broker name.
     pub(crate) listed_replicas: std::collections::BTreeMap<String, Vec<String>>,
     /// `[container]`.

@@ -269,6 +269,9 @@ families! {
         "Messages that consumers sent back for a retry.";
     DISK_USED = "mqcontainer_disk_used_ratio" Gauge Broker []
         "Used share of the file system that holds the commit log, 0 to 1.";
+    DISK_LEVEL = "mqcontainer_disk_level" Gauge Broker []
+        "The highest of the broker's thresholds that one of its disks exceeds: 0 for none, 1 for \
+         diskMaxUsedSpaceRatio, 2 for diskSpaceCleanForciblyRatio (with forced cleaning), 3 for diskSpaceWarningLevelRatio.";
     QUEUES_DISK_USED = "mqcontainer_queues_disk_used_ratio" Gauge Broker []
         "Used share of the file system that holds the consume queues and the index, 0 to 1.";
     STORE_USED = "mqcontainer_store_used_bytes" Gauge Broker []
@@ -458,6 +461,10 @@ families! {
         "File descriptors allowed.";
     PROCESS_THREADS = "process_threads" Gauge Process []
         "Threads; their number does not depend on the number of brokers.";
+    HOST_INFO = "mqcontainer_host_info" Gauge Process ["host_name"]
+        "1, with the host's name in its cluster file. Absent with other files.";
+    MAINTENANCE = "mqcontainer_maintenance" Gauge Process []
+        "1 while the container is in maintenance, otherwise 0.";
     BUILD_INFO = "mqcontainer_build_info" Gauge Process ["version", "revision", "store_format"]
         "1, with the version of the program, the commit from which it was built, and the store format that it writes.";
     AGGREGATED_SERIES = "mqcontainer_series_left_out" Gauge Process []

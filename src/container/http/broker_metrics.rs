@@ -121,6 +121,7 @@ fn add_store(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
         out.add(&series::STORAGE_MESSAGE_RESERVE_TIME, Some(owner), &LOCAL_DISK, signed_sample(age));
     }
     out.add(&series::DISK_USED, Some(owner), &[], store.disk_used_ratio);
+    out.add(&series::DISK_LEVEL, Some(owner), &[], f64::from(snapshot.disk.level as u8));
     out.add(&series::QUEUES_DISK_USED, Some(owner), &[], store.queues_disk_used_ratio);
     out.add(&series::STORE_USED, Some(owner), &[], to_sample(store.share.used_bytes));
     out.add(&series::STORE_SHARE, Some(owner), &[], to_sample(store.share.share_bytes));

@@ -33,6 +33,7 @@ use crate::cluster::dledger_transport::DledgerTransport;
 use crate::cluster::registration::Registrar;
 use crate::container::ContainerTls;
 use crate::container::controller::{self, Controller};
+use crate::container::process::status::ProcessStatusSource;
 use crate::container::supervisor::Supervisor;
 use crate::container::supervisor::status::{BrokerStatus, Serving, State, raft_role_name};
 
@@ -74,6 +75,7 @@ pub(crate) struct Scraper {
     pub(crate) registrar: Registrar,
     pub(crate) port_table: PortTable,
     pub(crate) dledger_transport: DledgerTransport,
+    pub(crate) process_status: Arc<ProcessStatusSource>,
     pub(crate) access: Access,
     pub(crate) env: Env,
     pub(crate) config: Arc<Config>,
@@ -93,6 +95,7 @@ impl Scraper {
         sources.extend(self.proxy.as_ref().map(mqcontainer_proxy::ProxyMetrics::access_metrics_callback));
         sources.push(self.non_broker_port_metrics());
         sources.push(self.name_server_metrics());
+        sources.push(self.host_metrics());
         sources.extend(self.cluster.metrics());
         let proxy_tls_files = self.proxy.iter().flat_map(mqcontainer_proxy::ProxyMetrics::tls_files).collect();
         sources.push(self.tls.metrics(proxy_tls_files));
@@ -198,6 +201,18 @@ impl Scraper {
                     to_sample(server.registered.len() as u64),
                 );
             }
+        })
+    }
+
+    /// Returns the host's name, which a reload can change, and its maintenance.
+    fn host_metrics(&self) -> MetricsSource {
+        let name = self.process_status.host_name();
+        let is_in_maintenance = self.process_status.maintenance().is_on;
+        Box::new(move |out| {
+            if let Some(name) = &name {
+                out.add(&series::HOST_INFO, None, &[name], 1.0);
+            }
+            out.add(&series::MAINTENANCE, None, &[], bool_sample(is_in_maintenance));
         })
     }
 

@@ -4,10 +4,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use mqcontainer_env::{Entropy, TlsFiles};
+use mqcontainer_observe::build_info;
+use mqcontainer_protocol::body::hosts::{LIST_HOSTS_FIELD, ListedHost, RELEASE_FIELD};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::container::{CLUSTER_FILE_FIELD, CLUSTER_HOST_FIELD, PENDING_CHANGES_FIELD};
 use mqcontainer_protocol::headers::operations::{ContainerFields, ProcessStatus};
 use mqcontainer_protocol::headers::placement::MaintenanceFields;
+use mqcontainer_protocol::json;
 use mqcontainer_remoting::Transport;
 use parking_lot::Mutex;
 
@@ -22,6 +25,7 @@ pub(crate) struct ProcessStatusSource {
     /// What the last reload has left pending.
     pending_changes: Mutex<Option<String>>,
     cluster_host: Mutex<Option<mqcontainer_config::ClusterHost>>,
+    listed_hosts: Mutex<Vec<ListedHost>>,
     maintenance: Mutex<MaintenanceFields>,
 }
 
@@ -42,6 +46,7 @@ impl ProcessStatusSource {
             tls_files: Mutex::default(),
             pending_changes: Mutex::default(),
             cluster_host: Mutex::default(),
+            listed_hosts: Mutex::default(),
             maintenance: Mutex::default(),
         })
     }
@@ -58,6 +63,11 @@ impl ProcessStatusSource {
     /// Records the file that the container has started or reloaded with.
     pub(crate) fn set_file(&self, file: &mqcontainer_config::Config) {
         *self.cluster_host.lock() = file.cluster_host.clone();
+        self.listed_hosts.lock().clone_from(&file.listed_hosts);
+    }
+
+    pub(crate) fn listed_hosts(&self) -> Vec<ListedHost> {
+        self.listed_hosts.lock().clone()
     }
 
     /// Returns this host's name in its cluster file.
@@ -78,7 +88,7 @@ impl ProcessStatusSource {
         *self.maintenance.lock() = state;
     }
 
-    pub(crate) fn response(&self, registrar: &Registrar) -> Command {
+    pub(crate) fn response(&self, request: &Command, registrar: &Registrar) -> Command {
         let tls_files = self.tls_files.lock();
         let expiry_times = tls_files.iter().flat_map(|files| files.expiry_times());
         let status = ProcessStatus {
@@ -92,6 +102,10 @@ impl ProcessStatusSource {
         status.encode(&mut response.ext);
         self.container.encode(&mut response.ext);
         self.maintenance.lock().encode(&mut response.ext);
+        response.ext.set(RELEASE_FIELD, build_info::VERSION);
+        if request.ext.get(LIST_HOSTS_FIELD).is_some() {
+            response.body = json::to_java(&*self.listed_hosts.lock()).into();
+        }
         if let Some(host) = &*self.cluster_host.lock() {
             response.ext.set(CLUSTER_HOST_FIELD, &host.name);
             response.ext.set(CLUSTER_FILE_FIELD, &host.file_digest);

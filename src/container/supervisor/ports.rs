@@ -88,7 +88,7 @@ impl Service for StartupGate {
             return request.reply.respond(Command { code: response::SUCCESS, ..Command::default() });
         }
         if request.command.code == own::GET_PROCESS_STATUS {
-            let mut status = self.process_status.response(&self.registrar);
+            let mut status = self.process_status.response(&request.command, &self.registrar);
             self.usage(&request).encode(&mut status.ext);
             return request.reply.respond(status);
         }

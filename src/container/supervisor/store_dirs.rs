@@ -133,7 +133,7 @@ fn find_store_of_unlisted_host(
     let root = &broker.store.root;
     let host = config.cluster_host.as_ref().filter(|_| !disk.exists(root))?.name.as_str();
     // No host has a dot in its name, so a directory such as `a.old` was set aside on purpose.
-    let is_unlisted = |name: &str| !name.contains('.') && config.listed_hosts.iter().all(|listed| listed != name);
+    let is_unlisted = |name: &str| !name.contains('.') && config.listed_hosts.iter().all(|listed| listed.name != name);
     let mut candidates = Vec::from_iter(without_host_dir(root));
     for dir in root.ancestors().skip(usize::from(root.ends_with(&broker.identity.name))) {
         let (Some(own_name), Ok(rest)) = (file_name(dir), root.strip_prefix(dir)) else { continue };

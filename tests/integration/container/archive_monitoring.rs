@@ -67,8 +67,8 @@ async fn assert_reported_everywhere(running: &TestContainer, shell: &Shell, text
         assert!(report.contains(text), "{command}: {report}");
     }
     shell.run("top --once").expect(0, text);
-    for (path, health) in [("cluster/overview", "error"), ("overview", "warning")] {
-        let overview = until_value(running, path, "/health", json!(health)).await?;
+    for path in ["cluster/overview", "overview"] {
+        let overview = until_value(running, path, "/health", json!("error")).await?;
         assert!(overview["problems"][0]["description"].to_string().contains(text), "{overview}");
     }
     Ok(())

@@ -69,7 +69,9 @@ async fn a_slave_reports_the_cluster_as_status_and_top_do() -> TestResult<()> {
     assert_eq!(descriptions(&overview), shell.json("status")["warnings"]);
     assert_eq!(descriptions(&overview), shell.json("top")["warnings"]);
 
-    for path in ["overview", "brokers", "topics", "topic?name=orders", "groups", "group?name=billing", "clients"] {
+    for path in
+        ["overview", "hosts", "brokers", "topics", "topic?name=orders", "groups", "group?name=billing", "clients"]
+    {
         let response = api(&slave, &format!("cluster/{path}")).await?;
         assert_fields_are_documented(&format!("cluster/{}", path.split('?').next().unwrap()), &response);
         assert!(!response.to_string().contains("confidential"), "{response}");

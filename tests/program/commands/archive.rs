@@ -67,9 +67,8 @@ impl Site {
         let disk = dir.path().join("disk");
         let hours: Vec<String> = (0..24).map(|hour| format!("{hour:02}")).collect();
         let brokers = layout.tables(&disk);
-        // Above `diskMaxUsedSpaceRatio`, a directory would delete hidden objects at once.
         let tables = format!(
-            "diskMaxUsedSpaceRatio = 95\nfileReservedTime = 0\ndeleteWhen = {:?}\ncleanResourceInterval = 100\n\
+            "fileReservedTime = 0\ndeleteWhen = {:?}\ncleanResourceInterval = 100\n\
              maxMessageSize = \"64KiB\"\n{brokers}{}",
             hours.join(";"),
             minio.map(Minio::toml).unwrap_or_default()

@@ -10,6 +10,17 @@ impl Health {
     /// Replaces the findings that only say that servers of a dead host are down with one finding for that host.
     #[doc(hidden)]
     pub fn merge_dead_hosts(&mut self) {
+        let findings = self.findings_by_dead_host();
+        self.findings.clear();
+        self.problems.clear();
+        self.warnings.clear();
+        self.not_checked.clear();
+        self.add_findings(findings);
+    }
+
+    /// Returns the findings as [`Health::merge_dead_hosts`] would leave them.
+    #[doc(hidden)]
+    pub fn findings_by_dead_host(&self) -> Vec<Finding> {
         let mut by_host: BTreeMap<&str, Vec<&Finding>> = BTreeMap::new();
         let mut others = Vec::new();
         for finding in &self.findings {
@@ -22,18 +33,13 @@ impl Health {
                 by_host.entry(host).or_default().push(finding);
             }
         }
-        let merged = Vec::from_iter(by_host.iter().map(|(host, findings)| self.dead_host(host, findings)));
-        self.findings.clear();
-        self.problems.clear();
-        self.warnings.clear();
-        self.not_checked.clear();
-        self.add_findings(merged.into_iter().chain(others));
+        by_host.iter().map(|(host, findings)| self.dead_host(host, findings)).chain(others).collect()
     }
 
     /// Returns the replicas that are missing or do not respond.
     #[doc(hidden)]
     pub fn failed_brokers(&self) -> impl Iterator<Item = &Broker> {
-        let stopped = self.missing_brokers.iter().filter(|broker| !self.waiting_brokers.contains(broker));
+        let stopped = self.absent_brokers().filter(|broker| !self.is_waiting(broker));
         self.brokers.iter().filter(|state| state.is_down()).map(|state| &state.broker).chain(stopped)
     }
 
@@ -41,8 +47,11 @@ impl Health {
     #[doc(hidden)]
     pub fn advice_for_outage(&self, finding: &Finding) -> Option<String> {
         let Subject::BrokerName(name) = &finding.subject else { return None };
-        let addresses =
-            Vec::from_iter(self.failed_brokers().filter(|it| it.name == *name).map(|it| it.address.as_str()));
+        let place = |broker: &Broker| match self.name_of_host(broker.host()) {
+            Some(host) => format!("{} on host {host}", broker.address),
+            None => broker.address.clone(),
+        };
+        let addresses = Vec::from_iter(self.failed_brokers().filter(|it| it.name == *name).map(place));
         (finding.is_outage && !addresses.is_empty()).then(|| {
             format!("Read the log of {name} at {}, and start it or replace its host.", addresses.join(" and "))
         })
@@ -59,17 +68,25 @@ impl Health {
         }
     }
 
-    fn responds_on(&self, host: &str) -> bool {
-        self.brokers.iter().any(|state| !state.is_down() && state.broker.host() == host)
-            || self.waiting_brokers.iter().any(|broker| broker.host() == host)
-            || self.namesrvs.iter().any(|server| server.brokers.is_some() && host_of(&server.address) == host)
+    pub(super) fn responds_on(&self, host: &str) -> bool {
+        self.brokers.iter().chain(&self.waiting_brokers).any(|state| !state.is_down() && state.broker.host() == host)
+            || self.servers_on(host).any(|responds| responds)
+    }
+
+    /// Returns whether each NameServer and Controller on a host responds.
+    pub(super) fn servers_on(&self, host: &str) -> impl Iterator<Item = bool> {
+        let namesrvs = self.namesrvs.iter().map(|server| (&server.address, server.brokers.is_some()));
+        let servers = namesrvs.chain(self.controllers.iter().map(|(address, responds)| (address, *responds)));
+        servers.filter(move |(address, _)| host_of(address) == host).map(|(_, responds)| responds)
     }
 
     fn dead_host(&self, host: &str, findings: &[&Finding]) -> Finding {
         let lost = self.controlled.iter().filter_map(|known| LostReplicas::on_host(known, host));
         let effects = Vec::from_iter(lost.map(|lost| lost.effect));
         let blocks_election = effects.contains(&ForgetEffect::AllowsElection);
+        let name = self.name_of_host(host);
         if let [only] = findings
+            && name.is_none()
             && !blocks_election
             && self.hosts_behind(only).len() == 1
         {
@@ -85,7 +102,8 @@ impl Health {
             };
             names_by_effect.entry(effect).or_default().insert(name.as_str());
         }
-        let mut clauses = vec![format!("the servers on host {host} are down or unreachable")];
+        let label = name.map_or_else(|| host.to_owned(), |name| format!("{name} ({host})"));
+        let mut clauses = vec![format!("the servers on host {label} are down or unreachable")];
         clauses.extend(
             names_by_effect.into_iter().map(|(effect, names)| format!("{effect} {}", Vec::from_iter(names).join(", "))),
         );
@@ -96,7 +114,7 @@ impl Health {
         }
         Finding {
             next_step: Some(next_step + " \"mqcontainer doctor\" lists each of its servers."),
-            ..Finding::new(kind, Subject::Machine(host.to_owned()), clauses.join("; "))
+            ..Finding::new(kind, Subject::Machine(name.unwrap_or(host).to_owned()), clauses.join("; "))
         }
     }
 }

@@ -21,6 +21,8 @@ pub struct Finding {
     pub is_suggestion: bool,
     /// Whether the finding says no more than that servers are down, so that the report of a dead host can replace it.
     pub is_outage: bool,
+    /// Whether the finding warns of a disk that is filling up, for which `doctor` has a separate check.
+    pub is_disk_warning: bool,
 }
 
 /// The kinds of findings, from the least to the most severe.
@@ -70,6 +72,7 @@ impl Finding {
             failed_host: None,
             is_suggestion: false,
             is_outage: false,
+            is_disk_warning: false,
         }
     }
 

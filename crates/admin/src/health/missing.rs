@@ -1,25 +1,27 @@
 //! The brokers that the NameServers miss, and the machines whose failure explains a finding.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mqcontainer_protocol::body::controller::ReplicasInfo;
 use mqcontainer_protocol::headers::operations::runtime_key;
 
-use super::{Finding, Health, Report, Subject, rules};
+use super::hosts::Listing;
+use super::{Finding, Health, Report, Subject, broker_health, rules};
 use crate::client::concurrently;
-use crate::membership::Membership;
 use crate::{AdminClient, Broker};
 
 /// How long a missing replica may take to respond. Most are down, and must not delay the report of that for long.
 const MISSING_REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The id of a replica that has never been seen registered.
+const UNKNOWN_ID: i64 = -1;
+
 impl AdminClient {
-    /// Returns the reports of the replicas that run, although their broker name has no registered replica.
-    pub(super) async fn fetch_waiting_replicas(&self, membership: &Membership) -> Vec<Report> {
+    /// Returns the reports of those of the `unregistered` replicas that run.
+    pub(super) async fn fetch_waiting_replicas(&self, unregistered: &[&Broker]) -> Vec<Report> {
         let admin = self.clone().with_timeout(MISSING_REPLICA_TIMEOUT);
-        let missing = membership.missing_names().flat_map(|broker| &membership.missing_replicas[&broker.name]);
-        let queries = Vec::from_iter(missing.map(|broker| admin.fetch_report(broker)));
+        let queries = Vec::from_iter(unregistered.iter().map(|broker| admin.fetch_report(broker)));
         let mut reports = concurrently(queries).await;
         reports.retain(|report| report.config.get("brokerName") == Some(&report.broker.name));
         reports
@@ -27,19 +29,76 @@ impl AdminClient {
 }
 
 impl Health {
+    /// Iterates over the replicas that should be registered, but are not.
+    pub(super) fn absent_brokers(&self) -> impl Iterator<Item = &Broker> {
+        self.missing_brokers.iter().chain(&self.unseen_brokers)
+    }
+
+    pub(super) fn is_waiting(&self, broker: &Broker) -> bool {
+        self.waiting_brokers.iter().any(|state| state.broker == *broker)
+    }
+
+    /// Notes the replicas that a Controller or a cluster file knows, but no NameServer, for example after its restart.
+    /// `unregistered` are the missing replicas that have not been added yet.
+    pub(super) fn add_unseen_replicas(
+        &mut self,
+        unregistered: &[&Broker],
+        controlled: &BTreeMap<String, ReplicasInfo>,
+    ) {
+        let registered = || self.brokers.iter().map(|state| &state.broker);
+        let known = registered().chain(&self.missing_brokers).chain(unregistered.iter().copied());
+        let mut addresses: BTreeSet<&String> = known.map(|broker| &broker.address).collect();
+        for Broker { cluster, name, .. } in registered() {
+            for replica in controlled.get(name).into_iter().flat_map(rules::all_replicas) {
+                let address = &replica.broker_address;
+                if !replica.alive && addresses.insert(address) {
+                    self.unseen_brokers.push(Broker::new(
+                        cluster.clone(),
+                        name.clone(),
+                        replica.broker_id,
+                        address.clone(),
+                    ));
+                }
+            }
+        }
+        // A running replica may still have an address that differs from the file's.
+        let placed: BTreeSet<_> =
+            self.brokers.iter().filter_map(|state| Some((state.host_name.as_ref()?, &state.broker.name))).collect();
+        for Listing { cluster, host } in &self.listings {
+            for (name, address) in &host.replicas {
+                if !placed.contains(&(&host.name, name)) && addresses.insert(address) {
+                    self.unseen_brokers.push(Broker::new(cluster.clone(), name.clone(), UNKNOWN_ID, address.clone()));
+                }
+            }
+        }
+    }
+
+    /// Reports the broker names that only a cluster file knows. They may be about to be added, so this is a warning.
+    pub(super) fn add_unseen_names(&mut self, controlled: &BTreeMap<String, ReplicasInfo>) {
+        let mut names: BTreeSet<String> = self.unseen_brokers.iter().map(|broker| broker.name.clone()).collect();
+        for broker in self.brokers.iter().map(|state| &state.broker).chain(&self.missing_brokers) {
+            names.remove(&broker.name);
+        }
+        for name in names.iter().filter(|name| !controlled.contains_key(*name)) {
+            let description = format!("{name} is in the cluster file, but none of its replicas is registered");
+            let warning = Finding::warning(Subject::BrokerName(name.clone()), description);
+            self.add_findings_of_name(name, vec![Finding { is_outage: true, ..warning }]);
+        }
+    }
+
     /// Notes the replicas that run without being registered, and reports what they need from an operator.
     pub(super) fn add_waiting_replicas(&mut self, reports: &[Report]) {
-        for Report { broker, runtime, .. } in reports {
-            self.waiting_brokers.push(broker.clone());
+        for report @ Report { broker, runtime, .. } in reports {
+            self.waiting_brokers.push(broker_health(report, &[], None));
             let waits_for = runtime.as_ref().ok().and_then(|runtime| runtime.0.get(runtime_key::WAITS_FOR));
-            self.add_findings(waits_for.map(|reason| Finding::problem(broker, format!("{broker} {reason}"))));
+            self.add_findings(waits_for.map(|reason| Finding::problem(broker, format!("{report} {reason}"))));
         }
     }
 
     /// Reports a broker name that a NameServer remembers, but that has no registered replica. `controlled` is what a
     /// Controller knows about it.
     pub(super) fn add_missing_name(&mut self, name: &str, missing: &[Broker], controlled: Option<&ReplicasInfo>) {
-        let waiting = missing.iter().filter(|replica| self.waiting_brokers.contains(replica));
+        let waiting = missing.iter().filter(|replica| self.is_waiting(replica));
         let waiting = Vec::from_iter(waiting.map(|replica| replica.address.as_str())).join(" and ");
         let description = if !waiting.is_empty() {
             self.missing_replicas += missing.len();
@@ -100,7 +159,7 @@ impl Health {
     /// Adds the findings about a broker name, with the host of its failed replicas. Its registered and missing replicas
     /// must have been added.
     pub(super) fn add_findings_of_name(&mut self, name: &str, mut findings: Vec<Finding>) {
-        for finding in &mut findings {
+        for finding in findings.iter_mut().filter(|finding| finding.is_outage) {
             finding.failed_host = self.host_of_failed_replicas(name).map(str::to_owned);
         }
         self.add_findings(findings);
@@ -114,8 +173,7 @@ impl Health {
     }
 
     /// Returns the host on which all missing and unreachable replicas of a broker name are, if it is a single one.
-    #[doc(hidden)]
-    pub fn host_of_failed_replicas(&self, name: &str) -> Option<&str> {
+    fn host_of_failed_replicas(&self, name: &str) -> Option<&str> {
         let mut hosts = self.failed_brokers().filter(|broker| broker.name == name).map(Broker::host);
         let first = hosts.next()?;
         hosts.all(|host| host == first).then_some(first)

@@ -2,20 +2,25 @@
 //! compare their reports with what should exist, and return a `Finding` for each difference.
 
 mod archive;
+mod capacity;
 mod clock;
 mod cluster_files;
 mod condition;
 mod dead_hosts;
 mod drift;
 mod finding;
+mod hosts;
+mod impact;
 mod missing;
 mod placement;
 mod rules;
 mod store;
 #[cfg(test)]
 mod tests;
+mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use mqcontainer_remoting::lookup::Answer;
 use serde::Serialize;
@@ -25,9 +30,12 @@ use super::controllers::configured_controllers;
 use super::membership::{self, Membership};
 use super::{AdminClient, Broker, Error, Partial, PendingWork, RuntimeInfo};
 pub use archive::{ArchiveCondition, ArchiveFault};
+pub use capacity::describe_capacity;
 pub use condition::describe_lack;
 pub use drift::describe_drift;
 pub use finding::{Finding, FindingKind, Subject};
+pub use hosts::{Activity, HostHealth, HostState, HostedReplica};
+pub use impact::{Availability, ClientImpact};
 use mqcontainer_config::ClusterHost;
 use mqcontainer_protocol::body::controller::ReplicasInfo;
 use mqcontainer_protocol::body::route::ExtendedClusterInfo;
@@ -63,9 +71,18 @@ pub struct Health {
     /// What the Controllers know about each broker name.
     #[serde(skip)]
     controlled: Vec<ReplicasInfo>,
-    /// Those of the `missing_brokers` that respond. They register once they have a role.
+    /// The replicas that only a Controller or a cluster file knows.
     #[serde(skip)]
-    waiting_brokers: Vec<Broker>,
+    unseen_brokers: Vec<Broker>,
+    /// Those of the `missing_brokers` and `unseen_brokers` that respond. They register once they have a role.
+    #[serde(skip)]
+    waiting_brokers: Vec<BrokerHealth>,
+    /// The hosts of the brokers' cluster files.
+    #[serde(skip)]
+    listings: Vec<hosts::Listing>,
+    /// Whether each Controller responds, by address. It omits a group that cannot be queried from here.
+    #[serde(skip)]
+    controllers: BTreeMap<String, bool>,
 }
 
 impl Health {
@@ -179,6 +196,14 @@ pub struct BrokerHealth {
     #[serde(skip)]
     #[doc(hidden)]
     pub is_drained: Option<bool>,
+    /// What is wrong with this replica itself.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub verdict: verdict::Verdict,
+    #[serde(skip)]
+    release: Option<String>,
+    #[serde(skip)]
+    is_in_maintenance: bool,
 }
 
 impl BrokerHealth {
@@ -205,7 +230,19 @@ struct Report {
     /// What the last reload of that process has left pending.
     pending_changes: Option<String>,
     cluster_host: Option<ClusterHost>,
+    /// The version of mqcontainer.
+    release: Option<String>,
     maintenance: MaintenanceFields,
+}
+
+/// Names the replica, with its host if that has a name.
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.cluster_host {
+            Some(host) => write!(f, "{} on host {} ({})", self.broker.name, host.name, self.broker.address),
+            None => self.broker.fmt(f),
+        }
+    }
 }
 
 /// What the Controllers of one or more broker names reported.
@@ -244,31 +281,45 @@ impl AdminClient {
             health.add_findings([Finding::problem(Subject::Cluster, "no broker is registered")]);
         }
         let reports = concurrently(membership.registered().map(|broker| self.fetch_report(broker)).collect());
-        let (reports, waiting) = tokio::join!(reports, self.fetch_waiting_replicas(&membership));
-        health.add_waiting_replicas(&waiting);
+        // If no replica is registered, only these can name the Controllers and the hosts.
+        let unregistered =
+            Vec::from_iter(membership.missing_names().flat_map(|it| &membership.missing_replicas[&it.name]));
+        let (reports, mut waiting) = tokio::join!(reports, self.fetch_waiting_replicas(&unregistered));
+        health.listings = self.fetch_listings(&Vec::from_iter(reports.iter().chain(&waiting))).await;
         // The loss of a NameServer is reported above.
         let permissions = self.write_permissions().await.value;
         let mut replicas = BTreeMap::new();
         for (addresses, users) in reports_by_controllers(reports.iter().chain(&waiting)) {
             let controllers = self.fetch_controllers_report(&addresses, &users).await;
             health.add_findings(rules::check_controllers(&controllers, &users));
+            if controllers.unreachable.len() < controllers.count {
+                health.controllers.extend(addresses.into_iter().map(|address| (address, true)));
+                health.controllers.extend(controllers.unreachable.into_iter().map(|(address, _)| (address, false)));
+            }
             replicas.extend(controllers.replicas.unwrap_or_default());
         }
         health.controlled = replicas.values().cloned().collect();
         for reports in reports.chunk_by(|a, b| a.broker.name == b.broker.name) {
             let name = &reports[0].broker.name;
-            let controlled = replicas.remove(name);
             let missing = membership.missing_replicas.get(name).map_or(&[][..], Vec::as_slice);
             let is_drained = !permissions.is_writable(name) || permissions.is_disputed(name);
             health.add_brokers(reports, Some(is_drained));
-            health.add_missing_replicas(reports, missing, controlled.as_ref());
-            health.add_findings_of_name(name, rules::check_group(reports, controlled.as_ref(), &permissions));
+            health.add_missing_replicas(reports, missing, replicas.get(name));
+        }
+        health.add_unseen_replicas(&unregistered, &replicas);
+        waiting.extend(self.fetch_waiting_replicas(&Vec::from_iter(health.absent_brokers())).await);
+        health.add_waiting_replicas(&waiting);
+        for reports in reports.chunk_by(|a, b| a.broker.name == b.broker.name) {
+            let name = &reports[0].broker.name;
+            let findings = rules::check_group(reports, replicas.remove(name).as_ref(), &waiting, &permissions);
+            health.add_findings_of_name(name, findings);
         }
         for Broker { name, .. } in membership.missing_names() {
             health.add_missing_name(name, &membership.missing_replicas[name], replicas.remove(name).as_ref());
         }
         health.missing_brokers.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
         replicas.iter().for_each(|(name, controlled)| health.add_unregistered_name(name, controlled));
+        health.add_unseen_names(&replicas);
         health.add_findings(reports.iter().flat_map(store::check_store));
         health.add_findings(rules::check_processes(&reports, self.now()));
         health.add_findings(placement::check_placement(&reports));
@@ -289,6 +340,7 @@ impl AdminClient {
             ),
         ]);
         let reports = concurrently(brokers.iter().map(|broker| self.fetch_report(broker)).collect()).await;
+        health.listings = self.fetch_listings(&Vec::from_iter(&reports)).await;
         for reports in reports.chunk_by(|a, b| a.broker.name == b.broker.name) {
             health.add_brokers(reports, None);
             health.add_findings_of_name(&reports[0].broker.name, rules::check_brokers(reports));
@@ -333,6 +385,7 @@ impl AdminClient {
             usage: UsageFields::default(),
             pending_changes: None,
             cluster_host: None,
+            release: None,
             maintenance: MaintenanceFields::default(),
         };
         let Ok(runtime) = &report.runtime else { return report };
@@ -354,6 +407,7 @@ impl AdminClient {
             report.process = Some(process.status);
             report.pending_changes = process.pending_changes;
             report.cluster_host = process.cluster_host;
+            report.release = process.release;
             report.maintenance = process.maintenance;
             report.container = process.container;
             report.usage = process.usage;
@@ -407,6 +461,7 @@ fn broker_health(report: &Report, replicas: &[Report], is_drained: Option<bool>)
         slaves => slaves.iter().map(log_end).collect::<Option<Vec<_>>>().and_then(|ends| ends.into_iter().max()),
     };
     let log_ends = reference_end.zip(log_end(report)).filter(|_| !report.broker.is_master());
+    let replication_lag_bytes = log_ends.map(|(reference, own)| reference.saturating_sub(own).max(0));
     BrokerHealth {
         broker: report.broker.clone(),
         is_reachable: runtime.is_some(),
@@ -419,12 +474,15 @@ fn broker_health(report: &Report, replicas: &[Report], is_drained: Option<bool>)
         disk_used_ratio: runtime.and_then(RuntimeInfo::disk_used_ratio),
         store_used_bytes: runtime.and_then(|runtime| runtime.get(runtime_key::STORE_USED_BYTES)),
         store_share_bytes: runtime.and_then(|runtime| runtime.get(runtime_key::STORE_SHARE_BYTES)),
-        replication_lag_bytes: log_ends.map(|(reference, own)| reference.saturating_sub(own).max(0)),
+        replication_lag_bytes,
         pending: runtime.map(RuntimeInfo::pending_work).unwrap_or_default(),
         container: report.container.admin_port.map(|port| format!("{}:{port}", report.broker.host())),
         host_name: report.cluster_host.as_ref().map(|host| host.name.clone()),
         process_incarnation: report.container.incarnation,
         is_loopback_only: report.process.as_ref().is_some_and(|process| process.is_loopback_only),
         is_drained: is_drained.filter(|_| report.broker.is_master()),
+        verdict: verdict::judge(report, replicas, replication_lag_bytes),
+        release: report.release.clone(),
+        is_in_maintenance: report.maintenance.is_on,
     }
 }

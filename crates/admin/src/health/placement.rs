@@ -165,7 +165,11 @@ pub(super) fn check_placement(reports: &[Report]) -> Vec<Finding> {
         let port = report.container.admin_port.map(|port| format!(":{port}")).unwrap_or_default();
         let end =
             if report.maintenance.ends_at_restart { "it restarts" } else { "you run \"mqcontainer maintenance off\"" };
-        let description = format!("container {}{port} is in maintenance until {end}", report.broker.host());
+        let container = match &report.cluster_host {
+            Some(host) => format!("host {}", host.name),
+            None => format!("container {}{port}", report.broker.host()),
+        };
+        let description = format!("{container} is in maintenance until {end}");
         findings.push(Finding::warning(Subject::Cluster, description));
     }
     let groups = groups(reports);

@@ -9,14 +9,12 @@ use mqcontainer_protocol::ids::Millis;
 
 use super::archive::check_archive;
 use super::clock::check_held_expiry;
-use super::{ControllersReport, Finding, Report, Subject, cluster_files};
+use super::{ControllersReport, Finding, Report, Subject, capacity, cluster_files};
 use crate::brokers::host_of;
 use crate::membership::Membership;
 use crate::placement::Mode;
-use crate::{Broker, Error, RuntimeInfo, WritePermissions};
+use crate::{Broker, Error, WritePermissions};
 
-/// The disk usage at which a broker rejects sends, unless it is configured with `diskSpaceWarningLevelRatio`.
-const DISK_FULL_PERCENT: f64 = 90.0;
 /// A process is reported once it uses this share of its connection limit.
 const CONNECTIONS_PERCENT_MAX: i64 = 90;
 /// A certificate is reported this long before it expires, as by the alert `CertificateExpiring`.
@@ -29,12 +27,6 @@ impl Report {
 
     pub(super) fn statistic<T: FromStr>(&self, key: &str) -> Option<T> {
         self.runtime.as_ref().ok()?.get(key)
-    }
-
-    /// Returns why a master says that it rejects sends.
-    fn send_refusal(&self) -> Option<&String> {
-        let reason = self.runtime.as_ref().ok()?.0.get(runtime_key::SEND_REFUSAL)?;
-        (self.broker.is_master() && !reason.is_empty()).then_some(reason)
     }
 
     /// Returns the number of replicas, including the master, that the configuration or the Controller requires.
@@ -74,28 +66,28 @@ fn server_failure(address: &str, error: &Error) -> Finding {
     Finding { is_outage: failed_host.is_some(), failed_host, ..Finding::problem(Subject::Cluster, error.to_string()) }
 }
 
-/// Checks one broker name. `reports` is sorted by broker id, and `controlled` is what its Controller knows.
+/// Checks one broker name. `reports` is sorted by broker id, `controlled` is what its Controller knows, and
+/// `waiting` are the replicas that run without being registered.
 pub(super) fn check_group(
     reports: &[Report],
     controlled: Option<&ReplicasInfo>,
+    waiting: &[Report],
     permissions: &WritePermissions,
 ) -> Vec<Finding> {
     let Some(primary) = reports.first() else { return Vec::new() };
     let mut findings = check_brokers(reports);
     findings.extend(check_writability(&primary.broker, permissions));
-    findings.extend(check_replicas_exist(primary, reports.len(), controlled));
+    findings.extend(check_replicas_exist(reports, waiting, controlled));
     findings.extend(check_replication(primary, &reports[1..]).or_else(|| check_catch_up(reports)));
     findings
 }
 
 /// Checks each broker of one name by itself.
 pub(super) fn check_brokers(reports: &[Report]) -> Vec<Finding> {
-    let Some(primary) = reports.first() else { return Vec::new() };
-    let disk_full_percent = primary.setting("diskSpaceWarningLevelRatio").unwrap_or(DISK_FULL_PERCENT);
-    reports.iter().flat_map(|report| check_broker(report, disk_full_percent)).collect()
+    reports.iter().flat_map(check_broker).collect()
 }
 
-fn check_broker(report: &Report, disk_full_percent: f64) -> Vec<Finding> {
+pub(super) fn check_broker(report: &Report) -> Vec<Finding> {
     let broker = &report.broker;
     let mut findings = Vec::from_iter(match &report.runtime {
         Err(error) if error.is_denial() => Some(Finding::not_checked(broker, error.to_string())),
@@ -107,21 +99,10 @@ fn check_broker(report: &Report, disk_full_percent: f64) -> Vec<Finding> {
         )),
         Ok(_) => None,
     });
-    let disk_percent = 100.0 * report.runtime.as_ref().ok().and_then(RuntimeInfo::disk_used_ratio).unwrap_or(0.0);
-    let is_disk_full = disk_percent >= disk_full_percent;
-    if is_disk_full && report.statistic(runtime_key::IS_WITHIN_DISK_SHARE) != Some(true) {
-        let description = format!("the disk of {broker} is {disk_percent:.0}% full, so it accepts no messages");
-        findings.push(Finding::problem(broker, description));
-    } else if let Some(reason) = report.send_refusal() {
-        findings.push(Finding::problem(broker, format!("{broker} accepts no messages, because {reason}")));
-    } else if is_disk_full {
-        let description =
-            format!("the disk of {broker} is {disk_percent:.0}% full, although this broker is within its share");
-        findings.push(Finding::warning(broker, description));
-    }
+    findings.extend(report.check_capacity().filter(|finding| !finding.is_disk_warning));
     if let Ok(runtime) = &report.runtime {
         let waits_for = runtime.0.get(runtime_key::WAITS_FOR);
-        findings.extend(waits_for.map(|reason| Finding::problem(broker, format!("{broker} {reason}"))));
+        findings.extend(waits_for.map(|reason| Finding::problem(broker, format!("{report} {reason}"))));
         findings.extend(check_held_expiry(broker, runtime));
         findings.extend(check_archive(broker, runtime));
     }
@@ -149,19 +130,29 @@ fn check_writability(primary: &Broker, permissions: &WritePermissions) -> Option
     Some(Finding::warning(primary, description))
 }
 
-fn check_replicas_exist(primary: &Report, registered: usize, controlled: Option<&ReplicasInfo>) -> Vec<Finding> {
+fn check_replicas_exist(reports: &[Report], waiting: &[Report], controlled: Option<&ReplicasInfo>) -> Vec<Finding> {
+    let primary = &reports[0];
+    let registered = reports.len();
     let broker = &primary.broker;
     let name = &broker.name;
     let dead: Vec<_> = controlled.into_iter().flat_map(all_replicas).filter(|replica| !replica.alive).collect();
     let is_more_than_registered = |count: &usize| *count > registered;
     if !dead.is_empty() {
         let describe = |ReplicaIdentity { broker_id: id, broker_address: address, .. }: &ReplicaIdentity| {
-            format!(
+            if let Some(report) =
+                reports.iter().chain(waiting).find(|it| it.broker.address == *address && it.runtime.is_ok())
+            {
+                let description =
+                    format!("{report} is running, but the Controller has not admitted it; its /readyz says why");
+                return Finding::problem(broker, description);
+            }
+            let description = format!(
                 "replica {id} of {name} ({address}) is down; if it will not return, run \"mqcontainer broker forget \
                  {name} --id {id}\""
-            )
+            );
+            Finding::outage(broker, description)
         };
-        dead.into_iter().map(|replica| Finding::outage(broker, describe(replica))).collect()
+        dead.into_iter().map(describe).collect()
     } else if let Some(required) = primary.required_replicas().filter(is_more_than_registered) {
         vec![Finding::outage(broker, format!("only {registered} of the {required} replicas of {name} are registered"))]
     } else if let Some(known) = primary.known_replicas().filter(is_more_than_registered) {
@@ -201,9 +192,8 @@ fn check_replication(Report { broker, replication, .. }: &Report, slaves: &[Repo
 /// `haMaxGapNotInSync`, which may be the whole log.
 fn check_catch_up(reports: &[Report]) -> Option<Finding> {
     let (_master, slaves) = reports.split_first().filter(|(primary, _)| primary.broker.is_master())?;
-    let Report { broker, .. } =
-        slaves.iter().find(|slave| slave.statistic(runtime_key::IS_CATCHING_UP) == Some(true))?;
-    Some(Finding::problem(broker, format!("{broker} has not caught up with its master")))
+    let slave = slaves.iter().find(|slave| slave.statistic(runtime_key::IS_CATCHING_UP) == Some(true))?;
+    Some(Finding::problem(&slave.broker, format!("{slave} has not caught up with its master")))
 }
 
 /// Checks one group of Controllers. `users` are the reports of the brokers that use them.
@@ -250,7 +240,7 @@ fn describe_pending_changes(reports: &[Report]) -> Vec<String> {
     reports.iter().filter_map(describe).collect()
 }
 
-/// Checks the processes that host the brokers.
+/// Checks the processes and disks that host the brokers.
 pub(super) fn check_processes(reports: &[Report], now: Millis) -> Vec<Finding> {
     let mut warnings = describe_pending_changes(reports);
     warnings.extend(cluster_files::describe_differences(reports));
@@ -273,5 +263,6 @@ pub(super) fn check_processes(reports: &[Report], now: Millis) -> Vec<Finding> {
         };
         warnings.push(format!("a TLS certificate of the process of {broker} {state} ({expiry}); replace its file"));
     }
-    warnings.into_iter().map(|warning| Finding::warning(Subject::Cluster, warning)).collect()
+    let warnings = warnings.into_iter().map(|warning| Finding::warning(Subject::Cluster, warning));
+    capacity::disk_warnings(reports).into_iter().chain(warnings).collect()
 }

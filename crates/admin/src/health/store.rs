@@ -12,11 +12,12 @@ use super::{Finding, FindingKind, Report, Subject};
 const NAMED_DIRS_MAX: usize = 3;
 
 /// Checks the store of one master or slave. Java brokers and older releases report no findings.
-pub(super) fn check_store(Report { broker, runtime, .. }: &Report) -> Vec<Finding> {
+pub(super) fn check_store(report: &Report) -> Vec<Finding> {
+    let Report { broker, runtime, .. } = report;
     let json = runtime.as_ref().ok().and_then(|runtime| runtime.0.get(runtime_key::STORE_FINDINGS));
     match json.map(|json| serde_json::from_str(json)) {
         None => Vec::new(),
-        Some(Ok(store)) => describe_store_findings(&store, broker, &broker.name),
+        Some(Ok(store)) => describe_store_findings(&store, report, &broker.name),
         Some(Err(error)) => {
             vec![Finding::not_checked(broker, format!("cannot decode what {broker} reports about its store: {error}"))]
         }

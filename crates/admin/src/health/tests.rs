@@ -1,6 +1,8 @@
 //! Tests of the rules, and of how their findings are attributed to broker names and machines.
 
 use mqcontainer_protocol::body::controller::ReplicaIdentity;
+use mqcontainer_protocol::body::disk::DiskLevel;
+use mqcontainer_protocol::body::hosts::ListedHost;
 use mqcontainer_protocol::body::stats::HaConnectionRuntimeInfo;
 use mqcontainer_protocol::codes::response;
 use mqcontainer_protocol::command::ExtFields;
@@ -30,6 +32,7 @@ fn report(id: i64, disk_used_ratio: &str) -> Report {
         usage: UsageFields::default(),
         pending_changes: None,
         cluster_host: None,
+        release: None,
         maintenance: Default::default(),
     }
 }
@@ -48,7 +51,8 @@ fn reporting(key: &str, value: &str, report: Report) -> Report {
 
 fn health_of_group(reports: &[Report], replicas: Option<&ReplicasInfo>) -> Health {
     let mut health = Health::default();
-    health.add_findings(rules::check_group(reports, replicas, &WritePermissions::default()));
+    health.add_findings(rules::check_group(reports, replicas, &[], &WritePermissions::default()));
+    health.add_findings(capacity::disk_warnings(reports));
     health
 }
 
@@ -203,15 +207,15 @@ fn each_rule_of_a_broker_name_gives_a_finding_its_kind_and_that_name() {
     for (report, kind, part) in [
         (Report { runtime: Err(unreachable("host:0")), ..report(0, "0") }, Problem, "cannot connect to host:0"),
         (Report { config: BTreeMap::new(), ..report(0, "0") }, NotChecked, "does not show its configuration"),
-        (report(0, "0.9"), Problem, "is 90% full"),
-        (master_report(&[], &[("diskSpaceWarningLevelRatio", "50")]), Problem, "is 50% full"),
+        (report(0, "0.901"), Problem, "is 90% full"),
+        (master_report(&[], &[("diskSpaceWarningLevelRatio", "49")]), Problem, "is 50% full"),
         (reporting(runtime_key::WAITS_FOR, "waits for a slave", report(0, "0")), Problem, "(host:0) waits for a slave"),
         (Report { runtime: Ok(held), ..report(0, "0") }, Warning, "expiry resumes within 2h"),
         (report(1, "0"), Problem, "has no master"),
         (reporting(runtime_key::SLAVES_EXPECTED, "1", report(0, "0")), Warning, "has had 2 replicas"),
         (Report { replication: acting_as_slave, ..report(0, "0") }, Problem, "acts as a slave"),
     ] {
-        let [finding] = rules::check_group(&[report], None, &WritePermissions::default()).try_into().unwrap();
+        let [finding] = rules::check_group(&[report], None, &[], &WritePermissions::default()).try_into().unwrap();
         assert!(finding.description.contains(part), "{finding}");
         assert_eq!((finding.kind, finding.subject), (kind, name_a()), "{part}");
     }
@@ -272,7 +276,7 @@ fn problems_after_failures_on(host: &str) -> Vec<String> {
     let reference = Membership::from(ExtendedClusterInfo::default());
     health.add_findings(rules::check_namesrv(&address, &Err(unreachable(&address)), &reference));
     health.add_brokers(&reports, None);
-    health.add_findings_of_name("a", rules::check_group(&reports, None, &WritePermissions::default()));
+    health.add_findings_of_name("a", rules::check_group(&reports, None, &[], &WritePermissions::default()));
     health.add_missing_name("b", &[Broker { name: "b".into(), ..broker }], None);
     health.merge_dead_hosts();
     health.problems
@@ -324,4 +328,67 @@ fn remembered_replicas_are_listed_only_as_far_as_their_name_lacks_them() {
         health.add_missing_replicas(&[primary], &remembered, controlled.as_ref());
         assert_eq!((health.missing_replicas, health.missing_brokers.len()), (counted, listed));
     }
+}
+
+#[test]
+fn a_disk_is_judged_by_the_verdict_or_else_the_thresholds_of_its_own_replica() {
+    let level = |runtime: &[(&str, &str)], config: &[(&str, &str)]| {
+        let runtime = Ok(RuntimeInfo(table(&[&[("commitLogDiskRatio", "0.74")], runtime].concat())));
+        Report { runtime, config: table(config), ..report(1, "0") }.disk().unwrap().level
+    };
+    let queues = [("consumeQueueDiskRatio", "0.86")];
+    assert_eq!(level(&[], &[]), DiskLevel::Normal);
+    assert_eq!(level(&queues, &[]), DiskLevel::NearlyFull);
+    assert_eq!(level(&queues, &[("cleanFileForciblyEnable", "false")]), DiskLevel::Filling);
+    assert_eq!(level(&[], &[("diskSpaceWarningLevelRatio", "70")]), DiskLevel::Full);
+    let verdict = r#"{"level":"full","usedRatio":0.74,"isWithinShare":false}"#;
+    assert_eq!(level(&[(runtime_key::DISK_STATE, verdict)], &[]), DiskLevel::Full);
+    assert_eq!(level(&[(runtime_key::DISK_STATE, "garbled")], &[]), DiskLevel::Normal);
+    let strict_master = master_report(&[true], &[("diskSpaceWarningLevelRatio", "60")]);
+    assert!(problems_of_group(&[strict_master, report(1, "0.7")]).is_empty());
+}
+
+#[test]
+fn replicas_on_one_disk_share_a_warning() {
+    let [warning] =
+        capacity::disk_warnings(&[report(0, "0.8"), report(1, "0.8"), report(2, "0.1")]).try_into().unwrap();
+    assert!(warning.description.starts_with("the disk of a (host:0) and 1 other replica is 80% full"), "{warning}");
+}
+
+#[test]
+fn the_impact_on_clients_names_the_brokers_that_fail() {
+    let summary = |a: Report, b_is_drained| {
+        let namesrv = NameServerHealth { address: "host:9876".into(), brokers: Some(2) };
+        let mut health = Health { namesrvs: vec![namesrv], ..Health::default() };
+        let b = Report { broker: Broker { name: "b".into(), ..report(0, "0").broker }, ..report(0, "0") };
+        health.add_brokers(&[a], Some(false));
+        health.add_brokers(&[b], Some(b_is_drained));
+        health.client_impact().summary
+    };
+    let failing = |error| Report { runtime: Err(error), ..report(0, "0") };
+    let denial = Error::Rejected { server: "a".into(), request: 0, code: response::NO_PERMISSION, remark: "no".into() };
+    assert_eq!(summary(report(0, "0"), true), "Clients can send and receive");
+    assert_eq!(summary(report(0, "0.95"), false), "Clients cannot send to the broker a");
+    assert_eq!(summary(report(1, "0"), true), "Clients cannot send");
+    assert_eq!(summary(failing(unreachable("host:0")), false), "Clients cannot use the broker a");
+    assert_eq!(summary(failing(denial), false), "The effect on clients is unknown");
+    assert_eq!(Health::default().client_impact().summary, "Clients cannot send or receive");
+}
+
+#[test]
+fn listed_hosts_appear_whatever_they_run() {
+    let listed = |name: &str, replicas| ListedHost { name: name.into(), address: format!("{name}.test"), replicas };
+    let mut health = Health { controllers: [("voter.test:9878".to_owned(), true)].into(), ..Health::default() };
+    health.fall_back_on_hosts(vec![
+        listed("h10", table(&[("a", "host:0")])),
+        listed("h9", table(&[("a", "advertised:1")])),
+        listed("proxy", table(&[])),
+        listed("voter", table(&[])),
+    ]);
+    health.add_brokers(&[report(0, "0")], None);
+    health.add_unseen_replicas(&[], &BTreeMap::new());
+    let hosts = health.hosts();
+    let rows = Vec::from_iter(hosts.iter().map(|host| (host.name.unwrap(), host.state.as_str(), host.replicas.len())));
+    assert_eq!(rows, [("h9", "down", 1), ("h10", "up", 1), ("proxy", "unknown", 0), ("voter", "up", 0)]);
+    assert_eq!(health.name_of_host("advertised"), Some("h9"));
 }

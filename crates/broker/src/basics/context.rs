@@ -7,11 +7,12 @@ use std::sync::Arc;
 use mqcontainer_config::{Broker, FlushDiskType, Role};
 use mqcontainer_env::MemoryShortage;
 use mqcontainer_protocol::body::MessageQueue;
+use mqcontainer_protocol::body::disk::{DiskState, DiskThresholds};
 use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity, Now, PhysicalOffset};
 use mqcontainer_protocol::properties::{self, key};
 use mqcontainer_protocol::raft::MemberId;
 use mqcontainer_replication::link::fallback::Fallback;
-use mqcontainer_store::View;
+use mqcontainer_store::{Standing, View};
 
 use crate::basics::error::Error;
 
@@ -42,6 +43,19 @@ pub struct BrokerContext {
 }
 
 impl BrokerContext {
+    /// Judges the disks of the commit log and the consume queues by this broker's thresholds.
+    pub(crate) fn disk_state(&self) -> DiskState {
+        let retention = &self.config.store.retention;
+        let thresholds = DiskThresholds {
+            filling: retention.disk_max_used_percent,
+            nearly_full: retention.clean_forcibly.then_some(retention.disk_clean_forcibly_percent),
+            full: retention.disk_warning_percent,
+        };
+        let usage = self.view.usage();
+        let used_ratio = usage.disk_used_ratio.max(usage.queues_disk_used_ratio);
+        thresholds.judge(used_ratio, usage.share.standing == Standing::WithinShare)
+    }
+
     /// Creates the context of a starting broker.
     #[must_use]
     pub fn new(config: Arc<Broker>, view: View, time: Now) -> BrokerContext {

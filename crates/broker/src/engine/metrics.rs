@@ -19,6 +19,7 @@ impl Core {
         let mut transactions = self.transactions.counts();
         transactions.retain(|(topic, _)| topic.as_ref().is_none_or(|topic| self.metadata.topics.get(topic).is_some()));
         let limits = self.metadata.groups.limits().take(TOPIC_GROUP_SERIES_MAX);
+        let send_refusal = self.ha.send_refusal(&self.context, store_failure);
         let snapshot = Snapshot {
             identity: self.context.identity.clone(),
             role: self.context.role,
@@ -27,9 +28,11 @@ impl Core {
             started_at: self.context.started.wall,
             permission: i32::from(self.context.config.requests.permission),
             failure: self.store_failure.clone(),
-            accepts_messages: self.ha.send_refusal(&self.context, store_failure).is_none()
+            accepts_messages: send_refusal.is_none()
                 && perm::is_writable(i32::from(self.context.config.requests.permission)),
             fulfills_role: self.ha.fulfills_role(&self.context, store_failure),
+            send_refusal: send_refusal.map(str::to_owned),
+            disk: self.context.disk_state(),
             aggregated_series_count: self.stats.aggregated_series_count(),
             topics: self.metadata.topics.len(),
             groups: self.metadata.groups.len(),

@@ -75,9 +75,9 @@ pub struct Config {
     pub(crate) listed_address: Option<String>,
     /// The host, if the file is a cluster file.
     pub cluster_host: Option<super::ClusterHost>,
-    /// The names of all hosts of a cluster file.
+    /// All hosts of a cluster file, sorted by id.
     #[doc(hidden)]
-    pub listed_hosts: Vec<String>,
+    pub listed_hosts: Vec<mqcontainer_protocol::body::hosts::ListedHost>,
     /// The names of the brokers on all hosts of a cluster file.
     #[doc(hidden)]
     pub listed_brokers: Vec<String>,

@@ -51,6 +51,8 @@ pub(super) struct Group {
     pub replicas: Vec<Placed>,
     /// The address for requests of each of `replicas`.
     endpoints: Vec<String>,
+    /// The address under which each of `replicas` registers.
+    advertised_addresses: Vec<String>,
     location: SourceLocation,
 }
 
@@ -93,8 +95,16 @@ impl Replica {
 
     /// Returns the address for requests. Invalid keys are reported when the broker is built.
     fn endpoint(&self) -> String {
-        let port = self.explicit.port(Section::Broker, "listenPort", &mut Errors::default());
-        self.placed.host.endpoint(port.unwrap_or(BROKER_PORT))
+        self.placed.host.endpoint(self.port())
+    }
+
+    fn advertised_address(&self) -> String {
+        let Some(address) = self.value("brokerIP1", &mut Errors::default()) else { return self.endpoint() };
+        Host { address: address.to_string(), ..self.placed.host.clone() }.endpoint(self.port())
+    }
+
+    fn port(&self) -> u16 {
+        self.explicit.port(Section::Broker, "listenPort", &mut Errors::default()).unwrap_or(BROKER_PORT)
     }
 
     fn derive(&mut self, key: &str, value: RawValue) {
@@ -162,13 +172,18 @@ impl Group {
             _ => None,
         };
         let endpoints = replicas.iter().map(Replica::endpoint).collect();
+        let advertised_addresses = replicas.iter().map(Replica::advertised_address).collect();
         let replicas = replicas.into_iter().map(|replica| replica.placed).collect();
-        Some(Group { name, mode, master, replicas, endpoints, location })
+        Some(Group { name, mode, master, replicas, endpoints, advertised_addresses, location })
     }
 
     pub(super) fn endpoints_except(&self, host: &Host) -> Vec<String> {
         let others = self.replicas.iter().zip(&self.endpoints).filter(|(replica, _)| replica.host != *host);
         others.map(|(_, endpoint)| endpoint.clone()).collect()
+    }
+
+    pub(super) fn advertised_address_on(&self, host: &Host) -> Option<&String> {
+        self.advertised_addresses.get(self.replicas.iter().position(|replica| replica.host == *host)?)
     }
 
     pub(super) fn is_elected(&self) -> bool {

@@ -17,6 +17,9 @@ mod text;
 
 use std::path::Path;
 
+use mqcontainer_protocol::body::hosts::ListedHost;
+use mqcontainer_protocol::host_port::HostPort;
+
 use super::checked::Config;
 use super::controller::split_from_namesrv;
 use super::error::{Errors, SourceLocation};
@@ -126,6 +129,15 @@ impl ClusterFile {
         Some(text::to_toml(&self.document_of(host, host_env)))
     }
 
+    fn listing_of(&self, host: &Host) -> ListedHost {
+        let replica = |group: &brokers::Group| Some((group.name.clone(), group.advertised_address_on(host)?.clone()));
+        ListedHost {
+            address: HostPort::split(&host.endpoint(0)).host_text.to_owned(),
+            name: host.name.clone(),
+            replicas: self.groups.iter().filter_map(replica).collect(),
+        }
+    }
+
     fn document_of(&self, host: &Host, host_env: &HostEnv) -> Document {
         let shared = |table: &Option<RawTable>| table.as_ref().map(|table| for_host(table, host));
         let placed = |servers: &[Placed]| servers.iter().find(|it| it.host == *host).map(|it| it.table.clone());
@@ -142,7 +154,7 @@ impl ClusterFile {
             brokers: self.groups.iter().filter_map(|group| placed(&group.replicas)).collect(),
             listed_address: Some(host.address.clone()),
             cluster_host: Some(ClusterHost { name: host.name.clone(), file_digest: self.digest.clone() }),
-            listed_hosts: self.host_names().map(str::to_owned).collect(),
+            listed_hosts: self.hosts.iter().map(|host| self.listing_of(host)).collect(),
             listed_replicas: self
                 .groups
                 .iter()

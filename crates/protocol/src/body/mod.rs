@@ -13,11 +13,15 @@ pub mod connection;
 pub mod consume_queue;
 pub mod controller;
 pub mod data_version;
+#[doc(hidden)]
+pub mod disk;
 pub mod epochs;
 #[doc(hidden)]
 pub mod findings;
 pub mod group;
 pub mod heartbeat;
+#[doc(hidden)]
+pub mod hosts;
 pub mod lite;
 pub mod lock;
 #[doc(hidden)]

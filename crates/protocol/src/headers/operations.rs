@@ -164,6 +164,8 @@ header! {
 pub mod runtime_key {
     /// The condition of the replica, as JSON (body/condition.rs).
     pub const CONDITION: &str = "replicaCondition";
+    /// How full the disks are, as JSON (body/disk.rs).
+    pub const DISK_STATE: &str = "diskState";
     /// The damage and losses of the store, as JSON (body/findings.rs). It is absent if there are none.
     pub const STORE_FINDINGS: &str = "storeFindings";
     /// Why a master rejects sends. It is empty if the master accepts them.

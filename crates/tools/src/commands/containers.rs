@@ -1,15 +1,15 @@
 //! The line that `mqcontainer status` shows for each container.
 
-use std::collections::BTreeMap;
+use std::fmt::Display;
 
-use mqcontainer_admin::Health;
+use mqcontainer_admin::{Activity, Health, HostHealth};
 use serde::Serialize;
 
 use super::format;
 use super::output::Table;
 
 /// The brokers of one process. Those whose process is unknown, because they are down or run Java, are counted by host.
-#[derive(Default, Serialize)]
+#[derive(Serialize)]
 pub(super) struct ContainerSummary {
     /// The address of the admin port, or else the host.
     address: String,
@@ -25,42 +25,52 @@ pub(super) struct ContainerSummary {
     get_rate: Option<f64>,
     /// The usage of the fullest disk, from 0 to 1.
     disk_used_ratio: Option<f64>,
+    state: &'static str,
+    /// The replicas that run, but are not registered.
+    waiting: usize,
+    cpu_cores: Option<f64>,
+    version: Option<String>,
 }
 
 pub(super) fn summarize(health: &Health) -> Vec<ContainerSummary> {
-    let mut by_process: BTreeMap<(&str, Option<i64>), ContainerSummary> = BTreeMap::new();
-    let add = |total: Option<f64>, rate: Option<f64>| total.into_iter().chain(rate).reduce(|a, b| a + b);
-    for state in health.brokers.iter().filter(|state| !state.is_down()) {
-        let address = state.container.as_deref().unwrap_or(state.broker.host());
-        let summary = by_process.entry((address, state.process_incarnation)).or_default();
-        summary.host.clone_from(&state.host_name);
-        if state.broker.is_master() {
-            summary.masters += 1;
-            summary.put_rate = add(summary.put_rate, state.put_rate);
-        } else {
-            summary.slaves += 1;
-        }
-        summary.get_rate = add(summary.get_rate, state.get_rate);
-        summary.disk_used_ratio = summary.disk_used_ratio.into_iter().chain(state.disk_used_ratio).reduce(f64::max);
+    health.hosts().iter().map(summarize_host).collect()
+}
+
+fn summarize_host(host: &HostHealth<'_>) -> ContainerSummary {
+    let count = |activity| host.replicas.iter().filter(|replica| replica.activity == activity).count();
+    ContainerSummary {
+        address: host.address.to_owned(),
+        host: host.name.map(str::to_owned),
+        masters: count(Activity::Master),
+        slaves: count(Activity::Slave),
+        down: count(Activity::Down),
+        put_rate: host.total(|state| state.put_rate.filter(|_| state.broker.is_master())),
+        get_rate: host.total(|state| state.get_rate),
+        disk_used_ratio: host.disk_used_ratio(),
+        state: host.state.as_str(),
+        waiting: count(Activity::Waiting),
+        cpu_cores: host.total(|state| state.cpu_cores),
+        version: host.release().map(str::to_owned),
     }
-    for broker in health.failed_brokers() {
-        by_process.entry((broker.host(), None)).or_default().down += 1;
-    }
-    by_process
-        .into_iter()
-        .map(|((address, _), summary)| ContainerSummary { address: address.to_owned(), ..summary })
-        .collect()
 }
 
 pub(super) fn table(containers: &[ContainerSummary]) -> Table {
-    let mut table = Table::new(&["CONTAINER", ">MASTERS", ">SLAVES", ">DOWN", ">IN/S", ">OUT/S", ">DISK"]);
+    let titles =
+        ["HOST", "CONTAINER", ">MASTERS", ">SLAVES", ">DOWN", ">IN/S", ">OUT/S", ">DISK", ">CPU", "VERSION", "STATE"];
+    // Only cluster files name their hosts.
+    let first_column = usize::from(containers.iter().all(|container| container.host.is_none()));
+    let mut table = Table::new(&titles[first_column..]);
     for container in containers {
+        let ContainerSummary { address, masters, slaves, down, state, waiting, .. } = container;
         let [in_rate, out_rate] =
             [container.put_rate, container.get_rate].map(|rate| format::value_or_dash(rate.map(format::rate)));
-        let disk = format::value_or_dash(container.disk_used_ratio.map(|ratio| format!("{:.0}%", 100.0 * ratio)));
-        let address = &container.address;
-        let label = container.host.as_ref().map_or_else(|| address.clone(), |host| format!("{address} ({host})"));
-        table.row(&[&label, &container.masters, &container.slaves, &container.down, &in_rate, &out_rate, &disk]);
+        let [disk, cpu] = [container.disk_used_ratio, container.cpu_cores]
+            .map(|ratio| format::value_or_dash(ratio.map(|ratio| format!("{:.0}%", 100.0 * ratio))));
+        let [host, version] = [&container.host, &container.version].map(|text| format::value_or_dash(text.as_ref()));
+        let state = if *waiting > 0 { format!("{state}, {waiting} waiting") } else { (*state).to_owned() };
+        let cells: &[&dyn Display] =
+            &[&host, address, masters, slaves, down, &in_rate, &out_rate, &disk, &cpu, &version, &state];
+        table.row(&cells[first_column..]);
     }
     table
 }

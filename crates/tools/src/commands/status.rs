@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::BinaryBytes;
-use mqcontainer_admin::{AdminClient, BrokerHealth, Finding, FindingKind, Health, PendingWork, Subject};
+use mqcontainer_admin::{AdminClient, BrokerHealth, ClientImpact, Finding, FindingKind, Health, PendingWork, Subject};
 use serde::Serialize;
 
 use super::containers::{self, ContainerSummary};
@@ -29,6 +29,7 @@ pub struct Arguments {
 #[derive(Serialize)]
 struct Status {
     is_healthy: bool,
+    clients: ClientImpact,
     #[serde(flatten)]
     health: Health,
     containers: Vec<ContainerSummary>,
@@ -83,12 +84,14 @@ async fn fetch_status(admin: &AdminClient, brokers_min: usize) -> Result<Status,
         health.add_findings([Finding::problem(Subject::Cluster, description)]);
     }
     let is_healthy = health.problems.is_empty() && health.brokers.iter().all(|broker| !broker.is_denied);
-    Ok(Status { is_healthy, containers: containers::summarize(&health), health })
+    Ok(Status { is_healthy, clients: health.client_impact(), containers: containers::summarize(&health), health })
 }
 
 fn print_status(status: &Status, out: &mut Output) -> Result<(), Error> {
     let health = &status.health;
-    if health.problems.is_empty() && health.not_checked.is_empty() {
+    if !health.problems.is_empty() {
+        out.line(format!("{}.", status.clients.summary))?;
+    } else if health.not_checked.is_empty() {
         let brokers = format::count(health.brokers.len(), "broker");
         out.line(format!("Healthy: {brokers}, {}.", format::count(health.namesrvs.len(), "NameServer")))?;
     }
@@ -120,7 +123,9 @@ fn build_broker_table(brokers: &[&BrokerHealth], shows_usage: bool) -> Table {
     if shows_usage {
         titles.extend([">CPU", ">REQUESTS"]);
     }
-    titles.extend([">DISK", ">USED", ">SHARE", ">BEHIND", ">PENDING", "CONTAINER"]);
+    titles.extend([">DISK", ">USED", ">SHARE", ">BEHIND", ">PENDING"]);
+    let shows_hosts = brokers.iter().any(|state| state.host_name.is_some());
+    titles.push(if shows_hosts { "HOST" } else { "CONTAINER" });
     let mut table = Table::new(&titles);
     for state in brokers {
         let broker = &state.broker;
@@ -143,7 +148,7 @@ fn build_broker_table(brokers: &[&BrokerHealth], shows_usage: bool) -> Table {
             format::known_sum([timers, delayed, transactions, in_flight].into_iter().filter(|_| broker.is_master()));
         let cpu = format::value_or_dash(state.cpu_cores.map(|cores| format!("{:.0}%", 100.0 * cores)));
         let requests = format::value_or_dash(state.request_bytes.map(BinaryBytes));
-        let container = format::value_or_dash(state.container.as_ref());
+        let container = format::value_or_dash(state.host_name.as_ref().or(state.container.as_ref()));
         let mut cells: Vec<&dyn Display> =
             vec![&broker.cluster, &broker.name, &broker.id, &role, &broker.address, &in_rate, &out_rate];
         if shows_usage {

@@ -8,12 +8,12 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use mqcontainer_admin::{
-    ArchiveCondition, ArchiveFault, Finding, FindingKind, Load, PendingWork, Subject, describe_lack,
+    ArchiveCondition, ArchiveFault, Finding, FindingKind, Load, PendingWork, Subject, describe_capacity, describe_lack,
     describe_store_findings, natural_order,
 };
 use mqcontainer_broker::{Snapshot, UpstreamStatus};
 use mqcontainer_protocol::body::condition::Impairment;
-use mqcontainer_store::{ArchiveStatus, Standing};
+use mqcontainer_store::ArchiveStatus;
 use serde::Serialize;
 
 use super::list::{Row, SortOrder};
@@ -126,28 +126,11 @@ fn metrics(snapshot: &Snapshot, is_drained: bool) -> BrokerMetrics {
         in_history: history.iter().map(|rates| round_rate(rates.stored)).collect(),
         topics: snapshot.topics,
         log_bytes: snapshot.store.log_bytes,
-        disk_used_ratio: disk_used_ratio(snapshot),
+        disk_used_ratio: snapshot.disk.used_ratio,
         disk_available_bytes: snapshot.store.disk.available,
-        disk_health: disk_health(snapshot),
+        disk_health: Health::of_disk(snapshot.disk.level),
         store_used_bytes: snapshot.store.share.used_bytes,
         store_share_bytes: snapshot.store.share.share_bytes,
-    }
-}
-
-/// Returns the used share of the commit log's disk or of the consume queues' disk, whichever is higher.
-pub(super) fn disk_used_ratio(snapshot: &Snapshot) -> f64 {
-    snapshot.store.disk_used_ratio.max(snapshot.store.queues_disk_used_ratio)
-}
-
-/// Compares the disk usage with the broker's own thresholds. Returns `Error` above `disk_warning_percent` (Java's
-/// `diskSpaceWarningLevelRatio`), where a broker above its share rejects messages. Returns `Warning` above
-/// `disk_clean_forcibly_percent`, where it deletes messages before they expire.
-pub(super) fn disk_health(snapshot: &Snapshot) -> Health {
-    let retention = &snapshot.config.store.retention;
-    match disk_used_ratio(snapshot) * 100.0 {
-        percent if percent > retention.disk_warning_percent.into() => Health::Error,
-        percent if percent > retention.disk_clean_forcibly_percent.into() => Health::Warning,
-        _ => Health::Ok,
     }
 }
 
@@ -171,13 +154,11 @@ pub(super) fn all_problems(
 }
 
 /// Returns the most severe problem of a broker. Of equally severe ones, that of its state wins.
-pub(super) fn find_problem(broker: &BrokerStatus, snapshot: Option<&Snapshot>, now: Duration) -> Option<Finding> {
-    let of_metrics = snapshot.filter(|_| broker.state.is_ready()).and_then(metrics_problem);
-    let (kind, description) = match (state_problem(broker, now), of_metrics) {
-        (Some(state), Some(metrics)) if metrics.0 > state.0 => metrics,
-        (state, metrics) => state.or(metrics)?,
-    };
-    Some(Finding::new(kind, Subject::LocalBroker(broker.display_name()), description))
+fn find_problem(broker: &BrokerStatus, snapshot: Option<&Snapshot>, now: Duration) -> Option<Finding> {
+    let subject = Subject::LocalBroker(broker.display_name());
+    let of_metrics = snapshot.filter(|_| broker.state.is_ready()).map(|snapshot| metrics_problems(snapshot, &subject));
+    let problems = state_problem(broker, now).into_iter().chain(of_metrics.into_iter().flatten());
+    problems.min_by_key(|problem| Reverse(problem.kind))
 }
 
 /// Returns whether a broker has started and does not hang.
@@ -187,7 +168,7 @@ pub(super) fn is_serving(broker: &BrokerStatus, now: Duration) -> bool {
 
 /// Returns the problem that `/readyz` would report, or a warning if the broker is a replica that cannot reach its
 /// master.
-fn state_problem(broker: &BrokerStatus, now: Duration) -> Option<(FindingKind, String)> {
+pub(super) fn state_problem(broker: &BrokerStatus, now: Duration) -> Option<Finding> {
     let is_master_unreachable =
         broker.replication_progress().is_some_and(|progress| progress.upstream == UpstreamStatus::Unreachable);
     let raft_status = broker.standing;
@@ -198,49 +179,28 @@ fn state_problem(broker: &BrokerStatus, now: Duration) -> Option<(FindingKind, S
         _ if is_master_unreachable || !broker.is_ready(now) => FindingKind::Warning,
         _ => return None,
     };
-    Some((kind, broker.describe_state(now)))
+    Some(Finding::new(kind, Subject::LocalBroker(broker.display_name()), broker.describe_state(now)))
 }
 
-/// Returns the most severe problem that a broker's metrics show. `Snapshot::fulfills_role` means that a master accepts
-/// messages, a DLedger follower knows its leader, or a slave can serve reads.
-fn metrics_problem(snapshot: &Snapshot) -> Option<(FindingKind, String)> {
-    let (disk_severity, percent) = (disk_health(snapshot), disk_used_ratio(snapshot) * 100.0);
-    let (in_sync, expected) = (snapshot.replicas_in_sync, snapshot.replicas_expected);
+/// Returns the problems that a broker's metrics show, causes before their effects.
+fn metrics_problems(snapshot: &Snapshot, subject: &Subject) -> Vec<Finding> {
+    let problem = |description: String| Finding::problem(subject.clone(), description);
     // Only a slave reports whether it is connected to a master.
     let is_master = snapshot.is_connected_to_master.is_none();
-    let replica_shortage =
-        (is_master && in_sync < expected).then(|| format!("{in_sync} of {expected} replicas are in sync"));
-    let share = snapshot.store.share;
-    let is_within_share = share.standing == Standing::WithinShare;
-    if let Some(failure) = &snapshot.failure {
-        Some((FindingKind::Problem, format!("the store has failed: {failure}")))
-    } else if disk_severity == Health::Error && !(is_within_share && snapshot.fulfills_role) {
-        Some((FindingKind::Problem, format!("the disk is {percent:.0} % full, so new messages are rejected")))
-    } else if !snapshot.fulfills_role && is_master {
-        let is_at_max_size = share.max_bytes.is_some_and(|max_bytes| share.used_bytes >= max_bytes);
-        let size_limit = is_at_max_size.then(|| "the store has reached limits.max_store_size".to_owned());
-        let cause = replica_shortage.or(size_limit).map(|cause| format!(": {cause}")).unwrap_or_default();
-        Some((FindingKind::Problem, format!("does not accept messages{cause}")))
-    } else if !snapshot.fulfills_role {
-        Some((FindingKind::Problem, "follows no master or leader".to_owned()))
-    } else if disk_severity != Health::Ok && is_within_share {
-        Some((
-            FindingKind::Warning,
-            format!("the disk is {percent:.0} % full, although this broker is within its share"),
-        ))
-    } else if disk_severity == Health::Warning {
-        Some((
-            FindingKind::Warning,
-            format!("the disk is {percent:.0} % full, so messages are deleted before they expire"),
-        ))
-    } else {
-        let archive_problem = snapshot.archive.as_ref().and_then(archive_problem);
-        archive_problem.or(replica_shortage).map(|description| (FindingKind::Warning, description))
-    }
+    let send_refusal = snapshot.send_refusal.as_deref().filter(|_| is_master);
+    let (in_sync, expected) = (snapshot.replicas_in_sync, snapshot.replicas_expected);
+    let problems = [
+        snapshot.failure.as_ref().map(|failure| problem(format!("the store has failed: {failure}"))),
+        describe_capacity(Some(snapshot.disk), send_refusal, &"the broker", subject.clone()),
+        (!is_master && !snapshot.fulfills_role).then(|| problem("follows no master or leader".to_owned())),
+        snapshot.archive.as_ref().and_then(archive_problem).map(problem),
+        (is_master && in_sync < expected)
+            .then(|| Finding::warning(subject.clone(), format!("{in_sync} of {expected} replicas are in sync"))),
+    ];
+    problems.into_iter().flatten().collect()
 }
 
-/// Describes a failing, damaged or incomplete archive for the views that do not query the cluster. In the cluster's
-/// views, the corresponding error of `mqcontainer status` replaces this warning.
+/// Describes a failing, damaged or incomplete archive for the views that do not query the cluster.
 fn archive_problem(archive: &ArchiveStatus) -> Option<String> {
     let condition = ArchiveCondition {
         failure: archive.failure.as_deref(),

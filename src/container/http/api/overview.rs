@@ -68,8 +68,8 @@ pub(super) fn build(components: &Components, collected: &Collected<MetricsSample
         totals.in_per_second = round_rate(totals.in_per_second + snapshot.rates.stored);
         totals.out_per_second = round_rate(totals.out_per_second + snapshot.rates.delivered);
         totals.log_bytes += snapshot.store.log_bytes;
-        totals.disk_used_ratio = Some(brokers::disk_used_ratio(snapshot).max(totals.disk_used_ratio.unwrap_or(0.0)));
-        totals.disk_health = totals.disk_health.max(Some(brokers::disk_health(snapshot)));
+        totals.disk_used_ratio = Some(snapshot.disk.used_ratio.max(totals.disk_used_ratio.unwrap_or(0.0)));
+        totals.disk_health = totals.disk_health.max(Some(Health::of_disk(snapshot.disk.level)));
     }
     problems.extend(controller_problem(components));
     let name_servers = components.registrar.status();

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use mqcontainer_admin::{Finding, FindingKind, Subject};
+use mqcontainer_protocol::body::disk::DiskLevel;
 use serde::Serialize;
 
 /// Maximum number of problems that are listed.
@@ -20,7 +21,19 @@ pub(super) enum Health {
 impl Health {
     /// Returns the health of something that has these findings.
     pub(super) fn of<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Health {
-        match findings.into_iter().map(|finding| finding.kind).max() {
+        Health::of_severity(findings.into_iter().map(|finding| finding.kind).max())
+    }
+
+    pub(super) fn of_disk(level: DiskLevel) -> Health {
+        match level {
+            DiskLevel::Normal => Health::Ok,
+            DiskLevel::Filling | DiskLevel::NearlyFull => Health::Warning,
+            DiskLevel::Full => Health::Error,
+        }
+    }
+
+    pub(super) fn of_severity(worst: Option<FindingKind>) -> Health {
+        match worst {
             Some(FindingKind::Problem) => Health::Error,
             Some(FindingKind::Warning) => Health::Warning,
             Some(FindingKind::NotChecked) | None => Health::Ok,

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 
 use super::api::CollectionCost;
 use crate::cluster::registration::Registrar;
+use crate::container::process::status::ProcessStatusSource;
 use crate::container::supervisor::Supervisor;
 use mqcontainer_admin::definitions::{Drift, Kind};
 use mqcontainer_admin::{AdminClient, Broker, Finding, Health, Inventory, Partial, Viewer};
@@ -97,6 +98,7 @@ struct Gauges {
 pub(crate) struct ClusterState {
     supervisor: Supervisor,
     registrar: Registrar,
+    process_status: Arc<ProcessStatusSource>,
     config: Arc<Config>,
     env: Env,
     transport: Arc<Transport>,
@@ -115,6 +117,7 @@ impl ClusterState {
     pub(crate) fn new(
         supervisor: &Supervisor,
         registrar: &Registrar,
+        process_status: &Arc<ProcessStatusSource>,
         config: &Arc<Config>,
         transport: &Arc<Transport>,
         env: &Env,
@@ -122,6 +125,7 @@ impl ClusterState {
         Arc::new(ClusterState {
             supervisor: supervisor.clone(),
             registrar: registrar.clone(),
+            process_status: Arc::clone(process_status),
             config: Arc::clone(config),
             env: env.clone(),
             transport: Arc::clone(transport),
@@ -233,12 +237,13 @@ impl ClusterState {
     }
 
     async fn check_health(&self, admin: &AdminClient) -> Result<Health, mqcontainer_admin::Error> {
-        let health = match admin.health().await {
+        let mut health = match admin.health().await {
             Err(error @ mqcontainer_admin::Error::NoNameServer { .. }) => {
                 admin.health_without_namesrvs(&self.known_brokers(), &error).await
             }
             health => health?,
         };
+        health.fall_back_on_hosts(self.process_status.listed_hosts());
         let brokers =
             health.brokers.iter().map(|state| &state.broker).chain(&health.missing_brokers).cloned().collect();
         *self.last_seen.lock() = brokers;

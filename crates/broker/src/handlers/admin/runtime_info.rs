@@ -86,6 +86,7 @@ fn add_own_keys(ha: &HaState, context: &BrokerContext, status: &OwnStatus<'_>, t
         table.insert(runtime_key::STORE_FINDINGS, serde_json::json!(findings));
     }
     table.insert(runtime_key::CONDITION, serde_json::json!(ha.condition(context)));
+    table.insert(runtime_key::DISK_STATE, serde_json::json!(context.disk_state()));
     table.insert(runtime_key::SEND_REFUSAL, status.send_refusal.unwrap_or_default());
     table.insert(runtime_key::CHECKS_FORWARDED_CALLER, true);
     table.insert(runtime_key::LIMITS_GROUPS, true);

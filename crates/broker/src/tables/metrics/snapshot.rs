@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use mqcontainer_config::Role;
 use mqcontainer_protocol::body::condition::Impairment;
+use mqcontainer_protocol::body::disk::DiskState;
 use mqcontainer_protocol::body::findings::StoreFindings;
 use mqcontainer_protocol::body::heartbeat::{ConsumeType, MessageModel};
 use mqcontainer_protocol::delivery_limit::DeliveryLimit;
@@ -57,6 +58,10 @@ pub struct Snapshot {
     /// Whether the broker fulfills its role: a master or leader accepts messages, a DLedger follower knows its leader,
     /// and a slave can serve reads.
     pub fulfills_role: bool,
+    /// Why the broker rejects sends, if it does.
+    pub send_refusal: Option<String>,
+    /// `mqcontainer_disk_level`
+    pub disk: DiskState,
     /// Number of topics and topic-group pairs without their own series, which are summed under `(others)`.
     pub aggregated_series_count: usize,
     /// Number of topics, including system topics.

@@ -181,9 +181,11 @@ async fn show(
         Ok(master) => admin.remaining_on(master).await,
         Err(error) => Err(error.clone()),
     };
+    let brokers = brokers(Some(&name), admin, out).await?;
     let details = Details {
-        is_writable: master.is_ok() && admin.write_permissions().await.value.is_writable(&name),
-        brokers: brokers(Some(&name), admin, out).await?,
+        is_writable: brokers.iter().any(BrokerHealth::accepts_sends)
+            && admin.write_permissions().await.value.is_writable(&name),
+        brokers,
         replicas: replicas.map_err(|error| out.warn_incomplete(error)).unwrap_or_default(),
         logs,
         remaining: remaining.map_err(|error| out.warn_incomplete(error)).ok(),

@@ -24,8 +24,6 @@ const CLOCK_SKEW_MILLIS_MAX: i64 = 2_000;
 const RETENTION_PERCENT_MAX: i64 = 75;
 /// Maximum number of topics that one finding names.
 const NAMED_TOPICS_MAX: usize = 5;
-/// RocketMQ's default of `diskMaxUsedSpaceRatio`.
-const DEFAULT_DISK_USED_PERCENT_MAX: f64 = 75.0;
 
 pub(in crate::commands) fn diagnose(facts: &Facts) -> Report {
     let mut report = Report::default();
@@ -34,6 +32,10 @@ pub(in crate::commands) fn diagnose(facts: &Facts) -> Report {
             FindingKind::Problem => {
                 (Check::Health, "Read the log of that server. Start it if it is down, or give it space if it is full.")
             }
+            FindingKind::Warning if finding.is_disk_warning => (
+                Check::Disk,
+                "Add space or lower fileReservedTime. A nearly full disk makes the broker delete unexpired messages.",
+            ),
             FindingKind::Warning => (Check::Warnings, "If this is intended, use --skip."),
             FindingKind::NotChecked => {
                 (Check::Health, "Run doctor where the servers are reachable, as a user with Get on the cluster.")
@@ -55,7 +57,6 @@ pub(in crate::commands) fn diagnose(facts: &Facts) -> Report {
             continue;
         }
         check_files_and_inodes(broker, &mut report);
-        check_disk(broker, &mut report);
         check_clock(broker, &mut report);
         check_reserve_time(broker, &mut report);
         check_lite_retention(broker, &mut report);
@@ -123,18 +124,6 @@ fn check_files_and_inodes(BrokerFacts { broker, machine_resources, .. }: &Broker
         let problem = format!("the disk of {broker} has only {} of {} inodes left", inodes.available, inodes.total);
         let next_step = "Delete unused topics or other small files, or grow the file system.";
         report.add(Check::Inodes, Finding::problem(broker, problem), next_step);
-    }
-}
-
-fn check_disk(BrokerFacts { broker, runtime, config, .. }: &BrokerFacts, report: &mut Report) {
-    let limit = config.get("diskMaxUsedSpaceRatio").and_then(|percent| percent.parse().ok());
-    let ratios = [runtime.disk_used_ratio(), runtime.get("consumeQueueDiskRatio")];
-    let percent = 100.0 * ratios.into_iter().flatten().fold(0.0, f64::max);
-    if percent >= limit.unwrap_or(DEFAULT_DISK_USED_PERCENT_MAX) {
-        let problem = format!("the disk of {broker} is {percent:.0}% full");
-        let next_step =
-            "Add space or lower fileReservedTime. A fuller disk makes the broker delete unexpired messages.";
-        report.add(Check::Disk, Finding::problem(broker, problem), next_step);
     }
 }
 
@@ -316,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn scarce_descriptors_inodes_and_space_are_found() {
+    fn scarce_descriptors_and_inodes_are_found() {
         let machine_problems = |open_files, file_limit, free_inodes| {
             let files = FdUsage { count: open_files, limit: file_limit };
             let machine_resources = Some((files, Some(Inodes { total: 100, available: free_inodes })));
@@ -326,8 +315,6 @@ mod tests {
         assert!(machine_problems(10, 1_024, 21).contains("only 1024 files"));
         assert!(machine_problems(80_000, 100_000, 21).contains("uses 80000"));
         assert!(machine_problems(10, 100_000, 20).contains("20 of 100 inodes"));
-        assert_eq!(problems(check_disk, &broker(&[("commitLogDiskRatio", "0.74")])), "");
-        assert!(problems(check_disk, &broker(&[("consumeQueueDiskRatio", "0.76")])).contains("76% full"));
     }
 
     #[test]

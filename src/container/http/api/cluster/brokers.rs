@@ -1,5 +1,7 @@
 //! `/api/v1/cluster/brokers`: every master and slave that is registered or missing.
 
+use std::collections::BTreeMap;
+
 use mqcontainer_admin::{BrokerHealth, Load, PendingWork, Subject, natural_order};
 use serde::Serialize;
 
@@ -16,6 +18,8 @@ pub(super) struct BrokerRow {
     state: &'static str,
     /// The health of the broker name, which all its replicas share.
     health: Health,
+    replica_health: Health,
+    host: Option<String>,
     /// The name under which this container knows the broker, if it runs here.
     display_name: Option<String>,
     in_per_second: Option<f64>,
@@ -33,7 +37,7 @@ pub(super) struct BrokerRow {
 
 impl Row for BrokerRow {
     const SORT_ORDERS: &'static [SortOrder<Self>] = &[
-        ("health", |broker| f64::from(broker.health as u8)),
+        ("health", |broker| f64::from(broker.health as u8 + broker.replica_health as u8)),
         ("rate", |broker| broker.in_per_second.unwrap_or(0.0)),
         ("lag", |broker| broker.replication_lag_bytes.unwrap_or(0) as f64),
         ("cpu", |broker| broker.cpu_cores.unwrap_or(0.0)),
@@ -42,7 +46,9 @@ impl Row for BrokerRow {
     ];
 
     fn searchable(&self) -> impl Iterator<Item = &str> {
-        [&*self.broker.name, &*self.broker.cluster, &*self.broker.address, self.role, self.state].into_iter()
+        [&*self.broker.name, &*self.broker.cluster, &*self.broker.address, self.role, self.state]
+            .into_iter()
+            .chain(self.host.as_deref())
     }
 
     fn load(&self) -> Load {
@@ -52,11 +58,16 @@ impl Row for BrokerRow {
 
 /// Returns the rows of all brokers, or of those called `name`.
 pub(super) fn rows(health: &mqcontainer_admin::Health, local: &[BrokerStatus], name: Option<&str>) -> Vec<BrokerRow> {
+    let hosts = health.hosts();
+    let replicas = hosts.iter().flat_map(|host| host.replicas.iter().map(move |replica| (host, replica)));
+    let placed: BTreeMap<_, _> = replicas.map(|(host, replica)| (replica.broker, (host, replica))).collect();
     let missing_row = |broker: &mqcontainer_admin::Broker| BrokerRow {
         broker: broker.clone(),
         role: if broker.is_master() { "master" } else { "slave" },
         state: "missing",
         health: health_of(&broker.name, health),
+        replica_health: Health::of_severity(placed.get(broker).and_then(|(_, replica)| replica.severity())),
+        host: placed.get(broker).and_then(|(host, _)| host.name).map(str::to_owned),
         display_name: local.iter().find(|local| local.endpoint == broker.address).map(BrokerStatus::display_name),
         in_per_second: None,
         out_per_second: None,

@@ -3,6 +3,7 @@
 mod brokers;
 mod clients;
 mod groups;
+mod hosts;
 mod overview;
 pub(super) mod reference;
 mod topics;
@@ -48,6 +49,11 @@ impl Api {
                 let health = self.cluster.health().await?;
                 let name = query_parameter(query, "broker");
                 let rows = brokers::rows(&health.value, &self.components.supervisor.brokers(), name.as_deref());
+                return self.page(query, &rows, ALWAYS_COMPLETE, health.collected_at);
+            }
+            "hosts" => {
+                let health = self.cluster.health().await?;
+                let rows = Vec::from_iter(health.value.hosts().iter().map(hosts::row));
                 return self.page(query, &rows, ALWAYS_COMPLETE, health.collected_at);
             }
             "topics" => topics::list,

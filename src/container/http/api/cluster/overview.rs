@@ -4,16 +4,17 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use mqcontainer_admin::{BrokerHealth, Finding, FindingKind, Inventory, Subject};
+use mqcontainer_admin::{BrokerHealth, ClientImpact, Finding, FindingKind, Inventory, Subject};
 use mqcontainer_protocol::ids::Millis;
 use serde::Serialize;
 
 use super::brokers::health_of;
-use crate::container::http::api::brokers::{find_problem, is_serving};
+use crate::container::http::api::brokers::state_problem;
 use crate::container::http::api::groups::Progress;
 use crate::container::http::api::overview::{NameServer, controller_problem, group_problem};
 use crate::container::http::api::problems::{Health, PROBLEMS_MAX, ProblemList};
 use crate::container::http::api::{Api, ApiError, round_rate, truncate_name};
+use crate::container::supervisor::status::State;
 
 /// Maximum number of findings that the problem of one machine quotes.
 const FINDINGS_PER_MACHINE_MAX: usize = 5;
@@ -21,6 +22,7 @@ const FINDINGS_PER_MACHINE_MAX: usize = 5;
 #[derive(Serialize)]
 pub(super) struct Overview {
     age_ms: u128,
+    clients: ClientImpact,
     #[serde(flatten)]
     problems: ProblemList,
     not_checked: Vec<String>,
@@ -40,10 +42,11 @@ pub(super) struct Overview {
 pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
     let reading = api.cluster.health().await?;
     let health = &reading.value;
-    let (inventory, drift, mut findings) =
-        tokio::join!(api.cluster.inventory(health), api.cluster.drift_warnings(health), local_problems(api, health));
+    let (inventory, drift) = tokio::join!(api.cluster.inventory(health), api.cluster.drift_warnings(health));
     let mut not_checked = health.not_checked.clone();
-    findings.extend(health.findings().iter().filter(|finding| finding.kind != FindingKind::NotChecked).cloned());
+    let mut findings = local_problems(api, health);
+    findings
+        .extend(health.findings_by_dead_host().into_iter().filter(|finding| finding.kind != FindingKind::NotChecked));
     let mut problems = merge_by_machine(findings);
     match drift {
         Ok(warnings) => problems.extend(warnings),
@@ -76,6 +79,7 @@ pub(super) async fn build(api: &Api) -> Result<Overview, ApiError> {
     let all_brokers = health.brokers.iter().map(|state| &state.broker).chain(&health.missing_brokers);
     Ok(Overview {
         age_ms: api.now().saturating_sub(reading.collected_at).as_millis(),
+        clients: health.client_impact(),
         problems: ProblemList::new(problems, problem_count),
         not_checked,
         brokers: health.brokers.len() + health.missing_replicas,
@@ -107,7 +111,7 @@ fn covers_every_name(errors: &[mqcontainer_admin::Error], health: &mqcontainer_a
         })
 }
 
-/// Combines the findings about the failed servers of each host into one problem.
+/// Combines the findings about the failed servers of a machine on which others still respond.
 fn merge_by_machine(findings: Vec<Finding>) -> Vec<Finding> {
     let mut by_host: BTreeMap<String, Vec<Finding>> = BTreeMap::new();
     let mut others = Vec::new();
@@ -126,12 +130,7 @@ fn merge_by_machine(findings: Vec<Finding>) -> Vec<Finding> {
 /// `findings` must not be empty.
 fn machine_problem(host: String, mut findings: Vec<Finding>) -> Finding {
     findings.sort_by_key(|finding| Reverse(finding.kind));
-    let quote = |finding: &Finding| match &finding.subject {
-        // Only these descriptions do not name their subject.
-        Subject::LocalBroker(display_name) => format!("{display_name}: {finding}"),
-        _ => finding.to_string(),
-    };
-    let mut quotes: Vec<String> = findings.iter().take(FINDINGS_PER_MACHINE_MAX).map(quote).collect();
+    let mut quotes: Vec<String> = findings.iter().take(FINDINGS_PER_MACHINE_MAX).map(Finding::to_string).collect();
     if findings.len() > quotes.len() {
         quotes.push(format!("and {} more; see \"mqcontainer status\"", findings.len() - quotes.len()));
     }
@@ -139,20 +138,16 @@ fn machine_problem(host: String, mut findings: Vec<Finding>) -> Finding {
     Finding::new(findings[0].kind, Subject::Machine(host), description)
 }
 
-/// Returns the problems of this container's Controller and brokers, without the warnings about a broker name for which
-/// `health` has a problem, because those usually have the same cause.
-async fn local_problems(api: &Api, health: &mqcontainer_admin::Health) -> Vec<Finding> {
-    let sample = api.sample().await;
+/// Returns what only this container knows about its Controller and brokers. If `health` has a problem for a broker name,
+/// that is usually the cause, so only a replica that has failed, hangs or has diverged is added.
+fn local_problems(api: &Api, health: &mqcontainer_admin::Health) -> Vec<Finding> {
     let now = api.now();
     let mut findings = Vec::from_iter(controller_problem(&api.components));
     for broker in api.components.supervisor.brokers() {
-        if let Some(finding) = find_problem(&broker, sample.value.snapshot_of(&broker, now), now)
-            && (finding.kind == FindingKind::Problem || health_of(&broker.identity.name, health) != Health::Error)
-        {
-            // A broker that has failed or hangs has a cause of its own.
-            let failed_host =
-                health.host_of_failed_replicas(&broker.identity.name).filter(|_| is_serving(&broker, now));
-            findings.push(Finding { failed_host: failed_host.map(str::to_owned), ..finding });
+        let has_own_cause =
+            matches!(broker.state, State::Failed { .. }) || broker.state.is_stalled(now) || broker.state.has_diverged();
+        if has_own_cause || health_of(&broker.identity.name, health) != Health::Error {
+            findings.extend(state_problem(&broker, now));
         }
     }
     findings
@@ -181,10 +176,10 @@ mod tests {
         let findings = vec![
             elsewhere.clone(),
             alone.clone(),
-            on("one", Finding::warning(Subject::LocalBroker("a".into()), "lacks a slave")),
+            on("one", Finding::warning(Subject::BrokerName("a".into()), "a lacks a slave")),
             on("one", Finding::problem(Subject::BrokerName("b".into()), "b is missing")),
         ];
-        let description = "servers on this machine are down: b is missing · a: lacks a slave";
+        let description = "servers on this machine are down: b is missing · a lacks a slave";
         let machine = Finding::problem(Subject::Machine("one".into()), description);
         assert_eq!(merge_by_machine(findings), [machine, alone, elsewhere]);
     }

@@ -4,6 +4,9 @@ use crate::container::http::api::reference::Endpoint;
 
 const OVERVIEW: &[(&str, &str)] = &[
     ("age_ms", "The time since the health was checked."),
+    ("clients", "What clients experience, according to the brokers' reports."),
+    ("clients.availability", "`available`, `impaired` if some requests fail or wait, or `unknown`."),
+    ("clients.summary", "A sentence for people. Its wording may change."),
     ("health", "The health of the most severe problem, or `ok`."),
     ("problem_count", "The number of problems."),
     ("problems", "The 20 most severe [problems](../operations/status-page.md#problems)."),
@@ -41,6 +44,8 @@ const BROKERS: &[(&str, &str)] = &[
         "`serving`, `drained`, `unreachable`, `denied` if the broker refuses this container, or `missing` if it is no longer registered. A missing broker has its last id, address and role.",
     ),
     ("health", "The health of the most severe problem of the broker name, or `ok`."),
+    ("replica_health", "The health of this replica alone."),
+    ("host", "The name of its host in a cluster file."),
     ("display_name", "The name in `/api/v1/brokers`, if the broker runs in this container."),
     ("in_per_second", "Messages stored per second."),
     ("out_per_second", "Messages delivered per second."),
@@ -51,6 +56,26 @@ const BROKERS: &[(&str, &str)] = &[
     ("cpu_cores", "The estimated number of CPU cores that the broker has used, averaged over five seconds."),
     ("request_bytes", "The bytes of the broker's requests in flight."),
     ("pending", "The pending work of a master."),
+];
+
+const HOSTS: &[(&str, &str)] = &[
+    ("name", "The name in a cluster file."),
+    ("address", "The address of the admin port, or else the host."),
+    ("state", "`up`, `maintenance`, `down`, or `unknown` if it has no broker, NameServer or Controller to query."),
+    ("version", "The version of mqcontainer, which brokers report since 0.1.4."),
+    ("cpu_cores", "The estimated number of CPU cores that its brokers have used."),
+    ("disk_used_ratio", "The used share of its brokers' fullest disk, from 0 to 1."),
+    ("disk_health", "The worst health of those disks."),
+    ("replicas", "The replicas that it has or should have."),
+    ("replicas[].name", "The broker name."),
+    ("replicas[].address", "The advertised address."),
+    ("replicas[].role", "`master` or `slave`, unless it is down or waiting."),
+    (
+        "replicas[].state",
+        "`serving`, `drained`, `behind`, `faulty`, `denied`, `waiting` if it runs but is not registered, or `down`.",
+    ),
+    ("replicas[].health", "The health of this replica alone."),
+    ("replicas[].problem", "Its most severe finding."),
 ];
 
 const TOPICS: &[(&str, &str)] = &[
@@ -167,8 +192,13 @@ const CLIENTS: &[(&str, &str)] = &[
     ("consumer_groups", "Up to 16 of its consumer groups."),
 ];
 
-pub(in crate::container::http::api) const ENDPOINTS: [Endpoint; 7] = [
+pub(in crate::container::http::api) const ENDPOINTS: [Endpoint; 8] = [
     Endpoint { name: "cluster/overview", purpose: "The cluster's totals and problems.", fields: OVERVIEW },
+    Endpoint {
+        name: "cluster/hosts",
+        purpose: "The list of hosts. Without a cluster file, each process counts as one.",
+        fields: HOSTS,
+    },
     Endpoint {
         name: "cluster/brokers",
         purpose: "The list of brokers, or of those whose name is the parameter `broker`. Sort keys: `health`, \

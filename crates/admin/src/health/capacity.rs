@@ -1,0 +1,93 @@
+//! The rule for a replica that rejects sends or whose disk is filling up.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use mqcontainer_protocol::body::disk::{DiskLevel, DiskState, DiskThresholds};
+use mqcontainer_protocol::headers::operations::runtime_key;
+
+use super::archive::count;
+use super::{Finding, Report, Subject};
+
+// RocketMQ's default thresholds, for a broker that does not show its configuration.
+const FILLING_PERCENT: u8 = 75;
+const NEARLY_FULL_PERCENT: u8 = 85;
+const FULL_PERCENT: u8 = 90;
+
+impl Report {
+    /// Returns the broker's own verdict. Java and releases before 0.1.4 have none, so the same rule is applied here.
+    pub(super) fn disk(&self) -> Option<DiskState> {
+        let runtime = self.runtime.as_ref().ok()?;
+        let reported = runtime.0.get(runtime_key::DISK_STATE).and_then(|json| serde_json::from_str(json).ok());
+        reported.or_else(|| {
+            let thresholds = DiskThresholds {
+                filling: self.setting("diskMaxUsedSpaceRatio").unwrap_or(FILLING_PERCENT),
+                nearly_full: (self.setting("cleanFileForciblyEnable") != Some(false))
+                    .then(|| self.setting("diskSpaceCleanForciblyRatio").unwrap_or(NEARLY_FULL_PERCENT)),
+                full: self.setting("diskSpaceWarningLevelRatio").unwrap_or(FULL_PERCENT),
+            };
+            let used_ratio = runtime.disk_used_ratio()?.max(runtime.get("consumeQueueDiskRatio").unwrap_or(0.0));
+            Some(thresholds.judge(used_ratio, runtime.get(runtime_key::IS_WITHIN_DISK_SHARE) == Some(true)))
+        })
+    }
+
+    /// Returns why a master says that it rejects sends.
+    fn send_refusal(&self) -> Option<&str> {
+        let reason = self.runtime.as_ref().ok()?.0.get(runtime_key::SEND_REFUSAL)?;
+        (self.broker.is_master() && !reason.is_empty()).then_some(reason)
+    }
+
+    pub(super) fn rejects_sends(&self) -> bool {
+        self.send_refusal().is_some() || self.disk().is_some_and(|disk| disk.rejects_sends())
+    }
+
+    pub(super) fn check_capacity(&self) -> Option<Finding> {
+        describe_capacity(self.disk(), self.send_refusal(), self, Subject::from(&self.broker))
+    }
+}
+
+/// Warns of disks that are filling up. Replicas on one host that report the same share one warning.
+pub(super) fn disk_warnings(reports: &[Report]) -> Vec<Finding> {
+    let mut by_disk: BTreeMap<_, Vec<&Report>> = BTreeMap::new();
+    for report in reports.iter().filter(|report| !report.rejects_sends()) {
+        let Some(disk) = report.disk() else { continue };
+        by_disk.entry((report.broker.host(), describe_usage(disk))).or_default().push(report);
+    }
+    let warn = |reports: Vec<&Report>| match reports.split_first()? {
+        (only, []) => only.check_capacity(),
+        (first, others) => {
+            let replicas = format!("{first} and {}", count(others.len() as u64, "other replica"));
+            let host = first.cluster_host.as_ref().map_or(first.broker.host(), |host| &host.name);
+            describe_capacity(first.disk(), None, &replicas, Subject::Machine(host.to_owned()))
+        }
+    };
+    by_disk.into_values().filter_map(warn).collect()
+}
+
+/// Describes why `replica` rejects sends, or else warns of its disk. Only a master has a `send_refusal`.
+pub fn describe_capacity(
+    disk: Option<DiskState>,
+    send_refusal: Option<&str>,
+    replica: &dyn Display,
+    subject: Subject,
+) -> Option<Finding> {
+    let description = disk.and_then(describe_usage).map(|usage| format!("the disk of {replica} is {usage}"));
+    Some(if disk.is_some_and(|disk| disk.rejects_sends()) {
+        Finding::problem(subject, description?)
+    } else if let Some(reason) = send_refusal {
+        Finding::problem(subject, format!("{replica} accepts no messages, because {reason}"))
+    } else {
+        Finding { is_disk_warning: true, ..Finding::warning(subject, description?) }
+    })
+}
+
+fn describe_usage(disk: DiskState) -> Option<String> {
+    let consequence = match disk.level {
+        DiskLevel::Normal => return None,
+        DiskLevel::Filling => "which is above diskMaxUsedSpaceRatio",
+        _ if disk.is_within_share => "although this broker is within its share",
+        DiskLevel::NearlyFull => "so messages are deleted before they expire",
+        DiskLevel::Full => "so it accepts no messages",
+    };
+    Some(format!("{:.0}% full, {consequence}", 100.0 * disk.used_ratio))
+}

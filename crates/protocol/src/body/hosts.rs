@@ -1,0 +1,23 @@
+//! The hosts of a cluster file, by which admin tools name a host that is down.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// If GET_PROCESS_STATUS has this field, the body of its response is an array of [`ListedHost`].
+pub const LIST_HOSTS_FIELD: &str = "listHosts";
+
+/// In the response to GET_PROCESS_STATUS, the version of the program. It is absent before 0.1.4.
+pub const RELEASE_FIELD: &str = "release";
+
+/// One entry of `[hosts]`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ListedHost {
+    /// The IP address or DNS name, as it appears before a port.
+    pub address: String,
+    /// The host's name.
+    pub name: String,
+    /// The advertised `host:port` of each replica, by broker name.
+    pub replicas: BTreeMap<String, String>,
+}
