@@ -88,7 +88,8 @@ const checks = {
   async slaveBehind(lag) {
     await openTab('Brokers');
     await see('.health li', 'only 0 of the 1 slaves of a are in sync');
-    await see('table.brokers tr.error', lag);
+    await see('table.brokers tr.warning', lag);
+    await see('table.brokers tr.ok', /^a#0.*masterserving/);
     await openTab('Overview', 'This container');
     await see('.health li', '0 of 1 replicas are in sync');
     await see('table.brokers tr.warning', lag);
@@ -145,9 +146,11 @@ const checks = {
     await see('.health li', 'group billing is missing on b');
     await see('.tile.incoming .value', /^[1-9]/);
     await see('.tile.lag .value', '1,200');
+    await see('table.topics tr', /^orders2 timers1,200/);
+    await openTab('Brokers');
     await see('table.brokers tr', /^a#0.*master.*2 timers/);
     await see('table.brokers tr', /^a#1.*localslave/);
-    await see('table.topics tr', /^orders2 timers1,200/);
+    await openTab('Overview');
   },
 
   async laggingGroupWithoutConsumers() {
@@ -199,14 +202,32 @@ const checks = {
   },
 
   async deadMachine() {
-    await see('.health.error', /1 problem1 of 3 brokers serving.*127\.0\.0\.1servers on this machine are down/);
-    for (const row of [/^b#0.*missing/, /^c#0.*missing/]) await see('table.brokers tr.error', row);
+    await see('.health.error', /Clients cannot use 2 of 3 brokers \(b, c\)1 problem · 1 of 3 brokers serving.*127\.0\.0\.1servers on this machine are down/);
+    for (const name of ['b', 'c']) await see(`table.hosts tr.error [data-title=${name}]`, 'down');
     await see('.tile.lag .value', /^–/);
     // The line ends well before the right edge of the chart.
     await page.waitForFunction(() => {
       const line = document.querySelector('.tile.lag .line').getAttribute('d');
       return Number(line.match(/([\d.]+),[\d.]+$/)?.[1]) < 70;
     });
+  },
+
+  async hostInMaintenance(version) {
+    await see('table.hosts tr.warning', new RegExp(`^c127.*maintenance${version}\\d+ %\\d+ %slaveslave$`));
+    await see('.health.warning li', 'host c is in maintenance');
+  },
+
+  async hostDown() {
+    await see('.health.warning', /^!Clients can send and receive1 problem.*Host c/);
+    await see('table.hosts tr.error', /^c127.*downdown$/);
+    await page.waitForFunction(() => document.querySelectorAll('.replica.ok').length === 4);
+    await openTab('Brokers');
+    await see('table.brokers tr.error:first-child', 'on c');
+    await see('table.brokers tr.ok', 'masterserving');
+  },
+
+  async majorityLost() {
+    await see('.health.error h1', /^Clients cannot send/);
   },
 
   async gapInTheLag() {

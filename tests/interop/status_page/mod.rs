@@ -18,6 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use crate::server::skip_with_java_peer;
+use crate::support::cluster::{Cluster, Mode};
 use crate::support::consumer::Consumer;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::shell::Shell;
@@ -325,4 +326,23 @@ async fn a_large_container_is_shown_in_pages() -> TestResult<()> {
     browser.check("largeLists", json!(null));
     running.stop().await;
     Ok(())
+}
+
+#[test]
+fn the_page_and_status_name_a_host_that_is_down() {
+    let Some(mut browser) = Browser::start() else { return };
+    let builder = Cluster::builder(Mode::Dledger).brokers(&["a", "b"]);
+    let mut cluster = builder.settings("container.masters.route_wait = 0").start();
+    cluster.host("c").run("maintenance on --yes").ok();
+    browser.check("open", json!({ "url": format!("http://{}/", cluster.host("a").http()) }));
+    browser.check("hostInMaintenance", json!(env!("CARGO_PKG_VERSION")));
+
+    cluster.host_mut("c").kill();
+    browser.check("hostDown", Value::Null);
+    let status = cluster.shell().run("status").stdout;
+    assert!(status.starts_with("Clients ") && status.contains("host c (127.0.0.3) are down"), "{status}");
+    assert!(status.lines().any(|line| line.starts_with("c ") && line.trim_end().ends_with("down")), "{status}");
+
+    cluster.host_mut("b").kill();
+    browser.check("majorityLost", Value::Null);
 }

@@ -40,6 +40,7 @@
 
 /**
  * @typedef {object} ClusterFacts
+ * @property {{availability: 'available' | 'impaired' | 'unknown', summary: string}} clients
  * @property {string[]} not_checked
  * @property {number} remote_brokers
  * @property {?string} fullest_broker
@@ -48,6 +49,20 @@
  */
 
 /** @typedef {Summary & ClusterFacts} ClusterOverview */
+
+/** @typedef {{name: string, address: string, role: ?string, state: string, health: Health, problem: ?string}} Replica */
+
+/**
+ * @typedef {object} Host
+ * @property {?string} name
+ * @property {string} address
+ * @property {'up' | 'maintenance' | 'down' | 'unknown'} state
+ * @property {?string} version
+ * @property {?number} cpu_cores
+ * @property {?number} disk_used_ratio
+ * @property {?Health} disk_health
+ * @property {Replica[]} replicas
+ */
 
 /**
  * @typedef {object} ClusterBroker
@@ -58,6 +73,8 @@
  * @property {string} role
  * @property {string} state
  * @property {Health} health
+ * @property {Health} replica_health
+ * @property {?string} host
  * @property {?string} display_name
  * @property {?number} in_per_second
  * @property {?number} out_per_second
@@ -199,6 +216,7 @@
  *   clients: Page<Client & {brokers: number}>,
  *   config: Configuration,
  *   'cluster/overview': ClusterOverview,
+ *   'cluster/hosts': Page<Host>,
  *   'cluster/brokers': Page<ClusterBroker>,
  *   'cluster/topics': Page<Topic>,
  *   'cluster/topic': TopicDetails,

@@ -66,12 +66,25 @@ function problemItem({ health, kind, subject, description }) {
   /** @type {Record<string, string>} */
   const links = {
     broker: link('container/brokers', { q: subject }),
-    machine: link('brokers', { q: subject }),
+    machine: link('overview'),
     broker_name: link('broker', { name: subject }),
     group: link('group', { name: subject }),
   };
   const href = links[kind] ?? false;
-  return html('li', {}, html('a', { class: `state ${health}`, href }, subject), span('', description));
+  const label = kind === 'machine' ? `Host ${subject}` : subject;
+  return html('li', {}, html('a', { class: `state ${health}`, href }, label), span('', description));
+}
+
+/**
+ * The banner of the cluster is red only if clients are affected, or may be.
+ *
+ * @param {Health | 'idle'} health
+ * @param {?ClusterOverview} cluster
+ */
+function bannerTone(health, cluster) {
+  const availability = cluster?.clients.availability;
+  if (availability === 'impaired') return 'error';
+  return availability === 'available' && health === 'error' ? 'warning' : health;
 }
 
 /**
@@ -93,16 +106,19 @@ function showHealth(route, { container, cluster }, notChecked) {
   }
   const reachable = nameServers.filter((server) => server.reachable).length;
   const scope = cluster ? '' : ' in this container';
+  const isUncertain = problemCount === 0 && notChecked.length > 0;
+  const allClear = isUncertain ? 'No problems found' : 'Healthy';
+  const verdict = problemCount > 0 ? format.plural(problemCount, 'problem') : allClear;
   const facts = [
+    cluster && verdict,
     `${overview.brokers_serving} of ${format.plural(overview.brokers, 'broker')} serving${scope}`,
     nameServers.length > 0 && `${reachable} of ${format.plural(nameServers.length, 'NameServer')} reachable`,
     container.controller,
   ];
-  const isUncertain = problemCount === 0 && notChecked.length > 0;
-  const verdict = isUncertain ? 'No problems found' : 'Healthy';
-  const headline = problemCount > 0 ? format.plural(problemCount, 'problem') : verdict;
+  const headline = cluster?.clients.summary ?? verdict;
+  const tone = bannerTone(isUncertain ? 'idle' : health, cluster);
   const list = items.length > 0 ? [html('ul', {}, ...items)] : [];
-  show('health', healthPanel(isUncertain ? 'idle' : health, headline, facts.filter(Boolean).join(' · '), ...list));
+  show('health', healthPanel(tone, headline, facts.filter(Boolean).join(' · '), ...list));
   show('connection', span('state ok', location.host));
   const about = `mqcontainer ${container.version} · up ${format.duration(container.uptime_ms)}`;
   show('footer', span('', `${about} · checked ${format.duration(overview.age_ms)} ago`));

@@ -93,14 +93,14 @@ export const BROKERS = {
   empty: 'No broker is registered.',
   defaultSort: 'health',
   fetch: (parameters) => get('cluster/brokers', parameters),
-  tone: (broker) => broker.health,
+  tone: (broker) => broker.replica_health,
   columns: [
     {
       title: 'Broker',
       sort: 'name',
-      cell: ({ name, id, address, display_name }) => [
+      cell: ({ name, id, host, address, display_name }) => [
         nameLink('broker', name),
-        span('id', `#${id}`),
+        span('id', host ? `on ${host}` : `#${id}`),
         span('address', address),
         display_name && html('a', { class: 'id here', href: link('container/brokers', { q: display_name }) }, 'local'),
       ],
@@ -109,7 +109,7 @@ export const BROKERS = {
     {
       title: 'State',
       sort: 'health',
-      cell: ({ state, health }) => {
+      cell: ({ state, replica_health: health }) => {
         const isDegraded = state === 'serving' && health !== 'ok';
         return span(`state ${state === 'denied' ? 'idle' : health}`, isDegraded ? 'degraded' : state);
       },

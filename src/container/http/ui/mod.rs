@@ -7,7 +7,7 @@ use mqcontainer_observe::http::{Content, HttpResponse};
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, media type and content of each file.
-const FILES: [(&str, &str, &str); 17] = [
+const FILES: [(&str, &str, &str); 18] = [
     ("/ui", "text/html; charset=utf-8", include_str!("index.html")),
     ("/ui/style.css", "text/css; charset=utf-8", include_str!("style.css")),
     ("/ui/icon.svg", "image/svg+xml", include_str!("icon.svg")),
@@ -18,6 +18,7 @@ const FILES: [(&str, &str, &str); 17] = [
     ("/ui/format.js", JAVASCRIPT, include_str!("format.js")),
     ("/ui/cells.js", JAVASCRIPT, include_str!("cells.js")),
     ("/ui/details.js", JAVASCRIPT, include_str!("details.js")),
+    ("/ui/hosts.js", JAVASCRIPT, include_str!("hosts.js")),
     ("/ui/lists.js", JAVASCRIPT, include_str!("lists.js")),
     ("/ui/body.js", JAVASCRIPT, include_str!("body.js")),
     ("/ui/messages.js", JAVASCRIPT, include_str!("messages.js")),

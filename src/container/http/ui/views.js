@@ -6,6 +6,7 @@ import { areaChart, meter } from './chart.js';
 import { brokerView, groupView, topicView } from './details.js';
 import { div, html, span } from './dom.js';
 import * as format from './format.js';
+import { hostsCard } from './hosts.js';
 import * as lists from './lists.js';
 import { messagesView, messageView } from './messages.js';
 import { card, listView, searchField, summary } from './table.js';
@@ -93,12 +94,16 @@ function tiles({ container, cluster, samples }) {
 
 /** @type {View['render']} */
 async function overviewView(_route, context) {
-  const [brokers, groups, topics] = await Promise.all(
-    context.cluster
-      ? [summary(lists.BROKERS), summary(lists.GROUPS), summary(lists.TOPICS)]
-      : [summary(lists.LOCAL_BROKERS), summary(lists.LOCAL_GROUPS), summary(lists.LOCAL_TOPICS)],
-  );
-  return [tiles(context), brokers, div('columns', groups, topics)];
+  if (!context.cluster) {
+    const [brokers, groups, topics] = await Promise.all([
+      summary(lists.LOCAL_BROKERS),
+      summary(lists.LOCAL_GROUPS),
+      summary(lists.LOCAL_TOPICS),
+    ]);
+    return [tiles(context), brokers, div('columns', groups, topics)];
+  }
+  const [hosts, groups, topics] = await Promise.all([hostsCard(), summary(lists.GROUPS), summary(lists.TOPICS)]);
+  return [tiles(context), hosts, div('columns', groups, topics)];
 }
 
 /** @param {Route} route */
