@@ -52,6 +52,7 @@ mod interop {
     pub mod go;
     pub mod group_limits;
     pub mod grpc;
+    pub mod host_alerts;
     pub mod java_4;
     pub mod java_namesrv;
     pub mod light_queues;

@@ -1,106 +1,324 @@
-# Alerting rules for mqcontainer. Each alert resolves when its cause is gone, and "for" suppresses brief spikes.
-# A critical alert means that clients fail or messages are lost, now or soon. A warning can wait for working hours.
+# Alerting rules for mqcontainer, described in docs/reference/alerts.md. A critical alert means that clients fail or data
+# is at risk. A warning can wait for working hours.
+#
+# A rule leaves out what another one reports, so that one cause gives one alert. Keep the rules in one group and in this
+# order, because later ones read the results of earlier ones.
 groups:
   - name: mqcontainer
     rules:
-      - alert: ContainerGone
-        expr: up{job="mqcontainer"} == 0
-        for: 1m
-        labels:
-          severity: critical
-        annotations:
-          summary: "{{ $labels.instance }} cannot be scraped, so its brokers are not monitored"
+      # The first three rules refer to themselves, to remember a container for as long as it cannot be scraped.
+      - record: mqcontainer:host
+        expr: >-
+          max by (job, instance, host_name) (mqcontainer_host_info)
+          or (mqcontainer:host and on (job, instance) up == 0)
+
+      - record: mqcontainer:maintenance
+        expr: >-
+          max by (job, instance) (mqcontainer_maintenance)
+          or (mqcontainer:maintenance and on (job, instance) up == 0)
+
+      - record: mqcontainer:replica_up
+        expr: >-
+          max by (job, instance, cluster, node_id, broker_id) (mqcontainer_broker_up)
+          or (0 * mqcontainer:replica_up and on (job, instance) up == 0)
+
+      - record: mqcontainer:replica_down
+        expr: mqcontainer:replica_up == 0
+
+      # The broker names without a master that accepts messages. Only a master exports mqcontainer_replicas_expected. If
+      # none is scraped, a connected slave shows that one runs.
+      - record: mqcontainer:broker_unavailable
+        expr: >-
+          group by (cluster, node_id) (mqcontainer:replica_up)
+          unless on (cluster, node_id) (mqcontainer_broker_up == 1 and mqcontainer_replicas_expected)
+          unless on (cluster, node_id) (mqcontainer_following == 1 unless on (cluster, node_id) mqcontainer_replicas_expected)
+
+      # The broker names whose replicas or scrape targets were all removed.
+      - record: mqcontainer:broker_gone
+        expr: >-
+          group by (cluster, node_id) (last_over_time(mqcontainer_broker_up[1d]))
+          unless on (cluster, node_id) mqcontainer:replica_up
 
       # A process that is back before the next scrape never appears to be down.
-      - alert: ContainerRestarting
-        expr: changes(process_start_time_seconds{job="mqcontainer"}[15m]) >= 3
+      - record: mqcontainer:unplanned_restarts
+        expr: >-
+          changes(process_start_time_seconds{job="mqcontainer"}[15m]) >= 3
+          unless on (job, instance) max_over_time(mqcontainer_maintenance[15m]) == 1
+
+      # Releases before 0.1.4 export no level, so the default thresholds apply to them.
+      - record: mqcontainer:disk_level
+        expr: >-
+          mqcontainer_disk_level
+          or (mqcontainer_disk_used_ratio > bool 0.75) + (mqcontainer_disk_used_ratio > bool 0.85) + (mqcontainer_disk_used_ratio > bool 0.9)
+
+      - alert: DiskNearlyFull
+        expr: max by (job, instance) (mqcontainer:disk_level) >= 2
+        for: 5m
         labels:
           severity: critical
+          host_name: &host_name '{{ with printf "mqcontainer:host{instance=%q}" $labels.instance | query }}{{ . | first | label "host_name" }}{{ end }}'
         annotations:
-          summary: "{{ $labels.instance }} has restarted {{ $value }} times in 15 minutes; read its log, and check its memory limit"
+          summary: >-
+            {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
+            has a disk so full that brokers {{ if ge $value 3.0 }}reject{{ else }}delete unexpired{{ end }} messages; add space
 
-      - alert: NoNameServer
-        expr: max without (nameserver) (mqcontainer_nameserver_reachable) == 0
-        for: 1m
-        labels:
-          severity: critical
-        annotations:
-          summary: "{{ $labels.instance }} reaches no NameServer, so new clients cannot find its brokers"
-
-      - alert: NameServerUnreachable
-        expr: mqcontainer_nameserver_reachable == 0
+      - alert: BrokerAboveDiskShare
+        expr: mqcontainer_store_used_bytes > mqcontainer_store_share_bytes and mqcontainer:disk_level == 1
         for: 5m
         labels:
           severity: warning
+          host_name: *host_name
         annotations:
-          summary: "{{ $labels.instance }} cannot reach the NameServer {{ $labels.nameserver }}"
+          summary: "{{ $labels.node_id }} on {{ $labels.instance }} uses {{ $value | humanize1024 }}B, more than its share of a disk that is filling up, so it will be the first to delete unexpired messages"
 
-      - alert: BrokersNotRegistered
-        expr: mqcontainer_nameserver_registered_brokers == 0 and mqcontainer_nameserver_reachable == 1 and on (job, instance) mqcontainer_broker_up == 1
-        for: 5m
+      - alert: DiskFilling
+        expr: >-
+          max by (job, instance) (mqcontainer:disk_level) == 1
+          unless on (job, instance) ALERTS{alertname="BrokerAboveDiskShare"}
+        for: 15m
+        labels:
+          severity: warning
+          host_name: *host_name
+        annotations:
+          summary: >-
+            {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
+            has a disk above diskMaxUsedSpaceRatio; add space before its brokers delete unexpired messages
+
+      - alert: StoreAtMaxSize
+        expr: count by (cluster, node_id) (mqcontainer_store_used_bytes >= mqcontainer_store_max_bytes)
+        for: 15m
         labels:
           severity: critical
         annotations:
-          summary: "The NameServer {{ $labels.nameserver }} responds, but has registered no broker of {{ $labels.instance }}; the container's log gives the reason"
-
-      - alert: BrokerRestarting
-        expr: changes(mqcontainer_broker_restarts_total[15m]) >= 3
-        labels:
-          severity: critical
-        annotations:
-          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} keeps failing and restarting; its log gives the reason"
+          summary: "{{ $labels.node_id }} stays at limits.max_store_size, so it rejects messages or cannot delete its oldest files"
 
       - alert: BrokerDown
-        expr: mqcontainer_broker_up == 0
+        expr: >-
+          count by (cluster) (
+            mqcontainer:broker_unavailable
+            unless on (cluster, node_id) (
+              mqcontainer:disk_level == 3 and mqcontainer_replicas_expected
+              and on (job, instance) ALERTS{alertname="DiskNearlyFull", alertstate="firing"}
+            )
+            unless on (cluster, node_id) ALERTS{alertname="StoreAtMaxSize", alertstate="firing"}
+          )
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} is down; /readyz gives the reason"
+          summary: >-
+            Clients cannot send to these brokers of {{ $labels.cluster }}:
+            {{- range printf "mqcontainer:broker_unavailable{cluster=%q}" $labels.cluster | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}.
+            {{- range printf "up == 0 and on (job, instance) mqcontainer:replica_up{cluster=%q}" $labels.cluster | query | sortByLabel "instance" }}
+            {{ range printf "mqcontainer:host{instance=%q}" .Labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ .Labels.instance }} is down.
+            {{- end }} Run mqcontainer status
 
+      # A single broker keeps its label node_id, so that a silence for it hides no other.
       - alert: BrokerGone
-        expr: max by (cluster, node_id, broker_id) (last_over_time(mqcontainer_broker_up[1d])) unless max by (cluster, node_id, broker_id) (mqcontainer_broker_up)
+        expr: >-
+          count by (cluster) (mqcontainer:broker_gone) > 1
+          or on (cluster) mqcontainer:broker_gone
         for: 2m
         labels:
           severity: critical
         annotations:
           summary: >-
-            {{ $labels.node_id }} {{ $labels.broker_id }} has disappeared from
-            {{- $broker := printf "{cluster=%q,node_id=%q,broker_id=%q}" $labels.cluster $labels.node_id $labels.broker_id }}
-            {{- range printf "count by (instance) (last_over_time(mqcontainer_broker_up%s[1d]))" $broker | query | sortByLabel "instance" }} {{ .Labels.instance }}{{ end }}.
-            The alert resolves after a day; silence it if the broker was removed on purpose
+            These brokers have disappeared from {{ $labels.cluster }}:
+            {{- range printf "mqcontainer:broker_gone{cluster=%q}" $labels.cluster | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}.
+            The alert resolves after a day; silence it if they were removed on purpose
 
-      - alert: DiskNearlyFull
-        expr: mqcontainer_disk_used_ratio > 0.85
-        for: 5m
-        labels:
-          severity: critical
-        annotations:
-          summary: "The disk of {{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} is {{ $value | humanizePercentage }} full; at 90% the brokers above their share reject messages"
-
-      - alert: BrokerAboveDiskShare
-        expr: mqcontainer_store_used_bytes > mqcontainer_store_share_bytes and mqcontainer_disk_used_ratio > 0.8
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} uses {{ $value | humanize1024 }}B, more than its share of a nearly full disk; from 85% it deletes unexpired messages"
-
-      - alert: StoreAtMaxSize
-        expr: mqcontainer_store_used_bytes >= mqcontainer_store_max_bytes
-        for: 15m
-        labels:
-          severity: critical
-        annotations:
-          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} stays at limits.max_store_size, so it rejects messages or cannot delete its oldest files"
-
-      - alert: FilesDamaged
-        expr: max by (cluster, node_id, broker_id, instance) (mqcontainer_store_damaged_files) > 0
+      - alert: NoProxy
+        expr: >-
+          group by (job, cluster) (last_over_time(rocketmq_proxy_up[1d]) and on (job, instance) up == 0)
+          unless on (job, cluster) rocketmq_proxy_up
+          unless on (cluster) mqcontainer:broker_unavailable
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} cannot read part of its commit log or is rebuilding files, so readers wait; check its disk and start any absent replica"
+          summary: "Every Proxy of {{ $labels.cluster }} is down, so its clients fail"
+
+      # Restarts are critical only if they interrupt a master.
+      - alert: ContainerRestarting
+        expr: >-
+          mqcontainer:unplanned_restarts
+          and on (job, instance) last_over_time(mqcontainer_replicas_expected[5m])
+        labels:
+          severity: critical
+          host_name: *host_name
+        annotations: &container_restarting
+          summary: >-
+            {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
+            has restarted {{ $value }} times in 15 minutes; read its log, and check its memory limit
+
+      - alert: ContainerRestarting
+        expr: >-
+          mqcontainer:unplanned_restarts
+          unless on (job, instance) last_over_time(mqcontainer_replicas_expected[5m])
+        labels:
+          severity: warning
+          host_name: *host_name
+        annotations: *container_restarting
+
+      - alert: BrokerRestarting
+        expr: >-
+          count by (job, instance) (
+            changes(mqcontainer_broker_restarts_total[15m]) >= 3 and last_over_time(mqcontainer_replicas_expected[5m])
+          )
+        labels:
+          severity: critical
+          host_name: *host_name
+        annotations: &broker_restarting
+          summary: >-
+            {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
+            has brokers that keep failing and restarting; its log gives the reason
+
+      - alert: BrokerRestarting
+        expr: >-
+          count by (job, instance) (changes(mqcontainer_broker_restarts_total[15m]) >= 3 unless on (cluster, node_id) mqcontainer:broker_unavailable)
+          unless on (job, instance) ALERTS{alertname="BrokerRestarting", severity="critical"}
+        labels:
+          severity: warning
+          host_name: *host_name
+        annotations: *broker_restarting
+
+      # This covers an outage that began while Prometheus was not running.
+      - alert: ContainerGone
+        expr: >-
+          max by (job) (up{job="mqcontainer"}) == 0
+          unless on (job) mqcontainer:replica_up
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No container of the job {{ $labels.job }} can be scraped"
+
+      - alert: ContainerGone
+        expr: >-
+          up{job="mqcontainer"} == 0
+          and on (job) up == 1
+          unless on (job, instance) (mqcontainer:maintenance == 1 or mqcontainer:unplanned_restarts)
+          unless on (job, instance) (mqcontainer:replica_down and on (cluster, node_id) mqcontainer:broker_unavailable)
+        for: 1m
+        labels:
+          severity: warning
+          host_name: *host_name
+        annotations:
+          summary: >-
+            {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
+            is down or cannot be scraped
+
+      - alert: MaintenanceForgotten
+        expr: mqcontainer:maintenance == 1
+        for: 1h
+        labels:
+          severity: warning
+          host_name: *host_name
+        annotations:
+          summary: >-
+            {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
+            has been in maintenance for over an hour; start it if it is stopped, and run mqcontainer maintenance off
+
+      - alert: ReplicaDown
+        expr: >-
+          count by (job, instance) (mqcontainer_broker_up == 0 unless on (cluster, node_id) mqcontainer:broker_unavailable)
+          unless on (job, instance) (mqcontainer_maintenance == 1 or ALERTS{alertname=~"BrokerRestarting|ContainerRestarting"})
+        for: 5m
+        labels:
+          severity: warning
+          host_name: *host_name
+        annotations:
+          summary: >-
+            {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
+            has replicas that are down, while their masters serve:
+            {{- range printf "count by (node_id) (mqcontainer:replica_down{instance=%q})" $labels.instance | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}.
+            Its /readyz gives the reason
+
+      # Replicas that are down or have a full disk are reported above.
+      - alert: ReplicaBehind
+        expr: >-
+          count by (cluster) (
+            mqcontainer_replicas_in_sync < mqcontainer_replicas_expected
+            unless mqcontainer_replicas_expected - mqcontainer_replicas_in_sync
+              <= on (cluster, node_id) group_left () count by (cluster, node_id) (mqcontainer:replica_down or on (job, instance, node_id, broker_id) mqcontainer:disk_level == 3)
+            unless on (cluster, node_id) mqcontainer:broker_unavailable
+          )
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            These brokers of {{ $labels.cluster }} have too few in-sync replicas:
+            {{- range printf "count by (node_id) (mqcontainer_replicas_in_sync{cluster=%q} < mqcontainer_replicas_expected)" $labels.cluster | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}.
+            mqcontainer status shows which ones lag
+
+      - alert: ControllerUnreachable
+        expr: count by (cluster) (mqcontainer_controller_reachable == 0 unless on (cluster, node_id) mqcontainer:broker_unavailable)
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Brokers of {{ $labels.cluster }} reach no Controller that leads, so no failover is possible; run mqcontainer status"
+
+      - alert: NoNameServer
+        expr: count by (job) (max by (job, instance) (mqcontainer_nameserver_reachable) == 0)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            These containers reach no NameServer, so new clients cannot find their brokers:
+            {{- range printf "max by (instance) (mqcontainer_nameserver_reachable{job=%q}) == 0" $labels.job | query | sortByLabel "instance" }} {{ .Labels.instance }}{{ end }}
+
+      # A container of the same cluster that is down has probably taken the NameServer with it.
+      - alert: NameServerUnreachable
+        expr: >-
+          count by (job, nameserver) (mqcontainer_nameserver_reachable == 0 and on (job, instance) mqcontainer_nameserver_reachable == 1)
+          unless on (job, nameserver) (last_over_time(mqcontainer_nameserver_registered_brokers[1d]) and on (job, instance) up == 0)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The NameServer {{ $labels.nameserver }} cannot be reached from
+            {{- range printf "mqcontainer_nameserver_reachable{nameserver=%q} == 0" $labels.nameserver | query | sortByLabel "instance" }} {{ .Labels.instance }}{{ end }}
+
+      - alert: BrokersNotRegistered
+        expr: count by (job) (mqcontainer_nameserver_registered_brokers == 0 and mqcontainer_nameserver_reachable == 1 and on (job, instance) mqcontainer_broker_up == 1)
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            A NameServer responds, but has registered no broker of these containers, whose logs give the reason:
+            {{- range printf "count by (instance) (mqcontainer_nameserver_registered_brokers{job=%q} == 0 and mqcontainer_nameserver_reachable == 1 and on (instance) mqcontainer_broker_up == 1)" $labels.job | query | sortByLabel "instance" }} {{ .Labels.instance }}{{ end }}
+
+      # One invalid message is enough for this alert. It leaves out the sends that an outage or a failover rejects.
+      - alert: SendsFailing
+        expr: >-
+          count by (cluster, reason) (
+            increase(mqcontainer_sends_refused_total[5m]) > 0
+            unless (
+              mqcontainer_sends_refused_total{reason="not_available"}
+              and on (cluster, node_id) last_over_time(mqcontainer:replica_down[6m])
+            )
+          )
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Brokers of {{ $labels.cluster }} are rejecting messages: {{ $labels.reason }}"
+
+      - alert: FilesDamaged
+        expr: count by (job, instance) (mqcontainer_store_damaged_files > 0)
+        for: 1m
+        labels:
+          severity: critical
+          host_name: *host_name
+        annotations:
+          summary: >-
+            {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
+            cannot read part of a commit log or is rebuilding files, so readers wait; check its disk and start any absent replica
 
       # The causes of the next four alerts outlast a restart. "mqcontainer broker clear-findings" ends them.
       - alert: RecordsDamaged
@@ -108,51 +326,68 @@ groups:
         for: 1m
         labels:
           severity: critical
+          host_name: *host_name
         annotations:
-          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} has damaged records that no replica has repaired; start any absent replica and run mqcontainer broker verify {{ $labels.node_id }}, or accept the loss with mqcontainer broker clear-findings {{ $labels.node_id }}"
+          summary: "{{ $labels.node_id }} on {{ $labels.instance }} has damaged records that no replica has repaired; start any absent replica and run mqcontainer broker verify {{ $labels.node_id }}, or accept the loss with mqcontainer broker clear-findings {{ $labels.node_id }}"
 
       - alert: RecordsRepaired
         expr: mqcontainer_store_repaired_records > 0
         labels:
           severity: warning
+          host_name: *host_name
         annotations:
-          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} has repaired damaged records; check its disk, run mqcontainer broker verify {{ $labels.node_id }}, then mqcontainer broker clear-findings {{ $labels.node_id }}"
+          summary: "{{ $labels.node_id }} on {{ $labels.instance }} has repaired damaged records; check its disk, run mqcontainer broker verify {{ $labels.node_id }}, then mqcontainer broker clear-findings {{ $labels.node_id }}"
 
       - alert: MessagesQuarantined
-        expr: mqcontainer_store_quarantined_messages > 0
+        expr: count by (job, instance) (mqcontainer_store_quarantined_messages > 0)
         labels:
           severity: critical
+          host_name: *host_name
         annotations:
-          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} has quarantined messages that may have been acknowledged; send them again from the directory that mqcontainer status names, then run mqcontainer broker clear-findings {{ $labels.node_id }}"
+          summary: >-
+            {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
+            has quarantined messages that may have been acknowledged; send them again from the directories that
+            mqcontainer status names, then run mqcontainer broker clear-findings for
+            {{- range printf "count by (node_id) (mqcontainer_store_quarantined_messages{instance=%q} > 0)" $labels.instance | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}
 
       - alert: UnexpiredFilesDeleted
-        expr: mqcontainer_store_unexpired_files_deleted > 0
+        expr: count by (job, instance) (mqcontainer_store_unexpired_files_deleted > 0)
         labels:
           severity: critical
+          host_name: *host_name
         annotations:
-          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} has deleted unexpired messages because its disk was nearly full; add space or shorten the retention, then run mqcontainer broker clear-findings {{ $labels.node_id }}"
+          summary: >-
+            {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
+            has deleted unexpired messages because its disk was nearly full; add space or shorten the retention, then run
+            mqcontainer broker clear-findings for
+            {{- range printf "count by (node_id) (mqcontainer_store_unexpired_files_deleted{instance=%q} > 0)" $labels.instance | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}
 
       - alert: LagGrowing
-        expr: max by (cluster, node_id, consumer_group, topic) (delta(rocketmq_consumer_lag_messages[10m])) >= 0 and max by (cluster, node_id, consumer_group, topic) (rocketmq_consumer_lag_messages) > 1000
+        expr: count by (cluster, consumer_group) (max by (cluster, node_id, consumer_group, topic) (delta(rocketmq_consumer_lag_messages[10m])) >= 0 and max by (cluster, node_id, consumer_group, topic) (rocketmq_consumer_lag_messages) > 1000)
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.consumer_group }} lags on {{ $labels.topic }} of {{ $labels.node_id }} and is not catching up
-            {{- $group := printf "{cluster=%q,node_id=%q,consumer_group=%q}" $labels.cluster $labels.node_id $labels.consumer_group }}
+            {{ $labels.consumer_group }} lags and is not catching up
+            {{- $group := printf "{cluster=%q,consumer_group=%q}" $labels.cluster $labels.consumer_group }}
             {{- if printf "mqcontainer_consumer_paused%s == 1" $group | query }}; the group is paused
             {{- else if printf "mqcontainer_consumer_max_rate%s" $group | query }}; the group has a maximum rate
             {{- end }}
 
-      # A quiet topic never reaches the threshold of LagGrowing. TOOLS_CONSUMER only records which dead letters were resent.
+      # A quiet topic never reaches the threshold of LagGrowing. TOOLS_CONSUMER only records which dead letters were
+      # resent.
       - alert: MessagesWaiting
-        expr: max by (cluster, node_id, consumer_group, topic) (rocketmq_consumer_lag_latency_milliseconds{is_system="false",consumer_group!="TOOLS_CONSUMER"}) / 1000 > 10 * 60 unless on (cluster, node_id, consumer_group) mqcontainer_consumer_paused == 1
+        expr: >-
+          max by (cluster, consumer_group) (
+            rocketmq_consumer_lag_latency_milliseconds{is_system="false",consumer_group!="TOOLS_CONSUMER"} / 1000 > 10 * 60 unless on (cluster, node_id, consumer_group) mqcontainer_consumer_paused == 1
+          )
+          unless on (cluster, consumer_group) ALERTS{alertname="LagGrowing", alertstate="firing"}
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "A message of {{ $labels.topic }} on {{ $labels.node_id }} has waited {{ $value | humanizeDuration }} for {{ $labels.consumer_group }}; check its consumers, or delete the group if it is unused"
+          summary: "A message has waited {{ $value | humanizeDuration }} for {{ $labels.consumer_group }}; check its consumers, or delete the group if it is unused"
 
       - alert: DeadLettersGrowing
         expr: sum by (cluster, consumer_group) (increase(rocketmq_send_to_dlq_messages_total[1h])) >= 10 and sum by (cluster, consumer_group) (increase(rocketmq_send_to_dlq_messages_total[15m])) > 0
@@ -170,38 +405,13 @@ groups:
         annotations:
           summary: "{{ $labels.consumer_group }} is paused, and retention continues to delete its messages; mqcontainer group resume ends the pause"
 
-      - alert: ReplicaBehind
-        expr: mqcontainer_replicas_in_sync < mqcontainer_replicas_expected
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} has too few in-sync replicas; mqcontainer_replica_lag_bytes shows which one lags"
-
-      # One invalid message is enough for this alert. BrokerDown reports a master that rejects all messages.
-      - alert: SendsFailing
-        expr: increase(mqcontainer_sends_refused_total[5m]) > 0
-        for: 1m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} is rejecting messages: {{ $labels.reason }}"
-
-      - alert: ControllerUnreachable
-        expr: mqcontainer_controller_reachable == 0
-        for: 1m
-        labels:
-          severity: critical
-        annotations:
-          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} reaches no Controller that leads, so no failover is possible"
-
       - alert: BrokerReadOnly
-        expr: rocketmq_broker_permission == 4
+        expr: count by (cluster, node_id) (rocketmq_broker_permission == 4)
         for: 1h
         labels:
           severity: warning
         annotations:
-          summary: "The brokerPermission of {{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} is read-only, so producers avoid it"
+          summary: "The brokerPermission of {{ $labels.node_id }} is read-only, so producers avoid it"
 
       # Every container reports the next two gauges, at different times. With the minimum, the first to see a repair
       # resolves the alert.
@@ -222,57 +432,71 @@ groups:
           summary: "Definitions differ between the brokers of {{ $labels.cluster }}; mqcontainer doctor lists them"
 
       - alert: ConnectionsRefused
-        expr: increase(mqcontainer_connections_refused_total[5m]) > 0
+        expr: count by (job, instance) (increase(mqcontainer_connections_refused_total[5m]) > 0)
         for: 1m
         labels:
           severity: critical
+          host_name: *host_name
         annotations:
-          summary: "{{ $labels.instance }} refuses new clients; raise limits.connections and the limit of open files"
+          summary: >-
+            {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
+            refuses new clients; raise limits.connections and the limit of open files
 
       - alert: CertificateExpiring
         expr: mqcontainer_tls_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         for: 1m
         labels:
           severity: warning
+          host_name: *host_name
         annotations:
           summary: "A certificate in {{ $labels.file }} on {{ $labels.instance }} expires within 30 days"
 
       - alert: ArchiveFailing
-        expr: mqcontainer_archive_failing == 1
+        expr: count by (cluster) (mqcontainer_archive_failing == 1)
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: "The archive of {{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} is failing, so its disk fills up and archived messages may be unreadable; mqcontainer status gives the reason"
+          summary: "Archives of {{ $labels.cluster }} are failing, so disks fill up and archived messages may be unreadable; mqcontainer status gives the reason"
 
       - alert: ArchiveDamaged
-        expr: mqcontainer_archive_damaged_objects > 0
+        expr: count by (cluster, node_id) (mqcontainer_archive_damaged_objects > 0)
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "Objects in the archive of {{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} are missing or corrupt; mqcontainer archive verify lists them"
+          summary: "Objects in the archive of {{ $labels.node_id }} are missing or corrupt; mqcontainer archive verify lists them"
 
       - alert: ArchiveDroppedMessages
-        expr: increase(mqcontainer_archive_dropped_files_total[1h]) > 0
+        expr: count by (job, instance) (increase(mqcontainer_archive_dropped_files_total[1h]) > 0)
         labels:
           severity: critical
+          host_name: *host_name
         annotations:
-          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} has deleted unarchived commit log files because its disk was full; add space and repair the archive. The alert resolves after an hour"
+          summary: >-
+            {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
+            has deleted unarchived commit log files because its disk was full; add space and repair the archive.
+            The alert resolves after an hour
 
       # A quiet broker's messages are already old when their file becomes due, so only a backlog that lasts is a problem.
       - alert: ArchiveBehind
-        expr: mqcontainer_archive_oldest_unarchived_age_seconds > 3600
+        expr: count by (cluster) (mqcontainer_archive_oldest_unarchived_age_seconds > 3600) unless on (cluster) ALERTS{alertname="ArchiveFailing", alertstate="firing"}
         for: 30m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} is behind with archiving, so its disk fills up; check the errors and the throughput of its archive"
+          summary: >-
+            These brokers are behind with archiving, so their disks fill up:
+            {{- range printf "count by (node_id) (mqcontainer_archive_oldest_unarchived_age_seconds{cluster=%q} > 3600)" $labels.cluster | query | sortByLabel "node_id" }} {{ .Labels.node_id }}{{ end }}.
+            Check the errors and the throughput of the archive
 
       - alert: ArchiveIncomplete
-        expr: mqcontainer_archive_incomplete == 1
+        expr: count by (job, instance) (mqcontainer_archive_incomplete == 1)
         for: 1h
         labels:
           severity: warning
+          host_name: *host_name
         annotations:
-          summary: "{{ $labels.node_id }} {{ $labels.broker_id }} on {{ $labels.instance }} still lacks a part of its archive, so it cannot serve all archived messages; its log shows why"
+          summary: >-
+            {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
+            still lacks a part of an archive, so it cannot serve all archived messages; its log shows why

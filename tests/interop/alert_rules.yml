@@ -57,12 +57,12 @@ tests:
       - alertname: LagGrowing
         eval_time: 65m
         exp_alerts:
-          - exp_labels: { cluster: c, node_id: a, consumer_group: free, topic: t, severity: warning }
-            exp_annotations: { summary: free lags on t of a and is not catching up }
-          - exp_labels: { cluster: c, node_id: a, consumer_group: paused, topic: t, severity: warning }
-            exp_annotations: { summary: paused lags on t of a and is not catching up; the group is paused }
-          - exp_labels: { cluster: c, node_id: a, consumer_group: slow, topic: t, severity: warning }
-            exp_annotations: { summary: slow lags on t of a and is not catching up; the group has a maximum rate }
+          - exp_labels: { cluster: c, consumer_group: free, severity: warning }
+            exp_annotations: { summary: free lags and is not catching up }
+          - exp_labels: { cluster: c, consumer_group: paused, severity: warning }
+            exp_annotations: { summary: paused lags and is not catching up; the group is paused }
+          - exp_labels: { cluster: c, consumer_group: slow, severity: warning }
+            exp_annotations: { summary: slow lags and is not catching up; the group has a maximum rate }
     promql_expr_test:
       - expr: count by (consumer_group) (ALERTS{alertname="GroupPaused",alertstate="firing"})
         eval_time: 65m
@@ -75,7 +75,11 @@ tests:
   - name: each alert of the archive fires during its cause and resolves afterwards
     interval: 1m
     input_series:
-      - series: mqcontainer_archive_failing
+      - series: mqcontainer_archive_failing{cluster="failing",node_id="a"}
+        values: 1x70 0x70
+      - series: mqcontainer_archive_oldest_unarchived_age_seconds{cluster="failing",node_id="a"}
+        values: 3000+60x70 0x70
+      - series: mqcontainer_archive_failing{cluster="failing",node_id="b"}
         values: 1x70 0x70
       - series: mqcontainer_archive_damaged_objects
         values: 2x70 0x70
@@ -88,9 +92,9 @@ tests:
       # None of these is a problem: a failure that passes, an old file that is archived soon, and a steady young backlog.
       - series: mqcontainer_archive_failing{node_id="recovers"}
         values: 0x62 1x3 0x70
-      - series: mqcontainer_archive_oldest_unarchived_age_seconds{node_id="quiet"}
+      - series: mqcontainer_archive_oldest_unarchived_age_seconds{cluster="quiet"}
         values: 0x55 259200x10 0x70
-      - series: mqcontainer_archive_oldest_unarchived_age_seconds{node_id="busy"}
+      - series: mqcontainer_archive_oldest_unarchived_age_seconds{cluster="busy"}
         values: 120x140
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -152,11 +156,11 @@ tests:
       - expr: count by (alertname, node_id) (ALERTS{alertstate="firing"})
         eval_time: 1m
         exp_samples: &findings
-          - { labels: '{alertname="FilesDamaged", node_id="bad-disk"}', value: 1 }
+          - { labels: '{alertname="FilesDamaged"}', value: 1 }
           - { labels: '{alertname="RecordsDamaged", node_id="lost"}', value: 1 }
           - { labels: '{alertname="RecordsRepaired", node_id="repaired"}', value: 1 }
-          - { labels: '{alertname="MessagesQuarantined", node_id="deposed"}', value: 1 }
-          - { labels: '{alertname="UnexpiredFilesDeleted", node_id="full"}', value: 1 }
+          - { labels: '{alertname="MessagesQuarantined"}', value: 1 }
+          - { labels: '{alertname="UnexpiredFilesDeleted"}', value: 1 }
       - expr: count by (alertname, node_id) (ALERTS{alertstate="firing"})
         eval_time: 70m
         exp_samples: *findings
@@ -179,6 +183,8 @@ tests:
         values: 0x35 1x30
       - series: mqcontainer_broker_up{instance="refused"}
         values: 1x65
+      - series: mqcontainer_replicas_expected{instance="refused"}
+        values: 0x65
       # A container without brokers has nothing to register.
       - series: mqcontainer_nameserver_reachable{instance="empty",nameserver="n2"}
         values: 1x65
@@ -188,24 +194,21 @@ tests:
       - alertname: NoNameServer
         eval_time: 30m
         exp_alerts:
-          - exp_labels: { instance: isolated, severity: critical }
+          - exp_labels: { severity: critical }
             exp_annotations:
-              summary: "isolated reaches no NameServer, so new clients cannot find its brokers"
+              summary: "These containers reach no NameServer, so new clients cannot find their brokers: isolated"
       - alertname: NameServerUnreachable
         eval_time: 30m
         exp_alerts:
-          - exp_labels: { instance: isolated, nameserver: n1, severity: warning }
+          - exp_labels: { nameserver: n1, severity: warning }
             exp_annotations:
-              summary: "isolated cannot reach the NameServer n1"
-          - exp_labels: { instance: partial, nameserver: n1, severity: warning }
-            exp_annotations:
-              summary: "partial cannot reach the NameServer n1"
+              summary: "The NameServer n1 cannot be reached from isolated partial"
       - alertname: BrokersNotRegistered
         eval_time: 30m
         exp_alerts:
-          - exp_labels: { instance: refused, nameserver: n2, severity: critical }
+          - exp_labels: { severity: critical }
             exp_annotations:
-              summary: "The NameServer n2 responds, but has registered no broker of refused; the container's log gives the reason"
+              summary: "A NameServer responds, but has registered no broker of these containers, whose logs give the reason: refused"
     promql_expr_test:
       - expr: ALERTS
         eval_time: 60m
@@ -218,6 +221,12 @@ tests:
         values: 0x25 1 2 3x40
       - series: process_start_time_seconds{job="mqcontainer",instance="upgraded"}
         values: 0x25 1 2x40
+      - { series: 'process_start_time_seconds{job="mqcontainer",instance="slave"}', values: 0x25 1 2 3x40 }
+      - { series: 'process_start_time_seconds{job="mqcontainer",instance="planned"}', values: 0x25 1 2 3x40 }
+      - { series: 'mqcontainer_maintenance{job="mqcontainer",instance="planned"}', values: 0x24 1x3 0x40 }
+      - { series: 'mqcontainer_replicas_expected{job="mqcontainer",instance="h1"}', values: 0x65 }
+      - { series: 'mqcontainer_replicas_expected{node_id="a",broker_id="0",instance="h1"}', values: 0x65 }
+      - { series: 'mqcontainer_broker_restarts_total{node_id="a",instance="slave"}', values: 0x25 1 2 3x40 }
       - series: process_start_time_seconds{job="other"}
         values: 0+1x65
       - series: mqcontainer_broker_restarts_total{node_id="a",broker_id="0",instance="h1"}
@@ -231,79 +240,127 @@ tests:
           - exp_labels: { job: mqcontainer, instance: h1, severity: critical }
             exp_annotations:
               summary: "h1 has restarted 3 times in 15 minutes; read its log, and check its memory limit"
+          - exp_labels: { job: mqcontainer, instance: slave, severity: warning }
+            exp_annotations:
+              summary: "slave has restarted 3 times in 15 minutes; read its log, and check its memory limit"
       - alertname: BrokerRestarting
         eval_time: 30m
         exp_alerts:
-          - exp_labels: { node_id: a, broker_id: 0, instance: h1, severity: critical }
-            exp_annotations:
-              summary: "a 0 on h1 keeps failing and restarting; its log gives the reason"
+          - exp_labels: { instance: h1, severity: critical }
+            exp_annotations: { summary: h1 has brokers that keep failing and restarting; its log gives the reason }
+          - exp_labels: { instance: slave, severity: warning }
+            exp_annotations: { summary: slave has brokers that keep failing and restarting; its log gives the reason }
     promql_expr_test:
       - expr: ALERTS
         eval_time: 60m
         exp_samples: []
 
-  - name: replicas with the same name and id are told apart by their container
+  - name: a failed replica is a warning that names its host, and does not hide another one that lags
     interval: 1m
     input_series:
-      - series: mqcontainer_broker_up{node_id="a",broker_id="0",instance="h1"}
-        values: 0x35 1x30
-      - series: mqcontainer_broker_up{node_id="a",broker_id="0",instance="h2"}
-        values: 1x65
-      - series: mqcontainer_disk_used_ratio{node_id="a",broker_id="0",instance="h1"}
-        values: 0.88x35 0.5x30
-      - series: mqcontainer_disk_used_ratio{node_id="a",broker_id="0",instance="h2"}
-        values: 0.5x65
-      - series: mqcontainer_replicas_in_sync{node_id="a",broker_id="0",instance="h1"}
-        values: 1x35 2x30
-      - series: mqcontainer_replicas_expected{node_id="a",broker_id="0",instance="h1"}
-        values: 2x65
-      - series: mqcontainer_sends_refused_total{node_id="a",broker_id="0",instance="h1",reason="busy"}
-        values: 0+1x35 35x30
-      - series: up{job="mqcontainer",instance="h3"}
-        values: 1x10 0x25 1x30
-      - series: mqcontainer_broker_up{cluster="c",node_id="b",broker_id="0",instance="h3"}
-        values: 1x10 stale _x25 1x30
+      - { series: 'mqcontainer_host_info{instance="h1",host_name="one"}', values: 1x65 }
+      - { series: 'mqcontainer_broker_up{cluster="c",node_id="a",instance="h1"}', values: 0x35 1x30 }
+      - { series: 'mqcontainer_broker_up{cluster="c",node_id="a",instance="h2"}', values: 1x65 }
+      - { series: 'mqcontainer_replicas_in_sync{cluster="c",node_id="a",instance="h2"}', values: 1x20 0x14 2x30 }
+      - { series: 'mqcontainer_replicas_expected{cluster="c",node_id="a",instance="h2"}', values: 2x65 }
+      - { series: 'mqcontainer_sends_refused_total{cluster="c",node_id="a",reason="busy"}', values: 0+1x35 35x30 }
+      - { series: 'mqcontainer_sends_refused_total{cluster="c",node_id="a",reason="not_available"}', values: 0+1x35 35x30 }
+    alert_rule_test:
+      - alertname: ReplicaDown
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { instance: h1, host_name: one, severity: warning }
+            exp_annotations:
+              summary: "Host one at h1 has replicas that are down, while their masters serve: a. Its /readyz gives the reason"
+      - { alertname: BrokerDown, eval_time: 15m, exp_alerts: [] }
+      - { alertname: ReplicaBehind, eval_time: 15m, exp_alerts: [] }
+      - alertname: ReplicaBehind
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { cluster: c, severity: warning }
+            exp_annotations:
+              summary: "These brokers of c have too few in-sync replicas: a. mqcontainer status shows which ones lag"
+      - alertname: SendsFailing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { cluster: c, severity: warning, reason: busy }
+            exp_annotations: { summary: "Brokers of c are rejecting messages: busy" }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 60m, exp_samples: [] }
+
+  - name: a disk gives one alert at each of the brokers' own levels
+    interval: 1m
+    input_series:
+      - { series: 'mqcontainer_disk_level{node_id="a",instance="h1"}', values: 0x9 1x19 2x9 3x9 0x9 }
+      - { series: 'mqcontainer_disk_level{node_id="b",instance="h1"}', values: 0x9 1x19 2x9 3x9 0x9 }
+      - { series: 'mqcontainer_disk_used_ratio{node_id="a",instance="h1"}', values: 0.88x60 }
+      - { series: 'mqcontainer_broker_up{node_id="a",instance="h1"}', values: 1x39 0x9 1x9 }
+      - { series: 'mqcontainer_replicas_expected{node_id="a",instance="h1"}', values: 0x60 }
+      - { series: 'mqcontainer_disk_used_ratio{node_id="a",instance="0.1.3"}', values: 0.5x49 0.88x9 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 9m, exp_samples: [] }
+      - expr: &firing count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        eval_time: 29m
+        exp_samples: [{ labels: '{alertname="DiskFilling",severity="warning",instance="h1"}', value: 1 }]
+      - expr: *firing
+        eval_time: 39m
+        exp_samples: &nearly_full [{ labels: '{alertname="DiskNearlyFull",severity="critical",instance="h1"}', value: 1 }]
+      - { expr: *firing, eval_time: 49m, exp_samples: *nearly_full }
+      - expr: *firing
+        eval_time: 59m
+        exp_samples: [{ labels: '{alertname="DiskNearlyFull",severity="critical",instance="0.1.3"}', value: 1 }]
+
+  - name: maintenance does not excuse the stop of the only master
+    interval: 1m
+    input_series:
+      - { series: 'up{job="mqcontainer",instance="h1"}', values: 1x5 0x30 }
+      - { series: 'mqcontainer_host_info{job="mqcontainer",instance="h1",host_name="one"}', values: 1x5 stale }
+      - { series: 'mqcontainer_maintenance{job="mqcontainer",instance="h1"}', values: 1x5 stale }
+      - { series: 'mqcontainer_broker_up{job="mqcontainer",instance="h1",cluster="c",node_id="a"}', values: 1x5 stale }
+      - { series: 'mqcontainer_replicas_expected{job="mqcontainer",instance="h1",cluster="c",node_id="a"}', values: 0x5 stale }
     alert_rule_test:
       - alertname: BrokerDown
         eval_time: 30m
         exp_alerts:
-          - exp_labels: { node_id: a, broker_id: 0, instance: h1, severity: critical }
+          - exp_labels: { cluster: c, severity: critical }
             exp_annotations:
-              summary: "a 0 on h1 is down; /readyz gives the reason"
-      - alertname: DiskNearlyFull
-        eval_time: 30m
-        exp_alerts:
-          - exp_labels: { node_id: a, broker_id: 0, instance: h1, severity: critical }
-            exp_annotations:
-              summary: "The disk of a 0 on h1 is 88% full; at 90% the brokers above their share reject messages"
-      - alertname: ReplicaBehind
-        eval_time: 30m
-        exp_alerts:
-          - exp_labels: { node_id: a, broker_id: 0, instance: h1, severity: warning }
-            exp_annotations:
-              summary: "a 0 on h1 has too few in-sync replicas; mqcontainer_replica_lag_bytes shows which one lags"
-      - alertname: SendsFailing
-        eval_time: 30m
-        exp_alerts:
-          - exp_labels: { node_id: a, broker_id: 0, instance: h1, severity: warning, reason: busy }
-            exp_annotations:
-              summary: "a 0 on h1 is rejecting messages: busy"
-      - alertname: ContainerGone
-        eval_time: 30m
-        exp_alerts:
-          - exp_labels: { job: mqcontainer, instance: h3, severity: critical }
-            exp_annotations:
-              summary: "h3 cannot be scraped, so its brokers are not monitored"
-      - alertname: BrokerGone
-        eval_time: 30m
-        exp_alerts:
-          - exp_labels: { cluster: c, node_id: b, broker_id: 0, severity: critical }
-            exp_annotations:
-              summary: "b 0 has disappeared from h3. The alert resolves after a day; silence it if the broker was removed on purpose"
+              summary: "Clients cannot send to these brokers of c: a. Host one at h1 is down. Run mqcontainer status"
     promql_expr_test:
-      - expr: ALERTS
-        eval_time: 60m
-        exp_samples: []
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 30m, exp_samples: [{ value: 1 }] }
+
+  - name: an outage that began before Prometheus started is critical
+    interval: 1m
+    input_series:
+      - { series: 'up{job="mqcontainer",instance="h1"}', values: 0x5 }
+      - { series: 'up{job="mqcontainer",instance="h2"}', values: 0x5 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 5m, exp_samples: [{ labels: '{alertname="ContainerGone",severity="critical"}', value: 1 }] }
+
+  - name: only the loss of the last Proxy is critical
+    interval: 1m
+    input_series:
+      - { series: 'up{instance="p1"}', values: 1x2 0x20 }
+      - { series: 'rocketmq_proxy_up{instance="p1"}', values: 1x2 stale }
+      - { series: 'up{instance="p2"}', values: 1x10 0x10 }
+      - { series: 'rocketmq_proxy_up{instance="p2"}', values: 1x10 stale }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 9m, exp_samples: [] }
+      - { expr: *firing, eval_time: 19m, exp_samples: [{ labels: '{alertname="NoProxy",severity="critical"}', value: 1 }] }
+
+  - name: removed brokers give one alert
+    interval: 1m
+    input_series:
+      - { series: 'mqcontainer_broker_up{cluster="c",node_id="a"}', values: 1 stale }
+      - { series: 'mqcontainer_broker_up{cluster="c",node_id="b"}', values: 1x10 stale }
+    alert_rule_test:
+      - alertname: BrokerGone
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: { cluster: c, node_id: a, severity: critical }
+            exp_annotations:
+              summary: "These brokers have disappeared from c: a. The alert resolves after a day; silence it if they were removed on purpose"
+    promql_expr_test:
+      - { expr: *firing, eval_time: 30m, exp_samples: [{ labels: '{alertname="BrokerGone",severity="critical"}', value: 1 }] }
 
   - name: a stopped or failing consumer fires an alert even on a quiet topic
     interval: 1m
@@ -327,9 +384,9 @@ tests:
       - alertname: MessagesWaiting
         eval_time: 30m
         exp_alerts:
-          - exp_labels: { node_id: a, topic: t, consumer_group: stopped, severity: warning }
+          - exp_labels: { consumer_group: stopped, severity: warning }
             exp_annotations:
-              summary: "A message of t on a has waited 30m 0s for stopped; check its consumers, or delete the group if it is unused"
+              summary: "A message has waited 30m 0s for stopped; check its consumers, or delete the group if it is unused"
       - alertname: DeadLettersGrowing
         eval_time: 30m
         exp_alerts:

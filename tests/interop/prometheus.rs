@@ -68,7 +68,7 @@ impl Prometheus {
     async fn start(dir: &Path, targets: &[String]) -> TestResult<Prometheus> {
         let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/prometheus");
         let rules = fs::read_to_string(examples.join("alerts.yml"))?;
-        let rules = rules.replace("> 10 * 60 ", "> 10 ");
+        let rules = rules.replace("> 10 * 60 ", "> 10 ").replace("mqcontainer:", "sooner:");
         let shorten_duration =
             |line: &str| if line.trim().starts_with("for: ") { line.replace('m', "s") } else { line.to_owned() };
         fs::write(dir.join("sooner.yml"), rules.lines().map(shorten_duration).collect::<Vec<_>>().join("\n"))?;
@@ -381,20 +381,20 @@ async fn prometheus_drops_no_samples_while_brokers_are_added_and_removed() -> Te
 
     // Dropping the process kills it.
     fleet.running[1] = None;
-    prometheus.until_alert("ContainerGone", FIRING, ("instance", &killed_instance)).await;
-    prometheus.until_alert("BrokerGone", FIRING, ("node_id", "b")).await;
+    let cluster = ("cluster", "DefaultCluster");
+    prometheus.until("count(mqcontainer:broker_unavailable)", 2.0).await;
+    prometheus.until_alert("BrokerDown", FIRING, cluster).await;
     let occupied_port = TcpListener::bind(b.address())?;
     fleet.start(1, &[&b, &e])?;
-    prometheus.until_alert("BrokerDown", FIRING, ("node_id", "b")).await;
-    prometheus.until_alert("ContainerGone", RESOLVED, ("instance", &killed_instance)).await;
-    prometheus.until_alert("BrokerGone", RESOLVED, ("node_id", "b")).await;
+    prometheus.until("count(mqcontainer:broker_unavailable)", 1.0).await;
+    prometheus.until_alert("BrokerDown", FIRING, cluster).await;
 
     drop(billing);
     assert_eq!(client.remove_broker_id(&admin, "a", 1).await?.code, 0);
     assert_eq!(client.add_broker(&admin, &d.conf).await?.code, 0);
     assert!(client.send(&a.address(), "orders", &"x".repeat(2 * MESSAGE_BYTES_MAX)).await.is_err());
     send_to_dead_letter_queue(&client, &a.address()).await?;
-    prometheus.until_alert("ReplicaBehind", FIRING, ("node_id", "a")).await;
+    prometheus.until_alert("ReplicaBehind", FIRING, cluster).await;
     prometheus.until_alert("SendsFailing", FIRING, ("reason", "illegal")).await;
     prometheus.until_alert("LagGrowing", FIRING, ("consumer_group", "billing")).await;
     prometheus.assert_documented_queries().await?;
@@ -411,8 +411,8 @@ async fn prometheus_drops_no_samples_while_brokers_are_added_and_removed() -> Te
     prometheus.until_alert("BrokerGone", FIRING, ("node_id", "d")).await;
     assert_eq!(client.add_broker(&admin, &d.conf).await?.code, 0);
     prometheus.until_alert("BrokerGone", RESOLVED, ("node_id", "d")).await;
-    prometheus.until_alert("BrokerDown", RESOLVED, ("node_id", "b")).await;
-    prometheus.until_alert("ReplicaBehind", RESOLVED, ("node_id", "a")).await;
+    prometheus.until_alert("BrokerDown", RESOLVED, cluster).await;
+    prometheus.until_alert("ReplicaBehind", RESOLVED, cluster).await;
     prometheus.until_alert("LagGrowing", RESOLVED, ("consumer_group", "billing")).await;
     prometheus.until("sum(mqcontainer_broker_up)", 6.0).await;
     prometheus.assert_no_samples_dropped(&killed_instance, all_up_at).await?;
@@ -447,7 +447,7 @@ async fn outages_fire_their_alerts_and_a_healthy_cluster_fires_none() -> TestRes
     let prometheus = Prometheus::start(dir.path(), &[0, 1, 2].map(|number| fleet.instance(number))).await?;
     prometheus.until("count(count_over_time(up[1h]) >= 20 and up == 1)", 3.0).await;
     // Pending alerts count too. The test has no control over how full the machine's disk is.
-    prometheus.until(r#"absent_over_time(ALERTS{alertname!="DiskNearlyFull"}[5s])"#, 1.0).await;
+    prometheus.until(r#"absent_over_time(ALERTS{alertname!~".*Disk.*"}[5s])"#, 1.0).await;
 
     let group = ("consumer_group", "billing");
     client.send(&address, "orders", "waits").await?;
@@ -470,10 +470,10 @@ async fn outages_fire_their_alerts_and_a_healthy_cluster_fires_none() -> TestRes
     prometheus.until_alert("ContainerRestarting", FIRING, ("instance", &crashing)).await;
 
     fleet.running[0] = None;
-    prometheus.until_alert("NoNameServer", FIRING, ("instance", &fleet.instance(1))).await;
-    prometheus.until_alert("NameServerUnreachable", FIRING, ("nameserver", &namesrv)).await;
+    prometheus.until_alert("NoNameServer", FIRING, ("job", "mqcontainer")).await;
+    prometheus.until_alert("ContainerGone", FIRING, ("instance", &fleet.instance(0))).await;
     fleet.start(0, &[])?;
-    prometheus.until_alert("NoNameServer", RESOLVED, ("instance", &fleet.instance(1))).await;
+    prometheus.until_alert("NoNameServer", RESOLVED, ("job", "mqcontainer")).await;
 
     fleet.running[2] = None;
     let _occupied_port = TcpListener::bind(slave.address())?;

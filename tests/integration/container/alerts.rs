@@ -1,6 +1,7 @@
 //! Tests of the alert rules in `examples/prometheus/alerts.yml`. Each failure makes its alert fire, and the alert keeps
 //! firing until the failure is over. The boolean argument of `until_alert` says whether the alert must be firing.
 
+use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,6 +12,7 @@ use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 
 use crate::container::promql::ScrapeHistory;
+use crate::container::status_api::until_value;
 use crate::support::clock::SkippingClock;
 use crate::support::consumer::Consumer;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
@@ -18,6 +20,12 @@ use crate::support::shell::Shell;
 use crate::support::{
     DEADLINE, TestClient, TestContainer, TestResult, broker_table, free_port, java_conf, slave_table, until,
 };
+
+// The inputs of rules that only Prometheus can evaluate.
+const DOWN: &str = "mqcontainer_broker_up == 0";
+const BEHIND: &str = "mqcontainer_replicas_in_sync < mqcontainer_replicas_expected";
+const DISK_FULL: &str = "mqcontainer_disk_level == 3";
+const REFUSING: &str = "increase(mqcontainer_sends_refused_total[5m]) > 0";
 
 /// A stand-in for a Prometheus server that scrapes one container.
 pub(super) struct AlertWatcher<'a> {
@@ -33,10 +41,25 @@ impl<'a> AlertWatcher<'a> {
     /// Scrapes until the alert fires (or, if `fires` is false, does not fire) for a series whose labels contain
     /// `label`.
     pub(super) async fn until_alert(&mut self, alert: &str, fires: bool, label: &str) -> TestResult<()> {
+        self.until(ScrapeHistory::alerts, alert, fires, label).await
+    }
+
+    /// Does the same for a comparison.
+    async fn until_series(&mut self, comparison: &str, holds: bool, label: &str) -> TestResult<()> {
+        self.until(ScrapeHistory::matching_series, comparison, holds, label).await
+    }
+
+    async fn until(
+        &mut self,
+        evaluate: fn(&ScrapeHistory, &str) -> BTreeSet<String>,
+        alert: &str,
+        fires: bool,
+        label: &str,
+    ) -> TestResult<()> {
         let polling = async {
             loop {
                 self.history.record_scrape(self.running.http_get("/metrics").await.ok().map(|(_, metrics)| metrics));
-                if self.history.alerts(alert).iter().any(|labels| labels.contains(label)) == fires {
+                if evaluate(&self.history, alert).iter().any(|labels| labels.contains(label)) == fires {
                     return;
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -48,7 +71,7 @@ impl<'a> AlertWatcher<'a> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn alerts_fire_for_down_missing_and_unreplicated_brokers() -> TestResult<()> {
+async fn metrics_show_down_missing_and_unreplicated_brokers() -> TestResult<()> {
     let (port_a, port_b, slave_port) = (free_port(), free_port(), free_port());
     let occupied_port = TcpListener::bind(("127.0.0.1", port_b))?;
     let dir = tempfile::tempdir()?;
@@ -58,37 +81,31 @@ async fn alerts_fire_for_down_missing_and_unreplicated_brokers() -> TestResult<(
         + &broker_table("b", port_b);
     let running = TestContainer::start_in(dir, &tables, |env| env).await?;
     let (peer, mut watcher) = (TestClient::new(), AlertWatcher::new(&running));
-    watcher.until_alert("BrokerDown", true, "node_id=\"b\"").await?;
-    watcher.until_alert("BrokerDown", false, "node_id=\"a\"").await?;
+    watcher.until_series(DOWN, true, "node_id=\"b\"").await?;
+    watcher.until_series(DOWN, false, "node_id=\"a\"").await?;
     let (_, metrics) = running.http_get("/metrics").await?;
     let mut writable = metrics.lines().filter(|line| line.starts_with("mqcontainer_broker_writable{"));
     assert!(writable.any(|line| line.contains("node_id=\"b\"") && line.ends_with(" 0")), "{metrics}");
     drop(occupied_port);
-    watcher.until_alert("BrokerDown", false, "node_id=\"b\"").await?;
+    watcher.until_series(DOWN, false, "node_id=\"b\"").await?;
 
-    watcher.until_alert("ReplicaBehind", false, "node_id=\"a\"").await?;
+    watcher.until_series(BEHIND, false, "node_id=\"a\"").await?;
     assert_eq!(peer.remove_broker_id(&running.admin, "a", 1).await?.code, 0);
-    watcher.until_alert("ReplicaBehind", true, "node_id=\"a\"").await?;
-    watcher.until_alert("BrokerGone", true, "broker_id=\"1\"").await?;
+    watcher.until_series(BEHIND, true, "node_id=\"a\"").await?;
+    watcher.until_series("mqcontainer_broker_up", false, "broker_id=\"1\"").await?;
     let conf = running.file("slave.conf");
     let text = java_conf("a", slave_port, &running.file("a-1")).replace("brokerId=0", "brokerId=1");
     std::fs::write(&conf, text.replace("ASYNC_MASTER", "SLAVE"))?;
     let added = peer.add_broker(&running.admin, &conf).await?;
     assert_eq!(added.code, 0, "{:?}", added.remark);
-    watcher.until_alert("BrokerGone", false, "broker_id=\"1\"").await?;
-    watcher.until_alert("ReplicaBehind", false, "node_id=\"a\"").await?;
-
-    let mut history = watcher.history;
-    assert!(history.alerts("ContainerGone").is_empty());
-    let http = running.container.http_address().ok_or("the container has no HTTP endpoint")?;
+    watcher.until_series("mqcontainer_broker_up", true, "broker_id=\"1\"").await?;
+    watcher.until_series(BEHIND, false, "node_id=\"a\"").await?;
     running.stop().await;
-    history.record_scrape(crate::support::get(http, "/metrics").await.ok().map(|(_, metrics)| metrics));
-    assert_eq!(history.alerts("ContainerGone").len(), 1);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn alerts_fire_for_a_full_disk_failing_sends_and_growing_lag() -> TestResult<()> {
+async fn metrics_show_a_full_disk_failing_sends_and_growing_lag() -> TestResult<()> {
     let (port, dir, faults) = (free_port(), tempfile::tempdir()?, Arc::new(Faults::default()));
     let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
     let running =
@@ -109,19 +126,19 @@ async fn alerts_fire_for_a_full_disk_failing_sends_and_growing_lag() -> TestResu
     commit("1000").await?;
     watcher.until_alert("LagGrowing", false, "consumer_group=\"g\"").await?;
 
-    watcher.until_alert("DiskNearlyFull", false, "node_id=\"a\"").await?;
-    watcher.until_alert("SendsFailing", false, "node_id=\"a\"").await?;
+    watcher.until_series(DISK_FULL, false, "node_id=\"a\"").await?;
+    watcher.until_series(REFUSING, false, "node_id=\"a\"").await?;
     faults.is_full.store(true, Ordering::SeqCst);
-    watcher.until_alert("DiskNearlyFull", true, "node_id=\"a\"").await?;
-    watcher.until_alert("BrokerDown", true, "node_id=\"a\"").await?;
+    watcher.until_series(DISK_FULL, true, "node_id=\"a\"").await?;
+    watcher.until_series(DOWN, true, "node_id=\"a\"").await?;
     assert!(peer.send(&broker, "T", "no room").await.is_err());
-    watcher.until_alert("SendsFailing", true, "reason=\"not_available\"").await?;
+    watcher.until_series(REFUSING, true, "reason=\"not_available\"").await?;
     faults.is_full.store(false, Ordering::SeqCst);
-    watcher.until_alert("DiskNearlyFull", false, "node_id=\"a\"").await?;
-    watcher.until_alert("BrokerDown", false, "node_id=\"a\"").await?;
+    watcher.until_series(DISK_FULL, false, "node_id=\"a\"").await?;
+    watcher.until_series(DOWN, false, "node_id=\"a\"").await?;
     peer.send(&broker, "T", "room again").await?;
     watcher.history.advance_minutes(10);
-    watcher.until_alert("SendsFailing", false, "node_id=\"a\"").await?;
+    watcher.until_series(REFUSING, false, "node_id=\"a\"").await?;
     running.stop().await;
     Ok(())
 }
@@ -157,10 +174,10 @@ fn every_alert_has_a_severity_and_says_where_it_is() {
     let rules = include_str!("../../../examples/prometheus/alerts.yml");
     for rule in rules.split("- alert: ").skip(1) {
         assert!(rule.contains("severity: critical\n") || rule.contains("severity: warning\n"), "{rule}");
-        let (condition, summary) = rule.split_once("summary: ").unwrap();
-        // Replicas in Controller mode can have the same name and id, so only the instance identifies one.
-        let has_instance = !condition.contains(" by (") || condition.contains("instance");
-        assert!(summary.contains(if has_instance { "$labels.instance" } else { "$labels." }), "{rule}");
+        // A second severity of an alert refers to the summary of the first.
+        let Some((labels, summary)) = rule.split_once("summary: ") else { continue };
+        assert!(summary.contains("$labels."), "{rule}");
+        assert_eq!(summary.contains("$labels.instance"), labels.contains("host_name: "), "{rule}");
     }
 }
 
@@ -201,6 +218,29 @@ async fn doctor_and_the_page_warn_of_a_group_whose_messages_keep_becoming_dead_l
 
     shell.ok("dlq resend billing --mode pull --yes");
     shell.ok(DOCTOR);
+    running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_doctor_the_page_and_the_metrics_agree_on_a_disk() -> TestResult<()> {
+    let (dir, faults) = (tempfile::tempdir()?, Arc::new(Faults::default()));
+    faults.is_full.store(true, Ordering::SeqCst);
+    let disk = FaultyDisk { dir: dir.path().join("a"), faults };
+    // The disk is 99% full, which only this broker's own threshold makes a mere warning.
+    let tables = broker_table("a", free_port()) + "diskSpaceWarningLevelRatio = 99\ncleanFileForciblyEnable = true\n";
+    let running = TestContainer::start_in(dir, &tables, |env| Env { disk: Arc::new(disk), ..env }).await?;
+    AlertWatcher::new(&running).until_series("mqcontainer_disk_level == 2", true, "").await?;
+    let is_reported_once =
+        |text: &str| text.matches("99% full, so messages are deleted before they expire").count() == 1;
+    let shell = Shell::new(&running.namesrv);
+    assert!(is_reported_once(&shell.ok("status --wait 60s")));
+    assert!(is_reported_once(&shell.run("doctor").stdout));
+    assert!(!shell.run("doctor --skip disk").stdout.contains("% full"));
+    for path in ["overview", "cluster/overview"] {
+        let overview = until_value(&running, path, "/health", "warning".into()).await?;
+        assert!(is_reported_once(&overview.to_string()), "{overview}");
+    }
     running.stop().await;
     Ok(())
 }

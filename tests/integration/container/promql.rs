@@ -1,5 +1,5 @@
-//! A minimal PromQL evaluator over a history of scrapes. It supports only what `examples/prometheus/alerts.yml` and
-//! `docs/operations/monitoring.md` use.
+//! A minimal PromQL evaluator over a history of scrapes, for tests that need no Prometheus. It supports only the rules of
+//! `examples/prometheus/alerts.yml` that fit on one line and read no other rule. `tests/interop` covers the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,14 +19,13 @@ pub struct ScrapeHistory {
 impl ScrapeHistory {
     /// Records a scrape. `text` is `None` if the target did not respond.
     pub fn record_scrape(&mut self, text: Option<String>) {
-        let up = (("up".to_owned(), "job=\"mqcontainer\"".to_owned()), if text.is_some() { 1.0 } else { 0.0 });
         let text = text.unwrap_or_default();
         let samples = text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
             let (series, value) = line.rsplit_once(' ')?;
             let (name, labels) = series.split_once('{').unwrap_or((series, ""));
             Some(((name.to_owned(), labels.trim_end_matches('}').to_owned()), value.parse().ok()?))
         });
-        self.latest = samples.chain([up]).collect();
+        self.latest = samples.collect();
         let [first, last] = self.samples_by_minute.entry(self.current_minute).or_default();
         for (series, value) in &self.latest {
             first.entry(series.clone()).or_insert(*value);
@@ -38,11 +37,14 @@ impl ScrapeHistory {
         self.current_minute += minutes;
     }
 
-    /// Returns the labels of all series for which the rule named `alert` fires.
+    /// Returns the labels of all series for which the rule named `alert` fires, before it combines them with `count`.
     pub fn alerts(&self, alert: &str) -> BTreeSet<String> {
         let rules = include_str!("../../../examples/prometheus/alerts.yml");
         let (_, rule) = rules.split_once(&format!("alert: {alert}\n")).unwrap();
         let expression = rule.lines().next().unwrap().trim().strip_prefix("expr: ").unwrap();
+        let counted =
+            expression.strip_prefix("count by (").and_then(|rest| rest.split_once(") (")?.1.strip_suffix(')'));
+        let expression = counted.unwrap_or(expression);
         if let Some((left, right)) = expression.split_once(" and ") {
             return &self.matching_series(left) & &self.matching_series(right);
         }
@@ -54,7 +56,7 @@ impl ScrapeHistory {
 
     /// Returns the label texts of the series that satisfy a comparison such as `metric > 0`. Without a comparison
     /// operator, returns those of all series of the expression.
-    fn matching_series(&self, comparison: &str) -> BTreeSet<String> {
+    pub fn matching_series(&self, comparison: &str) -> BTreeSet<String> {
         type Compare = fn(f64, f64) -> bool;
         let operators: [(&str, Compare); 4] =
             [(" == ", |a, b| a == b), (" >= ", |a, b| a >= b), (" > ", |a, b| a > b), (" < ", |a, b| a < b)];
@@ -97,7 +99,6 @@ impl ScrapeHistory {
         let (selector, range) = argument.split_once('[').unwrap();
         let [first, last] = self.samples_in_range(range).map(|samples| select(&samples, selector));
         match function {
-            "last_over_time" => last,
             "delta" | "increase" => {
                 last.into_iter().map(|(labels, last_value)| (labels.clone(), last_value - first[&labels])).collect()
             }
@@ -128,29 +129,6 @@ fn select(samples: &Samples, selector: &str) -> BTreeMap<String, f64> {
     let label = label.trim_end_matches('}');
     let found = samples.iter().filter(|((series, labels), _)| series == name && labels.contains(label));
     found.map(|((_, labels), value)| (labels.clone(), *value)).collect()
-}
-
-/// The alert `BrokerGone` must fire for one day after a broker's series has disappeared.
-#[test]
-fn broker_gone_fires_for_one_day() {
-    let up = |broker: u32, role: &str| {
-        format!(
-            "mqcontainer_broker_up{{cluster=\"c\",node_id=\"a\",broker_id=\"{broker}\",broker_role=\"{role}\"}} 1\n"
-        )
-    };
-    let mut history = ScrapeHistory::default();
-    history.record_scrape(Some(up(0, "ASYNC_MASTER") + &up(1, "SLAVE")));
-    let mut alerts_after = |minutes: u64| {
-        history.advance_minutes(minutes);
-        // Broker 1 is gone. Broker 0 is still there with a different role label, which must not raise the alert.
-        history.record_scrape(Some(up(0, "SYNC_MASTER")));
-        history.alerts("BrokerGone").into_iter().collect::<Vec<_>>()
-    };
-    let expected = [r#"cluster="c",node_id="a",broker_id="1""#];
-    assert_eq!(alerts_after(0), expected);
-    assert_eq!(alerts_after(11), expected);
-    assert_eq!(alerts_after(23 * 60), expected);
-    assert!(alerts_after(60).is_empty());
 }
 
 /// While a master is down, each of its slaves reports the same consumer lag.
