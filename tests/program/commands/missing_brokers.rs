@@ -127,3 +127,18 @@ async fn a_broker_without_write_permission_is_not_shown_as_writable() -> TestRes
     until_shown(false).await;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_ordered_topic_needs_a_confirmation_to_grow_while_its_broker_is_missing() -> TestResult<()> {
+    let (first, shell, _) = one_master("").await?;
+    let b = start_b(&first, &shell).await?;
+    for line in ["topic create normal", "topic create both --type fifo", "topic create on-b --type fifo --broker b"] {
+        shell.ok(line);
+    }
+    b.stop().await;
+    shell.ok("topic update normal --queues 9 --broker a");
+    shell.ok("topic create new --type fifo --broker a");
+    shell.run("topic update both --queues 9 --broker a").expect(FAILED, "could not be counted (b is missing");
+    shell.run("topic create on-b --type fifo --broker a").expect(FAILED, "could not be counted (b is missing");
+    Ok(())
+}

@@ -6,6 +6,7 @@ use super::*;
 use crate::support::{DEADLINE, until};
 
 const FAILED: i32 = 2;
+const INCOMPLETE: i32 = 4;
 const TIMED_OUT: i32 = 5;
 const ANNOUNCEMENT: &str = "the message groups of orders move to other queues";
 
@@ -69,7 +70,6 @@ async fn closing_or_opening_an_empty_broker_asks_for_the_messages_on_the_others(
         shell.run(line).expect(FAILED, "overtake 16 unconsumed");
         shell.run(&format!("{line} --yes")).expect(0, ANNOUNCEMENT);
     }
-    shell.run("topic update orders --queues 8").expect(FAILED, "could not be counted");
     shell.ok(&format!("mqadmin updateTopic -b {} -t orders -r 8 -w 8", fixture.cluster.host("a").broker("x")));
 }
 
@@ -100,14 +100,16 @@ async fn with_keys_on_both_brokers(kind: Kind) -> Fixture {
 
 async fn check_a_finished_drain_releases_the_keys(kind: Kind) {
     let fixture = with_keys_on_both_brokers(kind).await;
-    fixture.shell.run("broker drain x --yes --wait 0s").expect(TIMED_OUT, "waiting for");
+    fixture.shell.run("broker drain x --yes --wait 1ms").expect(TIMED_OUT, "waiting for");
+    let with_lag = fixture.shell.run("broker drain x --wait 60s --quiet-period 1ms --ignore lag,untracked");
+    with_lag.expect(INCOMPLETE, "new messages can overtake");
     // This call refreshes the Proxy's route.
     assert_eq!(fixture.client.call_for_code("QueryRoute", &route_request(TOPIC)).await, Code::Ok);
     let accepted = fixture.send_to_all_keys().await;
     assert!(accepted < KEYS, "the keys must stay while the broker has their messages");
     fixture.subscribe(KEYS).await;
     fixture.consume(KEYS + accepted).await;
-    fixture.shell.ok("broker drain x --wait 60s --quiet-period 0s --ignore untracked");
+    fixture.shell.ok("broker drain x --wait 60s --quiet-period 1ms --ignore untracked");
     assert_eq!(fixture.send_to_all_keys().await, KEYS);
 }
 

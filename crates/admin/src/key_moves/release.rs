@@ -9,6 +9,7 @@ use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::headers::namesrv::{KvListRequest, QUEUE_LAYOUT_NAMESPACE};
 use serde_json::json;
 
+use super::KeyMove;
 use crate::client::{command, concurrently, decode_body, try_concurrently};
 use crate::error::{none_if_rejected_with, split_off_errors};
 use crate::{AdminClient, Error, Partial};
@@ -39,6 +40,20 @@ impl AdminClient {
             .into_iter()
             .filter_map(|(topic, layouts)| Some((topic, layouts.into_iter().max_by_key(|layout| layout.version)?)));
         Partial { value: newest.collect(), errors }
+    }
+
+    /// Returns the key moves that [`AdminClient::release_keys_of`] would cause for a drained broker name.
+    #[doc(hidden)]
+    pub async fn key_moves_of_release(&self, name: &str) -> Result<Vec<KeyMove>, Error> {
+        let layouts = self.layouts_with(name).await.value;
+        if layouts.is_empty() {
+            return Ok(Vec::new());
+        }
+        // The routes already show the broker as closed. Opening it would move the keys of the same topics.
+        let is_writable = true;
+        let mut moves = self.key_moves_of_broker(&self.replica_group(name).await?.primary, is_writable).await?;
+        moves.retain(|moved| layouts.contains_key(&moved.topic));
+        Ok(moves)
     }
 
     /// Moves the keys of a broker name that accepts no sends to the other brokers, and waits until the Proxies' cached

@@ -87,7 +87,8 @@ pub(super) async fn drain(arguments: Drain, admin: &AdminClient, out: &mut Outpu
     }
     let is_removable = arguments.wait.is_some() && wait_until_removable(&arguments, admin, out).await;
     if is_removable {
-        key_moves::release(name, admin, out).await;
+        let is_confirmed = arguments.confirmation.yes || reordering.is_some() && !is_harmless;
+        release_keys(name, is_confirmed, admin, out).await?;
     }
     let remaining = admin.remaining_on(admin.replica_group(name).await?.master()?).await?;
     let drained = Drained { name, is_removable, effects, remaining };
@@ -98,6 +99,20 @@ pub(super) async fn drain(arguments: Drain, admin: &AdminClient, out: &mut Outpu
         })?;
         out.section(&table(&drained.remaining))
     })
+}
+
+/// Moves the keys of a drained broker. Unless that is confirmed, it checks again for unconsumed messages, because the
+/// other brokers have accepted sends during the drain.
+async fn release_keys(name: &str, is_confirmed: bool, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
+    if !is_confirmed
+        && let Some(action) = key_moves::risky_action(&admin.key_moves_of_release(name).await?)
+        && let Err(refusal) = out.confirm(is_confirmed, action)
+    {
+        out.warn_incomplete(format_args!("the Proxies still refuse sends to the message groups of {name}: {refusal}"));
+    } else {
+        key_moves::release(name, admin, out).await;
+    }
+    Ok(())
 }
 
 /// Changes the write permission, and warns about every server that has not received the change.

@@ -221,6 +221,9 @@ pub(super) async fn forget(arguments: Forget, admin: &AdminClient, out: &mut Out
                 group.primary
             ))),
             Err(_) if is_missing => forget_missing(&target.name, &confirmation, admin, out).await,
+            Err(error @ mqcontainer_admin::Error::NotFound { .. }) => {
+                forget_removed(&target.name, error, &confirmation, admin, out).await
+            }
             Err(error) => Err(error.into()),
         };
     }
@@ -327,6 +330,26 @@ async fn forget_missing(
     }
     forget_at_namesrvs(name, admin, out).await?;
     out.show(&json!({ "name": name }), |out| out.line(format!("The NameServers have forgotten {name}.")))
+}
+
+/// Forgets a broker name that only the Proxies still wait for, as after its removal from a running container. Fails
+/// with `not_found` if they do not.
+async fn forget_removed(
+    name: &str,
+    not_found: mqcontainer_admin::Error,
+    confirmation: &Confirmation,
+    admin: &AdminClient,
+    out: &mut Output,
+) -> Result<(), Error> {
+    let release = describe_key_release(name, admin).await;
+    if release.is_empty() {
+        return Err(not_found.into());
+    }
+    if !confirmation.allows(&format!("forget {name}{release}"), out)? {
+        return Ok(());
+    }
+    admin.release_keys_of(name).await?;
+    out.show(&json!({ "name": name }), |out| out.line(format!("The Proxies no longer wait for {name}.")))
 }
 
 /// Returns a clause about the topics whose keys still wait for the broker name, or nothing if there are none.
