@@ -47,6 +47,24 @@ fn the_commands_work_against_a_java_cluster() {
     // This broker has no store for users.
     let definitions = shell.json("definitions export");
     assert_eq!((names(&definitions["group"]), &definitions["user"]), (vec!["poppers"], &Value::Null));
+    grow_an_ordered_topic(&shell);
+}
+
+/// Checks that a change of queues needs a confirmation until an offset covers the messages.
+pub fn grow_an_ordered_topic(shell: &Shell) {
+    // A Java broker clears the flag `order` if it registers before the NameServer has the topic's order configuration.
+    for _ in 0..2 {
+        shell.ok("mqadmin updateTopic -c DefaultCluster -t ledger -r 2 -w 2 -o true");
+    }
+    shell.ok("send ledger entry --count 3");
+    shell.await_messages("ledger", 3);
+    let growth = "topic update ledger --queues 4";
+    shell.run(growth).expect(2, "overtake 3 unconsumed");
+    shell.ok("group create auditors");
+    shell.ok("group reset auditors --topic ledger --to first --yes");
+    shell.run(growth).expect(2, "overtake 3 unconsumed");
+    shell.ok("group reset auditors --topic ledger --to last --yes");
+    shell.run(growth).expect(0, "the message groups of ledger move");
 }
 
 #[test]

@@ -31,6 +31,7 @@ async fn each_command_works_or_names_what_the_broker_lacks() {
     refuse_missing_features(&shell, &address, dir.path());
     drain(&shell);
     run_mqadmin_and_bench(&shell, &server.namesrv, &address);
+    crate::commands::grow_an_ordered_topic(&shell);
 
     // In a mixed cluster, no broker gets a change that the old one would ignore.
     let _new = Server::native(new_dir.path(), vec![Broker::new("new", new_dir.path())], Some(&server.namesrv));
