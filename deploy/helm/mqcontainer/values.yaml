@@ -2,10 +2,16 @@
 # The templates repeat the defaults of values that chart 0.1.0 lacks, because `--reuse-values` does not read this file.
 
 # single:    one pod with a broker, a NameServer and a Proxy.
-# colocated: three pods with automatic failover. Each runs a replica of three brokers, a NameServer, a Controller and a
-#            Proxy.
+# colocated: three or more pods with automatic failover, each with a NameServer and a Proxy. The first three also run a
+#            Controller and a replica of broker-a, broker-b and broker-c.
 # The topology of an installed release cannot be changed.
 topology: single
+
+# The number of pods, with colocated. Added pods hold only the extraBrokers that name them.
+pods: 3
+# Further brokers, from broker-d to broker-z, each with its three pods, as in broker-d: [3, 4, 0]. Pods count from 0, and
+# the first in the list is preferred for the master. Later upgrades can change the order, but not the pods.
+extraBrokers: {}
 
 # Replaces RELEASE-mqcontainer in the names of all resources. Set it only when you install: under another name, the
 # release starts with new, empty volumes.
@@ -48,7 +54,7 @@ definitions:
 
 # Removes brokers from the colocated topology. The upgrade drains them first, and fails if messages remain.
 brokerRemoval:
-  # Up to two of broker-a, broker-b and broker-c. Keep them listed in later upgrades.
+  # At least one broker must remain. Keep the names listed in later upgrades.
   names: []
   # The kinds of messages that may remain, as for `mqcontainer broker drain --ignore`.
   ignore: []
@@ -107,7 +113,7 @@ networkPolicy:
   clients: []  # may reach the NameServers, brokers and Proxies
   monitoring: []  # may reach the metrics and the status page
 
-# required keeps the three pods on different nodes. preferred lets them share a node, for example in a test cluster.
+# required keeps the pods on different nodes. preferred lets them share a node, for example in a test cluster.
 antiAffinity: required
 # Further rules for the servers' pods. The Jobs follow only nodeAffinity.
 affinity: {}

@@ -35,9 +35,11 @@ forget() {
 
 # Definitions need every broker, but not a healthy cluster: `status --wait` would also wait for the archive's bucket.
 all_brokers_respond() {
-  mqcontainer status | awk -v masters="$MASTER_COUNT" -v replicas="$REPLICA_COUNT" '
-    $2 ~ /^broker-[abc]$/ && $3 ~ /^[0-9]+$/ { count[$4]++ }
-    END { exit !(count["master"] >= masters && count["master"] + count["slave"] >= replicas) }'
+  local brokers
+  brokers=$(mqcontainer mqadmin clusterList) || return
+  echo "$brokers" | awk -v masters="$MASTER_COUNT" -v replicas="$REPLICA_COUNT" '
+    $2 ~ /^broker-[a-z]$/ { replicas--; if ($3 == 0) masters-- }
+    END { exit (masters > 0 || replicas > 0) }'
 }
 
 # An attempt also fails if it meets the handover of a master, which happens twice for each replaced pod.

@@ -6,17 +6,20 @@ set -eu
 source ./common.sh
 
 installed=/etc/mqcontainer/installed
+# Each pod has one file.
+installed_pods=("$installed"/*.toml)
+new_pods=(*.toml)
 
 check_name() {
   local installed_name
-  installed_name=$(cat /etc/mqcontainer/installed-name/name 2>/dev/null) || return 0
+  installed_name=$(head -n 1 /etc/mqcontainer/installed-name/name 2>/dev/null) || return 0
   [ "$installed_name" = "$NAME" ] || fail "this would replace the pods with ones that have empty volumes, so nothing" \
     "was changed. Set fullnameOverride=$installed_name, as in the installed release."
 }
 
 check_configuration() {
   local file
-  for file in *.toml; do
+  for file in "${new_pods[@]}"; do
     # An outage of the bucket must not block an upgrade or a rollback. Images without the archive lack the option.
     mqcontainer check --config "$file" ${HAS_BUCKET:+--skip-bucket} >/dev/null
   done
@@ -61,7 +64,10 @@ drain_removed_brokers() {
   local broker
   for broker in $REMOVED_BROKERS; do
     # The installed files tell whether the broker still exists. The NameServers would also omit one that is only down.
-    grep -qsFx "brokerName = \"$broker\"" "$installed"/*.toml || continue
+    grep -qsFx "brokerName = \"$broker\"" "${installed_pods[@]}" || continue
+    # Each pod has a NameServer, and one that misses the drain would send producers to the broker.
+    ((${#new_pods[@]} == ${#installed_pods[@]})) || fail "one upgrade cannot both remove $broker and change the" \
+      "number of pods, so nothing was changed. Use two upgrades."
     mqcontainer broker drain "$broker" --wait "$DRAIN_TIMEOUT" ${DRAIN_IGNORE:+--ignore "$DRAIN_IGNORE"} ||
       fail "$broker was not removed. Run \"mqcontainer broker drain $broker --wait\" in a pod and repeat the" \
         "upgrade, or keep the broker with \"mqcontainer broker resume $broker\". Untracked messages and dead" \
@@ -69,8 +75,8 @@ drain_removed_brokers() {
   done
 }
 
-# Kubernetes replaces pod 2 as soon as the template changes, whatever the state of the others, and goes on downwards
-# whenever a pod is ready. That is safe unless a ready pod comes after one that is not.
+# Kubernetes replaces the last pod as soon as the template changes, whatever the state of the others, and goes on
+# downwards whenever a pod is ready. That is safe unless a ready pod comes after one that is not.
 await_safe_rollout() {
   local state previous='' since=0 needed
   # The file is missing in an install, and in releases of older charts, which lack the Services.
@@ -78,13 +84,14 @@ await_safe_rollout() {
   [ "$(<"$installed/pod-checksum")" != "$POD_CHECKSUM" ] || return 0
   SECONDS=0
   while true; do
-    state=$(readiness)
+    # The pods that this change adds have no Service yet.
+    state=$(READY_ADDRESSES=$(echo "$READY_ADDRESSES" | cut -d ' ' -f "1-${#installed_pods[@]}") readiness)
     if [ "$state" != "$previous" ]; then
-      echo "Pods 0, 1 and 2 (R is ready, N is not): $state"
+      echo "The pods, starting with pod 0 (R is ready, N is not): $state"
       # All pods also appear ready between two steps of a rollout, for minReadySeconds and the time that pre-stop.sh
       # takes. No step follows that of pod 0.
       needed=$STEADY_SECONDS
-      [[ $state != RRR || $previous = NRR ]] || needed=$((needed + MAINTENANCE_SECONDS))
+      [[ $state = *N* || $previous = "N${state:1}" ]] || needed=$((needed + MAINTENANCE_SECONDS))
       previous=$state
       since=$SECONDS
     fi
@@ -100,6 +107,7 @@ await_safe_rollout() {
 }
 
 check_name
+check_placement "$installed/placement" "nothing was changed"
 check_configuration
 check_access_control
 check_definitions

@@ -38,6 +38,18 @@ opened_parts() {
   echo "${missing[*]}"
 }
 
+# Fails if the file `placement` of the new configuration drops or moves a broker of the former placement in the file $1.
+# $2 says what follows. Older charts have no such file, and only brokers that cannot be dropped or moved.
+check_placement() {
+  local broker pods
+  [ -e "$1" ] || return 0
+  while read -r broker pods; do
+    [ "$pods" = removed ] || grep -qxE "$broker ($pods|removed)" placement ||
+      fail "these values would abandon the messages of $broker in the pods $pods, so $2. Keep these pods in" \
+        "extraBrokers.$broker, or remove the broker with brokerRemoval."
+  done <"$1"
+}
+
 # Prints a letter for each pod, starting with pod 0: R if it is ready, and otherwise N. Each of READY_ADDRESSES is a
 # Service that leads to one pod while that is ready, so this needs no credentials, TLS or access to Kubernetes' API.
 readiness() {

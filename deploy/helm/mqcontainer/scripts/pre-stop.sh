@@ -12,13 +12,23 @@ sleep 5 &
 timeout 50 mqcontainer maintenance on --until-restart --yes --config "$(dirname "$0")/$POD_NAME.toml" || true
 wait
 
-# If exactly one of the other two pods is ready, it needs this one for elections and sends. Wait for the third, which
-# helps when a pod fails during a rollout, or when check.sh has not delayed a change.
-ordinal=${POD_NAME##*-}
-while ((SECONDS < STOP_DELAY_SECONDS)); do
+# The Controllers and each broker have three pods. If exactly one of the other two is ready, it needs this one for
+# elections or sends.
+is_needed() {
+  local ordinal=${POD_NAME##*-} state pods pod others
   state=$(readiness)
-  case ${state:0:ordinal}${state:ordinal+1} in
-    RN | NR) sleep 1 ;;
-    *) break ;;
-  esac
+  while read -r _ pods; do
+    [[ ,$pods, = *,$ordinal,* ]] || continue
+    others=
+    for pod in ${pods//,/ }; do
+      ((pod == ordinal)) || others+=${state:pod:1}
+    done
+    [[ $others != RN && $others != NR ]] || return 0
+  done < <(echo "Controllers 0,1,2" && cat "$(dirname "$0")/placement")
+  return 1
+}
+
+# Waiting for the third pod helps when it fails during a rollout, or when check.sh has not delayed a change.
+while ((SECONDS < STOP_DELAY_SECONDS)) && is_needed; do
+  sleep 1
 done

@@ -1,5 +1,6 @@
 #!/bin/bash
-# Runs before the server starts in a new pod. It copies the pod's files, and refuses to open a store that was secured.
+# Runs before the server starts in a new pod. It copies the pod's files, and refuses to open a store that was secured
+# or to abandon a broker.
 set -eu
 
 # The pod keeps its own copy, because a later version of the ConfigMap may need another image or Secret.
@@ -25,6 +26,12 @@ secured_before() {
   fi
 }
 
+# Copies the file $1 to $2. A full disk must not keep the server from starting, because the server is what frees space.
+record() {
+  cmp -s "$1" "$2" || { cp "$1" "$2.new" && sync "$2.new" && mv "$2.new" "$2"; } ||
+    echo "warning: cannot write $2, so it does not record the current values. The next pod tries again." >&2
+}
+
 # No server runs during a recovery. A record of an open store would be wrong for a secured backup that is restored now.
 if [ -n "$RECOVERY" ]; then
   [ -s "$marker" ] || rm -f "$marker"
@@ -37,8 +44,7 @@ if [ -n "$opened" ] && [ -z "$ALLOW_TURNING_OFF" ]; then
     "Restore the former security values, or set security.allowTurningOff=true."
 fi
 
-if ! cmp -s secured "$marker"; then
-  # A full disk must not keep the server from starting, because the server is what frees space.
-  { cp secured "$marker.new" && sync "$marker.new" && mv "$marker.new" "$marker"; } ||
-    echo "warning: cannot write $marker, so it does not record the current access control. The next pod tries again." >&2
-fi
+check_placement "$store/placement" "this pod does not start"
+
+record secured "$marker"
+record placement "$store/placement"

@@ -29,7 +29,7 @@ namesrv:
 {{- if eq $values.topology "colocated" }}
 controller:
   controllerDLegerPeers:
-    {{- range $ordinal, $host := $hosts }}
+    {{- range $ordinal, $host := slice $hosts 0 3 }}
     - n{{ $ordinal }}-{{ $host }}:9878
     {{- end }}
   controllerDLegerSelfId: n{{ .ordinal }}
@@ -52,7 +52,7 @@ defaults:
   {{- if eq $values.topology "colocated" }}
   enableControllerMode: true
   controllerAddr:
-    {{- range $hosts }}
+    {{- range slice $hosts 0 3 }}
     - {{ . }}:9878
     {{- end }}
   controllerHeartBeatTimeoutMills: 5000
@@ -132,6 +132,8 @@ authorize requests, and servers for the remaining ports.
 {{- define "mqcontainer.config" -}}
 {{- $values := .root.Values -}}
 {{- $tables := mergeOverwrite (include "mqcontainer.tables" . | fromYaml) (deepCopy $values.config) -}}
+{{- /* The Controllers stay in the first three pods. */ -}}
+{{- if ge .ordinal 3 }}{{ $_ := unset $tables "controller" }}{{ end -}}
 {{- range $name, $keys := $tables }}
 {{- if $keys -}}
 [{{ $name }}]
@@ -139,24 +141,29 @@ authorize requests, and servers for the remaining ports.
 
 {{ end }}
 {{- end }}
-{{- range include "mqcontainer.brokers" .root | fromYamlArray -}}
+{{- range $broker := include "mqcontainer.brokers" .root | fromYamlArray }}
+{{- range $priority, $pod := .pods }}
+{{- if eq (int $pod) $.ordinal -}}
 [[broker]]
-brokerName = "{{ .name }}"
-listenPort = {{ .port }}
-storePathRootDir = "/home/rocketmq/store/{{ .name }}"
+brokerName = "{{ $broker.name }}"
+listenPort = {{ $broker.port }}
+storePathRootDir = "/home/rocketmq/store/{{ $broker.name }}"
 {{- if eq $values.topology "colocated" }}
-{{- /* Each broker prefers a different pod for its master. The smallest value wins. */}}
-brokerElectionPriority = {{ mod (sub (add $.ordinal 3) .preferredPod) 3 }}
+brokerElectionPriority = {{ $priority }}
 {{- end }}
 
 {{ end }}
 {{- end }}
+{{- end }}
+{{- end }}
 
-{{/* The configuration files of all pods and the file `secured`, as a YAML map from file name to content. */}}
+{{/* The configuration files of all pods and the files `secured` and `placement`, as a YAML map. */}}
 {{- define "mqcontainer.configFiles" -}}
 {{- range $ordinal := until (include "mqcontainer.podCount" . | int) }}
 {{ include "mqcontainer.name" $ }}-{{ $ordinal }}.toml: |
   {{- include "mqcontainer.config" (dict "root" $ "ordinal" $ordinal) | trim | nindent 2 }}
 {{- end }}
 secured: {{ include "mqcontainer.securedParts" . | quote }}
+placement: |
+  {{- include "mqcontainer.placement" . | trim | nindent 2 }}
 {{- end }}

@@ -10,29 +10,6 @@
 {{- $name | trunc 52 | trimSuffix "-" -}}
 {{- end }}
 
-{{- define "mqcontainer.podCount" -}}
-{{- eq .Values.topology "colocated" | ternary 3 1 -}}
-{{- end }}
-
-{{/* The brokers of each pod, as a YAML list. A broker keeps its port and its preferred pod when another is removed. */}}
-{{- define "mqcontainer.brokers" -}}
-{{- $removed := dig "brokerRemoval" "names" list .Values.AsMap }}
-{{- if and $removed (eq .Values.topology "single") }}
-{{- fail "brokerRemoval needs topology=colocated, because a single pod has only one broker" }}
-{{- end }}
-{{- $names := eq .Values.topology "colocated" | ternary (list "broker-a" "broker-b" "broker-c") (list "broker-a") }}
-{{- range $index, $name := $names }}
-{{- if not (has $name $removed) }}
-- {name: {{ $name }}, port: {{ add 10911 (mul 10 $index) }}, preferredPod: {{ $index }}}
-{{- end }}
-{{- end }}
-{{- end }}
-
-{{/* The number of masters and slaves in all pods. */}}
-{{- define "mqcontainer.replicaCount" -}}
-{{- include "mqcontainer.brokers" . | fromYamlArray | len | mul (include "mqcontainer.podCount" .) -}}
-{{- end }}
-
 {{- define "mqcontainer.serviceDomain" -}}
 {{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
@@ -56,7 +33,7 @@
 
 {{/* The addresses of the Services that show whether each pod is ready, separated by spaces. A single pod has none. */}}
 {{- define "mqcontainer.readyAddresses" -}}
-{{- range $ordinal := until (eq .Values.topology "colocated" | ternary 3 0) -}}
+{{- range $ordinal := until (eq .Values.topology "colocated" | ternary (include "mqcontainer.podCount" . | int) 0) -}}
 {{ if $ordinal }} {{ end }}{{ include "mqcontainer.name" $ }}-ready-{{ $ordinal }}.{{ include "mqcontainer.serviceDomain" $ }}:8081
 {{- end -}}
 {{- end }}

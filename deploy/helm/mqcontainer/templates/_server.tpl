@@ -9,10 +9,10 @@ data-{{ .Values.topology }}
 {{/* The files that the servers' pods take from the ConfigMap, as a YAML map. */}}
 {{- define "mqcontainer.serverFiles" -}}
 {{- include "mqcontainer.configFiles" . | trim }}
-{{- include "mqcontainer.scripts" (dict "root" . "names" (list "common.sh" "prepare.sh" "pre-stop.sh")) }}
+{{- include "mqcontainer.scripts" (dict "root" . "names" (list "common.sh" "prepare.sh" "post-start.sh" "pre-stop.sh")) }}
 {{- end }}
 
-{{/* The value `affinity`, with the chart's own rule that separates the three pods. */}}
+{{/* The value `affinity`, with the chart's own rule that separates the pods. */}}
 {{- define "mqcontainer.affinity" -}}
 {{- $affinity := .Values.affinity | default dict | deepCopy }}
 {{- if eq .Values.topology "colocated" }}
@@ -92,6 +92,7 @@ spec:
         {{- include "mqcontainer.env" . | nindent 8 }}
         {{- if eq .Values.topology "colocated" }}
         - {name: READY_ADDRESSES, value: {{ include "mqcontainer.readyAddresses" . | quote }}}
+        - {name: ADMIN_PORT, value: {{ dig "container" "listenPort" 10811 .Values.config | quote }}}
         - {name: STOP_DELAY_SECONDS, value: {{ quote $stopDelaySeconds }}}
         {{- end }}
       ports:
@@ -125,6 +126,11 @@ spec:
         failureThreshold: 6
       {{- if eq .Values.topology "colocated" }}
       lifecycle:
+        {{- if and (gt (int .Values.pods) 3) (not (dig "container" "namesrvAddr" "" .Values.config)) }}
+        postStart:
+          exec:
+            command: [bash, /etc/mqcontainer/config/post-start.sh]
+        {{- end }}
         preStop:
           exec:
             command: [bash, /etc/mqcontainer/config/pre-stop.sh]

@@ -13,7 +13,8 @@ too, but without advice, and only after Helm has changed the other resources.
 {{- $name := include "mqcontainer.name" .root }}
 {{- $release := .root.Release }}
 {{- $persistence := .root.Values.persistence }}
-{{- range lookup "apps/v1" "StatefulSet" $release.Namespace $name | dig "spec" "volumeClaimTemplates" list }}
+{{- $statefulSet := lookup "apps/v1" "StatefulSet" $release.Namespace $name }}
+{{- range dig "spec" "volumeClaimTemplates" list $statefulSet }}
   {{- if or (ne .metadata.name $.volume) (not $persistence.enabled) }}
     {{- fail "topology and persistence.enabled cannot be changed. Repeat the values of the installed release." }}
   {{- end }}
@@ -26,7 +27,7 @@ too, but without advice, and only after Helm has changed the other resources.
   {{- if and $wanted (lt $wanted $installed) }}
     {{- fail (printf "Volumes cannot shrink. Set persistence.size to at least %s." $installedSize) }}
   {{- else if and $installed (gt $wanted $installed) }}
-    {{- fail (include "mqcontainer.enlargementSteps" $) }}
+    {{- fail (include "mqcontainer.enlargementSteps" (set $ "podCount" $statefulSet.spec.replicas)) }}
   {{- end }}
 {{- end }}
 {{- end }}
@@ -36,7 +37,7 @@ too, but without advice, and only after Helm has changed the other resources.
 {{- $kubectl := printf "kubectl -n %s" .root.Release.Namespace -}}
 {{- $patch := printf `{"spec":{"resources":{"requests":{"storage":%q}}}}` .root.Values.persistence.size -}}
 Helm cannot enlarge the volumes of a StatefulSet. Run these commands, which restart no pod, and repeat the upgrade:
-{{ range $ordinal := until (include "mqcontainer.podCount" .root | int) }}
+{{ range $ordinal := until (int .podCount) }}
   {{ $kubectl }} patch pvc {{ $.volume }}-{{ $name }}-{{ $ordinal }} -p '{{ $patch }}'
 {{- end }}
   {{ $kubectl }} delete statefulset {{ $name }} --cascade=orphan

@@ -8,7 +8,7 @@ metadata:
   labels:
     {{- include "mqcontainer.labels" . | nindent 4 }}
 spec:
-  # Elections and sends both need two of the three pods.
+  # Elections and sends both need two of their three pods.
   maxUnavailable: 1
   selector:
     matchLabels:

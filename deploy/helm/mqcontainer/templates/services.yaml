@@ -52,7 +52,7 @@ spec:
   ports:
     - {name: grpc, port: 8081, targetPort: grpc}
     - {name: remoting, port: 8080, targetPort: remoting}
-{{- range $ordinal := until (eq .Values.topology "colocated" | ternary 3 0) }}
+{{- range $ordinal := until (eq .Values.topology "colocated" | ternary (include "mqcontainer.podCount" . | int) 0) }}
 ---
 # Accepts connections while one pod is ready, which is how the chart's scripts see its readiness. The Proxy's port is
 # among the first that a stopping server closes.

@@ -1,5 +1,6 @@
 {{- $name := include "mqcontainer.name" . }}
 {{- $dataVolume := include "mqcontainer.dataVolume" . }}
+{{- include "mqcontainer.checkPlacement" . }}
 {{- include "mqcontainer.checkVolumeChange" (dict "root" . "volume" $dataVolume) }}
 {{- /*
 An upgrade without --reuse-values resets security.secretName, which would open every port. This only reports it early:
