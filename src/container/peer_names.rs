@@ -71,7 +71,7 @@ fn proxy_client(shared: &Shared, proxy: &Proxy) -> AdminClient {
     AdminClient::over(client, namesrvs, Arc::clone(&shared.env.clock))
 }
 
-fn configured_peers(broker: &Broker) -> Vec<String> {
+pub(super) fn configured_peers(broker: &Broker) -> Vec<String> {
     let members = broker.dledger.iter().flat_map(|group| &group.peers).map(|peer| &peer.address);
     let controllers = broker.controller_mode.iter().flat_map(|mode| &mode.controllers);
     members.chain(controllers).chain(&broker.replication.master_ha_address).cloned().collect()

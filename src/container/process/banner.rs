@@ -41,6 +41,9 @@ pub(crate) fn format_banner(
     }
     let (bind, ports) = (config.container.bind, config.container.ports);
     push_line(String::new());
+    if let Some(host) = &config.cluster_host {
+        push_line(format!("host        {}", host.name));
+    }
     if ports.are_enabled() {
         push_line(format!("container   {}", SocketAddr::new(bind, ports.main)));
     }

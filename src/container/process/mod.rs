@@ -13,6 +13,7 @@
 //! - Connections cannot use the file descriptors that are reserved for stores.
 //! - A shutdown has a deadline, so that the process can report unsaved data before a service manager kills it.
 
+mod awaited_hosts;
 mod banner;
 pub(super) mod fd_budget;
 pub(super) mod health;
@@ -162,7 +163,7 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
     };
     let restart = replacement.as_ref().map(|it| container.reloader.enable_restarts(it.program.clone()));
     let restart = restart.unwrap_or_default();
-    let mut reporter = Reporter::new(&container, env, status_file.ok(), options.announcer);
+    let mut reporter = Reporter::new(&container, &startup_config, env, status_file.ok(), options.announcer);
     // `settled` completes when the first start attempt of every broker has succeeded or failed.
     let early_signal = async {
         tokio::select! {

@@ -1,10 +1,12 @@
 //! Reports the state of the process to systemd and, through a status file, to `mqcontainer health`. Also prints a line
-//! to stdout when a component has started.
+//! to stdout when a component has started, and when the start waits for other hosts.
 
 use std::time::Duration;
 
+use mqcontainer_config::Config;
 use mqcontainer_env::{Env, StatusFile, notify_systemd, systemd_watchdog_timeout};
 use mqcontainer_protocol::ids::BrokerIdentity;
+use tokio::sync::watch;
 
 use crate::cluster::registration::{NameServerStatus, Registrar};
 use crate::container::Container;
@@ -12,6 +14,7 @@ use crate::container::controller::Controller;
 use crate::container::supervisor::Supervisor;
 use crate::container::supervisor::status::{BrokerStatus, State};
 
+use super::awaited_hosts;
 use super::notifications::{Notifier, Phase};
 use super::watchdog::with_periodic_callback;
 
@@ -33,6 +36,9 @@ pub(super) struct Reporter {
     controller: Option<Controller>,
     status_file: Option<StatusFile>,
     announcer: Option<Announcer>,
+    awaited_hosts: watch::Receiver<Option<String>>,
+    /// The value of `awaited_hosts` at the last report.
+    reported_wait: Option<String>,
     notifier: Notifier,
     interval: Duration,
     has_warned_about_systemd: bool,
@@ -41,6 +47,7 @@ pub(super) struct Reporter {
 impl Reporter {
     pub(super) fn new(
         container: &Container,
+        config: &Config,
         env: &Env,
         status_file: Option<StatusFile>,
         announcer: Option<Announcer>,
@@ -53,6 +60,8 @@ impl Reporter {
             controller: container.controller.as_ref().map(|(controller, _)| controller.clone()),
             status_file,
             announcer,
+            awaited_hosts: awaited_hosts::watch(container, config),
+            reported_wait: None,
             notifier: Notifier::new(watchdog_timeout.is_some()),
             interval: watchdog_timeout.map_or(REPORT_INTERVAL, |timeout| REPORT_INTERVAL.min(timeout / 3)),
             has_warned_about_systemd: false,
@@ -67,6 +76,11 @@ impl Reporter {
 
     /// Reports `phase` and the container's state once.
     fn report(&mut self, phase: Phase) {
+        let wait = self.awaited_hosts.borrow().clone();
+        if let Some(line) = wait.as_ref().filter(|_| wait != self.reported_wait) {
+            super::print(&format!("{line}\n"));
+        }
+        self.reported_wait = wait;
         let brokers = self.supervisor.brokers();
         let (is_ready, summary) = self.readiness(phase, &brokers);
         if let Some(Err(error)) = self.status_file.as_ref().map(|file| file.publish(is_ready, &summary)) {
@@ -103,6 +117,7 @@ impl Reporter {
         if !brokers.is_empty() {
             parts.push(format!("{} of {} brokers are ready", brokers.len() - unready.len(), brokers.len()));
         }
+        parts.extend(self.reported_wait.clone());
         parts.extend(unready.iter().take(DESCRIBED_BROKERS_MAX).map(|broker| {
             let description = format!("{} {}: {}", broker.display_name(), broker.state.name(), broker.detail(now));
             description.trim_end_matches([':', ' ']).to_owned()

@@ -13,6 +13,7 @@ mod expiry;
 mod failures;
 mod group_limits;
 mod groups;
+mod host_names;
 mod import;
 mod messages;
 mod missing_brokers;

@@ -8,6 +8,7 @@ use mqcontainer_protocol::body::maintenance::MasterMove;
 use serde_json::json;
 
 use super::Confirmation;
+use super::candidate::{Candidate, RunningReplica};
 use crate::commands::output::Table;
 use crate::commands::{Error, Output};
 
@@ -61,10 +62,10 @@ pub(super) async fn member_table(name: &str, admin: &AdminClient) -> Table {
     table
 }
 
-/// Makes the member with the number `id` the leader of a broker name that has no Controller.
+/// Makes `candidate` the leader of a broker name that has no Controller.
 pub(super) async fn elect_member(
     name: &str,
-    id: i64,
+    candidate: &Candidate,
     confirmation: &Confirmation,
     admin: &AdminClient,
     out: &mut Output,
@@ -81,6 +82,9 @@ pub(super) async fn elect_member(
             "the leader of {name} does not respond, or runs Java or a release before 0.1.3; use preferredLeaderId"
         )));
     }
+    let voters =
+        group.replicas.iter().filter_map(|it| Some(RunningReplica { id: it.id?, address: &it.broker.address }));
+    let id = candidate.id(name, &Vec::from_iter(voters), admin).await?;
     let Some(to) = group.replicas.iter().find(|replica| replica.id == Some(id)) else {
         let known = group.replicas.iter().filter_map(|it| Some(format!("{} ({})", it.id?, it.broker.address)));
         let known = Vec::from_iter(known).join(", ");

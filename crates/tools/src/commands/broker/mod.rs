@@ -1,6 +1,7 @@
 //! `mqcontainer broker`: shows and verifies brokers, and changes which of them run, lead and accept sends.
 
 mod afresh;
+mod candidate;
 mod container;
 mod drain;
 mod findings;

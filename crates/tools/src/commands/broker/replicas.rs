@@ -10,6 +10,7 @@ use mqcontainer_protocol::codes::response;
 use serde::Serialize;
 use serde_json::json;
 
+use super::candidate::{Candidate, RunningReplica};
 use super::{Confirmation, masters};
 use crate::commands::output::Table;
 use crate::commands::{Error, Output, key_moves};
@@ -31,12 +32,13 @@ struct Target {
 }
 
 #[derive(Args)]
+// The default would list the group of arguments before the name.
+#[command(override_usage = "mqcontainer broker elect [OPTIONS] <NAME> <HOST|--id <ID>>")]
 pub(super) struct Elect {
     #[command(flatten)]
     target: Target,
-    /// The replica's id, as "broker show" lists it under REPLICA, or the number in a DLedger member's name
-    #[arg(long)]
-    id: i64,
+    #[command(flatten)]
+    candidate: Candidate,
     #[command(flatten)]
     confirmation: Confirmation,
 }
@@ -177,7 +179,7 @@ impl ControlledGroup {
 }
 
 pub(super) async fn elect(
-    Elect { target, id, confirmation }: Elect,
+    Elect { target, candidate, confirmation }: Elect,
     admin: &AdminClient,
     out: &mut Output,
 ) -> Result<(), Error> {
@@ -185,10 +187,13 @@ pub(super) async fn elect(
         && let Ok(group) = admin.replica_group(&target.name).await
         && matches!(admin.controller_of(&group).await, Err(mqcontainer_admin::Error::NoController { .. }))
     {
-        return masters::elect_member(&target.name, id, &confirmation, admin, out).await;
+        return masters::elect_member(&target.name, &candidate, &confirmation, admin, out).await;
     }
     let group = ControlledGroup::find(target, admin).await?;
     let name = &group.name;
+    let running = group.replicas.iter().filter(|replica| replica.is_alive);
+    let running = Vec::from_iter(running.map(|replica| RunningReplica { id: replica.id, address: &replica.address }));
+    let id = candidate.id(name, &running, admin).await?;
     let replica = group.replica(id)?;
     let has_master = group.replicas.iter().any(|replica| replica.is_master);
     if !replica.is_alive || has_master && !replica.is_in_sync {
