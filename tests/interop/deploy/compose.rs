@@ -78,7 +78,7 @@ fn three_nodes_fail_over_and_are_monitored() {
 
     host.exec(&format!("{FAILOVER} start {master}")).ok();
     await_started(host, &format!("mqcontainer-failover-{master}-1"), "");
-    master_of_healthy_cluster(host);
+    stop_and_start_safely(host, &master_of_healthy_cluster(host));
     let proxies = "127.0.0.1:8081;127.0.0.1:8082;127.0.0.1:8083";
     assert_grpc_round_trip(host, ClientSettings::on_host(proxies), "events", "readers");
 }
@@ -102,6 +102,16 @@ fn a_node_reaches_its_bucket_and_restarts_without_it() {
     host.exec(&format!("{ARCHIVE} stop; {ARCHIVE} up --wait rocketmq")).ok();
     host.exec(&format!("{ARCHIVE} exec rocketmq mqcontainer send greetings Hello --timeout 1m")).ok();
     host.exec(&check).expect(1, "cannot write a test object");
+}
+
+/// Follows the manual's steps for a planned stop of the node that has the master.
+fn stop_and_start_safely(host: &Host, node: &str) {
+    let maintenance = format!("{FAILOVER} exec {node} mqcontainer maintenance");
+    host.exec(&format!("{maintenance} on -c /etc/mqcontainer/container.toml")).ok();
+    assert_ne!(master_of_healthy_cluster(host), node);
+    host.exec(&format!("{FAILOVER} stop {node}; {FAILOVER} up --wait {node}")).ok();
+    host.exec(&format!("{maintenance} off -c /etc/mqcontainer/container.toml")).ok();
+    master_of_healthy_cluster(host);
 }
 
 /// Waits until the three nodes are healthy, and returns the service that has the master.

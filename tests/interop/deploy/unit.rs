@@ -126,3 +126,26 @@ fn a_forbidden_path_is_reported_with_a_remedy_that_works() {
         assert!(!await_journal(host, "err", hint).contains("systemd"));
     }
 }
+
+#[test]
+fn the_service_runs_and_reloads_its_host_of_a_cluster_file() {
+    let Some(host) = &start_host() else { return };
+    let file = include_str!("../../../examples/controller.toml").replace("10.0.0", "127.0.0");
+    host.write(CONFIG, &file);
+    restart(host, "");
+    await_journal(host, "err", "MQCONTAINER_HOST");
+
+    host.write("/etc/default/mqcontainer", "MQCONTAINER_HOST=b\n");
+    restart(host, "");
+    host.await_exec("systemctl status mqcontainer --lines 0", "waiting for host a (127.0.0.1:");
+    for name in ["a", "c"] {
+        host.exec(&format!("systemd-run mqcontainer run -c {CONFIG} --host {name}")).ok();
+    }
+    host.await_exec(&format!("mqcontainer -c {CONFIG} status --wait 1m --brokers 9"), "");
+    host.await_exec("! systemctl status mqcontainer --lines 0 | grep 'waiting for host'", "");
+
+    host.write(CONFIG, &file.replace("[defaults]", "[defaults]\nregionId = \"edited\""));
+    host.exec("systemctl reload mqcontainer").ok();
+    let settings = |ip: &str| host.exec(&format!("mqcontainer mqadmin getBrokerConfig -b {ip}:10911")).ok();
+    assert!(settings("127.0.0.2").contains("edited") && !settings("127.0.0.1").contains("edited"));
+}
