@@ -95,6 +95,8 @@ fn the_check_refuses_new_pods_while_a_ready_pod_comes_after_an_unready_one() {
     for state in ["RNR", "NRR", "NRN", "NNR"] {
         check(&changed, state).expect(1, "A pod is stuck");
     }
+    // The pods that a change adds are not checked.
+    assert!(check(&Release::render("topology=colocated,pods=5"), "RRRNN").ok().ends_with(" RRR\n"));
     // This change replaces no pod.
     check(&Release::render("topology=colocated,proxyService.type=NodePort"), "RNR").ok();
 
@@ -115,7 +117,8 @@ fn a_stopping_pod_waits_only_while_exactly_one_other_is_ready() {
     if !is_installed("helm", "version") {
         return;
     }
-    let release = Release::render("topology=colocated");
+    let release =
+        Release::render("topology=colocated,pods=5,extraBrokers.broker-d={3,1,0},extraBrokers.broker-e={4,3,2}");
     let pod = Pod::new();
     pod.mount("config", release.server_files());
     let container = &release.server_pod()["spec"]["containers"][0];
@@ -131,12 +134,43 @@ fn a_stopping_pod_waits_only_while_exactly_one_other_is_ready() {
         command.env("PATH", format!("{}:/usr/bin:/bin", bin.path().display()));
         duration_of(command.env("STOP_DELAY_SECONDS", limit_seconds.to_string()))
     };
-    assert!(stop_second_pod("NRR", 9) >= Duration::from_secs(8));
-    for state in ["RNR", "NRN"] {
+    for state in ["RRNRR", "RRRNR"] {
+        assert!(stop_second_pod(state, 9) >= Duration::from_secs(8), "{state}");
+    }
+    // Pod 4 shares no broker with this one.
+    for state in ["RNRRN", "NRNNN"] {
         assert!(stop_second_pod(state, 600) < Duration::from_secs(599), "{state}");
     }
     let arguments = fs::read_to_string(program.with_extension("arguments")).unwrap();
     assert!(arguments.starts_with("maintenance on --until-restart --yes"), "{arguments}");
+}
+
+#[test]
+fn the_check_and_the_pods_refuse_to_abandon_a_broker() {
+    if !is_installed("helm", "version") {
+        return;
+    }
+    let render = |values: &str| Release::render(&format!("topology=colocated,{values}"));
+    let installed = render("pods=5,extraBrokers.broker-d={3,4,0}");
+    let check = |release: &Release| {
+        let job = Pod::new();
+        job.mount("installed", installed.server_files());
+        job.mount("installed-name", &installed.named("ConfigMap", "mq-mqcontainer-name")["data"]);
+        exit_of(job.job(release, "check").env("READY_ADDRESSES", ""))
+    };
+    let pod = Pod::new();
+    run(&mut pod.prepare(&installed));
+    for release in ["pods=3", "pods=5", "pods=5,extraBrokers.broker-d={3,4,1}"].map(render) {
+        check(&release).expect(1, "abandon the messages of broker-d in the pods 0,3,4");
+        exit_of(&mut pod.prepare(&release)).expect(1, "abandon the messages of broker-d");
+    }
+    let reordered = render("pods=6,extraBrokers.broker-d={0,4,3}");
+    check(&reordered).ok();
+    run(&mut pod.prepare(&reordered));
+
+    check(&render("pods=3,brokerRemoval.names={broker-d}")).expect(1, "Use two upgrades");
+    run(&mut pod.prepare(&render("pods=5,brokerRemoval.names={broker-d}")));
+    run(&mut pod.prepare(&render("pods=3")));
 }
 
 #[test]

@@ -140,3 +140,44 @@ fn the_servers_and_the_check_hook_get_the_files_of_the_bucket() {
         }
     }
 }
+
+#[test]
+fn added_pods_and_brokers_move_no_broker_or_controller() {
+    if !is_installed("helm", "version") {
+        return;
+    }
+    let before = Release::render("topology=colocated,pods=4,extraBrokers.broker-e={3,1,0}").config_of_second_pod();
+    let grown = Release::render(
+        "topology=colocated,pods=5,extraBrokers.broker-e={3,1,0},extraBrokers.broker-d={4,3,2},\
+         config.controller.election.rebalance_delay=1m",
+    );
+    let after = grown.config_of_second_pod();
+    assert_eq!([&before["broker"], &before["defaults"]], [&after["broker"], &after["defaults"]]);
+    assert_eq!(after["controller"]["controllerDLegerPeers"].as_array().unwrap().len(), 3);
+
+    let added: toml::Table = text(&grown.server_files()["mq-mqcontainer-4.toml"]).parse().unwrap();
+    assert!(!added.contains_key("controller"));
+    let [broker] = &added["broker"].as_array().unwrap()[..] else { panic!("{added}") };
+    assert_eq!(broker["brokerName"].as_str(), Some("broker-d"));
+    assert_eq!(broker["brokerElectionPriority"].as_integer(), Some(0));
+}
+
+#[test]
+fn an_impossible_placement_is_rejected() {
+    if !is_installed("helm", "version") {
+        return;
+    }
+    for (values, reason) in [
+        ("pods=2", "pods"),
+        ("pods=4,topology=single", "need topology=colocated"),
+        ("extraBrokers.broker-d={0,1,3}", "has a replica in pod 3"),
+        ("extraBrokers.broker-d={0,1,1}", "broker-d"),
+        ("extraBrokers.broker-d={0,1}", "broker-d"),
+        ("extraBrokers.broker-a={0,1,2}", "broker-a"),
+        ("brokerRemoval.names={broker-a,broker-b,broker-c}", "Keep at least one"),
+    ] {
+        let mut helm = Command::new("helm");
+        helm.args(["template", "mq", "--set", "topology=colocated", "--set", values]).arg(repository_path(CHART));
+        Exited::run(&mut helm, b"").expect(1, reason);
+    }
+}

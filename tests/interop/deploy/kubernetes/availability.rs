@@ -8,18 +8,17 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use super::cluster::{COLOCATED, Cluster, SERVERS};
+use super::cluster::{Cluster, SERVERS};
 use super::load::Load;
 use super::readiness::ReadinessWatch;
 use crate::deploy::host::PROGRAM;
-use crate::support::last_release;
 use crate::support::shell::Exited;
 
 #[test]
 fn two_pods_stay_ready_and_nothing_is_lost_during_upgrades_and_disruptions() {
     let program = std::env::var_os("UPGRADE_TO").map_or(PROGRAM.into(), PathBuf::from);
     let Some(cluster) = Cluster::start(&program, 30) else { return };
-    install_last_release(&cluster);
+    cluster.install_last_release("");
     let mut load = Load::start(&cluster);
     let mut readiness = ReadinessWatch::start(&cluster);
     let mut survive = |name: &str, disruption: &dyn Fn()| {
@@ -28,7 +27,7 @@ fn two_pods_stay_ready_and_nothing_is_lost_during_upgrades_and_disruptions() {
             cluster.await_rollout();
             cluster.await_one_master_in_each_pod();
         });
-        readiness.assert_two_pods_stayed_ready();
+        readiness.assert_one_pod_was_down_at_a_time();
     };
 
     survive("upgrade from the last release", &|| drop(cluster.upgrade("").ok()));
@@ -47,16 +46,6 @@ fn two_pods_stay_ready_and_nothing_is_lost_during_upgrades_and_disruptions() {
         assert_name_resolves_when_server_starts(&cluster, "mq-mqcontainer-0");
     });
     load.assert_nothing_is_lost(&cluster);
-}
-
-/// Installs the chart and the program of the last release, and creates the topic `orders`.
-fn install_last_release(cluster: &Cluster) {
-    cluster.load_image(last_release::program(), last_release::VERSION);
-    let chart = cluster.extract_chart(last_release::REVISION);
-    cluster.exec(&format!("helm install mq {chart} {COLOCATED}")).ok();
-    cluster.await_rollout();
-    cluster.await_one_master_in_each_pod();
-    cluster.host.await_exec("kubectl exec mq-mqcontainer-0 -- mqcontainer topic create orders", "");
 }
 
 /// An outdated answer costs the other pods their readiness only if it outlasts three probes, which depends on timing.

@@ -72,7 +72,7 @@ fn change_during_a_rollout(cluster: &Cluster) {
     let upgraded_pod = pod_identity(cluster, 2);
     cluster.roll_back(1).ok();
     await_replacement(cluster, 2, &upgraded_pod);
-    readiness.assert_two_pods_stayed_ready();
+    readiness.assert_one_pod_was_down_at_a_time();
     await_replacement(cluster, 1, &pod_identity(cluster, 1));
 
     // No node has room for the first pod of this rollout. The Jobs have their own requests.
@@ -80,7 +80,7 @@ fn change_during_a_rollout(cluster: &Cluster) {
     cluster.host.await_exec("kubectl get pod mq-mqcontainer-2 -o jsonpath='{..reason}'", "Unschedulable");
     cluster.roll_back(1).ok();
     cluster.await_rollout();
-    readiness.assert_two_pods_stayed_ready();
+    readiness.assert_one_pod_was_down_at_a_time();
 }
 
 /// Returns a text that changes as soon as a pod is deleted.

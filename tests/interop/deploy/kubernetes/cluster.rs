@@ -12,6 +12,7 @@ use crate::deploy::chart::CHART;
 use crate::deploy::host::{self, Host, Kind, PROGRAM};
 use crate::deploy::{clients, items, repository_path, run, text};
 use crate::grpc::deployment::eventually;
+use crate::support::last_release;
 use crate::support::shell::Exited;
 use crate::toolchain::is_installed;
 
@@ -91,6 +92,16 @@ impl Cluster {
 
     pub fn install(&self, options: &str) -> Exited {
         self.exec(&format!("helm install mq {} {TIMEOUT} {options}", self.chart))
+    }
+
+    /// Installs three pods with the chart and the program of the last release, and creates the topic `orders`.
+    pub fn install_last_release(&self, options: &str) {
+        self.load_image(last_release::program(), last_release::VERSION);
+        let chart = self.extract_chart(last_release::REVISION);
+        self.exec(&format!("helm install mq {chart} {COLOCATED} {options}")).ok();
+        self.await_rollout();
+        self.await_one_master_in_each_pod();
+        self.host.await_exec("kubectl exec mq-mqcontainer-0 -- mqcontainer topic create orders", "");
     }
 
     /// Changes some values of the release. It does not wait for the pods to be replaced.

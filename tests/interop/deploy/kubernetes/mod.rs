@@ -4,6 +4,7 @@
 mod availability;
 mod changes;
 mod cluster;
+mod growth;
 mod load;
 mod operations;
 mod readiness;

@@ -32,10 +32,16 @@ impl ReadinessWatch {
     }
 
     #[track_caller]
-    pub fn assert_two_pods_stayed_ready(&mut self) {
+    pub fn assert_one_pod_was_down_at_a_time(&mut self) {
         assert_eq!(self.kubectl.0.try_wait().unwrap(), None, "the watch has ended");
         let log = self.log();
-        assert_eq!(ready_counts(&log).into_iter().skip_while(|count| *count < 3).min(), Some(2), "{log}");
+        let mut pod_count = 0;
+        let down_counts = ready_counts(&log).into_iter().map(|ready| {
+            // An added pod counts once it has been ready.
+            pod_count = ready.max(pod_count);
+            pod_count - ready
+        });
+        assert_eq!(down_counts.max(), Some(1), "{log}");
     }
 }
 
