@@ -41,7 +41,7 @@ impl Server {
                       mappedFileSizeCommitLog = '64MiB'\nmessageDelayLevel = '1s 1h'";
         let cluster =
             Cluster::builder(Mode::MasterSlave).hosts(1).proxies().settings(common).settings(settings).start();
-        let shell = cluster.shell();
+        let shell = Shell::new(&cluster.namesrvs());
         shell.ok(&format!("topic create {TOPIC} --queues 1"));
         Server { shell, client: TestClient::new(), broker: cluster.host("a").broker("a"), cluster }
     }

@@ -1,12 +1,13 @@
 //! Every shell command works on a broker of RocketMQ 4.9, or says what the broker lacks before it changes anything.
 
 use std::path::Path;
+use std::process::Command;
 
 use serde_json::{Value, json};
 
 use crate::server::{Broker, Server};
 use crate::support::consumer::Consumer;
-use crate::support::shell::Shell;
+use crate::support::shell::{Exited, Shell};
 use crate::toolchain;
 
 /// Half messages and those of delay level 2 stay where they are.
@@ -193,6 +194,8 @@ fn run_mqadmin_and_bench(shell: &Shell, namesrv: &str, address: &str) {
         shell.ok(&format!("mqadmin {line}"));
     }
     for line in ["send --messages 20", "consume --drain"] {
-        shell.ok(&format!("bench {line} --topic load --warmup 0s --namesrv {namesrv}"));
+        // `Shell` would add --timeout, which `bench` lacks.
+        let line = format!("bench {line} --topic load --warmup 0s --namesrv {namesrv}");
+        Exited::run(Command::new(env!("CARGO_BIN_EXE_mqcontainer")).args(line.split(' ')), b"").ok();
     }
 }
