@@ -87,6 +87,7 @@ mod all {
             old.rsplit(':').next().unwrap()
         ));
         shell.run(RESTART).expect(FAILED, "it has restarted, but");
+        shell.run("reload --all").expect(INCOMPLETE, "has failed");
         let repeated = shell.start(RESTART);
         await_note(&repeated, "has failed");
         assert_eq!(restarts(&cluster).iter().sum::<usize>(), 1);
@@ -94,6 +95,21 @@ mod all {
         assert_eq!(repeated.exit_code(), Some(0));
         assert_eq!(restarts(&cluster), [1, 1, 1]);
         cluster.await_health(6);
+    }
+
+    #[test]
+    fn a_host_that_exits_at_its_restart_keeps_the_others_from_restarting() {
+        let mut cluster = start(Mode::Dledger);
+        let shell = cluster.shell();
+        cluster.host("b").install_script("#!/bin/sh\necho mqcontainer 9; [ $1 = --version ] || [ $1 = check ]");
+        shell.run(RESTART).expect(FAILED, "stopped at host b: host b has not returned");
+        cluster.edit(PENDING_CHANGE);
+        shell.run(RESTART).expect(FAILED, "no host was changed: host b does not respond");
+        assert_eq!(restarts(&cluster), [0, 1, 0]);
+        cluster.host("b").install_copy(paths::program().as_ref());
+        cluster.host_mut("b").kill_and_restart();
+        shell.ok(RESTART);
+        assert_eq!(restarts(&cluster), [1, 1, 1]);
     }
 
     #[test]

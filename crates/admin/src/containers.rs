@@ -12,7 +12,7 @@ use mqcontainer_protocol::headers::container::{
 use mqcontainer_protocol::headers::placement::{MaintenanceFields, RebalanceRequest};
 use mqcontainer_protocol::ids::BrokerId;
 
-use super::client::{command, decode_body};
+use super::client::{command, decode_body, malformed_response_error};
 use super::error::none_if_rejected_with;
 use super::{AdminClient, Error};
 
@@ -126,7 +126,9 @@ impl AdminClient {
     pub async fn host_state(&self, container: &str) -> Result<Option<HostState>, Error> {
         let result = self.call_server("container", container, command(own::GET_HOST_STATE, |_| ())).await;
         let response = none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, result)?;
-        response.map(|response| decode_body(&container, &response)).transpose()
+        // The parser for Java's JSON cannot read an enum with data.
+        let state = response.map(|response| serde_json::from_slice(&response.body.to_bytes())).transpose();
+        state.map_err(|error| malformed_response_error(&container, error))
     }
 
     /// Fails unless the container would accept a restart.

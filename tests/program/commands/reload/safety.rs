@@ -27,6 +27,17 @@ async fn refusal(site: &Site, request: Command) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_embedded_container_refuses_to_restart() -> TestResult<()> {
+    let site = Site::start("").await?;
+    let restart = Command { code: own::RESTART_CONTAINER, ..start_request(&site, true).await? };
+    assert!(refusal(&site, restart).await.contains("cannot restart itself"));
+    site.reload("", "--all --restart --yes").expect(FAILED, "--all needs a cluster file");
+    site.reload("", "").ok();
+    site.running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_invalid_file_or_store_changes_nothing() -> TestResult<()> {
     let port = free_port();
     let a = broker_table("a", port);

@@ -27,7 +27,7 @@ use mqcontainer_protocol::body::reload::Reload;
 
 use super::reload::{Arguments, LocalContainer, ensure_done, follow};
 use super::{Error, Outcome, Output, run_connected};
-use plan::{HostPlan, Plan};
+use plan::{HostPlan, Plan, failure};
 use wait::{PEERS_TIMEOUT, Wait};
 
 /// A host of the cluster file.
@@ -75,6 +75,9 @@ async fn roll_out(arguments: &Arguments, hosts: &Hosts, out: &mut Output) -> Res
         }
         applied = apply(&mut plan, hosts, out).await;
     }
+    if applied.is_ok() && !arguments.dry_run {
+        report_failed_servers(&plan, hosts, out).await;
+    }
     plan.omissions(arguments.restart).iter().for_each(|omission| out.warn_incomplete(omission));
     let summary = plan.summary(arguments.dry_run);
     applied.and(printed.and_then(|()| out.show(&plan, |out| out.line(summary))))
@@ -88,6 +91,20 @@ async fn apply(plan: &mut Plan, hosts: &Hosts, out: &mut Output) -> Result<(), E
         reload(host, planned, out).await.map_err(|error| host.stopped_by(error))?;
     }
     restart::restart_all(plan, hosts, out).await
+}
+
+/// A host whose broker has failed after its restart has nothing left to apply, but a repeated command must not succeed.
+async fn report_failed_servers(plan: &Plan, hosts: &Hosts, out: &mut Output) {
+    for Host { name, address, admin, .. } in plan.hosts.iter().map(|planned| &hosts[&planned.name]) {
+        match admin.host_state(address).await {
+            Ok(state) => {
+                if let Some(reason) = state.as_ref().and_then(failure) {
+                    out.warn_incomplete(format_args!("on host {name}, {reason}"));
+                }
+            }
+            Err(error) => out.warn_incomplete(format_args!("host {name} cannot be checked: {error}")),
+        }
+    }
 }
 
 /// A host without steps is reloaded too, because it then reports the new file and its pending changes to `status`.

@@ -127,7 +127,7 @@ async fn wait_until_back(host: &Host, before: &HostState, out: &mut Output) -> R
             Ok(Some(state)) if state.incarnation != before.incarnation => state,
             // An older release reports no state. The maintenance of the next host waits for its replicas.
             Ok(None) => return Ok(()),
-            Err(error) if error.is_denial() => return Err(error.into()),
+            Err(error) if !error.is_retryable() => return Err(error.into()),
             Ok(Some(_)) | Err(_) => {
                 let paused = silence.pause(format!("host {name} has not returned"), out).await;
                 paused

@@ -45,15 +45,15 @@ pub(super) async fn survey(hosts: &Hosts, arguments: &Arguments, out: &mut Outpu
         if plan.hosts.is_empty() {
             return Err(unchanged(&format!("no host responds ({error}); check the addresses and the TLS settings")));
         }
-        if !arguments.restart || !plan.hosts.iter().any(HostPlan::needs_restart) {
-            break plan;
+        let reason = format!("host {name} does not respond");
+        if arguments.restart && !arguments.dry_run && return_wait.pause(reason.clone(), out).await.is_ok() {
+            continue;
         }
         // The same restart may be the reason why that host is down.
-        if arguments.dry_run || return_wait.pause(format!("host {name} does not respond"), out).await.is_err() {
-            return Err(unchanged(&format!(
-                "host {name} does not respond ({error}); start it, or leave out --restart"
-            )));
+        if arguments.restart && plan.hosts.iter().any(HostPlan::needs_restart) {
+            return Err(unchanged(&format!("{reason} ({error}); start it, or leave out --restart")));
         }
+        break plan;
     };
     plan.sort();
     if arguments.restart {
