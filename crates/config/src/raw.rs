@@ -106,8 +106,6 @@ impl RawTable {
 pub struct Document {
     /// `[hosts]`, until the cluster file has been expanded.
     pub hosts: Option<RawTable>,
-    /// The address of `cluster_host` in `[hosts]`.
-    pub(crate) listed_address: Option<String>,
     /// The host for which a cluster file has been expanded.
     pub(crate) cluster_host: Option<ClusterHost>,
     /// The names of all hosts of that file.

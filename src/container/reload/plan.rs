@@ -278,7 +278,7 @@ fn removal(old: &RunningBroker, kept: &[&RunningBroker], file: &Config) -> Step 
 /// Returns whether a cluster file removes `old` from all hosts. No replica then needs a successor or a majority, so the
 /// hosts can reload in any order.
 pub(super) fn is_retired(old: &Broker, file: &Config) -> bool {
-    file.cluster_host.is_some() && !file.listed_brokers.contains(&old.identity.name)
+    file.cluster_host.is_some() && file.listed_hosts.iter().all(|host| !host.replicas.contains_key(&old.identity.name))
 }
 
 /// Returns whether one of the `remaining` brokers takes over the store of `old`.

@@ -71,16 +71,11 @@ pub struct Config {
     pub archive_times: ArchiveTimes,
     /// The brokers: first the `[[broker]]` tables in file order, then the files in `brokerConfigPaths`.
     pub brokers: Vec<Broker>,
-    /// The address of `cluster_host` in `[hosts]`.
-    pub(crate) listed_address: Option<String>,
     /// The host, if the file is a cluster file.
     pub cluster_host: Option<super::ClusterHost>,
     /// All hosts of a cluster file, sorted by id.
     #[doc(hidden)]
     pub listed_hosts: Vec<mqcontainer_protocol::body::hosts::ListedHost>,
-    /// The names of the brokers on all hosts of a cluster file.
-    #[doc(hidden)]
-    pub listed_brokers: Vec<String>,
     /// The locations at which the brokers are declared, used to advise operators who add or remove a broker.
     pub(crate) declarations: BrokerDeclarations,
     /// `[defaults]`, kept for brokers that are added at run time.

@@ -52,17 +52,13 @@ impl Host {
     }
 
     pub(super) fn endpoint(&self, port: u16) -> String {
-        endpoint(&self.address, port)
+        self.ip().map_or_else(|| format!("{}:{port}", self.address), |ip| SocketAddr::new(ip, port).to_string())
     }
 
     /// Returns the default id of the host's DLedger members and of its Controller.
     pub(super) fn member_id(&self) -> String {
         format!("n{}", self.id)
     }
-}
-
-pub(super) fn endpoint(address: &str, port: u16) -> String {
-    address.parse().map_or_else(|_| format!("{address}:{port}"), |ip| SocketAddr::new(ip, port).to_string())
 }
 
 /// Returns the hosts sorted by id, or `None` if there are errors.

@@ -59,7 +59,9 @@ impl Config {
     /// Returns the address at which other machines reach the admin port, if a cluster file lists this host.
     #[doc(hidden)]
     pub fn listed_admin_address(&self) -> Option<String> {
-        Some(hosts::endpoint(self.listed_address.as_ref()?, self.container.ports.main))
+        let name = &self.cluster_host.as_ref()?.name;
+        let host = self.listed_hosts.iter().find(|host| host.name == *name)?;
+        Some(format!("{}:{}", host.address, self.container.ports.main))
     }
 }
 
@@ -152,7 +154,6 @@ impl ClusterFile {
             controller: placed(&self.controllers),
             proxy: placed(&self.proxies),
             brokers: self.groups.iter().filter_map(|group| placed(&group.replicas)).collect(),
-            listed_address: Some(host.address.clone()),
             cluster_host: Some(ClusterHost { name: host.name.clone(), file_digest: self.digest.clone() }),
             listed_hosts: self.hosts.iter().map(|host| self.listing_of(host)).collect(),
             listed_replicas: self

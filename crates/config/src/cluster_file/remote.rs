@@ -62,7 +62,7 @@ fn depends_on_machine(error: &Error, host_env: &HostEnv) -> bool {
 
 /// Drops the keys of a host's document that only its servers use.
 fn connection_keys(document: Document) -> Option<Document> {
-    let Document { container, defaults, security, tls, listed_address, cluster_host, .. } = document;
+    let Document { container, defaults, security, tls, listed_hosts, cluster_host, .. } = document;
     let select = |mut table: RawTable, is_wanted: fn(&str) -> bool| {
         table.entries.retain(|entry| is_wanted(&entry.key));
         table
@@ -75,7 +75,7 @@ fn connection_keys(document: Document) -> Option<Document> {
         container: Some(container),
         security: security.map(|table| select(table, |key| ["access_key", "secret_key"].contains(&key))),
         tls: tls.map(|table| select(table, |key| key != "server.keyPassword")),
-        listed_address,
+        listed_hosts,
         cluster_host,
         ..Document::default()
     })
