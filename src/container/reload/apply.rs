@@ -197,8 +197,13 @@ impl Run {
         self.stop(&old.identity).await?;
         supervisor.remove(&old.identity).await.map_err(|error| error.to_string())?;
         self.reloader.history.lock().unproven.remove(&old.identity);
+        if is_retired {
+            // The Controller keeps the SyncStateSet. If the old file returned, it could otherwise elect the replica that
+            // stopped first, which lacks the last messages.
+            return Ok(StepOutcome::Complete);
+        }
         let replica_id = status.controller_mode_status().and_then(|replica| replica.id);
-        let note = departure::announce(shared, old, replica_id, is_retired).await.err().or(voter_note);
+        let note = departure::announce(shared, old, replica_id).await.err().or(voter_note);
         Ok(note.map_or(StepOutcome::Complete, StepOutcome::NeedsFollowUp))
     }
 

@@ -18,17 +18,11 @@ const LINK_CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// `replica_id` is the id that a Controller has assigned to the removed `broker`. If it `is_retired`, all other replicas
-/// are being removed too.
+/// `replica_id` is the id that a Controller has assigned to the removed `broker`.
 ///
 /// # Errors
 /// What the operator still has to do.
-pub(super) async fn announce(
-    shared: &Shared,
-    broker: &Broker,
-    replica_id: Option<BrokerId>,
-    is_retired: bool,
-) -> Result<(), String> {
+pub(super) async fn announce(shared: &Shared, broker: &Broker, replica_id: Option<BrokerId>) -> Result<(), String> {
     let name = &broker.identity.name;
     let Some(mode) = &broker.controller_mode else {
         if broker.role != Role::Slave || broker.uses_elections() {
@@ -48,8 +42,7 @@ pub(super) async fn announce(
     let clock = &shared.env.clock;
     let deadline = clock.monotonic() + DEPARTURE_TIMEOUT;
     loop {
-        let reason = match forget_replica(&admin, &mode.controllers.join(";"), broker, id, is_retired).await {
-            Ok(()) if is_retired => return Ok(()),
+        let reason = match forget_replica(&admin, &mode.controllers.join(";"), broker, id).await {
             Ok(()) => {
                 let told = tell_master(shared, broker, id).await;
                 return told.map_err(|reason| format!("the master's metrics may still list this replica ({reason})"));
@@ -116,28 +109,16 @@ async fn forget_replica(
     addresses: &str,
     broker: &Broker,
     id: BrokerId,
-    is_retired: bool,
 ) -> Result<(), mqcontainer_admin::Error> {
     let identity = &broker.identity;
     let controller = admin.controller(addresses).await?;
     let Some(group) = controller.replicas(&[&identity.name]).await?.remove(&identity.name) else { return Ok(()) };
-    let includes_living = false;
-    if is_retired {
-        // The group keeps its state until its last replica stops, so the old file can still bring it back.
-        let replicas = group.in_sync_replicas.iter().chain(&group.not_in_sync_replicas);
-        let living = Vec::from_iter(replicas.filter(|replica| replica.alive).map(|replica| replica.broker_id));
-        return match living.as_slice() {
-            [] => controller.forget(&identity.cluster, &identity.name, &[], includes_living).await,
-            // Otherwise, the next host could take this replica for the last one.
-            ids if ids.contains(&id.0) => Err(mqcontainer_admin::Error::Invalid("it counts as alive".to_owned())),
-            _ => Ok(()),
-        };
-    }
     let is_in_sync = group.in_sync_replicas.iter().any(|replica| replica.broker_id == id.0);
     let is_last = group.in_sync_replicas.len() + group.not_in_sync_replicas.len() == 1;
     if is_in_sync && !is_last {
         return Err(mqcontainer_admin::Error::Invalid("it is in the SyncStateSet".to_owned()));
     }
     let ids = if is_in_sync { Vec::new() } else { vec![id.0] };
+    let includes_living = false;
     controller.forget(&identity.cluster, &identity.name, &ids, includes_living).await
 }

@@ -267,7 +267,6 @@ fn removal(old: &RunningBroker, kept: &[&RunningBroker], file: &Config) -> Step 
     if is_retired(config, file) {
         let name = &config.identity.name;
         risks.push(format!("no host keeps {name}, so sends to it fail and its messages become unavailable"));
-        risks.extend(config.controller_mode.is_some().then(|| NAME_FORGOTTEN.to_owned()));
     } else {
         risks.extend(removal_risks(old, kept, &file.brokers));
     }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::run_with_file;
-use crate::support::cluster::{Cluster, Mode};
+use crate::support::cluster::{Cluster, Host, Mode};
 
 #[test]
 fn a_machine_without_the_secrets_and_variables_of_the_hosts_can_use_their_file() {
@@ -58,8 +58,7 @@ fn remove_in_every_order(mode: Mode) {
     let cluster = Cluster::builder(mode).brokers(&["b0", "b1", "b2", "kept"]).start();
     for place in 0..3 {
         let master = cluster.master();
-        let file: toml::Table = fs::read_to_string(cluster.host("a").file.path()).unwrap().parse().unwrap();
-        cluster.edit(&format!("broker = {}", toml::Value::from(file["broker"].as_array().unwrap()[1..].to_vec())));
+        delete_first_broker(&cluster);
         for turn in 0..3 {
             let host = &cluster.hosts[(master + 3 - place + turn) % 3];
             host.run("reload --timeout 60s").expect(2, &format!("no host keeps b{place}"));
@@ -70,6 +69,34 @@ fn remove_in_every_order(mode: Mode) {
         cluster.shell().json_when("broker list", |brokers| brokers.as_array().unwrap().len() == remaining);
         cluster.await_health(remaining);
     }
+}
+
+fn delete_first_broker(cluster: &Cluster) {
+    let file: toml::Table = fs::read_to_string(cluster.host("a").file.path()).unwrap().parse().unwrap();
+    cluster.edit(&format!("broker = {}", toml::Value::from(file["broker"].as_array().unwrap()[1..].to_vec())));
+}
+
+#[test]
+fn the_old_file_brings_a_removed_broker_back_with_all_messages() {
+    let cluster = Cluster::builder(Mode::Controller).start();
+    let (shell, master) = (cluster.shell(), cluster.master());
+    let hosts = [1, 0, 2].map(|distance| &cluster.hosts[(master + distance) % 3]);
+    let reload = |host: &Host| drop(host.run("reload --yes --timeout 60s").ok());
+    let old_file = fs::read_to_string(hosts[0].file.path()).unwrap();
+    shell.ok("topic create t");
+    cluster.remove("broker");
+    reload(hosts[0]);
+    // Sends can fail until the stopped replica has left the SyncStateSet.
+    shell.json_when("send t latest", |_| true);
+    hosts[1..].iter().copied().for_each(reload);
+    let controller = hosts[0].address("controller.listenPort");
+    let known = shell.run(&format!("broker forget a --all --controller {controller} --dry-run")).stderr;
+    assert!(known.contains("would forget replica") || known.contains("is still running"), "{known}");
+
+    cluster.edit(&old_file);
+    hosts.into_iter().for_each(reload);
+    cluster.await_ready(3);
+    assert!(shell.ok("read t --follow --count 1").contains("latest"));
 }
 
 #[test]
