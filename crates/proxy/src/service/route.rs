@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use mqcontainer_protocol::codes::language;
 use mqcontainer_protocol::host_port::HostPort;
 
 use super::{NAME_BYTES_MAX, no_queue_error, required_group, required_topic};
@@ -29,11 +30,7 @@ pub(crate) async fn route(caller: &Caller, request: &api::QueryRouteRequest) -> 
     if route.brokers.is_empty() {
         return Err(no_queue_error(shared, topic, "readable or writable"));
     }
-    let mut types = metadata::message_types(shared, topic, &route, Duration::ZERO).await?;
-    // A client checks the type itself until it has received its settings, which its first send need not wait for.
-    if !shared.options.checks_message_type && types == [api::MessageType::Normal] {
-        types = metadata::MIXED_TYPES;
-    }
+    let types = advertised_types(caller, metadata::message_types(shared, topic, &route, Duration::ZERO).await?);
     let queues = route.brokers.iter().flat_map(|broker_queues| {
         (0..broker_queues.read_queues.max(broker_queues.write_queues).max(1)).map(|id| MessageQueue {
             accept_message_types: types.iter().map(|kind| i32::from(*kind)).collect(),
@@ -41,6 +38,21 @@ pub(crate) async fn route(caller: &Caller, request: &api::QueryRouteRequest) -> 
         })
     });
     Ok(api::QueryRouteResponse { status: None, message_queues: queues.collect() })
+}
+
+/// Returns the message types to list in the route of a topic that accepts `types`. A producer checks its messages against
+/// this list until it has received its settings, which leave the check to the Proxy.
+fn advertised_types(caller: &Caller, types: &'static [api::MessageType]) -> &'static [api::MessageType] {
+    use api::MessageType::{Delay, Fifo, Lite, Normal, Priority, Transaction};
+    if caller.language == language::PYTHON {
+        // Python's producer does not wait for its settings.
+        &[Normal, Fifo, Delay, Transaction, Lite, Priority]
+    } else if !caller.shared().options.checks_message_type && types == [Normal] {
+        // Older clients do not know the other two types.
+        metadata::MIXED_TYPES
+    } else {
+        types
+    }
 }
 
 /// Handles QueryAssignment. Every consumer is assigned all queues, because with POP the brokers distribute the
