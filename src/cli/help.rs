@@ -1,5 +1,8 @@
 //! The list of commands in `--help`, and hints for a mistyped command line.
 
+use std::error::Error;
+use std::num::ParseIntError;
+
 use clap::Command;
 use clap::error::{ContextKind, ContextValue};
 use mqcontainer_config::pasted_text::is_special_space;
@@ -38,14 +41,20 @@ pub(super) fn with_grouped_commands(program: Command) -> Command {
     program.help_template(template)
 }
 
-/// Adds a hint if the refused argument only looks right, as after copying a command from a web page.
-pub(super) fn add_paste_hint(mut error: clap::Error) -> clap::Error {
-    const HINT: &str =
-        "this has a no-break space or a typographic dash or quote; retype it with plain spaces, - and \"";
+/// Adds the accepted form if the refused argument is a malformed number, or only looks right, as after copying a command
+/// from a web page.
+pub(super) fn add_typing_hint(mut error: clap::Error) -> clap::Error {
     let is_lookalike = |character| is_special_space(character) || "–—−“”‘’".contains(character);
-    if error.context().any(|(_, value)| matches!(value, ContextValue::String(text) if text.contains(is_lookalike))) {
-        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![HINT.into()]));
-    }
+    let has_lookalike =
+        |value: &ContextValue| matches!(value, ContextValue::String(text) if text.contains(is_lookalike));
+    let hint = if error.context().any(|(_, value)| has_lookalike(value)) {
+        "this has a no-break space or a typographic dash or quote; retype it with plain spaces, - and \""
+    } else if error.source().is_some_and(|source| source.is::<ParseIntError>()) {
+        "write a whole number without spaces, separators or a unit, such as 10000"
+    } else {
+        return error;
+    };
+    error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hint.into()]));
     error
 }
 

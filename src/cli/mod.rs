@@ -138,7 +138,7 @@ impl Command {
 #[must_use]
 pub fn main() -> ExitCode {
     let matches = help::with_grouped_commands(Arguments::command()).try_get_matches();
-    let matches = matches.unwrap_or_else(|error| help::add_paste_hint(add_config_hint(error)).exit());
+    let matches = matches.unwrap_or_else(|error| help::add_typing_hint(add_config_hint(error)).exit());
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let host = arguments.host.as_deref().map_or(HostChoice::Local, HostChoice::Named);
     let dev_config = dev::enclosing_config().filter(|_| arguments.command.as_ref().is_some_and(Command::follows_dev));
