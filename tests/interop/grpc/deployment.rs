@@ -63,7 +63,7 @@ pub struct Deployment {
     /// The configuration text and HTTP port of the Proxy's container, kept for restarts.
     configuration: (String, u16),
     /// The NameServer and the brokers that run outside the Proxy's container.
-    cluster: Server,
+    pub cluster: Server,
     admin: TestClient,
     runtime: Runtime,
     dir: TempDir,

@@ -15,6 +15,7 @@ use mqcontainer::protocol::body::group::{
 use super::client::{Arguments, Client, ClientProcess, Fields, LONG_INVISIBLE_SECS};
 use super::deployment::{Deployment, Layout, eventually};
 use super::language::Language::{self, Go, Java, Node, Python};
+use crate::support::shell::Shell;
 
 const ALL: &[Language] = &Language::ALL;
 
@@ -339,10 +340,15 @@ fn stuck_queue(context: &ScenarioContext) {
 
 fn stuck_lite_topic(context: &ScenarioContext) {
     check_stuck_keys_hold_no_other(context, "LITE", "lite", |group| {
-        let attributes = [("+lite.bind.topic", &*context.name), ("+lite.sub.wildcard", "true")];
-        let attributes = attributes.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let attributes = [("+lite.bind.topic".to_owned(), context.name.clone())].into();
         let consumer = context.consumer_in_group("lite-push", SubscriptionGroupConfig { attributes, ..group });
-        eventually("a subscription", || consumer.try_run("subscribe", &[("lite", SEPARATE_KEYS[0])]).ok());
+        // The pause makes all lite topics available to the same poll.
+        let shell = Shell::new(&context.deployment.cluster.namesrv);
+        shell.ok(&format!("group pause {}", context.name));
+        for key in SEPARATE_KEYS {
+            eventually("a subscription", || consumer.try_run("subscribe", &[("lite", key)]).ok());
+        }
+        shell.ok(&format!("group resume {}", context.name));
         consumer
     });
 }
