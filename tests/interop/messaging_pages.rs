@@ -12,7 +12,7 @@ use crate::grpc::deployment::eventually;
 use crate::grpc::language::Language;
 use crate::support::cluster::{Cluster, Mode};
 use crate::support::requests::with_fields;
-use crate::support::shell::Exited;
+use crate::support::shell::{Exited, Shell};
 use crate::support::{TestClient, paths, send_command};
 use crate::toolchain::Java;
 use crate::{run, toolchain};
@@ -20,6 +20,9 @@ use crate::{run, toolchain};
 /// The pages with commands, in reading order. `pop.md` changes the mode of the group, so its test runs it separately.
 const PAGES: [&str; 5] = ["send-and-consume.md", "grpc-clients.md", "retries.md", "filtering.md", "lite-topics.md"];
 const POP_PAGE: &str = "pop.md";
+
+/// The address that the pages give to `mqadmin`.
+const DEFAULT_NAMESRV: &str = "127.0.0.1:9876";
 
 /// Returns the commands in the first `console` block of a page.
 fn setup_commands(page: &str) -> Vec<String> {
@@ -42,7 +45,8 @@ impl Setup {
             "defaults.enablePropertyFilter = true\nproxy.grpcClientConsumerMaxLongPollingTimeoutMillis = 5000";
         let cluster = Cluster::builder(Mode::MasterSlave).hosts(1).proxies().settings(settings).start();
         for line in PAGES.into_iter().flat_map(setup_commands) {
-            cluster.shell().ok(line.strip_prefix("mqcontainer ").unwrap());
+            let line = line.strip_prefix("mqcontainer ").unwrap().replace(DEFAULT_NAMESRV, &cluster.namesrvs());
+            Shell::new(&cluster.namesrvs()).ok(&line);
         }
         let mut remoting_program = run::jvm(&java.client_5_5_0);
         remoting_program.args(["-Duser.home=.", run::FAST_REBALANCE, "PushConsumers"]);
@@ -119,7 +123,7 @@ fn a_remoting_consumer_switches_to_pop() {
     let mut mqadmin = run::jvm(&setup.java.client_5_5_0);
     mqadmin.current_dir(setup.cluster.dir()).args(["-Duser.home=.", "AdminCommands"]);
     for line in setup_commands(POP_PAGE) {
-        mqadmin.arg(line.strip_prefix("mqadmin ").unwrap().replace("127.0.0.1:9876", &setup.cluster.namesrvs()));
+        mqadmin.arg(line.strip_prefix("mqadmin ").unwrap().replace(DEFAULT_NAMESRV, &setup.cluster.namesrvs()));
     }
     Exited::run(&mut mqadmin, b"").ok();
     let consumer = setup.remoting.client("push", "orders", &[("group", "billing"), ("balance", "broker")]);
