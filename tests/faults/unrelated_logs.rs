@@ -183,6 +183,21 @@ mod all {
     }
 
     #[test]
+    fn a_leader_whose_only_follower_has_another_log_is_not_writable() {
+        let mut cluster = start_with_old_log(Mode::Dledger);
+        found_again(&mut cluster, Some(NEW));
+        cluster.start();
+        assert_conflict(&cluster);
+        let follower = usize::from(cluster.master() == 0);
+        cluster.hosts[follower].kill();
+        wait_until("status says why sends fail", || {
+            let status = cluster.shell().run("status").stdout;
+            status.starts_with("Clients cannot send") && status.contains("too few replicas are in sync")
+        });
+        assert!(cluster.shell().run("broker show a").stdout.contains("Writable:  no"));
+    }
+
+    #[test]
     fn controller_mode_keeps_the_old_log() {
         check_choice(Mode::Controller, OLD);
     }
@@ -237,11 +252,6 @@ mod all {
     fn check_old_host_wins_election(mode: Mode, kept: Messages) {
         let mut cluster = let_old_host_win_election(mode, Some(NEW));
         assert_conflict(&cluster);
-        if mode == Mode::Dledger {
-            wait_until("the broker is not shown as writable", || {
-                !cluster.shell().run("broker show a").stdout.contains("Writable:  yes")
-            });
-        }
         cluster.start();
         choose(&cluster, kept);
     }

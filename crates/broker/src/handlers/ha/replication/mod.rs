@@ -71,11 +71,21 @@ impl HaState {
             Some("its store has reached limits.max_store_size")
         } else if !context.view.has_disk_space() {
             Some("its disk is full")
-        } else if self.required_durability(context, wait_store_ok).is_err() {
+        } else if self.required_durability(context, wait_store_ok).is_err() || self.lacks_replicas_for_sends(context) {
             Some("too few replicas are in sync")
         } else {
             None
         }
+    }
+
+    /// Returns whether too few replicas could confirm a send. A leader's lease does not rule that out, because a member
+    /// whose log has diverged still responds to heartbeats.
+    fn lacks_replicas_for_sends(&self, context: &BrokerContext) -> bool {
+        let (_, log_end) = context.view.log_range();
+        let gap_max = context.config.replication.max_gap_not_in_sync;
+        let available = 1 + self.log.progress.in_sync_count_without_learners(log_end, gap_max);
+        let needed = self.replica_fields(context).replicas_needed.and_then(|needed| usize::try_from(needed).ok());
+        needed.is_some_and(|needed| available < needed)
     }
 
     /// Returns whether this broker fulfills its role. A master or leader must accept messages, a DLedger follower must
