@@ -11,6 +11,7 @@ groups:
         expr: >-
           max by (job, instance, host_name) (mqcontainer_host_info)
           or (mqcontainer:host and on (job, instance) up == 0)
+          or on (job, instance) group by (job, instance, host_name) (label_replace(up{job="mqcontainer",pod!=""}, "host_name", "$1", "pod", "(.*)"))
 
       - record: mqcontainer:maintenance
         expr: >-

@@ -397,3 +397,15 @@ tests:
       - expr: ALERTS
         eval_time: 60m
         exp_samples: []
+
+  - name: a pod counts as a host
+    interval: 1m
+    input_series:
+      - { series: 'up{job="mqcontainer",instance="h1",pod="mq-0"}', values: 1x5 }
+      - { series: 'up{job="mqcontainer",instance="h2",pod="mq-1"}', values: 1 0x4 }
+    alert_rule_test:
+      - alertname: ContainerGone
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { job: mqcontainer, instance: h2, pod: mq-1, host_name: mq-1, severity: warning }
+            exp_annotations: { summary: Host mq-1 at h2 is down or cannot be scraped }

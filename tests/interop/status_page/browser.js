@@ -142,7 +142,7 @@ const checks = {
   },
 
   async slaveShowsTheCluster() {
-    await see('.health', '3 of 3 brokers serving');
+    await see('.health', '3 of 3 replicas serving');
     await see('.health li', 'group billing is missing on b');
     await see('.tile.incoming .value', /^[1-9]/);
     await see('.tile.lag .value', '1,200');
@@ -184,7 +184,7 @@ const checks = {
 
   async withoutNameServers() {
     await visit('#group?name=billing');
-    await see('.health.error', /3 of 3 brokers serving.*no NameServer is reachable/);
+    await see('.health.error', /3 of 3 replicas serving.*no NameServer is reachable/);
     await see('.tile', /^Lag1,100/);
   },
 
@@ -202,7 +202,8 @@ const checks = {
   },
 
   async deadMachine() {
-    await see('.health.error', /Clients cannot use 2 of 3 brokers \(b, c\)1 problem · 1 of 3 brokers serving.*127\.0\.0\.1servers on this machine are down/);
+    await see('.health.error', /Clients cannot use 2 of 3 brokers \(b, c\)1 problem/);
+    await see('.health.error', /1 of 3 replicas serving.*127\.0\.0\.1servers on this machine are down/);
     for (const name of ['b', 'c']) await see(`table.hosts tr.error [data-title=${name}]`, 'down');
     await see('.tile.lag .value', /^–/);
     // The line ends well before the right edge of the chart.
@@ -215,6 +216,10 @@ const checks = {
   async hostInMaintenance(version) {
     await see('table.hosts tr.warning', new RegExp(`^c127.*maintenance${version}\\d+ %\\d+ %slaveslave$`));
     await see('.health.warning li', 'host c is in maintenance');
+    await openTab('Replication', 'This container');
+    await see('table.replication .badge', /^[ab]$/);
+    await see('table.replication .chip', /^[abc]: /);
+    await openTab('Overview');
   },
 
   async hostDown() {
@@ -231,7 +236,7 @@ const checks = {
   },
 
   async gapInTheLag() {
-    await see('.health.ok', '3 of 3 brokers serving');
+    await see('.health.ok', '3 of 3 replicas serving');
     await page.waitForFunction(() => /M.*M/.test(document.querySelector('.tile.lag .line').getAttribute('d')));
   },
 

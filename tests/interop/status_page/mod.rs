@@ -140,7 +140,7 @@ async fn check_failures_and_clients(browser: &mut Browser) -> TestResult<()> {
     peer.send(&a, "orders", "first").await?;
     peer.send(&b, "orders", "first").await?;
     browser.open(&running);
-    browser.check("healthy", json!("3 of 3 brokers serving"));
+    browser.check("healthy", json!("3 of 3 replicas serving"));
 
     faults.syncs_fail.store(true, Ordering::SeqCst);
     assert!(peer.send(&b, "orders", "not acknowledged").await.is_err());
@@ -151,7 +151,7 @@ async fn check_failures_and_clients(browser: &mut Browser) -> TestResult<()> {
     peer.send(&a, "orders", &"x".repeat(1 << 20)).await?;
     browser.check("slaveBehind", json!("1.0 MiB"));
     relay_is_open.send(true)?;
-    browser.check("healthy", json!("3 of 3 brokers serving"));
+    browser.check("healthy", json!("3 of 3 replicas serving"));
 
     let subscriptions = ["orders", MARKUP].map(|topic| json!({ "topic": topic, "subString": MARKUP }));
     let consumer = json!({ "groupName": "billing", "subscriptionDataSet": subscriptions });
@@ -237,7 +237,7 @@ async fn check_dead_machine(browser: &mut Browser) -> TestResult<()> {
     let tables = broker_table("b", free_port()) + &broker_table("c", free_port());
     let machine = viewer.start_peer(&tables, |env| env).await?;
     browser.open(&viewer);
-    browser.check("healthy", json!("3 of 3 brokers serving"));
+    browser.check("healthy", json!("3 of 3 replicas serving"));
     browser.check("lagIsDrawn", json!(null));
     machine.stop().await;
     browser.check("deadMachine", json!(null));
@@ -322,7 +322,7 @@ async fn a_large_container_is_shown_in_pages() -> TestResult<()> {
     let (peer, broker) = (TestClient::new(), format!("127.0.0.1:{}", ports[0]));
     peer.call(&broker, json_request(request::UPDATE_AND_CREATE_TOPIC_LIST, &topics)).await?;
     browser.open(&running);
-    browser.check("healthy", json!("200 of 200 brokers serving"));
+    browser.check("healthy", json!("200 of 200 replicas serving"));
     browser.check("largeLists", json!(null));
     running.stop().await;
     Ok(())

@@ -49,8 +49,8 @@ impl<'a> ArchiveCondition<'a> {
     }
 }
 
-/// Checks the archive of one broker, if it reports one.
-pub(super) fn check_archive(broker: &Broker, runtime: &RuntimeInfo) -> Vec<Finding> {
+/// Checks the archive of one broker, if it reports one. The findings call it `replica`.
+pub(super) fn check_archive(broker: &Broker, replica: &dyn Display, runtime: &RuntimeInfo) -> Vec<Finding> {
     let fields = runtime.fields();
     let Ok(archive) = ArchiveFields::decode(&fields) else { return Vec::new() };
     let safety = ArchiveSafetyFields::decode(&fields).unwrap_or_default();
@@ -63,7 +63,7 @@ pub(super) fn check_archive(broker: &Broker, runtime: &RuntimeInfo) -> Vec<Findi
     };
     let faults = condition.faults();
     let problem = |fault: &ArchiveFault<'_>| {
-        Finding::problem(broker, format!("the archive of {broker} {}", describe_fault(*fault, &archive)))
+        Finding::problem(broker, format!("the archive of {replica} {}", describe_fault(*fault, &archive)))
     };
     let mut findings: Vec<Finding> = faults.iter().map(problem).collect();
     if matches!(faults[..], [ArchiveFault::Missing(_)]) {
@@ -72,20 +72,20 @@ pub(super) fn check_archive(broker: &Broker, runtime: &RuntimeInfo) -> Vec<Findi
     let mut warn = |description: String| findings.push(Finding::warning(broker, description));
     if safety.has_second_master {
         warn(format!(
-            "another master writes to the archive of {broker}, so no objects are deleted; stop the master that was \
+            "another master writes to the archive of {replica}, so no objects are deleted; stop the master that was \
              replaced, or run \"mqcontainer restore --in-place\" on it if it is a snapshot"
         ));
     }
     if archive.dropped_files > 0 {
         warn(format!(
-            "since its start, {broker} has deleted {} on a full disk without archiving, so messages may be lost; add \
+            "since its start, {replica} has deleted {} on a full disk without archiving, so messages may be lost; add \
              disk space, and check that the archive keeps up",
             count(archive.dropped_files, "commit log file")
         ));
     }
     if archive.unknown_objects > 0 {
         warn(format!(
-            "the archive {} of {broker} has {}, which the broker never deletes; run \"mqcontainer archive list\" to see \
+            "the archive {} of {replica} has {}, which the broker never deletes; run \"mqcontainer archive list\" to see \
              whose they are and whether they can be deleted",
             backend(&archive),
             count(archive.unknown_objects, "unknown object")
@@ -150,7 +150,8 @@ mod tests {
     fn health_of_fields(fields: &ExtFields) -> Health {
         let runtime = RuntimeInfo(fields.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect());
         let mut health = Health::default();
-        health.add_findings(check_archive(&Broker::from_address("host:1"), &runtime));
+        let broker = Broker::from_address("host:1");
+        health.add_findings(check_archive(&broker, &broker, &runtime));
         health
     }
 

@@ -103,8 +103,8 @@ pub(super) fn check_broker(report: &Report) -> Vec<Finding> {
     if let Ok(runtime) = &report.runtime {
         let waits_for = runtime.0.get(runtime_key::WAITS_FOR);
         findings.extend(waits_for.map(|reason| Finding::problem(broker, format!("{report} {reason}"))));
-        findings.extend(check_held_expiry(broker, runtime));
-        findings.extend(check_archive(broker, runtime));
+        findings.extend(check_held_expiry(report, runtime));
+        findings.extend(check_archive(broker, report, runtime));
     }
     findings
 }
@@ -174,11 +174,11 @@ pub(super) fn all_replicas(controlled: &ReplicasInfo) -> impl Iterator<Item = &R
 }
 
 /// Checks that a master replicates to all its registered `slaves`.
-fn check_replication(Report { broker, replication, .. }: &Report, slaves: &[Report]) -> Option<Finding> {
+fn check_replication(master @ Report { broker, replication, .. }: &Report, slaves: &[Report]) -> Option<Finding> {
     let replication = replication.as_ref()?;
     let in_sync = replication.ha_connection_info.iter().filter(|slave| slave.in_sync).count();
     if !replication.master {
-        Some(Finding::problem(broker, format!("{broker} is registered as a master but acts as a slave")))
+        Some(Finding::problem(broker, format!("{master} is registered as a master but acts as a slave")))
     } else if in_sync < slaves.len() {
         let description = format!("only {in_sync} of the {} slaves of {} are in sync", slaves.len(), broker.name);
         let responding = slaves.iter().filter(|slave| slave.runtime.is_ok()).count();

@@ -45,6 +45,7 @@ use super::scrape::Scraper;
 use crate::cluster::registration::Registrar;
 use crate::container::admin::AdminService;
 use crate::container::controller::Controller;
+use crate::container::process::status::ProcessStatusSource;
 use crate::container::supervisor::Supervisor;
 pub(super) use cache::CollectionCost;
 use cache::{Cache, Collected};
@@ -61,6 +62,7 @@ const ALWAYS_COMPLETE: bool = true;
 struct Components {
     supervisor: Supervisor,
     registrar: Registrar,
+    process_status: Arc<ProcessStatusSource>,
     admin: AdminService,
     namesrv: Option<mqcontainer_namesrv::Handle>,
     controller: Option<Controller>,
@@ -107,6 +109,7 @@ impl Api {
         let components = Components {
             supervisor: scraper.supervisor.clone(),
             registrar: scraper.registrar.clone(),
+            process_status: Arc::clone(&scraper.process_status),
             admin,
             namesrv,
             controller: scraper.controller.clone(),

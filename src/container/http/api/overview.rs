@@ -22,6 +22,7 @@ use crate::cluster::registration::NameServerStatus;
 #[derive(Serialize)]
 pub(super) struct Overview {
     version: &'static str,
+    host: Option<String>,
     uptime_ms: u128,
     age_ms: u128,
     #[serde(flatten)]
@@ -89,6 +90,7 @@ pub(super) fn build(components: &Components, collected: &Collected<MetricsSample
     );
     Overview {
         version: env!("CARGO_PKG_VERSION"),
+        host: components.process_status.host_name(),
         uptime_ms: uptime.as_millis(),
         age_ms: now.saturating_sub(collected.collected_at).as_millis(),
         problems: ProblemList::new(problems, problem_count),

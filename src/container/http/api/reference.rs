@@ -55,6 +55,7 @@ Its response has these fields:
 
 const OVERVIEW: &[(&str, &str)] = &[
     ("version", "The version of mqcontainer."),
+    ("host", "The container's name in its cluster file."),
     ("uptime_ms", "The time since the container started."),
     ("age_ms", "The time since the metrics were collected."),
     ("health", "The health of the most severe problem, or `ok`."),
@@ -119,6 +120,7 @@ const REPLICATION: &[(&str, &str)] = &[
     ("name", "The broker name."),
     ("mode", "`master-slave`, `controller` or `dledger`."),
     ("leader", "The broker id, replica id or member name of the master or leader, if one is known."),
+    ("leader_host", "The name of its host in a cluster file."),
     ("leader_address", "Its address. It is not known for a DLedger leader in another container."),
     ("leader_is_local", "Whether it runs in this container."),
     ("term", "The Raft term or master epoch."),
@@ -126,6 +128,7 @@ const REPLICATION: &[(&str, &str)] = &[
     ("replicas_expected", "The number of slaves or followers that the group should have, if the leader is local."),
     ("replicas", "Up to 16 replicas of a local leader, or else one local replica."),
     ("replicas[].id", "The replica's id, or the host of a Java slave."),
+    ("replicas[].host", "For a DLedger member, the name of its host in a cluster file."),
     ("replicas[].lag_bytes", "How far the replica is behind."),
 ];
 

@@ -7,8 +7,10 @@ use std::collections::BTreeMap;
 
 use mqcontainer_admin::natural_order;
 use mqcontainer_broker::Snapshot;
-use mqcontainer_config::Role;
+use mqcontainer_config::{Peer, Role, parse_member_number};
 use mqcontainer_controller::GroupStatus;
+use mqcontainer_protocol::body::hosts::ListedHost;
+use mqcontainer_protocol::host_port::HostPort;
 use mqcontainer_protocol::ids::BrokerId;
 use serde::Serialize;
 
@@ -26,6 +28,7 @@ pub(super) struct ReplicationRow {
     name: String,
     mode: &'static str,
     leader: Option<String>,
+    leader_host: Option<String>,
     leader_address: Option<String>,
     leader_is_local: bool,
     term: Option<i64>,
@@ -37,7 +40,26 @@ pub(super) struct ReplicationRow {
 #[derive(Serialize)]
 struct ReplicaLag {
     id: String,
+    host: Option<String>,
     lag_bytes: Option<i64>,
+}
+
+impl ReplicationRow {
+    /// Names the hosts of the leader and of the replicas whose addresses are among the DLedger `peers`.
+    fn with_hosts(mut self, hosts: &[ListedHost], peers: &[Peer]) -> ReplicationRow {
+        let host_at = |address: &str| {
+            hosts.iter().find(|host| host.address == HostPort::split(address).host_text).map(|host| host.name.clone())
+        };
+        let host_of_member = |member: u32| host_at(&peers.iter().find(|peer| peer.member == member)?.address);
+        self.leader_host = match &self.leader_address {
+            Some(address) => host_at(address),
+            None => self.leader.as_deref().and_then(parse_member_number).and_then(host_of_member),
+        };
+        for replica in &mut self.replicas {
+            replica.host = replica.id.parse().ok().and_then(host_of_member);
+        }
+        self
+    }
 }
 
 impl Row for ReplicationRow {
@@ -55,10 +77,14 @@ impl Row for ReplicationRow {
 /// Returns one row for each group that the Controller or a broker of this container knows.
 pub(super) fn rows(components: &Components, sample: &MetricsSample) -> Vec<ReplicationRow> {
     let now = components.env.clock.monotonic();
+    let hosts = components.process_status.listed_hosts();
     let mut rows = BTreeMap::new();
     if let Some(controller) = &components.controller {
         for group in controller.handle.status().groups.iter() {
-            rows.insert((group.cluster.clone(), group.name.clone()), row_from_controller(group));
+            rows.insert(
+                (group.cluster.clone(), group.name.clone()),
+                row_from_controller(group).with_hosts(&hosts, &[]),
+            );
         }
     }
     let brokers = components.supervisor.brokers();
@@ -69,7 +95,10 @@ pub(super) fn rows(components: &Components, sample: &MetricsSample) -> Vec<Repli
         let views = members.iter().map(|member| {
             let config = components.supervisor.initial_config(&member.identity);
             let is_controller_mode = config.is_some_and(|config| config.controller_mode.is_some());
-            row_from_broker(member, is_controller_mode, sample.snapshot_of(member, now))
+            let current = components.supervisor.last_config(&member.identity);
+            let peers =
+                current.as_ref().and_then(|config| config.dledger.as_ref()).map_or(&[][..], |group| &group.peers);
+            row_from_broker(member, is_controller_mode, sample.snapshot_of(member, now)).with_hosts(&hosts, peers)
         });
         // Use the view of the member with the newest term. Within a term, prefer the leader's, because only the leader
         // knows all replicas.
@@ -129,8 +158,11 @@ fn row_from_broker(broker: &BrokerStatus, is_controller_mode: bool, snapshot: Op
         }
     }
     if !row.leader_is_local {
-        let own_lag =
-            broker.replication_progress().map(|progress| ReplicaLag { id: own_id, lag_bytes: progress.lag_bytes() });
+        let own_lag = broker.replication_progress().map(|progress| ReplicaLag {
+            id: own_id,
+            host: None,
+            lag_bytes: progress.lag_bytes(),
+        });
         row.replicas.extend(own_lag);
         return row;
     }
@@ -139,7 +171,7 @@ fn row_from_broker(broker: &BrokerStatus, is_controller_mode: bool, snapshot: Op
         (row.replicas_in_sync, row.replicas_expected) =
             (Some(snapshot.replicas_in_sync), Some(snapshot.replicas_expected));
         let lags = snapshot.replica_lags.iter().take(REPLICAS_MAX);
-        row.replicas = lags.map(|(id, lag)| ReplicaLag { id: id.clone(), lag_bytes: Some(*lag) }).collect();
+        row.replicas = lags.map(|(id, lag)| ReplicaLag { id: id.clone(), host: None, lag_bytes: Some(*lag) }).collect();
     }
     row
 }

@@ -28,6 +28,7 @@
 /**
  * @typedef {object} ContainerFacts
  * @property {string} version
+ * @property {?string} host
  * @property {number} uptime_ms
  * @property {number} log_bytes
  * @property {?Health} disk_health
@@ -125,12 +126,13 @@
  * @property {string} name
  * @property {'master-slave' | 'controller' | 'dledger'} mode
  * @property {?string} leader
+ * @property {?string} leader_host
  * @property {?string} leader_address
  * @property {boolean} leader_is_local
  * @property {?number} term
  * @property {?number} replicas_in_sync
  * @property {?number} replicas_expected
- * @property {{id: string, lag_bytes: ?number}[]} replicas
+ * @property {{id: string, host: ?string, lag_bytes: ?number}[]} replicas
  */
 
 /**

@@ -111,7 +111,7 @@ function showHealth(route, { container, cluster }, notChecked) {
   const verdict = problemCount > 0 ? format.plural(problemCount, 'problem') : allClear;
   const facts = [
     cluster && verdict,
-    `${overview.brokers_serving} of ${format.plural(overview.brokers, 'broker')} serving${scope}`,
+    `${overview.brokers_serving} of ${format.plural(overview.brokers, cluster ? 'replica' : 'broker')} serving${scope}`,
     nameServers.length > 0 && `${reachable} of ${format.plural(nameServers.length, 'NameServer')} reachable`,
     container.controller,
   ];
@@ -119,7 +119,7 @@ function showHealth(route, { container, cluster }, notChecked) {
   const tone = bannerTone(isUncertain ? 'idle' : health, cluster);
   const list = items.length > 0 ? [html('ul', {}, ...items)] : [];
   show('health', healthPanel(tone, headline, facts.filter(Boolean).join(' · '), ...list));
-  show('connection', span('state ok', location.host));
+  show('connection', span('state ok', container.host ? `host ${container.host}` : location.host));
   const about = `mqcontainer ${container.version} · up ${format.duration(container.uptime_ms)}`;
   show('footer', span('', `${about} · checked ${format.duration(overview.age_ms)} ago`));
   document.title = `${problemCount > 0 ? `(${problemCount}) ` : ''}mqcontainer · ${location.host}`;

@@ -39,9 +39,13 @@ function replicaLink(replica, text) {
   return html('a', { class: `replica ${tone} ${role ?? state}`, href, title, 'aria-label': title }, text);
 }
 
+/** @type {(host: Host) => Element} */
+const hostLabel = ({ name, address }) =>
+  html('div', { class: 'host', title: address }, span('name', name ?? address), name && span('address', address));
+
 /** @type {Column<Host>[]} */
 const HOST_COLUMNS = [
-  { title: 'Host', cell: ({ name, address }) => [span('name', name ?? address), name && span('address', address)] },
+  { title: 'Host', cell: hostLabel },
   { title: 'State', cell: ({ state }) => span(`state ${HOST_TONES[state]}`, state) },
   { title: 'Version', cell: ({ version }) => version ?? unknown() },
   { title: 'CPU', isNumber: true, cell: (host) => number(host.cpu_cores, format.percent) },

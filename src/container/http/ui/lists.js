@@ -228,11 +228,11 @@ export const REPLICATION = {
     { title: 'Mode', cell: (group) => MODE_NAMES[group.mode] },
     {
       title: 'Leader',
-      cell: ({ leader, mode, leader_address, leader_is_local }) =>
+      cell: ({ leader, leader_host, mode, leader_address, leader_is_local }) =>
         leader === null
           ? span('state error', 'none known')
           : [
-              badge('accent', mode === 'dledger' ? leader : `#${leader}`),
+              badge('accent', leader_host ?? (mode === 'dledger' ? leader : `#${leader}`)),
               span('address', leader_address),
               !leader_is_local && span('id', 'remote'),
             ],
@@ -256,8 +256,8 @@ export const REPLICATION = {
           ? unknown()
           : div(
               'chips',
-              ...replicas.map(({ id, lag_bytes }) =>
-                span('chip', `${mode === 'dledger' ? 'n' : '#'}${id}: `, number(lag_bytes, format.bytes)),
+              ...replicas.map(({ id, host, lag_bytes }) =>
+                span('chip', host ?? `${mode === 'dledger' ? 'n' : '#'}${id}`, ': ', number(lag_bytes, format.bytes)),
               ),
             ),
     },
