@@ -130,11 +130,24 @@ impl Health {
                 Subject::Cluster,
                 format!("the Controller knows a master of {name}, which is not registered here"),
             )
+        } else if self.is_retired(name, controlled) {
+            let description = format!(
+                "{name} is no longer in the cluster file; if it will not return, run \"mqcontainer broker forget {name} \
+                 --all --controller ADDRESS\""
+            );
+            Finding::warning(Subject::Cluster, description)
         } else {
             self.missing_replicas += rules::all_replicas(controlled).count();
             Finding::problem(Subject::Cluster, describe_name_without_master(name))
         };
         self.add_findings([finding]);
+    }
+
+    /// Returns whether a broker name ran on the hosts of a cluster file that no longer lists it.
+    fn is_retired(&self, name: &str, controlled: &ReplicasInfo) -> bool {
+        let is_on_listed_host = |address: &str| self.name_of_host(crate::brokers::host_of(address)).is_some();
+        rules::all_replicas(controlled).any(|replica| is_on_listed_host(&replica.broker_address))
+            && self.listings.iter().all(|listing| !listing.host.replicas.contains_key(name))
     }
 
     /// Counts the replicas that a registered name lacks, and lists that many of the `missing` ones, which the
