@@ -145,6 +145,9 @@ pub fn main() -> ExitCode {
     let path = config_after_bench(&matches).or(arguments.config.as_deref()).or(dev_config.as_deref());
     let file = ConfigFile { path, host };
     let log_filter = arguments.log.as_deref();
+    if arguments.config.is_some() && matches!(arguments.command, Some(Command::Mqadmin(_))) {
+        logs::print_warning(&"mqadmin ignores the file of -c; name its cluster with -n or NAMESRV_ADDR");
+    }
     match arguments.command.unwrap_or(Command::Run) {
         Command::Run => run(file, log_filter),
         Command::Dev(arguments) => run_dev(&arguments, file, log_filter),
