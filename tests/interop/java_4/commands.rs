@@ -29,6 +29,8 @@ async fn each_command_works_or_names_what_the_broker_lacks() {
     // From now on, the broker leaves the topic `t` out of the group's statistics.
     consumer.subscribe("c", &["other"]).await;
     inspect(&shell, dir.path());
+    // A heartbeat expires after two minutes.
+    consumer.subscribe("c", &["other"]).await;
     refuse_missing_features(&shell, &address, dir.path());
     drain(&shell);
     run_mqadmin_and_bench(&shell, &server.namesrv, &address);
