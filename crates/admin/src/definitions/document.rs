@@ -352,7 +352,7 @@ pub(super) mod tests {
                 "topic t: retention: expected a positive number with a unit",
             ),
             ("topic = [{ name = 't', retention = '500ms' }]", "not in range(1000,"),
-            ("topic = [{ name = 't', max_size = '50G' }]", "topic t: max_size: expected"),
+            ("topic = [{ name = 't', max_size = '50X' }]", "topic t: max_size: expected"),
             ("topic = [{ name = 't', max_size = '1KB' }]", "not in range(1024,"),
             ("topic = [{ name = 't', attributes = { 'retention.ms' = '30d' } }]", "not in range(1000,"),
             ("topic = [{ name = 't', retention = '1d', attributes = { 'retention.ms' = '1000' } }]", "set either"),

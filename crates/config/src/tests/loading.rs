@@ -250,7 +250,8 @@ fn malformed_file_structure_is_reported() {
     );
     assert_diagnostics(
         "[[broker]]\nbrokerName = \n",
-        &["container.toml:2: string values must be quoted, expected literal string"],
+        &["container.toml:2: string values must be quoted, expected literal string; write a value like 10, true, \
+           \"72h\" or \"text\""],
     );
 }
 

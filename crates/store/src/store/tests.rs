@@ -17,7 +17,7 @@ use smallvec::smallvec;
 use super::Store;
 use crate::files::file_names::{ABORT, CHECKPOINT, CHECKSUMMED, COMMIT_LOG, CONSUME_QUEUES};
 use crate::record::checksum::{self, Checksum};
-use crate::{Append, Appended, NewMessage, Options, Progress, ReadMode};
+use crate::{Append, AppendItem, Appended, NewMessage, Options, Priority, Progress, ReadMode};
 
 const FILE_BYTES: usize = 1 << 20;
 const ON: bool = true;
@@ -252,7 +252,9 @@ fn a_record_without_room_for_a_checksum_is_stored_without_one() {
     let with_spare_properties = |spare: usize| message(&"p".repeat(properties::LENGTH_MAX - spare), 4);
     let with_spare_file = |spare: usize| message("", FILE_BYTES - BLANK_SIZE - RECORD_SIZE_MIN - "t".len() - spare);
     let batch = [with_spare_properties(21), with_spare_properties(20), with_spare_file(20), with_spare_file(19)];
-    let mut results = store.append(&batch, Millis(1)).into_iter();
+    // Only the copy of an accepted message may fill a file.
+    let copy = |index: usize| AppendItem::Copies(&batch[index]);
+    let mut results = store.append_entries(batch.len(), &copy, &|_| Priority::Send, Millis(1)).into_iter();
     let records = batch.map(|_| results.next().unwrap().unwrap());
     let checksums = records.each_ref().map(|record| checksum::verify(&bytes_of(&store, record)));
     assert_eq!(checksums, [Checksum::Valid, Checksum::Absent, Checksum::Valid, Checksum::Absent]);
