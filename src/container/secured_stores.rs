@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,8 +51,9 @@ impl Part {
 pub(super) struct Parts(BTreeSet<Part>);
 
 impl Parts {
-    /// Ignores unknown words, which a later release may write. Returns `None` if there are no others.
+    /// Ignores unknown words, which a later release may write. Returns `None` if the record is damaged.
     fn parse(text: &str) -> Option<Parts> {
+        let text = text.strip_suffix('\n')?;
         let has = |name: &str| text.split_whitespace().any(|word| word == name);
         let parts = Parts(Part::ALL.into_iter().filter(|part| has(part.name())).collect());
         (!parts.is_empty() || has(NO_PARTS)).then_some(parts)
@@ -137,9 +139,9 @@ impl StoreAccess {
         }
         // Earlier releases and backups have no record, but `directory` in `[security]` leaves a user behind. That proves
         // nothing while the file still creates users, as it does when a cluster is being secured in stages.
-        let users = || disk.read(&self.root.join(CONFIG).join("users.json"));
+        let users = || read_if_present(disk, &self.root.join(CONFIG).join("users.json"));
         let was_secured =
-            self.is_cluster_host && !self.creates_users && users().is_ok_and(|it| users_file::has_seed(&it));
+            self.is_cluster_host && !self.creates_users && users()?.is_some_and(|it| users_file::has_seed(&it));
         Ok(Parts(was_secured.then_some(Part::Brokers).into_iter().collect()))
     }
 
@@ -176,11 +178,14 @@ impl StoreAccess {
 
     fn read(&self, disk: &dyn Disk) -> Result<Option<Parts>, String> {
         let path = self.root.join(ACCESS_CONTROL);
-        if !disk.exists(&path) {
-            return Ok(None);
-        }
-        let content = disk.read(&path).map_err(|error| describe("read", &path, &error))?;
-        Ok(Parts::parse(&String::from_utf8_lossy(&content)))
+        let Some(content) = read_if_present(disk, &path)? else { return Ok(None) };
+        Parts::parse(&String::from_utf8_lossy(&content)).map(Some).ok_or_else(|| {
+            format!(
+                "{} is damaged, so the store may have run with more access control and stays closed. If the \
+                 configuration is current, set allow_open_access = true in [security] for one start",
+                path.display()
+            )
+        })
     }
 
     fn write(&self, disk: &dyn Disk, parts: &Parts) -> Result<(), String> {
@@ -190,6 +195,16 @@ impl StoreAccess {
             return Ok(());
         }
         disk.replace(&path, format!("{parts}\n").as_bytes(), None).map_err(|error| describe("write", &path, &error))
+    }
+}
+
+fn read_if_present(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, String> {
+    match disk.read(path) {
+        Ok(content) => Ok(Some(content)),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
+        // The directory is inaccessible, so the store fails to open, with an error that names the remedy.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied && !disk.exists(path) => Ok(None),
+        Err(error) => Err(describe("read", path, &error)),
     }
 }
 
@@ -239,7 +254,7 @@ mod tests {
             let parts = Parts(Part::ALL.into_iter().filter(|part| bits & (1 << *part as u32) != 0).collect());
             assert_eq!(Parts::parse(&format!("{parts} future\n")), Some(parts));
         }
-        for damaged in ["", "\0\0\0\0", "brok"] {
+        for damaged in ["", "\0\0\0\0", "brok\n", "brokers broker_pol"] {
             assert_eq!(Parts::parse(damaged), None);
         }
     }

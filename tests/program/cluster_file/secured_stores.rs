@@ -48,6 +48,9 @@ fn an_outdated_file_opens_a_store_only_with_the_key() {
     assert_stays_closed(host, all_parts);
     fs::write(host.file.path(), cluster_file).unwrap();
 
+    fs::write(host.store("a").join("access-control"), "").unwrap();
+    host.run("run").expect(2, "access-control is damaged");
+
     // The stores of earlier releases have no record.
     fs::remove_file(host.store("a").join("access-control")).unwrap();
     assert_stays_closed(host, "brokers");
