@@ -23,6 +23,23 @@ fn settle(broker: &mut TestBroker) {
     advance_in_steps(broker, 20_000);
 }
 
+fn pull_retry_offset(broker: &TestBroker) -> Option<i64> {
+    broker.machine.core.consumer_state.offsets.get(PULL_RETRIES, "g", QueueId(0)).map(|offset| offset.0)
+}
+
+#[test]
+fn a_group_moves_past_a_retry_only_once_its_copy_is_flushed() {
+    let mut broker = broker("", &[]);
+    send_back(&mut broker, "g", ("t", 0), "a");
+    settle(&mut broker);
+    join_with_grpc(&mut broker, "g");
+    for (is_flushing, offset) in [(false, 0), (true, 1)] {
+        broker.store_jobs_enabled = is_flushing;
+        settle(&mut broker);
+        assert_eq!((&*bodies(&broker, "%RETRY%g_t"), pull_retry_offset(&broker)), ("a", Some(offset)));
+    }
+}
+
 #[test]
 fn pull_retries_reach_their_topics_once_the_last_pull_consumer_has_left() {
     for (config_lines, prefix) in [("", "%RETRY%g_"), ("enableRetryTopicV2 = true", "%RETRY%g+")] {
@@ -39,9 +56,7 @@ fn pull_retries_reach_their_topics_once_the_last_pull_consumer_has_left() {
 
         broker.handle_event(Event::ConnectionClosed(mqcontainer_remoting::ConnectionId(2)));
         settle(&mut broker);
-        restart(&mut broker, Offsets::Kept);
-        join_with_grpc(&mut broker, "g");
-        settle(&mut broker);
+        assert_eq!(pull_retry_offset(&broker), Some(41));
         assert_eq!(bodies_with_retry_marks(&pop(&mut broker, &[])), "a'");
         assert_eq!(broker.machine.store.view().queue_range(&format!("{prefix}u"), QueueId(0)).max.0, 38);
     }
