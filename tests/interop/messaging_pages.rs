@@ -176,6 +176,10 @@ fn a_retry_follows_its_group_to_grpc_and_back() {
     let attempt: u32 = retry["attempt"].parse().unwrap();
     assert!(attempt > 1 && retry["body"] == *"fail", "{retry:?}");
     drop(consumer);
+    // Until the copy is flushed, a pull consumer would also receive the original.
+    setup.cluster.shell().json_when("group show billing", |group| {
+        group["queues"].as_array().unwrap().iter().any(|queue| queue["topic"] == "%RETRY%billing" && queue["lag"] == 0)
+    });
     let retry = &setup.remoting.client("push", "orders", &group).await_callbacks(1)[0];
     assert_eq!([&retry["topic"], &retry["body"], &retry["attempt"]], ["orders", "fail", &(attempt + 1).to_string()]);
 }
