@@ -159,12 +159,14 @@ fn is_in_camel_case(word: &str) -> bool {
 /// Camel-case names that belong to other products: Kubernetes, Traefik and the Java client.
 const THIRD_PARTY_NAMES: &[&str] = &[
     "autoBatch",
+    "consumeMessageBatchMaxSize",
     "pollNameServerInterval",
     "publishNotReadyAddresses",
     "pullBatchSize",
     "pullBatchSizeInBytes",
     "readTimeout",
     "respondingTimeouts",
+    "sendDefaultImpl",
     "setConsumeFromWhere",
     "terminationGracePeriodSeconds",
     "useHeartbeatV2",
