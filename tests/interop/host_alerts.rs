@@ -20,7 +20,7 @@ const MINUTES: usize = 20;
 /// The value of each series of all hosts.
 type Scrape = BTreeMap<String, f64>;
 
-/// Returns the series that the rules read, without those that depend on the machine's disk.
+/// Returns the series that the rules and this test read, without those that depend on the machine's disk.
 async fn scrape(cluster: &Cluster) -> TestResult<Scrape> {
     let rules = std::fs::read_to_string(RULES)?;
     let mut samples = Scrape::new();
@@ -31,7 +31,7 @@ async fn scrape(cluster: &Cluster) -> TestResult<Scrape> {
         let lines = text.iter().flat_map(|text| text.lines()).filter(|line| !line.starts_with('#'));
         for (series, value) in lines.filter_map(|line| line.rsplit_once(' ')) {
             let (name, labels) = series.split_once('{').unwrap_or((series, "}"));
-            if rules.contains(name) && !name.contains("_disk_") {
+            if rules.contains(name) && !name.contains("_disk_") || name == "mqcontainer_broker_writable" {
                 samples.insert(format!("{name}{{{target},{labels}"), value.parse()?);
             }
         }
@@ -42,7 +42,8 @@ async fn scrape(cluster: &Cluster) -> TestResult<Scrape> {
 /// Scrapes until the metrics show that exactly `hosts` hosts run.
 async fn settled_scrape(cluster: &Cluster, hosts: usize) -> TestResult<Scrape> {
     let groups = if hosts > 1 { BROKERS.len() } else { 0 };
-    let mut expected = vec![("broker_writable", groups), ("nameserver_reachable", hosts * hosts)];
+    let mut expected =
+        vec![("broker_writable", groups), ("following", groups * (hosts - 1)), ("nameserver_reachable", hosts * hosts)];
     if hosts > 1 {
         expected.extend([
             ("broker_up", groups * hosts),
