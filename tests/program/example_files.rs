@@ -22,7 +22,9 @@ fn one_broker() {
 fn crossed_masters_and_slaves() {
     const DIFFERENCE: &str = "cluster files differ: one version runs on a, and another on b;";
     let cluster = start_and_use("crossed", 4);
-    assert!(cluster.shell().run("status").stdout.contains(" (b) "));
+    let status = cluster.shell().run("status").stdout;
+    let container = cluster.host("b").container();
+    assert!(status.lines().any(|line| line.split_whitespace().take(2).eq(["b", container.as_str()])), "{status}");
     cluster.host("b").run("backup backups").ok();
 
     // The edit gives the second reload nothing to do.
