@@ -27,12 +27,16 @@ groups:
         expr: mqcontainer:replica_up == 0
 
       # The broker names without a master that accepts messages. Only a master exports mqcontainer_replicas_expected. If
-      # none is scraped, a connected slave shows that one runs.
+      # none is scraped, a connected slave shows that one runs. A master that hangs stops exporting that metric, but may
+      # keep its slaves connected.
       - record: mqcontainer:broker_unavailable
         expr: >-
           group by (cluster, node_id) (mqcontainer:replica_up)
           unless on (cluster, node_id) (mqcontainer_broker_up == 1 and mqcontainer_replicas_expected)
-          unless on (cluster, node_id) (mqcontainer_following == 1 unless on (cluster, node_id) mqcontainer_replicas_expected)
+          unless on (cluster, node_id) (
+            mqcontainer_following == 1
+            unless on (cluster, node_id) (mqcontainer_broker_up == 0 and last_over_time(mqcontainer_replicas_expected[1d]))
+          )
 
       # The broker names whose replicas or scrape targets were all removed.
       - record: mqcontainer:broker_gone

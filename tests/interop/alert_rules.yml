@@ -38,6 +38,21 @@ tests:
         eval_time: 85m
         exp_samples: []
 
+  - name: a master that hangs is an outage although its slave stays connected
+    interval: 1m
+    input_series:
+      - series: mqcontainer_broker_up{cluster="c",node_id="a",instance="master"}
+        values: 1x10 0x30
+      - series: mqcontainer_replicas_expected{cluster="c",node_id="a",instance="master"}
+        values: 1x10
+      - series: mqcontainer_following{cluster="c",node_id="a",instance="slave"}
+        values: 1x40
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="BrokerDown"}', value: 1 }
+
   - name: the alerts of a lagging group say that it is paused or slowed
     interval: 1m
     input_series:
