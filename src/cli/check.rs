@@ -43,7 +43,7 @@ pub(super) fn check(file: ConfigFile<'_>, skips_bucket: bool) -> ExitCode {
             }
             let mut problems: Vec<_> =
                 container::check_store_dirs(&config, &SystemDisk).iter().map(ToString::to_string).collect();
-            problems.extend(container::secured_stores::first_refusal(&config, &SystemDisk));
+            problems.extend(container::secured_stores::first_problem(&config, &SystemDisk));
             problems.extend(tls_problem(&config));
             problems.extend(bucket_problem(&config, skips_bucket));
             for problem in &problems {

@@ -161,9 +161,10 @@ impl StoreAccess {
         }))
     }
 
-    /// Records that the store runs with these settings.
+    /// Records that the store runs with these settings. A Proxy that does not run keeps its entry.
     pub(super) fn record(&self, disk: &dyn Disk) -> Result<(), String> {
-        self.write(disk, &self.secured)
+        let earlier = self.read(disk).ok().flatten().unwrap_or_default();
+        self.write(disk, &Parts(&self.secured.0 | &(&earlier.0 - &self.open.0)))
     }
 
     /// Lets the store start with these settings, by removing the parts that they open from its record.
@@ -213,9 +214,19 @@ fn describe(verb: &str, path: &Path, error: &std::io::Error) -> String {
 }
 
 /// Returns why the process must not start. A record that cannot be read stops only its own broker.
-pub(crate) fn first_refusal(config: &Config, disk: &dyn Disk) -> Option<String> {
+fn first_refusal(config: &Config, disk: &dyn Disk) -> Option<String> {
     let process = ProcessAccess::of(config);
     config.brokers.iter().find_map(|broker| process.for_store(broker).refusal(disk).ok()?)
+}
+
+/// Returns the first reason why a store would stay closed. `check` may run as another user, so a record that it cannot
+/// read does not count, unlike a damaged one.
+pub(crate) fn first_problem(config: &Config, disk: &dyn Disk) -> Option<String> {
+    let process = ProcessAccess::of(config);
+    config.brokers.iter().find_map(|broker| {
+        let is_readable = disk.read(&broker.store.root.join(ACCESS_CONTROL)).is_ok();
+        process.for_store(broker).refusal(disk).unwrap_or_else(|error| is_readable.then_some(error))
+    })
 }
 
 /// Checks all stores before any port opens, because anyone could confirm a reload on an open admin port. Each broker

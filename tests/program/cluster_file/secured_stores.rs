@@ -37,6 +37,13 @@ fn an_outdated_file_opens_a_store_only_with_the_key() {
     let mut cluster = secured_host();
     let host = cluster.host_mut("a");
     host.stop();
+    // A start without the Proxy must not end its protection.
+    let with_proxy = fs::read(host.file.path()).unwrap();
+    host.file.remove("proxy");
+    host.start();
+    host.stop();
+    fs::write(host.file.path(), with_proxy).unwrap();
+
     host.file.edit("security.stage = 'servers'");
     assert_stays_closed(host, "brokers broker_policies");
     host.file.remove("security");
@@ -49,6 +56,7 @@ fn an_outdated_file_opens_a_store_only_with_the_key() {
     fs::write(host.file.path(), cluster_file).unwrap();
 
     fs::write(host.store("a").join("access-control"), "").unwrap();
+    host.run("check").expect(1, "access-control is damaged");
     host.run("run").expect(2, "access-control is damaged");
 
     // The stores of earlier releases have no record.
