@@ -28,7 +28,7 @@ use mqcontainer_protocol::body::reload::Reload;
 use super::reload::{Arguments, LocalContainer, ensure_done, follow};
 use super::{Error, Outcome, Output, run_connected};
 use plan::{HostPlan, Plan, failure};
-use wait::{PEERS_TIMEOUT, Wait};
+use wait::{PEERS_TIMEOUT, SETTLE_TIMEOUT, Wait};
 
 /// A host of the cluster file.
 struct Host {
@@ -90,7 +90,23 @@ async fn apply(plan: &mut Plan, hosts: &Hosts, out: &mut Output) -> Result<(), E
         let host = &hosts[&planned.name];
         reload(host, planned, out).await.map_err(|error| host.stopped_by(error))?;
     }
-    restart::restart_all(plan, hosts, out).await
+    restart::restart_all(plan, hosts, out).await?;
+    let changed = plan.hosts.iter().find(|host| host.is_restarted() || !host.reload.steps.is_empty());
+    if let Some(changed) = changed.filter(|_| plan.unreachable.is_empty()) {
+        settle(&hosts[&changed.name].admin, out).await;
+    }
+    Ok(())
+}
+
+/// Gives the last elections and registrations time to finish, so that the operator's next command sees their result. A
+/// problem that remains may be older than this command, so it is no failure.
+async fn settle(admin: &AdminClient, out: &mut Output) {
+    let mut wait = Wait::new(SETTLE_TIMEOUT);
+    while let Some(problem) = admin.health().await.ok().and_then(|health| health.problems.into_iter().next()) {
+        if let Err(problem) = wait.pause(problem, out).await {
+            return out.note(format_args!("warning: {problem}; see \"mqcontainer status\""));
+        }
+    }
 }
 
 /// A host whose broker has failed after its restart has nothing left to apply, but a repeated command must not succeed.

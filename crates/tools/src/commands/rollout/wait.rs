@@ -12,6 +12,9 @@ pub(super) const PEERS_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a host may take to open its stores and catch up, or to finish an earlier reload.
 pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// How long the command waits at its end for a healthy cluster.
+pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
+
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) struct Wait {
