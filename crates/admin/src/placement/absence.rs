@@ -89,8 +89,10 @@ fn assess_group(group: &Group, container: i64, assessment: &mut Assessment) {
     } else if let StopVerdict::SendsFail { available } = verdict {
         if let Some(absent) = others.iter().find(|it| it.condition.is_some_and(|it| it.is_in_maintenance)) {
             // The cause is the same for all groups of that container, so it is reported once.
-            let obstacle =
-                format!("sends need this container while the one on {} is in maintenance", absent.broker.host());
+            let obstacle = format!(
+                "sends need this container while the one on {} is in maintenance, so end that first",
+                absent.broker.host()
+            );
             if !assessment.obstacles.contains(&obstacle) {
                 assessment.obstacles.push(obstacle);
             }

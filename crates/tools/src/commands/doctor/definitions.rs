@@ -11,7 +11,7 @@ pub(super) async fn check(facts: &Facts, admin: &AdminClient, report: &mut Repor
     let responding = facts.brokers.iter().filter(|facts| facts.error.is_none()).map(|facts| &facts.broker);
     let drift = admin.definition_drift(&responding.collect::<Vec<_>>(), &Kind::ALL.into()).await;
     for found in drift.value {
-        let next_step = "Run mqcontainer definitions apply with your file, or definitions copy --to the wrong broker.";
+        let next_step = "Run mqcontainer definitions apply with your file, or definitions copy --to NAME.";
         report.add(Check::Definitions, Finding::problem(Subject::Cluster, found.to_string()), next_step);
     }
     for error in drift.errors {

@@ -105,9 +105,9 @@ pub(super) async fn run(
     }
     out.show(&report, |out| {
         for (label, list) in [("PROBLEM", &report.findings), ("NOT CHECKED", &report.not_checked)] {
-            for Advice { check, finding, next_step } in list {
-                out.line(format!("{label} [{}] {finding}", check.name()))?;
-                out.line(format!("  Next step: {next_step}"))?;
+            for alike in list.chunk_by(|one, next| one.next_step == next.next_step) {
+                alike.iter().try_for_each(|it| out.line(format!("{label} [{}] {}", it.check.name(), it.finding)))?;
+                out.line(format!("  Next step: {}", alike[0].next_step))?;
             }
         }
         if is_incomplete {

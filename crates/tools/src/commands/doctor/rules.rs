@@ -36,7 +36,7 @@ pub(in crate::commands) fn diagnose(facts: &Facts) -> Report {
                 Check::Disk,
                 "Add space or lower fileReservedTime. A nearly full disk makes the broker delete unexpired messages.",
             ),
-            FindingKind::Warning => (Check::Warnings, "If this is intended, use --skip."),
+            FindingKind::Warning => (Check::Warnings, "Correct this, or use --skip warnings if it is intended."),
             FindingKind::NotChecked => {
                 (Check::Health, "Run doctor where the servers are reachable, as a user with Get on the cluster.")
             }
@@ -62,7 +62,7 @@ pub(in crate::commands) fn diagnose(facts: &Facts) -> Report {
         check_lite_retention(broker, &mut report);
         if broker.accepts_unsigned {
             let problem = format!("{} accepts requests without credentials", broker.broker);
-            let next_step = "Set authenticationEnabled and authorizationEnabled, and check the ACL 1.0 address lists.";
+            let next_step = "Follow docs/security/README.md. With ACL 1.0, check the address lists.";
             report.add(Check::Authentication, Finding::problem(&broker.broker, problem), next_step);
         }
     }

@@ -43,7 +43,10 @@ pub(super) async fn survey(hosts: &Hosts, arguments: &Arguments, out: &mut Outpu
         }
         let Some((name, error)) = plan.unreachable.first_key_value() else { break plan };
         if plan.hosts.is_empty() {
-            return Err(unchanged(&format!("no host responds ({error}); check the addresses and the TLS settings")));
+            return Err(unchanged(&format!(
+                "no host responds ({error}); check the addresses and the TLS settings, and connect without TLS \
+                 until the hosts have the stage \"prepare\""
+            )));
         }
         let reason = format!("host {name} does not respond");
         if arguments.restart && !arguments.dry_run && return_wait.pause(reason.clone(), out).await.is_ok() {
