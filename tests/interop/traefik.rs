@@ -1,5 +1,5 @@
 //! A push consumer behind Traefik, with the configuration from the manual. The tests of nginx and HAProxy are in the
-//! target `integration`, but this one has to outlast a timeout of a minute.
+//! target `program`, but this one has to outlast a timeout of a minute.
 
 use std::fs;
 use std::net::SocketAddr;

@@ -38,7 +38,7 @@ const EXIT_CODES: [(u8, &str); 7] = [
     ),
     (
         5,
-        "`status` or `doctor` found a problem, `archive verify` a damaged object, `definitions diff` a difference, or `acl explain` a refused right.",
+        "`status`, `doctor` or `broker verify` found a problem, `broker drain --wait` remaining work, `archive verify` a damaged object, `definitions diff` a difference, or `acl explain` a refused right.",
     ),
     (130, "A second signal ended the process during its shutdown."),
 ];
