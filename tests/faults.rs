@@ -23,6 +23,7 @@ mod faults {
     pub mod many_connections;
     pub mod moves;
     pub mod proxy_consumers;
+    pub mod proxy_shutdown;
     pub mod queued_requests;
     pub mod rollout;
     pub mod routes;

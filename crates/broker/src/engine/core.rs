@@ -478,7 +478,7 @@ impl Core {
     fn on_connection_closed(&mut self, connection: ConnectionId, actions: &mut Vec<Action>) {
         self.clients.on_connection_closed(connection, self.context.time.steady);
         self.lite_handler().on_connection_closed(Some(connection), actions);
-        self.pop.on_connection_closed(connection, &self.context, actions);
+        self.pop.cancel_polls_of(connection, None, &self.context, actions);
         self.consumer_state.broadcast_resets.on_connection_closed(connection);
         for pull in self.consumer_state.pending_pulls.release_connection(connection) {
             // The connection is closed, so this response is never delivered. It only makes the actor drop its entry for

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use mqcontainer_auth::WaitingRead;
 use mqcontainer_protocol::body::heartbeat::SubscriptionData;
@@ -26,6 +26,7 @@ use mqcontainer_protocol::pop::{BATCH_MAX, LATE_POP_REMARK};
 use mqcontainer_protocol::properties::key;
 use mqcontainer_protocol::record::RecordView;
 use mqcontainer_protocol::topic_name;
+use mqcontainer_remoting::{CallError, CloseReason};
 use tokio::sync::SemaphorePermit;
 
 use super::poll_limits::{DEADLINE_MARGIN, acquire_permits, choose_poll_time, enforce_lease_limits};
@@ -53,7 +54,8 @@ const POP_RESPONSE_GRACE: Duration = Duration::from_secs(15);
 /// How long a broker may take to report whether it has messages.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long an abandoned poll keeps its broker connection open, in case the broker's response is already in transit.
+/// How long an abandoned poll keeps its link active, in case a response is already in transit from a broker that cannot
+/// end polls (see `Link::end_polls`).
 const LATE_RESPONSE_WAIT: Duration = Duration::from_millis(200);
 
 /// No messages are popped for a connection that has this many bytes of unread responses.
@@ -264,7 +266,6 @@ impl<'a> ReceivePoll<'a> {
         let link = self.session.link(self.caller.shared(), master).await?;
         let map_error = |error| match error {
             error if is_late_pop(&error) => error,
-            Error::Broker { code: response::PULL_NOT_FOUND | response::POLLING_TIMEOUT, .. } => no_new_message(),
             _ if self.session.has_ended() => {
                 let id = self.caller.id().unwrap_or_default();
                 Error::Refused(
@@ -272,6 +273,7 @@ impl<'a> ReceivePoll<'a> {
                     format!("The client [{id}] is disconnected.; its session has ended"),
                 )
             }
+            Error::Broker { code: response::PULL_NOT_FOUND | response::POLLING_TIMEOUT, .. } => no_new_message(),
             other => other,
         };
         // The broker rejects a pop that arrives after `born_time + poll_time`. A pop with a poll time of 0 could always
@@ -285,11 +287,22 @@ impl<'a> ReceivePoll<'a> {
                 let mut request = self.pop_request(poll_time, born_time);
                 (
                     access.authorize_and_sign_from_cache(requester, master, &mut request)?,
-                    link.begin_call(request, poll_time + POP_RESPONSE_GRACE),
+                    link.connection.begin_call(request, poll_time + POP_RESPONSE_GRACE),
                 )
             };
-            let call = call.map_err(Error::from).map_err(map_error)?;
-            let response = call.await.inspect(|response| charges.charge(response)).map_err(Error::from);
+            let mut call = pin!(call.map_err(Error::from).map_err(map_error)?);
+            // Once the broker has ended the link's polls, this pop's response is on its way and may carry messages.
+            let must_give_up = async {
+                link.retired().await;
+                let (client_id, group) = (self.session.broker_client_id(), &self.group.config.group_name);
+                !Box::pin(link.end_polls(self.caller.shared(), master, client_id, group)).await
+            };
+            let response = tokio::select! {
+                biased;
+                response = &mut call => response,
+                true = must_give_up => Err(CallError::Closed(CloseReason::Asked)),
+            };
+            let response = response.inspect(|response| charges.charge(response)).map_err(Error::from);
             let brokers = &self.caller.shared().brokers;
             match brokers.record_outcome(master, response.and_then(|response| brokers.accept(master, response))) {
                 // The broker considers the pop expired although the client is still waiting, so the Proxy's clock must
@@ -387,7 +400,7 @@ impl<'a> ReceivePoll<'a> {
         };
         responses.end(outcome.as_ref().err());
         let early_result = tokio::time::timeout(LATE_RESPONSE_WAIT, &mut pop).await;
-        // Have the session's links closed as soon as it has no other open call, so that the broker drops the poll.
+        // Have the session's links retired as soon as it has no other open call, so that the broker ends the poll.
         stream_guard.close_and_unregister_when_idle();
         let response = match early_result {
             Ok(response) => response,
@@ -492,12 +505,16 @@ impl<'a> ReceivePoll<'a> {
         (count, if count > 0 { Ok(charge.attach(out)) } else { Err(budget_error.unwrap_or_else(no_match)) })
     }
 
+    /// Releases the messages concurrently, because each release waits for replication and a shutdown has a time limit.
     async fn release_messages(&self, deliveries: &[PoppedDelivery<'_>]) {
-        for (_, delivery) in deliveries {
-            self.session.remove_lease(delivery);
-            let delivery = Delivery { requester: &Requester::Proxy, ..*delivery };
-            log_if_failed(delivery.change_visibility(self.caller.shared(), VisibilityChange::RELEASE).await.err());
-        }
+        let releases: Vec<_> = deliveries.iter().map(|(_, delivery)| self.release_message(delivery)).collect();
+        join_all(releases).await;
+    }
+
+    async fn release_message(&self, delivery: &Delivery<'_>) {
+        self.session.remove_lease(delivery);
+        let delivery = Delivery { requester: &Requester::Proxy, ..*delivery };
+        log_if_failed(delivery.change_visibility(self.caller.shared(), VisibilityChange::RELEASE).await.err());
     }
 }
 

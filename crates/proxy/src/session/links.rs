@@ -2,7 +2,8 @@
 //! sends admin queries and transaction check-backs over that connection.
 //!
 //! A `Session` is the Proxy's state for that client. The Proxy registers the client with its brokers by sending
-//! heartbeats over the links.
+//! heartbeats over the links. When the client leaves, the session *retires* its links. A retired link stays open until
+//! its pops have ended, because the messages of a lost response would stay invisible without reaching any consumer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,14 +17,16 @@ use mqcontainer_protocol::body::heartbeat::{
 };
 use mqcontainer_protocol::codes::{request, version};
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::headers::client::UnregisterClientRequest;
 use mqcontainer_protocol::topic_name;
 use mqcontainer_remoting::Connection;
+use tokio::sync::SetOnce;
 
 use super::Session;
 use super::relay::TelemetryRelay;
 use crate::access::{RequestName, Requester};
 use crate::api::{MessageType, TelemetryCommand};
-use crate::brokers::{SHORT_TIMEOUT, command_with_body};
+use crate::brokers::{SHORT_TIMEOUT, command, command_with_body};
 use crate::routes::{CACHE_MAX_AGE, Master};
 use crate::service::rights::{RequiredRights, group_consume_right, topic_consume_right};
 use crate::{Error, Shared, metadata};
@@ -52,9 +55,39 @@ pub(crate) struct ClientProfile {
 }
 
 /// A client's dedicated connection to one broker. Dropping it closes the connection.
-pub(super) struct Link {
+pub(crate) struct Link {
     address: Arc<str>,
-    connection: Connection,
+    pub(crate) connection: Connection,
+    retired: SetOnce<()>,
+}
+
+/// A session's reference to a link. Dropping it retires the link.
+pub(super) struct ActiveLink(Arc<Link>);
+
+impl Drop for ActiveLink {
+    fn drop(&mut self) {
+        let _already_retired = self.0.retired.set(());
+    }
+}
+
+impl Link {
+    /// Waits until the session has retired this link.
+    pub(crate) async fn retired(&self) {
+        self.retired.wait().await;
+    }
+
+    /// Unregisters the client from `group`, and returns whether the broker has ended the link's polls for that group.
+    /// Java brokers and releases before 0.1.4 hold them until the connection closes.
+    pub(crate) async fn end_polls(&self, shared: &Shared, master: &Master, client_id: &str, group: &str) -> bool {
+        let header = UnregisterClientRequest { client_id, producer_group: None, consumer_group: Some(group) };
+        let mut request = command(request::UNREGISTER_CLIENT, |ext| header.encode(ext));
+        if shared.access.authorize_and_sign_from_cache(&Requester::Proxy, master, &mut request).is_err() {
+            return false;
+        }
+        let response = self.connection.call(request, SHORT_TIMEOUT).await;
+        // `PollingInfoResponse::decode` would read a missing field as 0.
+        response.is_ok_and(|response| response.ext.get("pollingNum") == Some("0"))
+    }
 }
 
 impl Drop for Link {
@@ -76,15 +109,16 @@ impl Session {
         timeout: Duration,
     ) -> Result<Command, Error> {
         shared.access.authorize_and_sign(requester, master, &mut command).await?;
-        let response = self.link(shared, master).await?.call(command, timeout).await.map_err(Error::from);
+        let connection = self.link(shared, master).await?.connection.clone();
+        let response = connection.call(command, timeout).await.map_err(Error::from);
         shared.brokers.record_outcome(master, response.and_then(|response| shared.brokers.accept(master, response)))
     }
 
     /// Returns the client's dedicated connection to `master`, opening it if necessary.
-    pub(crate) async fn link(self: &Arc<Self>, shared: &Shared, master: &Master) -> Result<Connection, Error> {
+    pub(crate) async fn link(self: &Arc<Self>, shared: &Shared, master: &Master) -> Result<Arc<Link>, Error> {
         let existing = find_open_link(&mut self.state.lock().broker_links, master);
         match existing {
-            Some(connection) => Ok(connection),
+            Some(link) => Ok(link),
             None => Box::pin(self.connect(shared, master)).await,
         }
     }
@@ -210,7 +244,7 @@ impl Session {
         self.user.for_request(RequestName::Grpc(TelemetryCommand::NAME), right.into())
     }
 
-    async fn connect(self: &Arc<Self>, shared: &Shared, master: &Master) -> Result<Connection, Error> {
+    async fn connect(self: &Arc<Self>, shared: &Shared, master: &Master) -> Result<Arc<Link>, Error> {
         let relay = TelemetryRelay {
             session: Arc::downgrade(self),
             master: master.clone(),
@@ -218,23 +252,25 @@ impl Session {
             clock: Arc::clone(&shared.env.clock),
         };
         let connection = shared.brokers.open_link(master, self.remote, Arc::new(relay)).await?;
-        let link = Link { address: Arc::clone(&master.address), connection: connection.clone() };
+        let link = Arc::new(Link { address: Arc::clone(&master.address), connection, retired: SetOnce::new() });
         let mut state = self.state.lock();
         if let Some(existing) = find_open_link(&mut state.broker_links, master) {
             return Ok(existing);
         }
-        if !state.has_ended {
+        if state.has_ended {
+            link.connection.close("its client has left the Proxy");
+        } else {
             state.broker_links.reserve_exact(1);
-            state.broker_links.push(link);
+            state.broker_links.push(ActiveLink(Arc::clone(&link)));
         }
-        Ok(connection)
+        Ok(link)
     }
 }
 
-/// Drops the closed links, and returns the connection of the remaining link to `master`, if there is one.
-fn find_open_link(links: &mut Vec<Link>, master: &Master) -> Option<Connection> {
-    links.retain(|link| !link.connection.is_closed());
-    links.iter().find(|link| link.address == master.address).map(|link| link.connection.clone())
+/// Drops the closed links, and returns the remaining link to `master`, if there is one.
+fn find_open_link(links: &mut Vec<ActiveLink>, master: &Master) -> Option<Arc<Link>> {
+    links.retain(|ActiveLink(link)| !link.connection.is_closed());
+    links.iter().map(|active| &active.0).find(|link| link.address == master.address).cloned()
 }
 
 /// Returns the brokers that need heartbeats for a client of `topic`. A producer has to be registered only to receive

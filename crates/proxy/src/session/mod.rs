@@ -91,7 +91,7 @@ struct State {
     profile: ClientProfile,
     /// The total length of the filter expressions in `profile`.
     filter_bytes: usize,
-    broker_links: Vec<links::Link>,
+    broker_links: Vec<links::ActiveLink>,
     /// When the client's next heartbeat to its brokers is due.
     next_heartbeat: Duration,
     is_sending_heartbeat: bool,
@@ -240,7 +240,7 @@ impl State {
         (self.last_contact, self.is_unregistered, self.liveness_check) = (now, false, None);
     }
 
-    /// Closes the links, which makes the brokers drop the client's registration through this Proxy.
+    /// Retires the links, which makes the brokers drop the client's registration through this Proxy.
     fn unregister(&mut self) {
         self.broker_links.clear();
         (self.is_unregistered, self.next_heartbeat) = (true, Duration::ZERO);
@@ -253,8 +253,8 @@ impl State {
 }
 
 impl StreamGuard<'_> {
-    /// Ends this stream, and closes the session's links as soon as it has no other open stream, so that brokers hold no
-    /// polls for a departed client.
+    /// Ends this stream, and retires the session's links as soon as it has no other open stream, so that brokers hold
+    /// no polls for a departed client.
     pub(super) fn close_and_unregister_when_idle(self) {
         self.0.state.lock().unregisters_when_idle = true;
     }

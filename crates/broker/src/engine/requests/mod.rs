@@ -18,6 +18,7 @@ pub(crate) mod unsupported;
 use mqcontainer_protocol::codes::{own, request};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::forwarded;
+use mqcontainer_protocol::headers::client::UnregisterClientRequest;
 use mqcontainer_protocol::ids::Millis;
 use mqcontainer_protocol::requests::Port;
 
@@ -60,6 +61,12 @@ impl Core {
         if let Some(creation_kind) = creation_kind(&self.metadata, &command) {
             self.metadata.creation_latency.on_request(self.context.time.steady, to, creation_kind);
         }
+        if command.code == request::UNREGISTER_CLIENT
+            && let Ok(UnregisterClientRequest { consumer_group: Some(group), .. }) =
+                UnregisterClientRequest::decode(&command.ext)
+        {
+            self.end_polls(client, group, actions);
+        }
         match self.dispatch(now, to, client, &mut command, actions) {
             Ok(Outcome::Respond(response)) => self.respond(to, response, actions),
             Ok(Outcome::Query(query)) => actions.push(Action::Query { to, query: Box::new(query) }),
@@ -73,6 +80,12 @@ impl Core {
                 actions.push(Action::Reply { to, response: error.to_response() });
             }
         }
+    }
+
+    /// Sends empty responses to the POP and lite polls of a client that leaves `group`, so that they take no messages.
+    fn end_polls(&mut self, client: &Client, group: &str, actions: &mut Vec<Action>) {
+        self.pop.cancel_polls_of(client.connection, Some(group), &self.context, actions);
+        self.lite_handler().on_unregistered(client.connection, group, actions);
     }
 
     /// Continues or rejects the deferred offset resets that are due, and handles the deferred offset queries once the

@@ -167,7 +167,7 @@ impl Lite {
     ) {
         let is_selected = |candidate: ConnectionId| connection.is_none_or(|selected| selected == candidate);
         match connection {
-            Some(connection) => self.polls.release_connection(context, connection),
+            Some(connection) => self.polls.release_connection(context, connection, None),
             None => self.polls.release(context, |_, _| true),
         }
         for request in self.deferred_subscriptions.extract_if(.., |request| is_selected(request.connection)) {

@@ -135,9 +135,15 @@ impl SuspendedPolls {
         }
     }
 
-    /// Sends an empty response to each poll of a connection.
-    pub(super) fn release_connection(&mut self, context: &mut LiteContext<'_>, connection: ConnectionId) {
+    /// Sends an empty response to each poll of a connection, for one group or for all.
+    pub(crate) fn release_connection(
+        &mut self,
+        context: &mut LiteContext<'_>,
+        connection: ConnectionId,
+        group: Option<&str>,
+    ) {
         let polls = self.by_connection.range((connection, RequestId(0))..=(connection, RequestId(u64::MAX)));
+        let polls = polls.filter(|(_, consumer)| group.is_none_or(|group| *consumer.group == *group));
         for (consumer, id) in polls.map(|((_, id), consumer)| (consumer.clone(), *id)).collect::<Vec<_>>() {
             self.remove(consumer, id).iter().for_each(|poll| respond_empty(context, poll));
         }

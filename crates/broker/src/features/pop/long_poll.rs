@@ -232,12 +232,13 @@ impl Polls {
         }
     }
 
-    /// Removes and returns the polls of a connection. The caller must respond to them.
-    pub fn take_for_connection(&mut self, connection: ConnectionId) -> Vec<Arc<Poll>> {
+    /// Removes and returns the polls of a connection for one group or for all. The caller must respond to them.
+    pub fn take_for_connection(&mut self, connection: ConnectionId, group: Option<&str>) -> Vec<Arc<Poll>> {
         let polls = self.by_connection.range((connection, RequestId(0))..=(connection, RequestId(u64::MAX)));
         let topic_groups: BTreeSet<TopicGroup> = polls.map(|(_, topic_group)| topic_group.clone()).collect();
         topic_groups
             .iter()
+            .filter(|topic_group| group.is_none_or(|group| *topic_group.group == *group))
             .flat_map(|topic_group| self.take(topic_group, &|poll| poll.connection == connection))
             .collect()
     }

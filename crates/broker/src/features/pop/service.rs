@@ -259,15 +259,16 @@ impl PopState {
             || self.service.as_ref().is_some_and(|service| !service.write_buffer.responses.is_empty())
     }
 
-    /// Cancels the polls of a closed connection, so that they take no more messages.
-    pub(crate) fn on_connection_closed(
+    /// Cancels the polls of a connection for one group or, with `None`, for all, so that they take no more messages.
+    pub(crate) fn cancel_polls_of(
         &mut self,
         connection: ConnectionId,
+        group: Option<&str>,
         context: &BrokerContext,
         effects: &mut dyn Effects<PopEffect>,
     ) {
         if let Some(service) = &mut self.service {
-            let polls = service.polls.take_for_connection(connection);
+            let polls = service.polls.take_for_connection(connection, group);
             effects.extend(polls.iter().map(|poll| empty_response(poll, context)));
         }
     }

@@ -13,6 +13,7 @@ use mqcontainer_protocol::body::heartbeat::CheckClientRequest;
 use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::{Command, FLAG_ONEWAY};
 use mqcontainer_protocol::headers::client::{ConsumerGroupRequest, UnregisterClientRequest};
+use mqcontainer_protocol::headers::pop::PollingInfoResponse;
 
 use crate::basics::context::BrokerContext;
 use crate::basics::error::Error;
@@ -31,14 +32,17 @@ fn unregister_client(
     command: &Command,
 ) -> Result<Command, Error> {
     let header = UnregisterClientRequest::decode(&command.ext)?;
+    let mut response = ok();
     if let Some(group) = header.producer_group {
         clients.producers.unregister(group, client.connection);
     }
     if let Some(group) = header.consumer_group {
         let changed = clients.consumers.unregister(group, client.connection);
         clients.notifier.on_changed(changed, context.time.steady);
+        // Tell a Proxy that `Core::end_polls` has left no poll waiting, so that it can wait for its last responses.
+        PollingInfoResponse { polling_num: 0 }.encode(&mut response.ext);
     }
-    Ok(ok())
+    Ok(response)
 }
 
 /// Handles an OPEN_RELAY that the runtime has accepted.

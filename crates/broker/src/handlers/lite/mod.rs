@@ -208,6 +208,12 @@ impl LiteHandler<'_> {
         lite.serve_polls(context);
     }
 
+    /// Responds to the polls of a connection whose client has left `group`.
+    pub(crate) fn on_unregistered(&mut self, connection: ConnectionId, group: &str, actions: &mut Vec<Action>) {
+        let (lite, context) = &mut self.lite_and_context(actions);
+        lite.polls.release_connection(context, connection, Some(group));
+    }
+
     /// Responds to the waiting requests of a closed connection. At shutdown, `connection` is `None`, which selects all
     /// connections.
     pub(crate) fn on_connection_closed(&mut self, connection: Option<ConnectionId>, actions: &mut Vec<Action>) {
