@@ -42,15 +42,15 @@ pub(super) async fn survey(hosts: &Hosts, arguments: &Arguments, out: &mut Outpu
             continue;
         }
         let Some((name, error)) = plan.unreachable.first_key_value() else { break plan };
+        let reason = format!("host {name} does not respond");
+        if arguments.restart && !arguments.dry_run && return_wait.pause(reason.clone(), out).await.is_ok() {
+            continue;
+        }
         if plan.hosts.is_empty() {
             return Err(unchanged(&format!(
                 "no host responds ({error}); check the addresses and the TLS settings, and connect without TLS \
                  until the hosts have the stage \"prepare\""
             )));
-        }
-        let reason = format!("host {name} does not respond");
-        if arguments.restart && !arguments.dry_run && return_wait.pause(reason.clone(), out).await.is_ok() {
-            continue;
         }
         // The same restart may be the reason why that host is down.
         if arguments.restart && plan.hosts.iter().any(HostPlan::needs_restart) {
