@@ -47,17 +47,17 @@ fn the_first_process_of_a_container_restarts_and_still_stops_on_a_signal() {
     const FILE: &str = "/srv/conf/cluster.toml";
     let Some(host) = &docker::start_host() else { return };
     host.write(FILE, &cluster_file(host, 4));
-    host.exec(&format!("docker run -d --name a -v /srv/conf:/srv/conf mqcontainer mqcontainer -c {FILE} --host a"))
+    host.exec(&format!("docker run -d --name mq -v /srv/conf:/srv/conf mqcontainer mqcontainer -c {FILE} --host a"))
         .ok();
-    host.await_exec("docker exec a mqcontainer send orders first", "");
-    assert_eq!(host.exec("docker exec a cat /proc/1/comm").ok(), "mqcontainer\n");
+    host.await_exec("docker exec mq mqcontainer send orders first", "");
+    assert_eq!(host.exec("docker exec mq cat /proc/1/comm").ok(), "mqcontainer\n");
 
     for io_threads in [5, 6] {
         host.write(FILE, &cluster_file(host, io_threads));
-        assert!(host.exec(&format!("docker exec a {RESTART} -c {FILE}")).ok().contains("restarted a."));
-        host.await_exec("docker exec a mqcontainer read orders", "first");
+        assert!(host.exec(&format!("docker exec mq {RESTART} -c {FILE}")).ok().contains("restarted a."));
+        host.await_exec("docker exec mq mqcontainer read orders", "first");
     }
-    host.await_exec("docker exec a mqcontainer health", "");
-    host.exec("docker stop --time 90 a").ok();
-    assert_eq!(docker::state(host, "a", "ExitCode"), "0");
+    host.await_exec("docker exec mq mqcontainer health", "");
+    host.exec("docker stop --time 90 mq").ok();
+    assert_eq!(docker::state(host, "mq", "ExitCode"), "0");
 }
