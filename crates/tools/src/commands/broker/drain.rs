@@ -68,6 +68,11 @@ pub(super) async fn drain(arguments: Drain, admin: &AdminClient, out: &mut Outpu
     let is_writable = false;
     let moves = admin.key_moves_of_broker(&group.primary, is_writable).await?;
     key_moves::announce(&moves, out);
+    if !moves.is_empty() {
+        out.note(format_args!(
+            "warning: to keep their order, Proxies refuse gRPC sends to the message groups on {name} while it drains"
+        ));
+    }
     let mut action = format!("stop new sends to {name}");
     if !effects.sole_topics.is_empty() {
         action +=
