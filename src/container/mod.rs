@@ -269,12 +269,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     admin_service.start_placement(controller.as_ref().map(|(controller, _)| controller)).await;
     let ports = open_admin_ports(&config, env, &port_table, &access, admin_service.clone())?;
 
-    let proxy = match &config.proxy {
-        Some(options) => {
-            Some(Proxy::start(options, namesrv_addresses(&registrar), env, &port_table, &access, &metrics).await?)
-        }
-        None => None,
-    };
+    let proxy = start_proxy(&config, env, &shared, &metrics).await?;
     let proxy_tls_files = proxy.iter().flat_map(|proxy| proxy.metrics().tls_files());
     process_status.set_tls_files(tls.files().into_iter().chain(proxy_tls_files).collect());
 
@@ -284,14 +279,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     // Serve HTTP only now: with an empty broker table, `/readyz` would report that all brokers are ready.
     let scraper = Scraper {
         metrics,
-        cluster: http::cluster_state::ClusterState::new(
-            &supervisor,
-            &registrar,
-            &shared.process_status,
-            &config,
-            &transport,
-            env,
-        ),
+        cluster: http::cluster_state::ClusterState::new(&supervisor, &shared, &config),
         supervisor: supervisor.clone(),
         registrar: registrar.clone(),
         port_table: port_table.clone(),
@@ -333,6 +321,17 @@ async fn start_controller(
     let Some(options) = &config.controller else { return Ok(None) };
     let guard = access.create_server_guard(Port::Controller, controller::OWNER, &config.security.controller);
     Controller::start(options, &config.security, env, &port_table.with_guard(guard), metrics).await.map(Some)
+}
+
+async fn start_proxy(
+    config: &Config,
+    env: &Env,
+    shared: &Shared,
+    metrics: &ProcessMetrics,
+) -> Result<Option<Proxy>, StartError> {
+    let Some(options) = &config.proxy else { return Ok(None) };
+    let Shared { registrar, port_table, access, .. } = shared;
+    Ok(Some(Proxy::start(options, namesrv_addresses(registrar), env, port_table, access, metrics).await?))
 }
 
 fn bind_http(config: &Config, tls: &ContainerTls) -> Result<Option<BoundListener>, StartError> {

@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use super::api::CollectionCost;
 use crate::cluster::registration::Registrar;
 use crate::container::process::status::ProcessStatusSource;
+use crate::container::shared::Shared;
 use crate::container::supervisor::Supervisor;
 use mqcontainer_admin::definitions::{Drift, Kind};
 use mqcontainer_admin::{AdminClient, Broker, Finding, Health, Inventory, Partial, Viewer};
@@ -114,21 +115,15 @@ pub(crate) struct ClusterState {
 }
 
 impl ClusterState {
-    pub(crate) fn new(
-        supervisor: &Supervisor,
-        registrar: &Registrar,
-        process_status: &Arc<ProcessStatusSource>,
-        config: &Arc<Config>,
-        transport: &Arc<Transport>,
-        env: &Env,
-    ) -> Arc<ClusterState> {
+    pub(crate) fn new(supervisor: &Supervisor, shared: &Shared, config: &Arc<Config>) -> Arc<ClusterState> {
+        let Shared { registrar, process_status, port_table, env, .. } = shared;
         Arc::new(ClusterState {
             supervisor: supervisor.clone(),
             registrar: registrar.clone(),
             process_status: Arc::clone(process_status),
             config: Arc::clone(config),
             env: env.clone(),
-            transport: Arc::clone(transport),
+            transport: Arc::clone(port_table.transport()),
             client: OnceLock::new(),
             started_at: env.clock.monotonic(),
             last_seen: Mutex::default(),

@@ -32,8 +32,7 @@ impl LifecycleTask {
         let progress = Arc::new(Progress::default());
         self.state.send_replace(State::Starting { progress: Arc::clone(&progress) });
         self.resolve_config().await;
-        self.check_access_control().await.map_err(StopReason::Failed)?;
-        own_address::check(&self.shared, &self.config).await.map_err(StopReason::Failed)?;
+        self.check_before_binding().await.map_err(StopReason::Failed)?;
         self.prepare_founding(&progress).await?;
         let gate = StartupGate::new(&self.config, &progress, &self.shared);
         let weight = usize::try_from(self.config.limits.cpu_weight).unwrap_or(1);
@@ -120,9 +119,10 @@ impl LifecycleTask {
         self.config = peers::with_effective_peers(&self.shared.env, &self.config).await;
     }
 
-    async fn check_access_control(&self) -> Result<(), String> {
+    async fn check_before_binding(&self) -> Result<(), String> {
         let store = self.shared.process_access.for_store(&self.config);
-        on_pool(&self.shared.env, move |disk| store.refusal(disk)).await?.map_or(Ok(()), Err)
+        on_pool(&self.shared.env, move |disk| store.refusal(disk)).await?.map_or(Ok(()), Err)?;
+        own_address::check(&self.shared, &self.config).await
     }
 
     /// A full disk must not prevent the start, because only a running broker frees space.

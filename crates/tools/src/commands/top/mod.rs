@@ -45,7 +45,7 @@ enum View {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Snapshot {
-    Brokers(Health),
+    Brokers(Box<Health>),
     Topics(Vec<Topic>),
     Groups(Vec<Group>),
     Clients(Vec<Client>),
@@ -107,7 +107,7 @@ async fn query(cluster: &Cluster<'_>, view: View) -> Result<Partial<Snapshot>, m
     // Collects the errors of all partial results.
     let mut errors = Vec::new();
     let value = match view {
-        View::Brokers => Snapshot::Brokers(cluster.health().await?),
+        View::Brokers => Snapshot::Brokers(Box::new(cluster.health().await?)),
         View::Topics => {
             let mut topics = admin.topics(include_system).await?.collect_errors_into(&mut errors);
             let rate = |topic: &Topic| topic.brokers.iter().map(|broker| broker.put_rate).sum::<f64>();
