@@ -1,19 +1,19 @@
 //! A Proxy that stops while gRPC consumers are polling.
 
-use mqcontainer::protocol::codes::request;
 use mqcontainer::proxy::api::Code;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::cluster::{Cluster, Mode};
 use crate::support::grpc::*;
-use crate::support::requests::command;
-use crate::support::{TestClient, until};
+use crate::support::{get, until};
 
+/// Reads the metrics, because a response to POLLING_INFO would wait for replication too.
 async fn await_held_polls(cluster: &Cluster, count: &str) {
-    let (admin, broker) = (TestClient::new(), cluster.host("a").broker("a"));
-    let query = command(request::POLLING_INFO, &[("consumerGroup", GROUP), ("topic", TOPIC), ("queueId", "-1")]);
+    let http = cluster.host("a").http().parse().unwrap();
     until(&format!("the broker holds {count} polls"), || async {
-        admin.call(&broker, query.clone()).await.unwrap().ext.get("pollingNum") == Some(count)
+        let (_, metrics) = get(http, "/metrics").await.unwrap();
+        let series = metrics.lines().find(|line| line.starts_with("mqcontainer_held_pulls{"));
+        series.and_then(|line| line.rsplit(' ').next()) == Some(count)
     })
     .await;
 }
