@@ -194,7 +194,7 @@ fn invalid_arguments_produce_helpful_errors() -> TestResult<()> {
     check(&["send", "--warmup", "steady"], "--server-pid");
     for command in [&["--help"][..], &["send", "--help"]] {
         let help = output_text(&bench(server.dir(), command).output()?).0;
-        assert!(help.contains("--help") && !help.contains("--config"), "{help}");
+        assert!(help.contains("--help") && help.contains("--config"), "{help}");
     }
     Ok(())
 }
