@@ -174,7 +174,8 @@ pub fn apply_replication(
         LinkEvent::Received { epoch, at, ref bytes, starts_log, .. } => {
             let local = LocalLog {
                 first: PhysicalOffset(0),
-                end: store.written(),
+                // The store writes only whole records. For the rest of the first one, the log must not count as empty.
+                end: if at == store.received() { at } else { store.written() },
                 confirmed: store.confirmed(),
                 truncated_time_range: None,
                 leader_end_at_queue_report: store.reported_ends_position(),

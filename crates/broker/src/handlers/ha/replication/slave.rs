@@ -26,7 +26,7 @@ pub(crate) const TOO_MUCH_LOST: &str = "A power failure cannot explain that much
 pub(crate) struct LocalLog {
     /// The offset of the oldest byte. Only the decision on a truncation reads it.
     pub first: PhysicalOffset,
-    /// The end offset.
+    /// The end offset. It includes an incomplete record if the append continues that record.
     pub end: PhysicalOffset,
     /// The offset up to which consumers may have read the log.
     pub confirmed: PhysicalOffset,

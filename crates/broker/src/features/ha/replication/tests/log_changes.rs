@@ -91,6 +91,21 @@ fn a_slave_keeps_its_log_if_the_data_that_is_sent_again_differs() {
 }
 
 #[test]
+fn the_first_record_of_a_log_may_span_frames() {
+    let master = Master::with_messages("a");
+    let record = master.broker.machine.store.view().record_at(PhysicalOffset(0), ReadMode::Blocking).unwrap().unwrap();
+    let mut member = TestBroker::new().restart_with_config(DLEDGER);
+    follow_leader(&mut member);
+    for (mut replica, term) in [(new_slave(), None), (member, Some(TERM))] {
+        for (at, bytes) in [(PhysicalOffset(0), record.slice(..20)), (PhysicalOffset(20), record.slice(20..))] {
+            replica.handle_link_event(LinkEvent::Received { epoch: 0, at, bytes, starts_log: at.0 == 0, term });
+        }
+        assert_eq!(replica.machine.log_state().rejected_writes, 0, "{term:?}");
+        assert_eq!(replica.machine.store.written(), master.offsets[1], "{term:?}");
+    }
+}
+
+#[test]
 fn an_empty_log_does_not_start_with_a_frame_that_follows_a_refused_one() {
     const FILE_BYTES: i64 = 1 << 20;
     let mut master = broker_with_topic("");
