@@ -1,6 +1,7 @@
 //! One request or response: Java's `RemotingCommand` after decoding and before encoding.
 
 use std::fmt::Write as _;
+use std::num::NonZeroU32;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -142,6 +143,8 @@ pub struct ExtFields {
     /// A 64-bit Bloom filter of the names, see [`name_bit`]. If a name's bit is not set, no field has that name, so
     /// `spans` need not be searched.
     name_bits: u64,
+    /// The range of `text` that holds the JSON object from which the fields were decoded. Any change discards it.
+    received_json: Option<(u32, NonZeroU32)>,
 }
 
 /// The byte ranges, as (start, end), of a field's name and value in `ExtFields::text`.
@@ -166,7 +169,7 @@ impl ExtFields {
     /// Creates an empty set with capacity for `fields` fields and `bytes` bytes of text.
     #[must_use]
     pub fn with_capacity(fields: usize, bytes: usize) -> Self {
-        ExtFields { text: String::with_capacity(bytes), spans: Vec::with_capacity(fields), name_bits: 0 }
+        ExtFields { text: String::with_capacity(bytes), spans: Vec::with_capacity(fields), ..ExtFields::default() }
     }
 
     /// Creates an empty set that holds a copy of the whole header, so that `set_span` can refer to names and values
@@ -189,6 +192,18 @@ impl ExtFields {
         }
         self.name_bits |= name_bit;
         self.spans.push(span);
+        self.received_json = None;
+    }
+
+    /// Records that this range of the [text](ExtFields::text) is a JSON object with exactly the current fields.
+    pub(super) fn set_received_json(&mut self, object: Range<usize>) {
+        let (start, end) = narrow_range(object);
+        self.received_json = NonZeroU32::new(end).map(|end| (start, end));
+    }
+
+    /// Returns the JSON object from which the fields were decoded, unless they have changed since.
+    pub(super) fn received_json(&self) -> Option<&[u8]> {
+        self.received_json.map(|(start, end)| self.bytes((start, end.get())))
     }
 
     #[cold]
@@ -214,6 +229,7 @@ impl ExtFields {
         self.text.clear();
         self.spans.clear();
         self.name_bits = 0;
+        self.received_json = None;
     }
 
     /// Sets `name` to `value`.
@@ -273,6 +289,7 @@ impl ExtFields {
     pub fn remove(&mut self, name: &str) {
         if let Some(position) = self.position(name) {
             self.spans.remove(position);
+            self.received_json = None;
         }
     }
 

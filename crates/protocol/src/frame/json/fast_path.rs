@@ -162,21 +162,28 @@ impl<'h> Cursor<'h> {
     }
 
     fn read_fields(&mut self) -> Option<ExtFields> {
+        let start = self.position;
         self.expect(b'{')?;
         if self.take_if(b'}') {
             return Some(ExtFields::default());
         }
         let mut ext = ExtFields::with_header_text(self.text, EXPECTED_FIELDS);
+        let mut entry_count = 0;
         loop {
             let name = self.read_plain_string()?;
             self.expect(b':')?;
             let value = self.read_value(&mut ext)?;
             ext.set_span(name, value);
+            entry_count += 1;
             if ext.len() > MAX_EXT_FIELDS {
                 return None;
             }
             if !self.take_if(b',') {
                 self.expect(b'}')?;
+                // A repeated name must not be forwarded: the next parser might use a value that was never checked.
+                if entry_count == ext.len() {
+                    ext.set_received_json(start..self.position);
+                }
                 return Some(ext);
             }
         }

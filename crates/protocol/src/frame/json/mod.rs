@@ -31,10 +31,13 @@ const FIELD_OVERHEAD_BYTES: usize = 6;
 /// Writes the keys in alphabetical order, as fastjson does. Empty `extFields` and an absent `remark` are omitted.
 ///
 /// Usually no character needs escaping. One scan confirms that, and the header is then written into a presized buffer
-/// without a capacity check for each piece.
+/// without a capacity check for each piece. Fields that are forwarded unchanged are copied as they were received.
 pub(super) fn encode(command: &Command, out: &mut BytesMut) {
     let (fields_text, remark) = (command.ext.text(), command.remark.as_deref().unwrap_or_default());
-    if any_needs_escape(fields_text.as_bytes()) || any_needs_escape(remark.as_bytes()) {
+    if command.ext.received_json().is_some()
+        || any_needs_escape(fields_text.as_bytes())
+        || any_needs_escape(remark.as_bytes())
+    {
         return write(command, out, write_escaped);
     }
     let start = out.len();
@@ -51,7 +54,10 @@ pub(super) fn encode(command: &Command, out: &mut BytesMut) {
 /// Writes the header. `write_text` writes the contents of each string, with or without escaping.
 fn write<O: BufMut>(command: &Command, out: &mut O, write_text: impl Fn(&mut O, &str)) {
     write_number(out, b"{\"code\":", command.code);
-    if !command.ext.is_empty() {
+    if let Some(object) = command.ext.received_json() {
+        out.put_slice(b",\"extFields\":");
+        out.put_slice(object);
+    } else if !command.ext.is_empty() {
         out.put_slice(b",\"extFields\":");
         let mut prefix: &[u8] = b"{\"";
         for (name, value) in command.ext.iter() {
@@ -123,6 +129,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::command::ExtFields;
 
     /// Asserts that both parsers agree, and returns whether the fast path accepted the header.
     fn takes_fast_path(header: &[u8]) -> bool {
@@ -170,6 +177,35 @@ mod tests {
         assert!(!takes_fast_path(b"{\"remark\":\"\xff\"}"));
     }
 
+    /// Decodes a header with the `received` fields, edits them, and asserts that they are encoded as `expected`.
+    #[track_caller]
+    fn assert_forwarded_as(received: &str, edit: fn(&mut ExtFields), expected: &str) {
+        let mut command = decode(format!(r#"{{"opaque":1,"extFields":{received},"code":310}}"#).as_bytes()).unwrap();
+        command.opaque = 2;
+        edit(&mut command.ext);
+        let mut header = BytesMut::new();
+        encode(&command, &mut header);
+        assert!(header.starts_with(format!(r#"{{"code":310,{expected}"flag":"#).as_bytes()), "{header:?}");
+        assert_eq!(decode(&header), Ok(command));
+    }
+
+    #[test]
+    fn only_unchanged_fields_are_forwarded_verbatim() {
+        let received = r#"{"a":"\u0041","b":"1"}"#;
+        assert_forwarded_as(received, |_| (), r#""extFields":{"a":"\u0041","b":"1"},"#);
+        assert_forwarded_as(received, |ext| ext.set("b", 2), r#""extFields":{"a":"A","b":"2"},"#);
+        assert_forwarded_as(received, |ext| ext.set_text("c", ""), r#""extFields":{"a":"A","b":"1","c":""},"#);
+        assert_forwarded_as(received, |ext| ext.remove("b"), r#""extFields":{"a":"A"},"#);
+        assert_forwarded_as(received, ExtFields::clear, "");
+    }
+
+    #[test]
+    fn a_repeated_name_is_forwarded_once() {
+        for received in [r#"{"b":"hidden","b":"checked"}"#, r#"{"\u0062":"hidden","b":"checked"}"#] {
+            assert_forwarded_as(received, |_| (), r#""extFields":{"b":"checked"},"#);
+        }
+    }
+
     /// The buffer for a header without escapes is presized and cannot grow, so the estimate must cover the worst case.
     #[test]
     fn the_presized_buffer_fits_the_longest_numbers_and_language_name() {
@@ -201,6 +237,9 @@ mod tests {
             encode(&command, &mut header);
             prop_assert!(takes_fast_path(&header));
             prop_assert_eq!(decode(&header), Ok(command));
+            let mut forwarded = BytesMut::new();
+            encode(&decode(&header).unwrap(), &mut forwarded);
+            prop_assert_eq!(forwarded, header);
         }
 
         #[test]
