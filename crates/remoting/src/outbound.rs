@@ -25,8 +25,18 @@ const SLICES_MAX: usize = 64;
 /// that buffer and so adds two `writev` slices, which costs more than copying 2 KiB.
 const COPY_BYTES_MAX: usize = 2048;
 
-/// Initial buffer capacity per command, sized for a send response; the buffer grows if necessary.
-const HEADER_BYTES_ESTIMATE: usize = 400;
+/// Initial buffer capacity for a response's header, sized for a send; the buffer grows if necessary.
+const RESPONSE_HEADER_BYTES: usize = 400;
+
+/// The same for a request's header, which includes the message's properties and a signature.
+const REQUEST_HEADER_BYTES: usize = 640;
+
+/// Estimates how many bytes of `command` are copied into the send buffer.
+fn copied_bytes(command: &Outgoing) -> usize {
+    let Outgoing::Built(command) = command else { return RESPONSE_HEADER_BYTES };
+    let header = if command.is_response() { RESPONSE_HEADER_BYTES } else { REQUEST_HEADER_BYTES };
+    header + command.body.pieces().iter().map(Bytes::len).filter(|length| *length <= COPY_BYTES_MAX).sum::<usize>()
+}
 
 /// A socket with its send buffer. Normally the connection's task writes to it. While that task is parked (waiting with
 /// nothing to do), the code that produces a response may write to it directly.
@@ -71,7 +81,7 @@ impl Outbound {
             return;
         }
         add(&counters.frames_out, commands.len());
-        let mut coalesced = BytesMut::with_capacity(commands.len() * HEADER_BYTES_ESTIMATE);
+        let mut coalesced = BytesMut::with_capacity(commands.iter().map(copied_bytes).sum());
         for command in commands {
             self.charged_bytes += command.charged_bytes();
             let command = command.build();
