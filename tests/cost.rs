@@ -13,6 +13,7 @@ use mqcontainer_test_support as support;
 mod cost {
     pub mod grpc;
     pub mod many_clients;
+    pub mod remoting_proxy;
     pub mod replicated;
     pub mod segments;
     pub mod simulation;
@@ -276,6 +277,7 @@ fn no_path_exceeds_its_budget() -> TestResult<()> {
     let simulation = Simulation::new()?;
     over_budget.extend(simulation.run(paths_over_budget(&simulation))?);
     over_budget.extend(simulation.run(cost::grpc::costs_over_budget(&simulation))?);
+    over_budget.extend(simulation.run(cost::remoting_proxy::costs_over_budget(&simulation))?);
     over_budget.extend(cost::replicated::costs_over_budget()?);
     assert!(over_budget.is_empty(), "{}", over_budget.join("\n"));
     Ok(())

@@ -30,7 +30,7 @@ use super::greeting::log_failed_handshake;
 use super::inbound::{DecodeError, Decoded, Inbound, ReadOutcome, Stage};
 use super::open_set::{OpenConnectionGuard, OpenConnections};
 use super::outbound::{BufferedSocket, Outbound};
-use super::request::{ReplySlot, Request, Service};
+use super::request::{ReplySlot, Request, ResponseBatch, Service};
 use super::reservation::ReservationState;
 use super::transport::Transport;
 use super::{CloseReason, Connection, Counters};
@@ -232,6 +232,7 @@ impl Driver {
     /// Passes complete frames to the service while there is capacity. Returns `Empty` when no complete frame is left.
     fn dispatch_frames(&mut self, context: &mut Context<'_>) -> Result<ReadState, CloseReason> {
         let mut dispatched_count = 0;
+        let mut forwarded = ResponseBatch::default();
         let read_state = loop {
             if dispatched_count == DISPATCH_BATCH_MAX {
                 break ReadState::Progress;
@@ -251,7 +252,7 @@ impl Driver {
                 Ok(Decoded::Frame { command, length }) => {
                     dispatched_count += 1;
                     self.count_frame();
-                    deliver(&self.connection, &*self.service, command, length);
+                    deliver(&self.connection, &*self.service, command, length, &mut forwarded);
                     self.reservation.release();
                 }
                 Ok(Decoded::Unreadable(frame)) => {
@@ -318,7 +319,7 @@ impl Driver {
             ..Command::default()
         };
         if envelope.is_response() {
-            deliver(connection, &*self.service, error_response("response"), 0);
+            deliver(connection, &*self.service, error_response("response"), 0, &mut ResponseBatch::default());
         } else {
             ReplySlot::new(connection.clone(), &envelope, 0).respond(error_response("request"));
         }
@@ -388,11 +389,18 @@ fn decode_error_hint(error: &DecodeError) -> &'static str {
     }
 }
 
-/// Passes a response to its waiting call, or a request of `length` bytes to the service.
-pub(super) fn deliver(connection: &Connection, service: &dyn Service, command: Command, length: usize) {
+/// Passes a response to its waiting call, or a request of `length` bytes to the service. `forwarded` collects the
+/// responses that calls pass on to another connection.
+pub(super) fn deliver(
+    connection: &Connection,
+    service: &dyn Service,
+    command: Command,
+    length: usize,
+    forwarded: &mut ResponseBatch,
+) {
     if command.is_response() {
         let (opaque, code) = (command.opaque, command.code);
-        if !connection.complete_call(command) {
+        if !connection.complete_call(command, forwarded) {
             tracing::debug!(remote = %connection.remote(), opaque, code, "received a response that no call is waiting for");
         }
         return;

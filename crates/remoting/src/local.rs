@@ -23,7 +23,7 @@ use super::driver::{deliver, finish_connection};
 use super::listener::Port;
 use super::open_set::{OpenConnectionGuard, OpenConnections};
 use super::outgoing::Outgoing;
-use super::request::Service;
+use super::request::{ResponseBatch, Service};
 use super::reservation::ReservationState;
 use super::{CloseReason, Connection};
 
@@ -146,6 +146,7 @@ impl Endpoint {
     fn receive_from(&mut self, other: &mut Endpoint, context: &mut Context<'_>) -> bool {
         self.reservation.poll(context);
         let mut count = 0;
+        let mut forwarded = ResponseBatch::default();
         while count < TRANSFER_BATCH_MAX
             && let Some(bytes) = other.pending.front().map(Outgoing::charged_bytes)
             && self.has_capacity(context)
@@ -155,7 +156,7 @@ impl Endpoint {
             other.delivered_bytes += bytes;
             count += 1;
             self.is_serving = true;
-            deliver(&self.connection, &*self.service, command.build(), bytes);
+            deliver(&self.connection, &*self.service, command.build(), bytes, &mut forwarded);
             self.reservation.release();
             self.is_serving = false;
         }

@@ -122,7 +122,7 @@ impl SweepRules {
 
 /// Returns the number of sweeps after which `time` has certainly passed. One is added because the first sweep may come
 /// right after the last byte.
-fn sweep_count(time: Duration, interval: Duration) -> u32 {
+pub(super) fn sweep_count(time: Duration, interval: Duration) -> u32 {
     u32::try_from(time.as_micros() / interval.as_micros().max(1)).unwrap_or(u32::MAX - 1) + 1
 }
 
@@ -150,7 +150,7 @@ impl OpenConnections {
         interval
     }
 
-    /// Checks every connection once, and closes those that have timed out.
+    /// Checks every connection once, and ends the connections and forwarded calls that have timed out.
     pub(super) fn sweep(&self, transport: &Transport) {
         let rules = SweepRules::new(transport.limits(), transport);
         let mut closing = Vec::new();
@@ -174,6 +174,7 @@ impl OpenConnections {
             }
             connection.close_with_reason(reason);
         }
+        self.connections().iter().for_each(Connection::sweep_forwarded_calls);
         // Connections that wait for memory are not woken every time that memory is released, so each sweep wakes them.
         transport.wake_waiters();
         let suppressed = transport.log_limiter.begin_interval();

@@ -384,6 +384,30 @@ impl Drop for UnsentResponse {
     }
 }
 
+/// Consecutive responses to one connection. Its task is woken only when the batch is dropped, so that they share a write.
+#[derive(Default)]
+pub(super) struct ResponseBatch(Option<UnsentResponse>);
+
+impl ResponseBatch {
+    /// Adds a response. One for another connection ends the batch and begins the next.
+    pub(super) fn add(&mut self, mut response: UnsentResponse) {
+        let connection_id = |response: &UnsentResponse| response.0.as_ref().map(Connection::id);
+        if self.0.as_ref().and_then(connection_id) == connection_id(&response) {
+            // The wake-up for the first response covers this one.
+            response.0 = None;
+        } else {
+            self.0 = Some(response);
+        }
+    }
+
+    /// Writes the responses on this thread if the socket accepts them immediately.
+    pub(super) fn send(self) {
+        if let Some(first) = self.0 {
+            first.send();
+        }
+    }
+}
+
 impl fmt::Debug for ReplySlot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ReplySlot")

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use mqcontainer::env::mailbox::oneshot;
 use mqcontainer::env::{SystemClock, Tasks};
 use mqcontainer::protocol::codes::request::{GET_CONSUMER_RUNNING_INFO, NOTIFY_CONSUMER_IDS_CHANGED};
 use mqcontainer::protocol::command::{Command, FLAG_ONEWAY, FLAG_RESPONSE};
@@ -71,6 +72,37 @@ async fn calls_fail_on_timeout_limit_and_close() {
     }
     let after_close = with_deadline(call(&connection, DEADLINE)).await.unwrap();
     assert_eq!(after_close, Err(CallError::Push(PushError::Closed(CloseReason::Peer))));
+}
+
+/// Forwards a request from the server to its client, and returns a receiver for the result.
+fn forward(connection: &Connection, timeout: Duration) -> oneshot::Receiver<Result<Command, CallError>> {
+    let (sender, receiver) = oneshot::channel();
+    connection.forward(request(GET_CONSUMER_RUNNING_INFO, 0, b""), timeout, |result| {
+        sender.send(result).unwrap();
+        None
+    });
+    receiver
+}
+
+#[tokio::test]
+async fn forwarded_calls_end_on_timeout_response_and_close() {
+    // `slow_frame` shortens the interval of the sweeps.
+    let server = Server::start(Limits { slow_frame: Duration::from_millis(10), ..Limits::default() });
+    let (mut peer, connection) = connected_peer(&server).await;
+    let answered = forward(&connection, DEADLINE);
+    let unanswered = forward(&connection, DEADLINE);
+    let timeout = Duration::from_millis(20);
+    let timed_out = with_deadline(forward(&connection, timeout)).await.unwrap();
+    assert_eq!(timed_out, Err(CallError::Timeout { remote: connection.remote(), timeout }));
+
+    let first = peer.receive().await.unwrap();
+    peer.send(&Command { flag: FLAG_RESPONSE, ..request(0, first.opaque, b"answer") }).await;
+    assert_eq!(with_deadline(answered).await.unwrap().unwrap().body.to_bytes(), "answer");
+
+    connection.close("test");
+    assert_eq!(with_deadline(unanswered).await.unwrap(), Err(CallError::Closed(CloseReason::Asked)));
+    let after_close = with_deadline(forward(&connection, DEADLINE)).await.unwrap();
+    assert_eq!(after_close, Err(CallError::Push(PushError::Closed(CloseReason::Asked))));
 }
 
 #[tokio::test]

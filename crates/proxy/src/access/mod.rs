@@ -53,7 +53,7 @@ use remote_users::{LOOKUP_TIMEOUT, RemoteUsers};
 use requester::ClientRequester;
 
 pub(super) use decision::RequestName;
-pub(super) use outbound::Signing;
+pub(super) use outbound::{PendingQuotaCharges, Signing};
 pub(super) use requester::Requester;
 
 /// The Proxy's name in the audit log.

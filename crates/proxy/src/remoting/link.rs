@@ -16,13 +16,15 @@ use mqcontainer_env::mailbox::Receiver;
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::long_poll;
-use mqcontainer_remoting::{CallError, CloseReason, Connection, PushError, ReplySlot, Request, Service};
+use mqcontainer_remoting::{
+    CallError, CloseReason, Connection, PushError, ReplySlot, Request, Service, UnsentResponse,
+};
 use tokio::sync::Semaphore;
 
 use super::heartbeat::Heartbeat;
 use super::relay::Relay;
 use super::{access, destination, error_response};
-use crate::access::{Requester, Signing};
+use crate::access::{PendingQuotaCharges, Requester, Signing};
 use crate::api::Code;
 use crate::routes::Master;
 use crate::{Error, Shared};
@@ -186,7 +188,7 @@ impl Link {
     /// Forwards one request. Even a one-way request is sent as a call that expects a response, so that it counts as in
     /// flight until the broker has received it.
     async fn forward(&self, master: Master, connection: Connection, forward_request: ForwardRequest) {
-        let ForwardRequest { mut command, mut reply, requester } = forward_request;
+        let ForwardRequest { mut command, reply, requester } = forward_request;
         let shared = &self.relay.shared;
         if let Err(error) = check_access(shared, &requester, &master).await {
             return reply.respond(access::refusal(shared, &error));
@@ -204,63 +206,87 @@ impl Link {
                 return reply.respond(access::refusal(shared, &error));
             }
         }
-        let poll_time = long_poll::poll_time(&command);
-        let waiting_read =
-            poll_time.and_then(|_| shared.access.waiting_read(&requester, &master, command.ext.get("topic")?));
-        let permit = match poll_time {
-            Some(_) => None,
-            None => {
-                match shared.routes.unless_replaced(&master, Arc::clone(&self.call_permits).acquire_owned()).await {
-                    Some(permit) => permit.ok(),
-                    None => return reply.respond(replaced_response()),
-                }
-            }
+        let admitted = AdmittedRequest { relay: Arc::clone(&self.relay), master, requester, charges, reply };
+        if let Some(poll_time) = long_poll::poll_time(&command) {
+            return self.relay.spawn_in_order(admitted.serve_poll(connection, command, signing, poll_time));
+        }
+        let permit = Arc::clone(&self.call_permits).acquire_owned();
+        let Some(permit) = shared.routes.unless_replaced(&admitted.master, permit).await else {
+            return admitted.reply.respond(replaced_response());
         };
-        let relay = Arc::clone(&self.relay);
-        self.relay.spawn_in_order(async move {
-            let (shared, to_failure_response) = (&relay.shared, |error: CallError| failure_response(&relay, &error));
-            let attribute = |response| attribute_refusal(shared, &master, response);
-            let mut response = match poll_time {
-                Some(poll_time) => {
-                    let in_flight = relay.client_connection.in_flight();
-                    let empty_poll = long_poll::EmptyPoll::of(&command);
-                    let poll = forward_long_poll(&connection, command, &signing, poll_time, &mut reply, in_flight);
-                    let outcome = tokio::select! {
-                        biased;
-                        response = poll => Ok(match (response, empty_poll) {
-                            // The link has turned to another master.
-                            (Err(CallError::Closed(CloseReason::Asked)), Some(empty_poll)) => empty_poll.response(),
-                            (response, _) => response.map_or_else(to_failure_response, attribute),
-                        }),
-                        refusal = shared.access.wait_until_revoked(&requester, Some(&master)) => Err(refusal),
-                        // The broker would hold the poll until after the client's connection has closed.
-                        () = relay.departure.interrupts(empty_poll) => Ok(relay.departure.end_poll(empty_poll).await),
-                    };
-                    // An access right may have been revoked just before the messages arrived.
-                    let outcome = match outcome {
-                        Ok(response) => check_access(shared, &requester, &master).await.map(|()| response),
-                        refused => refused,
-                    };
-                    let outcome = outcome.and_then(|response| {
-                        shared.access.check_waiting_read(&requester, &master, waiting_read.as_ref(), &response)?;
-                        Ok(response)
-                    });
-                    outcome.unwrap_or_else(|error| access::refusal(shared, &error))
-                }
-                None => {
-                    let response = connection.call(signing.apply(command), RESPONSE_TIMEOUT).await;
-                    response.map_or_else(to_failure_response, attribute)
-                }
-            };
-            if matches!(response.code, response::SERVICE_NOT_AVAILABLE | response::SLAVE_NOT_AVAILABLE) {
-                // The broker may no longer be the master.
-                shared.routes.shorten_cache_max_age();
-            }
-            shared.access.audit_if_refused(&requester, &mut response);
-            charges.charge(&response);
-            reply.respond(response);
+        connection.forward(signing.apply(command), RESPONSE_TIMEOUT, move |result| {
+            let response = client_response(&admitted.relay, &admitted.master, result);
+            let unsent = admitted.respond(response);
             drop(permit);
+            unsent
         });
+    }
+}
+
+/// What the Proxy keeps of a request that has passed its checks, until the broker has responded.
+struct AdmittedRequest {
+    relay: Arc<Relay>,
+    master: Master,
+    requester: Requester,
+    charges: PendingQuotaCharges,
+    reply: ReplySlot,
+}
+
+impl AdmittedRequest {
+    /// Forwards a poll and responds to it. Unlike other requests, a poll needs a task: it waits for a read permit, and
+    /// ends early if its user loses a right or the Proxy stops.
+    async fn serve_poll(mut self, connection: Connection, command: Command, signing: Signing, poll_time: Duration) {
+        let AdmittedRequest { relay, master, requester, reply, .. } = &mut self;
+        let shared = &relay.shared;
+        let waiting_read =
+            command.ext.get("topic").and_then(|topic| shared.access.waiting_read(requester, master, topic));
+        let in_flight = relay.client_connection.in_flight();
+        let empty_poll = long_poll::EmptyPoll::of(&command);
+        let outcome = tokio::select! {
+            biased;
+            result = forward_long_poll(&connection, command, &signing, poll_time, reply, in_flight) => {
+                Ok(match (result, empty_poll) {
+                    // The link has turned to another master.
+                    (Err(CallError::Closed(CloseReason::Asked)), Some(empty_poll)) => empty_poll.response(),
+                    (result, _) => client_response(relay, master, result),
+                })
+            }
+            refusal = shared.access.wait_until_revoked(requester, Some(&*master)) => Err(refusal),
+            // The broker would hold the poll until after the client's connection has closed.
+            () = relay.departure.interrupts(empty_poll) => Ok(relay.departure.end_poll(empty_poll).await),
+        };
+        // An access right may have been revoked just before the messages arrived.
+        let outcome = match outcome {
+            Ok(response) => check_access(shared, requester, master).await.map(|()| response),
+            refused => refused,
+        };
+        let outcome = outcome.and_then(|response| {
+            shared.access.check_waiting_read(requester, master, waiting_read.as_ref(), &response)?;
+            Ok(response)
+        });
+        let response = outcome.unwrap_or_else(|error| access::refusal(shared, &error));
+        // The response may be large, so leave the write to the task of the client's connection.
+        drop(self.respond(response));
+    }
+
+    /// Audits the response, charges it to the quotas and queues it for the client.
+    fn respond(self, mut response: Command) -> Option<UnsentResponse> {
+        let shared = &self.relay.shared;
+        if matches!(response.code, response::SERVICE_NOT_AVAILABLE | response::SLAVE_NOT_AVAILABLE) {
+            // The broker may no longer be the master.
+            shared.routes.shorten_cache_max_age();
+        }
+        shared.access.audit_if_refused(&self.requester, &mut response);
+        self.charges.charge(&response);
+        self.reply.respond_deferred(response)
+    }
+}
+
+/// Converts the result of a call to `master` into the response for the client.
+fn client_response(relay: &Relay, master: &Master, result: Result<Command, CallError>) -> Command {
+    match result {
+        Ok(response) => attribute_refusal(&relay.shared, master, response),
+        Err(error) => failure_response(relay, &error),
     }
 }
 

@@ -12,7 +12,9 @@ use mqcontainer_env::mailbox::oneshot;
 use mqcontainer_protocol::codes::{language, version};
 use mqcontainer_protocol::command::{Command, FLAG_ONEWAY};
 use mqcontainer_protocol::frame;
+use parking_lot::MutexGuard;
 
+use super::forwarding::Caller;
 use super::{Connection, Outbox, wake_to_write};
 use crate::command_size::frame_length_upper_bound;
 use crate::outgoing::Outgoing;
@@ -26,7 +28,7 @@ pub trait PushFilter: Send + Sync {
 
 /// When the connection's task is woken to write a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Wake {
+pub(super) enum Wake {
     Now,
     /// The caller wakes it.
     Later,
@@ -133,15 +135,17 @@ impl Connection {
         }
     }
 
-    /// Queues the request of a call and returns its opaque. The response will be passed to `sender`.
-    fn enqueue_call(
-        &self,
-        mut command: Command,
-        sender: oneshot::Sender<Result<Command, CallError>>,
-        wake: Wake,
-    ) -> Result<i32, CallError> {
+    /// Checks that a call may begin, and completes the header of its request. Returns the locked outbox for
+    /// `enqueue_call`.
+    pub(super) fn prepare_call(&self, command: &mut Command) -> Result<MutexGuard<'_, Outbox>, CallError> {
+        if !self.peer_may_receive(command) {
+            // `Asked` means that this process closed the connection deliberately.
+            return Err(CallError::Closed(CloseReason::Asked));
+        }
+        command.flag = self.call_flag();
+        self.set_version_and_language(command);
         let mut outbox = self.shared.outbox.lock();
-        self.check_can_enqueue(&outbox, &command)?;
+        self.check_can_enqueue(&outbox, command)?;
         let limit = self.shared.transport.limits().calls_per_connection;
         if outbox.calls.len() >= limit && !self.has_unlimited_calls() {
             return Err(CallError::TooManyCalls { remote: self.remote(), limit });
@@ -151,13 +155,23 @@ impl Connection {
             opaque = outbox.next_opaque();
         }
         command.opaque = opaque;
-        outbox.calls.insert(opaque, sender);
+        Ok(outbox)
+    }
+
+    /// Queues a prepared request. Its result will be passed to `caller`.
+    pub(super) fn enqueue_call(
+        &self,
+        mut outbox: MutexGuard<'_, Outbox>,
+        command: Command,
+        caller: Caller,
+        wake: Wake,
+    ) {
+        outbox.calls.insert(command.opaque, caller);
         let is_throttled = false;
         self.enqueue(&mut outbox, Outgoing::Built(command), is_throttled);
         if wake == Wake::Now {
             wake_to_write(outbox);
         }
-        Ok(opaque)
     }
 
     /// Checks that the connection is open, that `command` fits in a frame and that the outbox has room.
@@ -190,14 +204,10 @@ fn begin_call_on<C: Borrow<Connection>>(
     wake: Wake,
 ) -> Result<impl Future<Output = Result<Command, CallError>>, CallError> {
     let connection: &Connection = handle.borrow();
-    if !connection.peer_may_receive(&command) {
-        // `Asked` means that this process closed the connection deliberately.
-        return Err(CallError::Closed(CloseReason::Asked));
-    }
-    command.flag = connection.call_flag();
-    connection.set_version_and_language(&mut command);
     let (sender, receiver) = oneshot::channel();
-    let opaque = connection.enqueue_call(command, sender, wake)?;
+    let outbox = connection.prepare_call(&mut command)?;
+    let opaque = command.opaque;
+    connection.enqueue_call(outbox, command, Caller::Waiting(sender), wake);
     let guard = CallGuard { handle, opaque };
     Ok(async move {
         match tokio::time::timeout(timeout, receiver).await {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use super::{Connection, Outbox, wake_to_write};
 use crate::outgoing::Outgoing;
+use crate::request::ResponseBatch;
 use crate::reservation::LARGE_REQUEST_BYTES;
 
 impl Connection {
@@ -27,11 +28,14 @@ impl Connection {
         let responses = std::mem::take(&mut outbox.commands);
         let bytes = outbox.bytes;
         self.release_written(&mut outbox, bytes);
+        let mut forwarded = ResponseBatch::default();
         // The outbox stays locked, or a task that begins to drain could close the connection before these calls end.
         for response in responses {
             // The caller may have stopped waiting.
-            client.complete_call(response.build());
+            client.complete_call(response.build(), &mut forwarded);
         }
+        drop(outbox);
+        forwarded.send();
         for end in [self, client] {
             end.activity().io_count.fetch_add(1, Ordering::Relaxed);
         }

@@ -10,6 +10,7 @@
 
 mod calls;
 mod exemptions;
+mod forwarding;
 mod local_client;
 mod read_permit;
 
@@ -32,11 +33,13 @@ use super::budget::PortBudget;
 use super::inbound::InboundBudgets;
 use super::outbound::BufferedSocket;
 use super::outgoing::Outgoing;
+use super::request::ResponseBatch;
 use super::transport::Transport;
 use super::{CallError, CloseReason, Counters};
 
 pub use calls::PushFilter;
 use exemptions::Exemptions;
+use forwarding::Caller;
 pub use read_permit::{OutboundCharge, ReadPermit};
 
 /// Maximum number of additional outbox slots to preallocate for responses.
@@ -95,7 +98,7 @@ struct Outbox {
     socket: Option<Box<BufferedSocket>>,
     throttle: ReadThrottle,
     /// The calls that await a response, by opaque (request id).
-    calls: HashMap<i32, oneshot::Sender<Result<Command, CallError>>>,
+    calls: HashMap<i32, Caller>,
     next_opaque: i32,
 }
 
@@ -388,10 +391,10 @@ impl Connection {
     }
 
     /// Passes a response to its waiting call. Returns `false` if the call has already ended.
-    pub(super) fn complete_call(&self, response: Command) -> bool {
+    pub(super) fn complete_call(&self, response: Command, forwarded: &mut ResponseBatch) -> bool {
         self.shared.activity.silent_sweeps.store(0, Ordering::Relaxed);
         let waiting = self.shared.outbox.lock().calls.remove(&response.opaque);
-        waiting.is_some_and(|sender| sender.send(Ok(response)).is_ok())
+        waiting.is_some_and(|caller| caller.complete(Ok(response), forwarded))
     }
 
     /// Tells the connection's task to close the connection. If it is already closing, the first reason is kept.
@@ -513,9 +516,10 @@ impl Connection {
         };
         self.outbound_budget().release(bytes);
         drop((commands, socket));
-        for sender in calls.into_values() {
+        let mut forwarded = ResponseBatch::default();
+        for caller in calls.into_values() {
             // The caller may have just stopped waiting.
-            let _ = sender.send(Err(CallError::Closed(reason)));
+            caller.complete(Err(CallError::Closed(reason)), &mut forwarded);
         }
         reason
     }
