@@ -176,6 +176,47 @@ fn a_drain_reads_every_sent_message_once_and_commits_its_offsets() -> TestResult
 }
 
 #[test]
+fn sends_and_pulls_go_through_the_given_proxies() -> TestResult<()> {
+    let port = free_port();
+    let proxy_table = format!("\n[proxy]\nremotingListenPort = {port}\ngrpcServerPort = {}\n", free_port());
+    // With two brokers, the Proxy rejects a request that names neither.
+    let mut server =
+        Child::start_with(&[broker_table("b0", free_port()), broker_table("b1", free_port()), proxy_table].concat())?;
+    server.wait_until_ready()?;
+    let proxy = format!("127.0.0.1:{port}");
+    let run = |load: &str, proxies: &str| {
+        let arguments =
+            format!("{load} --proxy {proxies} --connections 2 --warmup 0s --duration 1m --json result.json");
+        bench(server.dir(), &Vec::from_iter(arguments.split(' '))).output()
+    };
+    let message_count = |load: &str| -> TestResult<u64> {
+        let output = run(load, &proxy)?;
+        assert!(output.status.success(), "{load}: {:?}", output_text(&output));
+        let json: Value = serde_json::from_slice(&std::fs::read(server.dir().join("result.json"))?)?;
+        assert_eq!(json["settings"]["proxies"][0], proxy);
+        Ok(u64_at(&json, "/result/messages"))
+    };
+    assert_eq!(message_count("send --messages 40")?, 40);
+    // The last messages may not be in their queues yet.
+    let mut drained = 0;
+    for attempt in 0..100 {
+        drained = message_count(&format!("consume --drain --group group-{attempt}"))?;
+        if drained >= 40 {
+            break;
+        }
+    }
+    assert_eq!(drained, 40);
+
+    let closed = format!("127.0.0.1:{}", free_port());
+    for load in ["send --messages 40", "consume --drain"] {
+        let output = run(load, &format!("{proxy},{closed}"))?;
+        let (_, stderr) = output_text(&output);
+        assert!(!output.status.success() && stderr.contains(&closed), "{load}: {stderr}");
+    }
+    Ok(())
+}
+
+#[test]
 fn invalid_arguments_produce_helpful_errors() -> TestResult<()> {
     let mut server = Child::start(2)?;
     server.wait_until_ready()?;

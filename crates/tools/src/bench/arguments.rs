@@ -119,6 +119,10 @@ pub(super) struct CommonArguments {
     /// if given, otherwise those of the container configuration (./container.toml or the built-in one)
     #[arg(short, long, value_name = "HOST:PORT")]
     pub(super) namesrv: Option<String>,
+    /// Send and pull through these remoting ports of Proxies, over which each broker's --connections are spread. The
+    /// NameServers and brokers must still be reachable, to prepare the load
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
+    pub(super) proxy: Vec<String>,
     /// Topic to use; if it does not exist, it is created on every master with --queues queues
     #[arg(long, default_value = "bench")]
     pub(super) topic: String,

@@ -65,6 +65,8 @@ pub(super) struct Cluster {
     admin: AdminClient,
     credentials: Option<Credentials>,
     tls: Option<TlsClient>,
+    /// The addresses of `--proxy`. Without any, the workers connect to the masters.
+    proxies: Vec<watch::Sender<Arc<str>>>,
     /// The tasks that produce the load. They are stopped before the connections are closed.
     pub(super) worker_tasks: Tasks,
 }
@@ -80,7 +82,8 @@ impl Cluster {
             .with_credentials(credentials.clone())
             .with_timeout(CALL_TIMEOUT)
             .tolerating_slow_dns();
-        Cluster { env: env.clone(), owner, admin, credentials, tls, worker_tasks: env.tasks.child() }
+        let proxies = common.proxy.iter().map(|address| watch::Sender::new(address.as_str().into())).collect();
+        Cluster { env: env.clone(), owner, admin, credentials, tls, proxies, worker_tasks: env.tasks.child() }
     }
 
     /// Returns the queues of the topics, sorted by queue ID. Topics that do not exist are created on every master. With
@@ -282,14 +285,18 @@ impl Cluster {
     }
 
     /// Opens a pipeline (a connection with many requests in flight) from the client with index `client` to the broker
-    /// at `address`, and registers the client with a heartbeat.
+    /// at `master` or to the client's Proxy, and registers the client with a heartbeat.
     pub(super) async fn open_pipeline<T>(
         &self,
-        address: &watch::Receiver<Arc<str>>,
+        master: &watch::Receiver<Arc<str>>,
         role: &ClientRole,
         client: usize,
         request_timeout: Duration,
     ) -> Result<Pipeline<T>, Error> {
+        let address = match self.proxies.as_slice() {
+            [] => master.clone(),
+            proxies => proxies[client % proxies.len()].subscribe(),
+        };
         let endpoint = Endpoint {
             address: address.clone(),
             credentials: self.credentials.clone(),

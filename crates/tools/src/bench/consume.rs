@@ -32,6 +32,8 @@ const SUSPEND_TIME: Duration = Duration::from_secs(15);
 const PULL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay before a queue is pulled again after a failed pull. A response with no new messages is not a failure.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
+/// The header field by which a Proxy selects the broker.
+const BROKER_NAME_FIELD: &str = "bname";
 
 /// A task that reads some queues of a broker over one connection.
 struct Worker {
@@ -43,6 +45,7 @@ struct Worker {
     /// The broker index and the connection index, which select this worker's statistics in `recorders`.
     recorder_key: (usize, usize),
     queues: Vec<QueueProgress>,
+    broker_name: Arc<str>,
     topic: String,
     group: String,
     messages_per_pull: i32,
@@ -89,6 +92,7 @@ pub(super) async fn start(arguments: &ConsumeArguments, env: &Env) -> Result<Run
                 pipeline,
                 recorder_key: (broker, connection),
                 queues,
+                broker_name: Arc::clone(&targets[0].broker),
                 topic: common.topic.clone(),
                 group: arguments.group.clone(),
                 messages_per_pull: arguments.batch,
@@ -198,6 +202,7 @@ impl Worker {
                 }
                 command.ext.clear();
                 self.pull_header(&self.queues[index]).encode(&mut command.ext);
+                command.ext.set_text(BROKER_NAME_FIELD, &self.broker_name);
                 self.pipeline.enqueue(&mut command, index, now);
             }
             // Send the queued pulls, and wait for responses or for the first pause to end.
@@ -289,6 +294,7 @@ impl Worker {
             commit_offset: queue.next_offset,
         };
         header.encode(&mut command.ext);
+        command.ext.set_text(BROKER_NAME_FIELD, &self.broker_name);
         command
     }
 }

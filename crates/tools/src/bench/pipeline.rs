@@ -43,7 +43,7 @@ const READ_CAPACITY_MAX: usize = 512 * 1024;
 
 /// A broker, and how one client connects and identifies itself to it.
 pub(super) struct Endpoint {
-    /// The address of the broker's master, which changes in a failover.
+    /// The address of a Proxy, or that of the broker's master, which changes in a failover.
     pub(super) address: watch::Receiver<Arc<str>>,
     pub(super) credentials: Option<Credentials>,
     pub(super) tls: Option<TlsClient>,

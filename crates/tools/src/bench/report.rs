@@ -42,6 +42,8 @@ pub(super) struct Report {
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Settings {
     pub(super) namesrv: String,
+    /// Empty if the load went directly to the brokers.
+    pub(super) proxies: Vec<String>,
     pub(super) topic: String,
     /// Descriptions of the queues under load.
     pub(super) targets: Vec<String>,

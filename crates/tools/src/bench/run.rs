@@ -248,6 +248,7 @@ fn consume_settings(arguments: &super::arguments::ConsumeArguments) -> Settings 
 fn common_settings(common: &CommonArguments) -> Settings {
     Settings {
         namesrv: common.namesrv().to_owned(),
+        proxies: common.proxy.clone(),
         topic: common.topic.clone(),
         connections: common.connections,
         duration_s: common.duration.as_secs_f64(),

@@ -246,6 +246,7 @@ impl TrialRunner<'_> {
     async fn run_send_load(&self, brokers: &Brokers, load: Load<'_>) -> Result<LoadResult, Error> {
         let common = CommonArguments {
             namesrv: Some(brokers.namesrv.clone()),
+            proxy: Vec::new(),
             topic: TOPIC.to_owned(),
             queues: 4,
             connections: load.connections,
