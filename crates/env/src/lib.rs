@@ -83,6 +83,7 @@ pub use resolver::{Resolver, ResolverStats};
 pub use rotated_file::RotatedFile;
 pub use server_status::{PublishedStatus, ServerProcess, StatusFile};
 pub use signals::ignores_hangup;
+pub use space_pool::is_on_tmpfs;
 pub use stream::canonical_address;
 pub use stream::{ReadHalf, Stream, WriteHalf};
 pub use system_disk::SystemDisk;

@@ -54,6 +54,14 @@ pub(super) fn detect(path: &Path) -> io::Result<SpacePool> {
     Ok(SpacePool { id, freeing })
 }
 
+/// Returns whether `path` is on tmpfs, where an fsync does nothing.
+///
+/// # Errors
+/// The path cannot be inspected.
+pub fn is_on_tmpfs(path: &Path) -> io::Result<bool> {
+    Ok(file_system_kind(path)? == TMPFS)
+}
+
 /// Returns the `f_type` of the file system that holds `path`.
 pub(super) fn file_system_kind(path: &Path) -> io::Result<u32> {
     // The width and the sign of `f_type` depend on the platform.

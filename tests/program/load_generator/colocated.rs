@@ -57,6 +57,7 @@ fn starts_its_own_brokers_and_writes_a_report() -> TestResult<()> {
         "| beside a saturated one: p50, ms | ",
         "real-time priority",
         "messages of 200 bytes",
+        "A send does not wait for an fsync.",
         "bench colocated --quick",
     ] {
         assert!(report.contains(expected), "{expected}: {report}");
@@ -66,6 +67,7 @@ fn starts_its_own_brokers_and_writes_a_report() -> TestResult<()> {
     assert!(std::fs::read_to_string(report_dir.join("colocated.svg"))?.contains("<polyline"));
     let json: Value = serde_json::from_slice(&std::fs::read(report_dir.join("colocated.json"))?)?;
     assert_eq!(json["samples"].as_array().map(Vec::len), Some(12), "expected six steps for each of two deployments");
+    assert_eq!(json["is_durable"], false);
     let neighbour = &json["verdict"][2];
     assert!(neighbour["question"] == "neighbour_p50" && neighbour["winner"] == "unknown", "{neighbour}");
     assert!(neighbour["one_process"]["median"].as_f64() > Some(0.0), "{neighbour}");
@@ -113,6 +115,56 @@ fn compares_replicated_groups_in_dledger_mode() -> TestResult<()> {
 #[test]
 fn compares_replicated_groups_in_controller_mode() -> TestResult<()> {
     check_replicated_run("controller")
+}
+
+/// Interrupts a run with `--durable` after its first trial, and checks the configuration of a broker and the results.
+async fn check_durable_run(options: &[&str]) -> TestResult<()> {
+    // The default temporary directory may be on tmpfs.
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
+    let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
+    command.args("bench colocated --durable --rounds 100 --duration 300ms --brokers 2 --rates 100".split(' '));
+    command.args(["--broker-counts", "1", "--output"]).arg(dir.path()).args(options).env("TMPDIR", dir.path());
+    let mut process = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let mut lines = BufReader::new(process.stderr.take().ok_or("no stderr")?).lines().map_while(Result::ok);
+    assert!(lines.any(|line| line.contains("a process each")), "the second trial did not start");
+    let mut conf = String::new();
+    until("a broker is configured", || {
+        let mut entries = std::fs::read_dir(dir.path()).into_iter().flatten().flatten();
+        conf = entries
+            .find_map(|entry| std::fs::read_to_string(entry.path().join("broker-0-0.conf")).ok())
+            .unwrap_or_default();
+        std::future::ready(!conf.is_empty())
+    })
+    .await;
+    kill_process(Pid::from_child(&process), Signal::TERM)?;
+    let report = String::from_utf8(process.wait_with_output()?.stdout)?;
+    assert!(conf.contains("\nflushDiskType=SYNC_FLUSH\n"), "{conf}");
+    assert!(report.contains("The brokers are durable"), "{report}");
+    let json: Value = serde_json::from_slice(&std::fs::read(dir.path().join("colocated.json"))?)?;
+    assert_eq!(json["is_durable"], true);
+    assert_eq!(json["failures"], serde_json::json!(["interrupted by SIGTERM before the run was complete"]));
+    assert!(std::fs::read_to_string(dir.path().join("colocated.svg"))?.contains("SYNC_FLUSH"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn compares_durable_brokers() -> TestResult<()> {
+    check_durable_run(&[]).await
+}
+
+#[tokio::test]
+async fn compares_replicated_groups_of_durable_brokers() -> TestResult<()> {
+    check_durable_run(&["--replication", "dledger"]).await
+}
+
+#[test]
+fn durable_brokers_are_not_measured_on_tmpfs() -> TestResult<()> {
+    let dir = tempfile::tempdir_in("/dev/shm")?;
+    let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
+    let output = command.args(["bench", "colocated", "--quick", "--durable"]).env("TMPDIR", dir.path()).output()?;
+    let stderr = String::from_utf8(output.stderr)?;
+    assert!(!output.status.success() && stderr.contains("does nothing on tmpfs: set TMPDIR"), "{stderr}");
+    Ok(())
 }
 
 /// Starts a run that would take hours, and ends it with `signal` once its brokers have started. Asserts that it leaves

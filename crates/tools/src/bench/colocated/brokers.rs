@@ -78,6 +78,7 @@ pub(super) struct DeploymentPlan<'a> {
     pub(super) kind: DeploymentKind,
     pub(super) brokers: usize,
     pub(super) replication: Option<Replication>,
+    pub(super) is_durable: bool,
     /// Path of the current executable.
     pub(super) program: &'a Path,
     /// The Java class path, needed only for the Java container.
@@ -180,7 +181,8 @@ impl Brokers {
             let name = format!("broker-{number}");
             let store = self.dir.path().join(format!("{name}-{host}"));
             let replication = plan.replication.map(|mode| mode.conf_lines(host, ports, controller_port));
-            let extra_lines = replication.unwrap_or_default() + FILE_SIZE_CONF;
+            let flush = if plan.is_durable { "flushDiskType=SYNC_FLUSH\n" } else { "" };
+            let extra_lines = replication.unwrap_or_default() + flush + FILE_SIZE_CONF;
             let broker = deployment::Broker {
                 name: &name,
                 id: 0,

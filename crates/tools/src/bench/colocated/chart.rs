@@ -46,6 +46,7 @@ pub(super) fn svg(report: &Report) -> String {
     };
     let machine = &report.machine;
     let debug = if report.is_debug_build { "debug build, " } else { "" };
+    let flush = if report.is_durable { "SYNC_FLUSH, " } else { "" };
     let subject = if report.replication.is_some() { "A host's replicas" } else { "Brokers" };
     let chart = Chart {
         title: format!(
@@ -54,7 +55,7 @@ pub(super) fn svg(report: &Report) -> String {
         legend: kinds.iter().map(legend_entry).collect(),
         panels,
         source: format!(
-            "{debug}{}, {} cores, revision {}, {}",
+            "{debug}{flush}{}, {} cores, revision {}, {}",
             machine.cpu, machine.cores, report.revision, report.date
         ),
     };

@@ -29,6 +29,11 @@ pub(super) fn render(report: &Report) -> String {
         machine.cpu, machine.cores, machine.kernel
     );
     text.extend(report.replication.map(describe_replication));
+    text += if report.is_durable {
+        "The brokers are durable: a send waits for an fsync (`SYNC_FLUSH`). All stores share one disk.\n\n"
+    } else {
+        "A send does not wait for an fsync. To measure brokers with `SYNC_FLUSH`, add `--durable`.\n\n"
+    };
     if report.is_debug_build {
         text += "**Measured with a debug build, so the results say nothing about performance.**\n\n";
     }

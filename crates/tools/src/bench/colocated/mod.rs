@@ -33,7 +33,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use mqcontainer_env::{ChildPriority, Env, ProcessInfo, ignores_hangup, raise_file_limit};
+use mqcontainer_env::{ChildPriority, Env, ProcessInfo, ignores_hangup, is_on_tmpfs, raise_file_limit};
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -103,6 +103,9 @@ pub struct Arguments {
     /// measures idle CPU, takes several times as long, and cannot be combined with --java
     #[arg(long, value_enum, value_name = "MODE", conflicts_with = "java")]
     replication: Option<Replication>,
+    /// Acknowledge each send only after an fsync (SYNC_FLUSH); set TMPDIR to a directory on the disk to be measured
+    #[arg(long)]
+    durable: bool,
     /// Also measure the Java container of the RocketMQ 5 installation in this directory; its JIT warm-up adds some
     /// minutes
     #[arg(long, value_name = "DIR")]
@@ -132,7 +135,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     if let Some(dir) = &arguments.output {
         prepare_output_dir(env, dir)?;
     }
-    check_disk_space(env, &arguments)?;
+    check_temporary_dir(env, &arguments)?;
     let class_path = arguments.java.as_deref().map(|dir| java_class_path(env, dir)).transpose()?;
     let program = std::env::current_exe().map_err(Error::Start)?;
     raise_file_limit();
@@ -173,6 +176,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
         command: sanitized_command(std::env::args()),
         brokers: arguments.brokers,
         replication: arguments.replication,
+        is_durable: arguments.durable,
         rounds: arguments.rounds,
         duration_s: arguments.duration.as_secs_f64(),
         message_bytes: arguments.size,
@@ -271,10 +275,16 @@ fn prepare_output_dir(env: &Env, dir: &Path) -> Result<(), Error> {
     }
 }
 
-fn check_disk_space(env: &Env, arguments: &Arguments) -> Result<(), Error> {
+fn check_temporary_dir(env: &Env, arguments: &Arguments) -> Result<(), Error> {
     let dir = std::env::temp_dir();
     let unusable =
         |error| Error::Arguments(format!("cannot use {}: {error}; set TMPDIR to another directory", dir.display()));
+    if arguments.durable && is_on_tmpfs(&dir).map_err(unusable)? {
+        return Err(Error::Arguments(format!(
+            "--durable cannot be measured in {}, because an fsync does nothing on tmpfs: set TMPDIR to a directory on a disk",
+            dir.display()
+        )));
+    }
     let free = env.disk.space(&dir).map_err(unusable)?.available;
     // Saturated brokers write more with larger messages, until the disk limits them.
     let size_factor = (arguments.size as u64 / 1024).clamp(1, 4) * u64::from(replica_count(arguments.replication));

@@ -96,6 +96,8 @@ pub(super) struct Report {
     pub(super) command: String,
     pub(super) brokers: u32,
     pub(super) replication: Option<Replication>,
+    /// Whether the brokers used `SYNC_FLUSH`.
+    pub(super) is_durable: bool,
     pub(super) rounds: u32,
     pub(super) duration_s: f64,
     pub(super) message_bytes: usize,
@@ -244,6 +246,7 @@ pub(super) mod tests {
             command: "mqcontainer bench colocated".into(),
             brokers: 4,
             replication: None,
+            is_durable: false,
             rounds: 3,
             duration_s: 1.5,
             message_bytes: 1024,

@@ -185,8 +185,16 @@ impl TrialRunner<'_> {
 
     async fn start(&self, kind: DeploymentKind, broker_count: u32) -> Result<Brokers, Error> {
         let TrialRunner { program, class_path, ref ports, .. } = *self;
-        let replication = self.arguments.replication;
-        let plan = DeploymentPlan { kind, brokers: broker_count as usize, replication, program, class_path, ports };
+        let Arguments { replication, durable: is_durable, .. } = *self.arguments;
+        let plan = DeploymentPlan {
+            kind,
+            brokers: broker_count as usize,
+            replication,
+            is_durable,
+            program,
+            class_path,
+            ports,
+        };
         Brokers::start(self.env, &plan).await
     }
 
