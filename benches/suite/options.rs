@@ -82,6 +82,7 @@ pub enum ComparedLoad {
     Synchronous,
     Saturated,
     Batches,
+    Durable,
     Drain,
     Asynchronous,
     EverydayRemoting,

@@ -41,16 +41,23 @@ enum Work {
 struct Workload {
     name: &'static str,
     work: Work,
+    /// Further lines for the broker's `.conf` file.
+    broker_conf: &'static str,
 }
 
 impl Workload {
     fn new(load: ComparedLoad) -> Workload {
-        let named = |name, work| Workload { name, work };
+        let named = |name, work| Workload { name, work, broker_conf: "" };
         let live = |load: everyday::Workload| named(load.name, Work::Application(load.protocol, load.traffic));
         match load {
             ComparedLoad::Synchronous => named(send::SYNCHRONOUS, Work::Send(Load::Synchronous)),
             ComparedLoad::Saturated => named(send::SATURATED, Work::Send(Load::Saturated)),
             ComparedLoad::Batches => named(send::BATCHES, Work::Send(Load::Batches)),
+            ComparedLoad::Durable => Workload {
+                name: "Synchronous, with `SYNC_FLUSH`",
+                work: Work::Send(Load::Synchronous),
+                broker_conf: "flushDiskType=SYNC_FLUSH\nenabledAppendPropCRC=true\n",
+            },
             ComparedLoad::Drain => named("Draining a cached backlog", Work::Drain),
             ComparedLoad::Asynchronous => {
                 named("One asynchronous producer", Work::Application(Protocol::Remoting, Traffic::SendsOnly))
@@ -79,7 +86,8 @@ pub fn run(suite: &Suite) -> Result {
     for (index, workload) in workloads.iter().enumerate() {
         // The time that a load does not need goes to the later ones.
         let share = end.saturating_duration_since(Instant::now()).div_f64((workloads.len() - index) as f64);
-        let plans = [suite.plan(MQCONTAINER), previous.clone()];
+        let plans = [suite.plan(MQCONTAINER), previous.clone()]
+            .map(|plan| Plan { broker_conf: workload.broker_conf.to_owned(), ..plan });
         suite.ok_or_report(workload.name, compare(suite, workload, plans, Instant::now() + share));
     }
     Ok(())
