@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! parts/         one file per question: starts servers, applies loads in alternating rounds, records samples
-//! suite.rs       what the parts share: the rounds, the warm-up, and the servers that are slow to warm up
+//! suite.rs       what the parts share: the rounds, the warm-up, and the servers that are slow to warm up;
+//!                group_rounds.rs has the same for clusters of replicated groups
 //! harness/       starts and measures mqcontainer, Java, Kafka and NATS
 //! drivers/       load programs that use the Java and Go clients
 //! steal.rs       whether a part is published or repeated
@@ -15,6 +16,7 @@
 #![allow(clippy::disallowed_methods, reason = "a benchmark uses the real clock, files and processes")]
 
 mod comparison;
+mod group_rounds;
 mod harness;
 mod options;
 mod parts;

@@ -39,11 +39,12 @@ pub struct Options {
     /// How long the part groups measures each idle cluster. The default is the period of a broker's registration
     #[arg(long, value_name = "SECONDS", default_value_t = 30.0, value_parser = parse_seconds)]
     pub idle_seconds: f64,
-    /// The time limit for warming up a cluster of JVMs in the part groups
+    /// The time limit for warming up a cluster of JVMs in the parts groups and durable. Kafka gets a million messages
+    /// even if that takes longer
     #[arg(long, value_name = "SECONDS", default_value_t = 180.0, value_parser = parse_seconds)]
     pub warm_up_seconds: f64,
     /// Servers to leave out. Java and Kafka need java and mvn, NATS needs go, and the part archive needs minio. dledger
-    /// and controller are mqcontainer's modes in the part groups
+    /// and controller are mqcontainer's modes in the parts groups and durable
     #[arg(long, value_name = "SERVER", value_delimiter = ',')]
     pub without: Vec<OtherServer>,
     /// The revision from which --server was built. Default: the last commit that changed the program

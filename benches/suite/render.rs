@@ -8,7 +8,7 @@ use mqcontainer::bench::chart::{self, BarPanel, Chart, LegendEntry};
 use mqcontainer::bench::stats::{Spread, median};
 
 use crate::Result;
-use crate::parts::{self, HEADLINE, PARTS, Part, groups, regression};
+use crate::parts::{self, HEADLINE, PARTS, Part, regression};
 use crate::render_curve;
 use crate::results::{CPU, FAILED, Results, Row, Run, THROUGHPUT, format_number};
 use crate::suite::MQCONTAINER;
@@ -97,26 +97,20 @@ fn table_header(servers: &[&str]) -> String {
 /// Lines without results are left out, and the revisions of the others are named below it.
 fn headline(results: &Results) -> String {
     let servers = Grid::new(results, "send").servers;
-    let replicated: Vec<&str> =
-        servers.iter().map(|&name| if name == MQCONTAINER { groups::DLEDGER } else { name }).collect();
     let mut text = table_header(&servers);
     let mut revisions = Vec::new();
-    let mut note = "";
     for &(label, question, line) in HEADLINE {
-        let mut grid = Grid { servers: servers.clone(), ..Grid::new(results, question) };
+        let columns =
+            servers.iter().map(|&name| if name == MQCONTAINER { parts::headline_column(question) } else { name });
+        let grid = Grid { servers: columns.collect(), ..Grid::new(results, question) };
         if !grid.lines.contains(&line) {
             continue;
-        }
-        if question == groups::NAME {
-            grid.servers.clone_from(&replicated);
-            note =
-                " A replicated group has three replicas, whose CPU all counts. mqcontainer and Java use DLedger mode.";
         }
         let medians = grid.cells(line).map(|samples| median(samples.to_vec()).map_or("-".to_owned(), two_digits));
         text += &format!("| {label} | {} |\n", medians.collect::<Vec<_>>().join(" | "));
         revisions.extend(results.runs.get(question).map(|run| run.revision.as_str()));
     }
-    format!("{text}\n<sub>Measured at {}.{note}</sub>\n", distinct(revisions.into_iter()).join(" and "))
+    format!("{text}\n<sub>Measured at {}.</sub>\n", distinct(revisions.into_iter()).join(" and "))
 }
 
 /// Formats a number with two significant digits.

@@ -81,6 +81,8 @@ pub struct Plan {
     pub container_toml: String,
     /// The port of a Proxy in the broker's process.
     pub grpc_port: Option<u16>,
+    /// Whether each process has a Proxy for remoting clients. Only for mqcontainer, and not with `grpc_port`.
+    pub has_remoting_proxies: bool,
     /// The mqcontainer binary that runs the NameServer, even for Java brokers.
     pub namesrv_program: PathBuf,
     /// Whether the load generator also counts the NameServer's CPU time.
@@ -104,6 +106,7 @@ impl Plan {
             broker_conf: String::new(),
             container_toml: String::new(),
             grpc_port: None,
+            has_remoting_proxies: false,
             namesrv_program: mqcontainer.to_owned(),
             is_namesrv_measured: false,
             generator: generator.to_owned(),
@@ -115,7 +118,7 @@ impl Plan {
     /// Adds a Proxy to the process of the only broker. For Java, the class path must contain the Proxy.
     pub fn with_proxy(mut self) -> Result<Plan> {
         let port = free_port()?;
-        self.container_toml += &format!("\n[proxy]\ngrpcServerPort = {port}\nremotingListenPort = {}\n", free_port()?);
+        self.container_toml += &proxy_toml(port, free_port()?);
         Ok(Plan { grpc_port: Some(port), ..self })
     }
 
@@ -148,6 +151,7 @@ impl Plan {
         let port_lease = PortLease::default();
         let namesrv_port = port_lease.next()?;
         let controllers = if self.replication == Replication::Controller { self.processes } else { 0 };
+        let proxies = if self.has_remoting_proxies { self.processes } else { 0 };
         let cluster = Cluster {
             plan: self.clone(),
             namesrv: loopback(namesrv_port),
@@ -155,6 +159,7 @@ impl Plan {
             namesrv_process: Processes::default(),
             ports: (0..self.brokers).map(|_| port_lease.next()).collect::<Result<_>>()?,
             controllers: (0..controllers).map(|_| port_lease.next().map(loopback)).collect::<Result<_>>()?,
+            proxy_ports: (0..proxies).map(|_| port_lease.next()).collect::<Result<_>>()?,
             port_lease,
             start_seconds: Cell::new(0.0),
             name_count: Cell::new(0),
@@ -187,6 +192,8 @@ pub struct Cluster {
     ports: Vec<u16>,
     /// The address of each process's Controller, in Controller mode.
     controllers: Vec<String>,
+    /// The `remotingListenPort` of each process's Proxy, with `has_remoting_proxies`.
+    pub(super) proxy_ports: Vec<u16>,
     /// Declared after the processes, so that they end before their ports are reused.
     port_lease: PortLease,
     /// The time from the latest start of the brokers until all were registered.
@@ -408,9 +415,12 @@ impl Cluster {
         let home = self.dir.path();
         Ok(match (&self.plan.program, confs) {
             (Program::Mqcontainer(program), _) => {
-                let toml = deployment::container(port, &self.namesrv, confs, None)
+                let mut toml = deployment::container(port, &self.namesrv, confs, None)
                     + &self.controller_toml(process)
                     + &self.plan.container_toml;
+                if let Some(&remoting_port) = self.proxy_ports.get(process) {
+                    toml += &proxy_toml(self.port_lease.next()?, remoting_port);
+                }
                 mqcontainer_command(program, &self.write(&format!("container-{port}.toml"), &toml)?)
             }
             (Program::Java { class_path }, [conf]) if self.plan.grpc_port.is_some() => {
@@ -448,6 +458,10 @@ impl Cluster {
 
 fn broker_name(group: usize) -> String {
     format!("broker-{group}")
+}
+
+fn proxy_toml(grpc_port: u16, remoting_port: u16) -> String {
+    format!("\n[proxy]\ngrpcServerPort = {grpc_port}\nremotingListenPort = {remoting_port}\n")
 }
 
 /// Returns the total size of all SyncStateSets. Only the Controllers' leader responds.

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
@@ -92,6 +92,31 @@ impl DiskProbe {
 
     fn path(&self) -> PathBuf {
         self.dir.path().join("file")
+    }
+}
+
+/// How many writes of 1 KiB one thread completes per second if each is followed by `fdatasync`.
+pub struct FsyncRates {
+    pub appending: f64,
+    /// Overwriting allocates no blocks and leaves the file's size unchanged, so no metadata has to be flushed.
+    pub overwriting: f64,
+}
+
+impl FsyncRates {
+    pub fn measure(writes: u32) -> Result<FsyncRates> {
+        const BLOCK: [u8; 1024] = [b'x'; 1024];
+        let dir = temporary_dir()?;
+        let file = File::create(dir.path().join("file"))?;
+        let write_file = || -> Result<f64> {
+            let started_at = Instant::now();
+            for index in 0..u64::from(writes) {
+                file.write_all_at(&BLOCK, index * BLOCK.len() as u64)?;
+                file.sync_data()?;
+            }
+            Ok(f64::from(writes) / started_at.elapsed().as_secs_f64())
+        };
+        let appending = write_file()?;
+        Ok(FsyncRates { appending, overwriting: write_file()? })
     }
 }
 

@@ -8,8 +8,9 @@ use tempfile::TempDir;
 
 use super::cluster::Cluster;
 use super::driver::Driver;
-use super::generator::{self, UNTIL_DONE};
-use super::peer_servers::PeerServers;
+use super::generator::{self, Generator, UNTIL_DONE};
+use super::peer_servers::{Fsync, PeerServers};
+use super::process::loopback;
 use super::{Measurement, files, toolchain};
 use crate::Result;
 
@@ -21,8 +22,8 @@ const CONNECTIONS: usize = 16;
 pub enum GroupLoad {
     /// This many messages per second in total.
     FixedRate(u32),
-    /// The same with a consumer that waits for each message. Latency ends when the consumer has it.
-    Consumed(u32),
+    /// This rate, or else synchronous sends, with a consumer that waits for each message. Latency ends at the consumer.
+    Consumed(Option<u32>),
     /// One send in flight on each connection.
     Synchronous,
     /// This many messages in flight on each connection.
@@ -37,6 +38,11 @@ pub trait Groups {
     fn await_ready(&self) -> Result;
 
     fn measure(&self, load: GroupLoad, seconds: f64) -> Result<Measurement>;
+
+    /// Returns clients that connect to the Proxies instead of the leaders, if the cluster has Proxies.
+    fn clients_of_proxies(&self) -> Option<Clients<'_>> {
+        None
+    }
 }
 
 impl Groups for Cluster {
@@ -49,28 +55,52 @@ impl Groups for Cluster {
     }
 
     fn measure(&self, load: GroupLoad, seconds: f64) -> Result<Measurement> {
-        let send = format!("send --queues 1 --connections {}", (CONNECTIONS / self.plan.groups()).max(1));
-        let timing = generator::timing(seconds);
-        let options = match load {
-            GroupLoad::FixedRate(rate) => format!("--rate {rate}"),
-            GroupLoad::Consumed(rate) => return send_and_consume(self, &format!("{send} --rate {rate}"), &timing),
-            GroupLoad::Synchronous => String::new(),
-            GroupLoad::Pipelined(messages) => format!("--mode async --inflight {messages}"),
-        };
-        self.run_generator(&format!("{send} {options} {timing}"))
+        Clients { cluster: self, options: String::new() }.measure(load, seconds)
+    }
+
+    fn clients_of_proxies(&self) -> Option<Clients<'_>> {
+        let proxies: Vec<String> = self.proxy_ports.iter().copied().map(loopback).collect();
+        (!proxies.is_empty()).then(|| Clients { cluster: self, options: format!("--proxy {}", proxies.join(",")) })
     }
 }
 
-/// Measures a consumer while a producer runs. They have their own topic, so that other loads leave them no backlog.
-fn send_and_consume(cluster: &Cluster, send: &str, timing: &str) -> Result<Measurement> {
-    const CONSUME: &str = "consume --topic live --queues 1 --connections 1";
-    // This creates the topic and the consumer group, or reads what the previous round has left.
-    cluster.start_generator(&format!("{CONSUME} --drain {UNTIL_DONE}"), ChildPriority::Inherited)?.wait()?;
-    let send = format!("{send} --topic live --send-time --warmup 0s --duration 1h");
-    let producer = cluster.start_generator(&send, ChildPriority::Inherited)?;
-    let consumed = cluster.run_generator(&format!("{CONSUME} {timing}"));
-    let sent = producer.interrupt()?;
-    consumed.map(|consumed| Measurement { failed: consumed.failed + sent.failed, ..consumed })
+/// The producers and the consumer of a RocketMQ cluster.
+pub struct Clients<'a> {
+    cluster: &'a Cluster,
+    /// Further options for the load generator.
+    options: String,
+}
+
+impl Clients<'_> {
+    pub fn measure(&self, load: GroupLoad, seconds: f64) -> Result<Measurement> {
+        let connections = (CONNECTIONS / self.cluster.plan.groups()).max(1);
+        let pace = match load {
+            GroupLoad::FixedRate(rate) | GroupLoad::Consumed(Some(rate)) => format!("--rate {rate}"),
+            GroupLoad::Synchronous | GroupLoad::Consumed(None) => String::new(),
+            GroupLoad::Pipelined(messages) => format!("--mode async --inflight {messages}"),
+        };
+        let send = format!("send --queues 1 --connections {connections} {pace}");
+        let timing = generator::timing(seconds);
+        match load {
+            GroupLoad::Consumed(_) => self.send_and_consume(&send, &timing),
+            _ => self.start(&format!("{send} {timing}"))?.finish(),
+        }
+    }
+
+    /// Measures a consumer while a producer runs. They have their own topic, so that other loads leave them no backlog.
+    fn send_and_consume(&self, send: &str, timing: &str) -> Result<Measurement> {
+        const CONSUME: &str = "consume --topic live --queues 1 --connections 1";
+        // This creates the topic and the consumer group, or reads what the previous round has left.
+        self.start(&format!("{CONSUME} --drain {UNTIL_DONE}"))?.wait()?;
+        let producer = self.start(&format!("{send} --topic live --send-time --warmup 0s --duration 1h"))?;
+        let consumed = self.start(&format!("{CONSUME} {timing}")).and_then(Generator::finish);
+        let sent = producer.interrupt()?;
+        consumed.map(|consumed| Measurement { failed: consumed.failed + sent.failed, ..consumed })
+    }
+
+    fn start(&self, arguments: &str) -> Result<Generator> {
+        self.cluster.start_generator(&format!("{arguments} {}", self.options), ChildPriority::Inherited)
+    }
 }
 
 /// A cluster of Kafka or NATS, and its driver.
@@ -81,16 +111,16 @@ pub struct PeerCluster {
 }
 
 impl PeerCluster {
-    pub fn kafka() -> Result<PeerCluster> {
+    pub fn kafka(fsync: Fsync) -> Result<PeerCluster> {
         let (class_path, dir) = (toolchain::class_path("kafka")?, files::temporary_dir()?);
-        let servers = PeerServers::kafka(dir.path(), &class_path, SERVERS)?;
+        let servers = PeerServers::kafka(dir.path(), &class_path, SERVERS, fsync)?;
         let driver = Driver::java(dir.path(), &class_path, "KafkaGroupsDriver", &servers.addresses())?;
         Ok(PeerCluster { driver, servers, _dir: dir })
     }
 
-    pub fn nats() -> Result<PeerCluster> {
+    pub fn nats(fsync: Fsync) -> Result<PeerCluster> {
         let (program, dir) = (toolchain::go_program(".", "nats-driver")?, files::temporary_dir()?);
-        let servers = PeerServers::nats(dir.path(), SERVERS)?;
+        let servers = PeerServers::nats(dir.path(), SERVERS, fsync)?;
         let driver = Driver::start(dir.path(), Command::new(program), &servers.addresses())?;
         Ok(PeerCluster { driver, servers, _dir: dir })
     }
@@ -117,7 +147,7 @@ impl Groups for PeerCluster {
             GroupLoad::FixedRate(rate) => measure("synchronous", rate),
             GroupLoad::Consumed(rate) => {
                 self.driver.request("subscribe", 0.0, 0)?;
-                let measured = measure("consumed", rate)?;
+                let measured = measure("consumed", rate.unwrap_or(0))?;
                 self.driver.request("unsubscribe", 0.0, 0).map(|_| measured)
             }
             GroupLoad::Synchronous => measure("synchronous", 0),

@@ -6,7 +6,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use super::driver::Driver;
-use super::peer_servers::{KAFKA, NATS, PeerServers, STORE};
+use super::peer_servers::{Fsync, KAFKA, NATS, PeerServers, STORE};
 use super::process::Processes;
 use super::{Contender, Load, Measurement, Pulls, Server, TIMEOUT, files, toolchain};
 use crate::Result;
@@ -24,14 +24,14 @@ pub struct Peer {
 impl Peer {
     pub fn kafka() -> Result<Peer> {
         let (class_path, dir) = (toolchain::class_path("kafka")?, files::temporary_dir()?);
-        let servers = PeerServers::kafka(dir.path(), &class_path, 1)?;
+        let servers = PeerServers::kafka(dir.path(), &class_path, 1, Fsync::InBackground)?;
         let driver = Driver::java(dir.path(), &class_path, "KafkaDriver", &servers.addresses())?;
         Peer { name: KAFKA, is_batching: true, driver, server: servers.processes, dir }.with_empty_topic()
     }
 
     pub fn nats() -> Result<Peer> {
         let (program, dir) = (toolchain::go_program(".", "nats-driver")?, files::temporary_dir()?);
-        let servers = PeerServers::nats(dir.path(), 1)?;
+        let servers = PeerServers::nats(dir.path(), 1, Fsync::InBackground)?;
         let driver = Driver::start(dir.path(), Command::new(program), &servers.addresses())?;
         Peer { name: NATS, is_batching: false, driver, server: servers.processes, dir }.with_empty_topic()
     }

@@ -17,6 +17,13 @@ pub const STORE: &str = "store";
 const KAFKA_JVM_OPTIONS: &str =
     "-Xms1G -Xmx1G -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:MaxInlineLevel=15";
 
+/// When a server calls fsync.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Fsync {
+    InBackground,
+    BeforeAcknowledging,
+}
+
 #[derive(Default)]
 pub struct PeerServers {
     pub processes: Processes,
@@ -25,7 +32,7 @@ pub struct PeerServers {
 
 impl PeerServers {
     /// Starts nodes that are both brokers and KRaft controllers.
-    pub fn kafka(dir: &Path, class_path: &str, count: usize) -> Result<PeerServers> {
+    pub fn kafka(dir: &Path, class_path: &str, count: usize, fsync: Fsync) -> Result<PeerServers> {
         let java = |arguments: &str| {
             let mut java = Command::new("java");
             java.current_dir(dir).args(["-cp", class_path]).args(arguments.split(' '));
@@ -40,13 +47,16 @@ impl PeerServers {
             let address = loopback(free_port()?);
             // The two `delay.ms` settings make Kafka delete a topic's files at once. The long session timeout lets a
             // single broker survive being suspended.
-            let settings = format!(
+            let mut settings = format!(
                 "process.roles=broker,controller\nnode.id={id}\ncontroller.quorum.voters={voters}\n\
                  listeners=PLAINTEXT://{address},CONTROLLER://{controller}\ncontroller.listener.names=CONTROLLER\n\
                  log.dirs={STORE}/{id}\nmetadata.log.dir=metadata/{id}\nauto.create.topics.enable=false\n\
                  log.segment.delete.delay.ms=100\nlog.initial.task.delay.ms=100\n\
                  broker.session.timeout.ms=86400000\n"
             );
+            if fsync == Fsync::BeforeAcknowledging {
+                settings += "log.flush.interval.messages=1\n";
+            }
             let file = format!("server-{id}.properties");
             fs::write(dir.join(&file), settings)?;
             output(&mut java(&format!("kafka.tools.StorageTool format -t bWFueS1icm9rZXJzLWJlbg -c {file}")))?;
@@ -55,7 +65,7 @@ impl PeerServers {
         servers.await_ports().map(|()| servers)
     }
 
-    pub fn nats(dir: &Path, count: usize) -> Result<PeerServers> {
+    pub fn nats(dir: &Path, count: usize, fsync: Fsync) -> Result<PeerServers> {
         let program = toolchain::go_program("github.com/nats-io/nats-server/v2", "nats-server")?;
         let routes: Vec<String> = free_addresses(count)?.iter().map(|address| format!("nats://{address}")).collect();
         let mut servers = PeerServers::default();
@@ -64,6 +74,11 @@ impl PeerServers {
             let options = format!("--jetstream --store_dir {STORE}/{id} --addr 127.0.0.1 --port {port} --name {id}");
             let mut command = Command::new(&program);
             command.args(options.split(' '));
+            if fsync == Fsync::BeforeAcknowledging {
+                let file = format!("server-{id}.conf");
+                fs::write(dir.join(&file), "jetstream { sync_interval: always }\n")?;
+                command.args(["--config", &file]);
+            }
             if count > 1 {
                 command.args(["--cluster_name", "bench", "--cluster", route, "--routes", &routes.join(",")]);
             }

@@ -6,8 +6,9 @@ mod colocation;
 mod consume;
 mod consumers;
 pub mod curve;
+mod durable;
 mod everyday;
-pub mod groups;
+mod groups;
 mod hosts;
 mod light_queues;
 mod pop_and_transactions;
@@ -20,8 +21,9 @@ mod timers;
 mod topics;
 
 use crate::Result;
+use crate::group_rounds::PROXIED;
 use crate::results::{CPU, THROUGHPUT};
-use crate::suite::Suite;
+use crate::suite::{MQCONTAINER, Suite};
 
 pub struct Part {
     /// The name on the command line, in results.json and in the page's markers.
@@ -42,6 +44,7 @@ pub const PARTS: &[Part] = &[
     without_chart(sustained::NAME, sustained::run),
     Part { name: "consume", run: consume::run, title: "Draining a backlog", charted: consume::CHARTED },
     without_chart("everyday", everyday::run),
+    without_chart(durable::NAME, durable::run),
     without_chart(groups::NAME, groups::run),
     without_chart(regression::NAME, regression::run),
     without_chart("archive", archive::run),
@@ -62,15 +65,28 @@ pub const PARTS: &[Part] = &[
 /// The lines of the table in the project's README: a label, the part, and the workload and metric.
 pub const HEADLINE: &[(&str, &str, (&str, &str))] = &[
     (
+        "Recommended setup with fsync, synchronous sends to a live consumer: messages/s",
+        durable::NAME,
+        (durable::HEADLINE_WORKLOAD, THROUGHPUT),
+    ),
+    (
         "Everyday load, 5,000 messages/s to a live consumer: CPU per message, µs",
         "everyday",
         (everyday::REMOTING.name, CPU),
     ),
     ("Synchronous sends on 16 connections: CPU per message, µs", "send", (send::SYNCHRONOUS, CPU)),
-    ("One replicated group, synchronous sends: CPU per message, µs", groups::NAME, ("1 group, synchronous", CPU)),
     ("64 replicated groups, idle: CPU, % of a core", groups::NAME, ("64 groups, idle", groups::IDLE_CPU)),
     ("One consumer drains a cached backlog: messages/s", "consume", (consume::CACHED, THROUGHPUT)),
 ];
+
+/// Returns the column of a part that stands for mqcontainer in the README.
+pub fn headline_column(part: &str) -> &'static str {
+    match part {
+        durable::NAME => PROXIED,
+        groups::NAME => groups::DLEDGER,
+        _ => MQCONTAINER,
+    }
+}
 
 /// If a part repeats the loads of `send` under other conditions, returns the workload whose first column is the baseline
 /// of `workload`. Such a part shows CPU and throughput as ratios, because the machine's speed differs between parts.

@@ -1,4 +1,5 @@
-// The loads of the part `groups`. Each group is a stream with a replica on every server. A server's name is its index.
+// The loads of the parts `groups` and `durable`. Each group is a stream with a replica on every server.
+// A server's name is its index.
 
 package main
 
@@ -139,7 +140,7 @@ func unsubscribe() {
 	}
 }
 
-// sendAndConsume sends at a fixed rate, waits until the consumers have every message, and reports their latencies.
+// sendAndConsume sends synchronously, waits until the consumers have every message, and reports their latencies.
 func (r *result) sendAndConsume(start, end time.Time, rate int64) {
 	r.sendSynchronously(start, end, rate)
 	retry(time.Millisecond, func(context.Context) error {
