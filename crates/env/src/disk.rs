@@ -224,6 +224,12 @@ pub trait Disk: Send + Sync {
         Ok(SpacePool { id: PoolId::whole(self.device(path)?), freeing: Freeing::AtOnce })
     }
 
+    /// Returns whether the file system that holds the path is known to overwrite a file's blocks in place, so that an
+    /// fsync of written blocks is cheaper than one of new blocks.
+    fn overwrites_in_place(&self, _path: &Path) -> bool {
+        false
+    }
+
     /// Returns the inode number of a file or directory. It is the same through any link or mount, and differs for a
     /// copy. An in-memory disk has neither links nor copies, so the default is 0.
     fn inode(&self, _path: &Path) -> io::Result<u64> {

@@ -16,9 +16,9 @@ use super::disk::{DeviceId, Freeing, PoolId, SpacePool};
 
 /// Values of `f_type` in statfs(2).
 pub(super) const BTRFS: u32 = 0x9123_683e;
-const EXT4: u32 = 0xef53;
+pub(super) const EXT4: u32 = 0xef53;
 const TMPFS: u32 = 0x0102_1994;
-const XFS: u32 = 0x5846_5342;
+pub(super) const XFS: u32 = 0x5846_5342;
 const ZFS: u32 = 0x2fc1_2fc1;
 
 /// XFS frees the blocks of a deleted file in a background thread, which starts at once.

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, SeekFrom};
 
 use super::disk::{DeviceId, DirEntry, Disk, DiskSpace, File, Inodes, LockGuard, OpenMode, SpacePool, Volume};
+use super::space_pool::{EXT4, XFS, file_system_kind};
 use super::unit_sandbox::explain_read_error;
 
 /// A directory that listings omit. Every ext file system has one at its mount point, which may be any directory of a
@@ -262,6 +263,10 @@ impl Disk for SystemDisk {
 
     fn pool(&self, path: &Path) -> io::Result<SpacePool> {
         super::space_pool::detect(path)
+    }
+
+    fn overwrites_in_place(&self, path: &Path) -> bool {
+        matches!(file_system_kind(path), Ok(EXT4 | XFS))
     }
 
     fn inode(&self, path: &Path) -> io::Result<u64> {

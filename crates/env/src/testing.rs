@@ -47,6 +47,7 @@ impl Disk for HostDisk {
         fn inodes(path: &Path) -> io::Result<Option<Inodes>>;
         fn device(path: &Path) -> io::Result<DeviceId>;
         fn pool(path: &Path) -> io::Result<SpacePool>;
+        fn overwrites_in_place(path: &Path) -> bool;
         fn inode(path: &Path) -> io::Result<u64>;
         fn boot_id() -> Option<String>;
         fn lock(path: &Path) -> io::Result<Box<dyn LockGuard>>;

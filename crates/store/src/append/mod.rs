@@ -2,7 +2,7 @@
 //!
 //! `message` has the input and the result. `prehashed` does the part of the work that can be done beforehand, outside
 //! the broker's actor. `admission` checks the disk space limits, and `lmq_offsets` adds the offsets in light message
-//! queues. `writer` then assigns the queue offsets and writes the whole batch.
+//! queues. `writer` then assigns the queue offsets and writes the whole batch. `zero_window` prepares the blocks after it.
 //!
 //! A failed append releases its queue offsets and erases its bytes.
 
@@ -11,6 +11,7 @@ mod lmq_offsets;
 pub(super) mod message;
 pub(super) mod prehashed;
 pub(super) mod writer;
+pub(super) mod zero_window;
 
 use mqcontainer_config::StoreOptions;
 use mqcontainer_protocol::ids::PhysicalOffset;

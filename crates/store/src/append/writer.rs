@@ -22,7 +22,7 @@ use smallvec::SmallVec;
 use super::admission::AppendLimits;
 use super::message::{Append, AppendItem, Appended, NewMessage};
 use super::prehashed::PrehashedMessages;
-use super::{AppendTarget, lmq_offsets};
+use super::{AppendTarget, lmq_offsets, zero_window};
 use crate::commit_log::segments::CommitLog;
 use crate::consume_queue::lmq;
 use crate::consume_queue::table::QueueTable;
@@ -81,6 +81,8 @@ pub(crate) struct Writer {
     failed_write: Option<(PhysicalOffset, usize)>,
     /// Base offset of the newest commit log file that is known to exist.
     newest_file_base: Option<i64>,
+    /// End of the last zero window, even if writing it failed.
+    zero_window_end: PhysicalOffset,
 }
 
 /// Records for one file that are encoded but not yet written.
@@ -143,6 +145,7 @@ impl Writer {
             end,
             failed_write: None,
             newest_file_base,
+            zero_window_end: end,
         }
     }
 
@@ -505,6 +508,19 @@ impl Writer {
         let has_checksums = false;
         log.checksummed.tail.before_append(chunk.start, has_checksums)?;
         self.write_at_end(log, &chunk.bytes, chunk.ends_file)
+    }
+
+    /// Writes a new zero window if the log has outgrown the last one. A failure only makes the next fsyncs slower.
+    pub(crate) fn renew_zero_window(&mut self, log: &CommitLog) {
+        let Some((base, file)) = &self.file else { return };
+        if self.end <= self.zero_window_end {
+            return;
+        }
+        let window = zero_window::range_after((self.end.0 - base).unsigned_abs(), log.segment_bytes().unsigned_abs());
+        self.zero_window_end = PhysicalOffset(base + window.end.cast_signed());
+        if let Err(error) = zero_window::write(file.as_ref(), window) {
+            tracing::debug!(%error, path = %log.path_of(*base).display(), "cannot write zeros ahead of the commit log; appends continue without them");
+        }
     }
 
     /// Moves the start of an empty log to `start`, a file boundary. A file created for the old start is deleted,

@@ -23,6 +23,10 @@ const PAGE_BYTES: i64 = 4096;
 /// This many dirty bytes trigger an fsync before the interval ends. A busy broker would otherwise accumulate about 60
 /// MiB per interval, and writing that much at once stalls all writers on the device.
 const DIRTY_BYTES_MAX: i64 = 8 << 20;
+/// An fsync of up to this many bytes is small: writing its blocks twice costs less than allocating them.
+const SMALL_SYNC_BYTES_MAX: i64 = 32 << 10;
+/// After this many small fsyncs in a row, more are expected. The few records of a start or an election are not enough.
+const SMALL_SYNCS_MIN: u8 = 4;
 
 /// The commit progress of a log that belongs to a replication group, which here means DLedger or Controller mode.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +52,7 @@ pub(crate) struct FlushState {
     /// End of the range covered by the running fsync, if there is one.
     running_sync_end: Option<PhysicalOffset>,
     last_sync_started_at: Moment,
+    consecutive_small_syncs: u8,
     /// Start of the current `flushCommitLogThoroughInterval`, after which even a few dirty bytes are fsynced.
     thorough_interval_start: Moment,
     /// Whether a caller has requested an immediate fsync of everything written.
@@ -73,6 +78,7 @@ impl FlushState {
             confirmed_at_flush_type_change: end,
             running_sync_end: None,
             last_sync_started_at: now,
+            consecutive_small_syncs: 0,
             thorough_interval_start: now,
             is_sync_requested: false,
             zero_sector_end: end,
@@ -212,11 +218,20 @@ impl FlushState {
         Some(thorough_deadline)
     }
 
+    /// Returns whether producers wait for fsyncs, and both the recent ones and the next one are small.
+    pub(crate) fn expects_small_syncs(&self) -> bool {
+        self.policy.disk == FlushDiskType::Sync
+            && self.consecutive_small_syncs >= SMALL_SYNCS_MIN
+            && self.written - self.running_sync_end.unwrap_or(self.flushed) <= SMALL_SYNC_BYTES_MAX
+    }
+
     /// Records the start of an fsync. Returns whether it must also save `sync_end` in the `durable` file.
     pub(crate) fn on_sync_started(&mut self, sync_end: PhysicalOffset, now: Moment) -> bool {
         assert!(self.running_sync_end.is_none(), "only one fsync runs at a time");
         assert!(sync_end <= self.written, "an fsync covers only written bytes");
         self.running_sync_end = Some(sync_end);
+        let is_small = sync_end - self.flushed <= SMALL_SYNC_BYTES_MAX;
+        self.consecutive_small_syncs = if is_small { self.consecutive_small_syncs.saturating_add(1) } else { 0 };
         self.last_sync_started_at = now;
         self.thorough_interval_start = now;
         self.is_sync_requested = false;

@@ -96,7 +96,7 @@ pub(super) struct Recovery<'a> {
     unsynced_index_files: Vec<u64>,
     index_gaps: Vec<Range<PhysicalOffset>>,
     /// For each log file that was read up to its end-of-file marker, maps the file's start offset to the end of that
-    /// marker. The rest of the file is a hole.
+    /// marker. The rest of the file may be a hole.
     data_ends: BTreeMap<i64, PhysicalOffset>,
     /// Number of consume queue entries buffered in memory.
     tail_units: usize,

@@ -7,6 +7,7 @@ use mqcontainer_protocol::ids::Millis;
 use super::Store;
 use crate::append::AppendTarget;
 use crate::append::message::{Append, AppendItem, Appended};
+use crate::append::zero_window::SPACE_FOR_SENDS_MIN;
 use crate::disk_space::limits::Priority;
 use crate::error::{AppendError, Error};
 use crate::shared::Shared;
@@ -105,9 +106,16 @@ impl Store {
         AppendError::StoreFailed(reason)
     }
 
-    /// Clears the full-disk flag after a successful write, unless disk usage is still above the limit.
-    pub(super) fn on_write_succeeded(&self) {
-        self.shared.disk_status.set_full(self.admission.disk_full_reason.is_some());
+    /// Clears the full-disk flag after a successful write, unless disk usage is still above the limit. Renews the
+    /// zero window if that is worthwhile.
+    pub(super) fn on_write_succeeded(&mut self) {
+        let is_full = self.admission.disk_full_reason.is_some();
+        self.shared.disk_status.set_full(is_full);
+        let has_space =
+            !is_full && self.written() + SPACE_FOR_SENDS_MIN <= self.admission.byte_limits.send_limit_offset;
+        if self.overwrites_in_place && has_space && self.flush.expects_small_syncs() {
+            self.writer.renew_zero_window(&self.shared.log);
+        }
     }
 
     /// Returns the error for any write if the store has failed or is stopping.

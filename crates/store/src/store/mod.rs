@@ -92,6 +92,8 @@ pub struct Store {
     shared: Arc<Shared>,
     /// The storage device that holds the commit log.
     device: DeviceId,
+    /// Whether the commit log's file system overwrites blocks in place. A zero window is useless otherwise.
+    overwrites_in_place: bool,
     writer: Writer,
     role: Role,
     truncation: Option<Truncation>,

@@ -107,7 +107,8 @@ impl Store {
         invalidate_timer_log_if_stale(store_options, queues, disk.as_ref(), recovered.end)?;
         report_earlier_quarantines(disk, &store_options.root, &shared.losses);
         let index_gaps = recovered.index_gaps.clone();
-        let mut store = Store::new(shared, recovered, device, lock, now.steady);
+        let overwrites_in_place = disk.overwrites_in_place(&store_options.commit_log);
+        let mut store = Store::new(shared, recovered, device, overwrites_in_place, lock, now.steady);
         store.load_tables(disk.as_ref(), now)?;
         store.complete_index(disk.as_ref(), &index_gaps);
         progress.enter(Phase::Done);
@@ -130,6 +131,7 @@ impl Store {
         shared: Arc<Shared>,
         recovered: RecoveredStore,
         device: DeviceId,
+        overwrites_in_place: bool,
         lock: Box<dyn LockGuard>,
         now: Moment,
     ) -> Store {
@@ -174,6 +176,7 @@ impl Store {
             metadata_changes: Vec::new(),
             undispatched_metadata_changes: Vec::new(),
             device,
+            overwrites_in_place,
             shared,
             poisoned: None,
             has_lost_committed_data: committed.is_some_and(|committed| committed > end),
