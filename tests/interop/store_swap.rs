@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::server::{Broker, Implementation, Server, implementation_under_test};
 use crate::support::shell::{Shell, run_with_config};
+use crate::support::{TestClient, zero_window};
 use crate::toolchain::Java;
 use crate::{run, toolchain};
 
@@ -92,7 +93,7 @@ fn a_native_store_opens_in_java() {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
     let manifest = directory.path().join("manifest").display().to_string();
-    let broker = Broker::new("broker-a", directory.path());
+    let broker = Broker::replica("broker-a", 0, "flushDiskType=SYNC_FLUSH\n", directory.path());
 
     let server = start(java, implementation_under_test(), directory.path(), &broker);
     run::java(java, &server, "StoreWriter", &[&manifest, "2000", "4", "undelayed"]);
@@ -102,6 +103,7 @@ fn a_native_store_opens_in_java() {
             Shell::new(&server.namesrv).ok(line);
         }
     }
+    leave_zero_window(&server, &broker);
     drop(server);
     assert!(broker.store.join("abort").exists(), "a killed broker leaves its abort file");
 
@@ -122,11 +124,22 @@ fn a_native_store_opens_in_java() {
     if has_limits {
         assert_eq!(held_group(&server), json!([true, 5, [], 3]));
     }
+    leave_zero_window(&server, &broker);
     server.stop();
     assert!(!broker.store.join("abort").exists(), "a graceful shutdown must remove the abort file");
 
     let server = start(java, Implementation::Java, directory.path(), &broker);
     run::java(java, &server, "StoreReader", &[&manifest]);
+}
+
+fn leave_zero_window(server: &Server, broker: &Broker) {
+    if implementation_under_test() == Implementation::Native {
+        Shell::new(&server.namesrv).ok("send filler first");
+        let send = async |body: &str| {
+            TestClient::new().send(&broker.address(), "filler", body).await.unwrap();
+        };
+        tokio::runtime::Runtime::new().unwrap().block_on(zero_window::send_until_exists(&broker.store, send));
+    }
 }
 
 /// With `forceVerifyPropCRC`, Java's recovery ends the log at the first record whose checksum it does not accept.

@@ -34,6 +34,7 @@ pub mod store;
 pub mod store_fixtures;
 pub mod tls;
 pub mod watchdog;
+pub mod zero_window;
 
 use std::error::Error;
 use std::io::Write;

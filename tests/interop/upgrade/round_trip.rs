@@ -14,7 +14,7 @@ use crate::support::consumer::Consumer;
 use crate::support::load::Load;
 use crate::support::minio::Minio;
 use crate::support::pending_work::{commit_offset, committed_offset, open_transaction, send_timer};
-use crate::support::{TestClient, TestResult, last_release, until};
+use crate::support::{TestClient, TestResult, last_release, until, zero_window};
 
 const HOUR_SECONDS: u32 = 3_600;
 
@@ -58,6 +58,11 @@ async fn upgrade_and_go_back(mode: Mode, host_count: usize) -> TestResult<()> {
     scenario.roll_out("second upgrade", newer).await
 }
 
+/// Half of the tests use each flush type.
+fn uses_sync_flush(mode: Mode, host_count: usize) -> bool {
+    mode == Mode::Dledger || host_count == 1
+}
+
 /// What a container runs.
 #[derive(Clone, Copy)]
 struct Release<'a> {
@@ -88,8 +93,9 @@ struct Scenario {
 impl Scenario {
     /// Starts a cluster with archived messages, a timer, an open transaction and a popped message in flight.
     async fn start(mode: Mode, host_count: usize, release: Release<'_>) -> TestResult<Scenario> {
+        let flush = if uses_sync_flush(mode, host_count) { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
         // A transaction must stay open however long the test takes.
-        let settings = format!("[defaults]\n{EXPIRING_LOG}transactionCheckMax = 1000\n");
+        let settings = format!("[defaults]\n{EXPIRING_LOG}transactionCheckMax = 1000\nflushDiskType = '{flush}'\n");
         let builder = Cluster::builder(mode).hosts(host_count).release(release.program).ordinary_files();
         let cluster = builder.settings(&settings).settings(release.archive).start();
         for topic in ["t --retention 30d", "purged --retention 30d", "filler"] {
@@ -115,10 +121,24 @@ impl Scenario {
         for host in (0..self.cluster.hosts.len()).rev() {
             let step = format!("{name} of container {host}");
             println!("{step}");
+            if release.program == last_release::program() {
+                self.leave_zero_window(&self.cluster.hosts[host]).await;
+            }
             self.restart_under_load(host, release, step).await?;
             self.assert_nothing_is_lost().await?;
         }
         Ok(())
+    }
+
+    /// With `SYNC_FLUSH`, leaves zeros ahead of the host's commit log, for the older release to find.
+    async fn leave_zero_window(&self, host: &Host) {
+        if uses_sync_flush(self.mode, self.cluster.hosts.len()) {
+            let master = self.master();
+            let send = async |body: &str| {
+                self.client.send(&master, "filler", body).await.unwrap();
+            };
+            zero_window::send_until_exists(&host.store("a"), send).await;
+        }
     }
 
     async fn restart_under_load(&mut self, host: usize, release: Release<'_>, step: String) -> TestResult<()> {
