@@ -93,6 +93,8 @@ need_openssl() { from_debian openssl; }
 need_seaweedfs() { from_conda_forge weed seaweedfs; }
 need_shellcheck() { from_debian shellcheck; }
 need_btrfs() { from_debian mkfs.btrfs btrfs-progs; }
+need_ext4() { from_debian mkfs.ext4 e2fsprogs; }
+need_xfs() { from_debian mkfs.xfs xfsprogs; }
 need_tmux() { from_debian tmux; }
 need_traefik() { from_conda_forge traefik traefik; }
 

@@ -34,6 +34,7 @@ mod faults {
     pub mod store_files;
     pub mod unrelated_logs;
     pub mod unusual_files;
+    pub mod zero_window;
 
     // Code that several of the suites above share.
     pub mod disk;

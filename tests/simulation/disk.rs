@@ -79,6 +79,7 @@ struct State {
     /// A directory that is mounted from a separate disk, and the used fraction of that disk.
     separate_mount: Option<(PathBuf, f64)>,
     freeing: Freeing,
+    overwrites_in_place: bool,
     /// The sectors of deleted files that a disk of a fixed size still reports as used.
     sectors_being_freed: usize,
     /// The directories whose pool is not their whole device.
@@ -112,6 +113,11 @@ struct Inode {
     unreadable_pages: BTreeSet<usize>,
 }
 
+/// Returns whether the disks of this seed allow a zero window.
+pub fn uses_zero_window(seed: u64) -> bool {
+    seed % 5 < 2
+}
+
 /// Returns the indexes of the memory pages that a byte range touches.
 fn pages(start: usize, len: usize) -> Range<usize> {
     start / PAGE_BYTES..(start + len).div_ceil(PAGE_BYTES)
@@ -139,6 +145,7 @@ impl SimDisk {
             used_ratio: None,
             separate_mount: None,
             freeing: Freeing::AtOnce,
+            overwrites_in_place: false,
             sectors_being_freed: 0,
             pools: BTreeMap::new(),
             syncs_to_fail: 0,
@@ -256,6 +263,11 @@ impl SimDisk {
     /// Sets when the space of deleted files shows. With `Freeing::Within`, that is at `finish_freeing`.
     pub fn set_freeing(&self, freeing: Freeing) {
         self.lock_state().freeing = freeing;
+    }
+
+    /// Makes the disk report that it overwrites in place, so that stores opened from now on write zeros ahead of their logs.
+    pub fn allow_zero_window(&self) {
+        self.lock_state().overwrites_in_place = true;
     }
 
     pub fn finish_freeing(&self) {
@@ -640,6 +652,10 @@ impl Disk for SimDisk {
         let mut entries: Vec<DirEntry> = files.chain(dirs).collect();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
+    }
+
+    fn overwrites_in_place(&self, _path: &Path) -> bool {
+        self.lock_state().overwrites_in_place
     }
 
     fn allocated_bytes(&self, dir: &Path) -> io::Result<u64> {

@@ -9,7 +9,7 @@ use mqcontainer::config::FlushDiskType;
 use mqcontainer::protocol::ids::{Millis, PhysicalOffset};
 use mqcontainer::store::{Event, KeyQuery};
 
-use crate::disk::Crash;
+use crate::disk::{Crash, uses_zero_window};
 use crate::runner;
 use crate::store::replication::bytes_at;
 use crate::store::world::{StoredMessage, World, random_batches};
@@ -58,6 +58,10 @@ fn simulate(seed: u64) {
         deletes_topics,
     };
     (pair.leader.uses_light_queues, pair.follower.uses_light_queues) = (seed.is_multiple_of(3), seed.is_multiple_of(3));
+    if uses_zero_window(seed) {
+        pair.leader.allow_zero_window();
+        pair.follower.allow_zero_window();
+    }
     // Keeps message keys unique across the two stores.
     pair.follower.message_counter = 1_000_000;
     pair.follower.store().follow_master();

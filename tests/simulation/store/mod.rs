@@ -28,3 +28,4 @@ mod retention;
 mod seeds;
 mod topic_deletion;
 mod world;
+mod zero_window;

@@ -5,7 +5,7 @@
 
 use mqcontainer::config::FlushDiskType;
 
-use crate::disk::Crash;
+use crate::disk::{Crash, uses_zero_window};
 use crate::light_queues::{self, Restarts};
 use crate::runner;
 use crate::store::world::{World, random_batches};
@@ -25,8 +25,18 @@ fn simulate(seed: u64) {
     let flush = if rng.percent(50) { FlushDiskType::Sync } else { FlushDiskType::Async };
     let mut world = World::with_varied_index(seed, flush);
     world.uses_light_queues = seed.is_multiple_of(3);
+    if uses_zero_window(seed) {
+        world.allow_zero_window();
+    }
     let power_loss = rng.percent(70);
     for _ in 0..2 + rng.below(5) {
+        if uses_zero_window(seed) {
+            // A round alone seldom has enough fsyncs for a window.
+            for _ in 0..4 {
+                world.append_one("alpha", 0, 10).unwrap();
+                world.run_until_idle();
+            }
+        }
         let steps = rng.below(60);
         for _ in 0..steps {
             step(&mut world, &mut rng);

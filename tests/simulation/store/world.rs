@@ -166,6 +166,13 @@ impl World {
         self.store = Some(self.try_open().expect("the store must open"));
     }
 
+    /// Restarts the store on a disk that allows a zero window.
+    pub fn allow_zero_window(&mut self) {
+        self.stop();
+        self.disk.allow_zero_window();
+        self.open();
+    }
+
     pub fn try_open(&self) -> Result<Store, Error> {
         self.open_with(&Progress::default())
     }

@@ -137,6 +137,9 @@ fn run(seed: u64, bug: Option<Bug>, is_tracing: bool) -> Coverage {
     }
     let mut world = World::with_scenario(rng, scenario, bug, is_tracing);
     world.uses_light_queues = bug.is_none() && crate::light_queues::are_used(seed);
+    if bug.is_none() && crate::disk::uses_zero_window(seed) {
+        world.brokers.iter().for_each(|broker| broker.disk.allow_zero_window());
+    }
     run_with_faults(world)
 }
 

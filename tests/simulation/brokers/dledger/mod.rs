@@ -89,7 +89,7 @@ use crate::brokers::invariants::log_agreement::CommittedLog;
 use crate::brokers::invariants::single_leader::LeadersByTerm;
 use crate::brokers::invariants::single_vote::Votes;
 use crate::brokers::invariants::visibility::VisibleEnds;
-use crate::disk::{Crash, SimDisk};
+use crate::disk::{Crash, SimDisk, uses_zero_window};
 use crate::light_queues;
 use crate::support::rng::SeededRng;
 use bugs::Bug;
@@ -356,6 +356,9 @@ fn new_world(seed: u64, bug: Option<Bug>) -> World {
 
 fn run(seed: u64, bug: Option<Bug>, added_faults: &[scenario::Fault]) -> Result<Coverage, String> {
     let mut world = World { uses_light_queues: bug.is_none() && light_queues::are_used(seed), ..new_world(seed, bug) };
+    if bug.is_none() && uses_zero_window(seed) {
+        world.nodes.iter().for_each(|node| node.disk.allow_zero_window());
+    }
     world.scenario.faults.extend(added_faults);
     run_world(&mut world)
 }

@@ -63,7 +63,7 @@ use crate::brokers::load::{AcknowledgedMessage, Load};
 use crate::brokers::member::{Member, RunningBroker, config};
 use crate::brokers::network::{Direction, LinkId, LinkMessage, Network};
 use crate::brokers::turn_effects::{FileKind, FileWrite, TurnEffects};
-use crate::disk::{Crash, SimDisk};
+use crate::disk::{Crash, SimDisk, uses_zero_window};
 use crate::light_queues;
 use crate::support::rng::SeededRng;
 
@@ -308,6 +308,9 @@ pub enum StartupMode {
 pub fn run(seed: u64, startup_mode: StartupMode, bug: Option<Bug>) -> Result<Coverage, String> {
     let mut world = World::new(seed, startup_mode, bug);
     world.load.uses_light_queues = bug.is_none() && light_queues::are_used(seed);
+    if bug.is_none() && uses_zero_window(seed) {
+        world.disks.iter().for_each(SimDisk::allow_zero_window);
+    }
     world.run_phases()?;
     Ok(world.coverage)
 }
