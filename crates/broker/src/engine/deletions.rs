@@ -132,9 +132,19 @@ impl Core {
                 self.consumer_state.offsets.remove_group(now, group);
             }
             self.consumer_state.recent_changes.record_offsets_replaced_or_deleted(request_id, Some(group), None);
-            self.clients.consumers.remove_offline_group(group);
-            self.stats.remove_group(group);
+            self.clear_group_state(group);
         }
         GatedResponse::after_metadata_change(MetadataFile::Groups, ok()).into()
+    }
+
+    /// Clears the state of a deleted group that is not replicated. A slave has such state too, because clients send it
+    /// heartbeats and may pull from it.
+    pub(crate) fn clear_group_state(&mut self, group: &str) {
+        self.clients.consumers.remove_offline_group(group);
+        self.stats.remove_group(group);
+        // A master keeps or removes its pull offsets together with the consumer offsets.
+        if self.context.is_slave() {
+            self.consumer_state.offsets.remove_pull_offsets(group);
+        }
     }
 }

@@ -8,6 +8,7 @@ use mqcontainer_protocol::ids::{Millis, PhysicalOffset};
 
 use super::core::Core;
 use crate::features::ha::dledger::replay::ReplayChunk;
+use crate::handlers::ha::dledger::metadata::Deleted;
 use crate::handlers::ha::dledger::{metadata, offsets};
 use crate::messages::action::Action;
 
@@ -20,9 +21,10 @@ impl Core {
     ) {
         for (start, bytes) in records {
             let Core { metadata, consumer_state, ha, context, .. } = self;
-            let deleted_topic = metadata::apply_dispatched_record(metadata, consumer_state, ha, context, *start, bytes);
-            if let Some(topic) = deleted_topic {
-                self.clear_topic_state(&topic, Some(*start), actions);
+            match metadata::apply_dispatched_record(metadata, consumer_state, ha, context, *start, bytes) {
+                Some(Deleted::Topic(topic)) => self.clear_topic_state(&topic, Some(*start), actions),
+                Some(Deleted::Group(group)) => self.clear_group_state(&group),
+                None => {}
             }
         }
         offsets::advance_offsets_position(&mut self.consumer_state, &self.context);

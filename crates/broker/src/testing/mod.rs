@@ -386,6 +386,31 @@ impl TestBroker {
         self.take_response(id).unwrap()
     }
 
+    /// Lets a consumer of `group` connect, pull a message of the topic `t` and leave.
+    pub(super) fn consume_and_leave(&mut self, group: &str) {
+        assert_eq!(self.heartbeat(9, group, &["t"]).code, 0);
+        self.handle_event(Event::PullCompleted(PullCompleted {
+            topic: "t".into(),
+            group: group.into(),
+            queue: QueueId(0),
+            next: QueueOffset(1),
+            messages: 1,
+            bytes: 1,
+            credit: 0,
+        }));
+        self.handle_event(Event::ConnectionClosed(ConnectionId(9)));
+    }
+
+    /// Returns whether the broker has the subscriptions, the stats and the pull offset that `consume_and_leave` creates.
+    pub(super) fn remembers_of(&self, group: &str) -> [bool; 3] {
+        let core = &self.machine.core;
+        [
+            core.clients.consumers.last_known(group).is_some(),
+            core.stats.pairs(None).any(|(pair, _)| *pair.group == *group),
+            core.consumer_state.offsets.pull_offset("t", group, QueueId(0)).is_some(),
+        ]
+    }
+
     /// Commits a consumer offset of queue 0.
     pub(super) fn commit_offset(&mut self, topic: &str, group: &str, offset: i64) {
         self.machine.core.consumer_state.offsets.commit(self.now.wall, topic, group, QueueId(0), QueueOffset(offset));

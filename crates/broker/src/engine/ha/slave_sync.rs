@@ -134,8 +134,7 @@ impl Core {
         self.warn_about_lost_entries(MetadataFile::Groups, &adoption.kept);
         for group in adoption.deleted {
             tracing::info!(broker = %self.context.label, %group, "group deleted, as on the master");
-            self.clients.consumers.remove_offline_group(&group);
-            self.stats.remove_group(&group);
+            self.clear_group_state(&group);
         }
     }
 

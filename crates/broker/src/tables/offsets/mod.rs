@@ -381,6 +381,11 @@ impl ConsumerOffsets {
         }
     }
 
+    /// Forgets how far this broker has delivered messages to a group.
+    pub(crate) fn remove_pull_offsets(&mut self, group: &str) {
+        self.pulled.remove_group(group);
+    }
+
     /// Removes the offsets of a deleted topic, including those of its lite topics.
     pub(crate) fn remove_topic(&mut self, now: Millis, topic: &str) {
         self.remove_pairs(now, |table| {
@@ -521,10 +526,7 @@ impl ConsumerOffsets {
     pub(crate) fn apply_offset_record(&mut self, table: OffsetTable) {
         for (key, mut queues) in table {
             if *key.topic == *ALL_TOPICS && queues.get(&QueueId(0)) == Some(&DELETED_OFFSET) {
-                let topics: Vec<Arc<str>> = self.committed.topics_of(&key.group).cloned().collect();
-                for topic in topics {
-                    self.committed.remove(&TopicGroup { topic, group: Arc::clone(&key.group) });
-                }
+                self.committed.remove_group(&key.group);
             }
             if *key.topic == *LITE_JOURNAL && *key.group == *LITE_JOURNAL_GROUP {
                 let local_count = self.committed(&key, LITE_DELETIONS_QUEUE).unwrap_or(DELETED_OFFSET);

@@ -112,6 +112,14 @@ impl OffsetsByTopicGroup {
         self.offsets.remove_mut(pair)
     }
 
+    /// Removes all pairs of a group.
+    pub(super) fn remove_group(&mut self, group: &str) {
+        let pairs: Vec<_> = self.topics_of(group).map(|topic| TopicGroup::key(topic, group)).collect();
+        for pair in &pairs {
+            self.remove(pair);
+        }
+    }
+
     /// Starts to remember which pairs are added from now on.
     pub(super) fn track_additions(&mut self) {
         self.added = Some(RedBlackTreeSetSync::default());

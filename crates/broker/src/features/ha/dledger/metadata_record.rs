@@ -123,6 +123,14 @@ impl MetadataChange {
         }
     }
 
+    /// Returns the group that this change deletes, if any.
+    pub(crate) fn deleted_group(&self) -> Option<&Arc<str>> {
+        match self {
+            MetadataChange::Group { name, entry: None } => Some(name),
+            _ => None,
+        }
+    }
+
     /// Builds the message that stores this change in the log. `body` is the result of `to_body`.
     pub(crate) fn to_message(&self, now: Millis, host: SocketAddr, body: Vec<u8>) -> NewMessage {
         let mut properties = String::new();

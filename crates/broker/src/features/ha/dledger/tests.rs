@@ -117,17 +117,17 @@ impl Member {
         let topic = TopicConfig { write_queue_nums: queues, ..TopicConfig::default() };
         let group = SubscriptionGroupConfig { retry_queue_nums: queues, ..SubscriptionGroupConfig::default() };
         let group = GroupEntry { config: group.into(), forbidden: [].into(), request_modes: None };
-        for change in [
-            MetadataChange::Topic { name: name.into(), config: Some(topic) },
-            MetadataChange::Group { name: name.into(), entry: Some(group) },
-        ] {
-            let host = self.broker.machine.core.context.store_host();
-            let now = self.broker.now.wall;
-            let at = self.broker.machine.store.written();
-            self.log_source.append_as_replicated(change.to_message(now, host, change.to_body()));
-            let record = self.log_source.machine.store.view().record_at(at, ReadMode::Blocking).unwrap().unwrap();
-            self.broker.machine.store.append_replicated(at, record, now).unwrap();
-        }
+        self.append(&MetadataChange::Topic { name: name.into(), config: Some(topic) });
+        self.append(&MetadataChange::Group { name: name.into(), entry: Some(group) });
+    }
+
+    fn append(&mut self, change: &MetadataChange) {
+        let host = self.broker.machine.core.context.store_host();
+        let now = self.broker.now.wall;
+        let at = self.broker.machine.store.written();
+        self.log_source.append_as_replicated(change.to_message(now, host, change.to_body()));
+        let record = self.log_source.machine.store.view().record_at(at, ReadMode::Blocking).unwrap().unwrap();
+        self.broker.machine.store.append_replicated(at, record, now).unwrap();
     }
 
     fn commit(&mut self) {
@@ -184,4 +184,17 @@ fn a_lagging_member_takes_the_settings_of_a_leader_that_has_dropped_its_change_r
 
     follower.fetch_tables_from(&leader);
     assert_eq!(follower.queues("a"), [2, 2]);
+}
+
+#[test]
+fn a_follower_keeps_nothing_of_a_deleted_group() {
+    let mut follower = Member::new();
+    follower.receive("b", 1);
+    follower.commit();
+    follower.broker.consume_and_leave("a");
+    follower.broker.consume_and_leave("b");
+    follower.append(&MetadataChange::Group { name: "a".into(), entry: None });
+    follower.commit();
+    assert_eq!(follower.broker.remembers_of("a"), [false; 3]);
+    assert_eq!(follower.broker.remembers_of("b"), [true; 3]);
 }

@@ -100,8 +100,14 @@ pub(crate) fn on_metadata_change_appended(
     }
 }
 
+/// What a dispatched record has deleted.
+pub(crate) enum Deleted {
+    Topic(Arc<str>),
+    Group(Arc<str>),
+}
+
 /// Applies a committed record of a metadata change or of consumer offsets. Records must be applied in log order. If
-/// the record deletes a topic, returns that topic, whose state in the other features the caller must clear.
+/// the record deletes a topic or group, returns it, and the caller must clear its state in the other features.
 ///
 /// A record may be dispatched again after a restart. A table that already contains the change then skips it, but
 /// the record's other effects are repeated.
@@ -112,7 +118,7 @@ pub(crate) fn apply_dispatched_record(
     context: &BrokerContext,
     start: PhysicalOffset,
     bytes: &Bytes,
-) -> Option<Arc<str>> {
+) -> Option<Deleted> {
     if apply_if_offsets_record(consumer_state, ha, context, start, bytes) {
         return None;
     }
@@ -123,14 +129,19 @@ pub(crate) fn apply_dispatched_record(
     }
     let (end, change) = parse_change(context, start, bytes)?;
     let deleted_topic = change.deleted_topic().cloned();
+    let deleted_group = change.deleted_group().cloned();
     commit_change(metadata, now, (start, end), change, is_pending);
+    if let Some(group) = deleted_group {
+        // The table can be ahead of this record, and have a new group of the same name.
+        return metadata.groups.get(&group).is_none().then_some(Deleted::Group(group));
+    }
     let topic = deleted_topic?;
     tracing::info!(broker = %context.label, %topic, "topic deleted");
     // Remove the topic's consumer offsets, unless `adopt_undispatched_changes` has already done so.
     if !metadata.uncommitted.deletions_applied_early.remove(&start) {
         consumer_state.offsets.on_topic_deleted(now, start, &topic);
     }
-    Some(topic)
+    Some(Deleted::Topic(topic))
 }
 
 /// Turns the undispatched changes in the log into pending changes, as if this member had written them. Called when

@@ -398,3 +398,18 @@ fn topic_creation_on_a_sync_master_waits_for_its_slave() {
     assert_eq!(late_response.0, 1, "a failover would lose the topic: {late_response:?}");
     assert!(master.0.machine.core.metadata.topics.get("C").is_some());
 }
+
+#[test]
+fn a_slave_keeps_nothing_of_a_deleted_group() {
+    let mut master = Master::new();
+    let mut slave = new_slave();
+    for group in ["deleted", "kept"] {
+        master.0.create_group(group);
+        sync_tables(&mut master, &mut slave);
+        slave.consume_and_leave(group);
+    }
+    assert_eq!(master.request(request::DELETE_SUBSCRIPTIONGROUP, &[("groupName", "deleted")], "").code, 0);
+    sync_tables(&mut master, &mut slave);
+    assert_eq!(slave.remembers_of("deleted"), [false; 3]);
+    assert_eq!(slave.remembers_of("kept"), [true; 3]);
+}
