@@ -1,12 +1,14 @@
-//! Scripted runs for what a floor hides in the archive, and for when the deletion of hidden objects stops.
+//! Scripted runs for what a floor hides in the archive, how long it is kept, and when the deletion of hidden objects stops.
 
 use mqcontainer::protocol::ids::Millis;
 use mqcontainer::store::{ArchiveRole, KeyQuery};
+use serde_json::Value;
 
-use super::healing::CLEANING_INTERVAL_MILLIS;
-use super::rules::{BUCKET, group, group_with_history};
-use super::stories::LEADER;
-use super::world::World;
+use super::healing::{CLEANING_INTERVAL_MILLIS, WEEK_MILLIS};
+use super::rules::{BUCKET, DIRECTORY, group, group_with_history};
+use super::stories::{FOLLOWER, LEADER};
+use super::world::{Scenario, Simulation, World};
+use crate::store::world::path;
 
 fn demote_after_first_deletion(world: &mut World) {
     if world.network.state().deletions.is_empty() {
@@ -75,4 +77,34 @@ fn a_large_purge_takes_several_steps_without_a_pause_and_spares_the_newer_upload
     simulation.finish_work(LEADER);
     assert_eq!(simulation.names("manifests").len(), 1);
     assert_eq!([simulation.readable(LEADER, "a"), simulation.readable(LEADER, "b")], [Some(1); 2]);
+}
+
+/// Returns the topics that have a floor in a member's file `archive/replica`.
+fn saved_floors(simulation: &Simulation, member: usize) -> Vec<String> {
+    let content = simulation.world().members[member].disk.content(&path("archive/replica")).unwrap();
+    let (_checksum, json) = str::from_utf8(&content).unwrap().split_once('\n').unwrap();
+    let state: Value = serde_json::from_str(json).unwrap();
+    state["floors"].as_object().unwrap().keys().cloned().collect()
+}
+
+#[test]
+fn the_floors_of_deleted_topics_last_until_the_next_audit_unless_they_hide_archived_messages() {
+    for backend in [DIRECTORY, BUCKET] {
+        let simulation = group_with_history(Scenario { members: 2, delete_after_millis: WEEK_MILLIS, ..backend });
+        simulation.world().delete_topic("a");
+        for topics in [["t1", "t2"], ["t3", "t4"], ["t5", "t6"]] {
+            topics.into_iter().for_each(|topic| simulation.world().delete_topic(topic));
+            simulation.close_file();
+            simulation.world().replicate(FOLLOWER);
+            simulation.expire_files();
+            for member in [LEADER, FOLLOWER] {
+                assert_eq!(saved_floors(&simulation, member), ["a", topics[0], topics[1]]);
+            }
+            simulation.audit();
+            for member in [LEADER, FOLLOWER] {
+                assert_eq!(saved_floors(&simulation, member), ["a"]);
+                assert_eq!(["a", "b"].map(|topic| simulation.readable(member, topic)), [Some(0), Some(8)]);
+            }
+        }
+    }
 }

@@ -59,11 +59,7 @@ impl Work<'_> {
         for (topic, position) in floors {
             state::raise(spent, topic, self.log_start.0.min(position));
         }
-        if spent.len() > SPENT_FLOORS_MAX {
-            let mut highest: Vec<_> = std::mem::take(spent).into_iter().collect();
-            highest.sort_by_key(|(_, position)| Reverse(*position));
-            spent.extend(highest.into_iter().take(SPENT_FLOORS_MAX));
-        }
+        trim_spent_floors(spent);
     }
 
     /// Returns the floors of the topics that have hidden messages in the catalog, up to the end of those messages.
@@ -128,5 +124,26 @@ impl Work<'_> {
             }
         }
         Ok(())
+    }
+}
+
+fn trim_spent_floors(spent: &mut state::SavedFloors) {
+    if spent.len() > SPENT_FLOORS_MAX {
+        let mut highest: Vec<_> = std::mem::take(spent).into_iter().collect();
+        highest.sort_by_key(|(_, position)| Reverse(*position));
+        spent.extend(highest.into_iter().take(SPENT_FLOORS_MAX));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_spent_floors_are_dropped_at_the_limit() {
+        let mut spent = (1..).take(SPENT_FLOORS_MAX + 2).map(|position| (format!("t{position}"), position)).collect();
+        trim_spent_floors(&mut spent);
+        assert_eq!(spent.len(), SPENT_FLOORS_MAX);
+        assert_eq!(spent.values().min(), Some(&3));
     }
 }
