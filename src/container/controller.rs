@@ -47,6 +47,9 @@ impl Controller {
         // it is running.
         let bind_error = |source| mqcontainer_ports::Error::Bind { owner: OWNER.into(), address, source };
         drop(mqcontainer_remoting::bind(address, mqcontainer_remoting::BACKLOG).map_err(bind_error)?);
+        // Busy brokers in this process must not cost the Controllers their leader, or the masters their leases.
+        let env = &Env { tasks: env.tasks.urgent(), ..env.clone() };
+        let port_table = port_table.with_tasks(&env.tasks);
         let handle = mqcontainer_controller::start(config, security, env, port_table.transport()).await?;
         let admission = Admission::with_observer(
             Port::Controller,

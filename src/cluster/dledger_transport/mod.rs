@@ -124,7 +124,7 @@ impl DledgerTransport {
     pub(crate) fn start(env: &Env, security: &LinkSecurity) -> DledgerTransport {
         let (envelopes, envelope_receiver) = mailbox::bounded(ENVELOPES_WAITING_MAX);
         let (events, event_receiver) = mailbox::bounded(EVENTS_WAITING_MAX);
-        let env = Env { tasks: env.tasks.child(), ..env.clone() };
+        let env = Env { tasks: env.tasks.child().urgent(), ..env.clone() };
         let counters = Arc::new(Counters::default());
         TransportActor::start(
             &env,

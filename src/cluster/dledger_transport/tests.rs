@@ -433,3 +433,19 @@ async fn only_periodic_messages_wait_for_a_batch() {
     half_linger().await;
     assert_eq!(zero.received()[4..], ["n1 5", "n1 gone"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_message_does_not_wait_behind_the_tasks_of_brokers() {
+    let container = Container::new();
+    let (mut peers, mut listeners) = bind_group(2).await;
+    peers.iter_mut().for_each(|peer| peer.address.clear());
+    let one = container.join("g", 1, &peers, listeners.remove(1)).await;
+    let zero = container.join("g", 0, &peers, listeners.remove(0)).await;
+    // The paused clock advances once the transport is idle.
+    tokio::time::sleep(actor::HEARTBEAT_LINGER).await;
+
+    let broker = container.env.tasks.with_cpu_share(1);
+    let earlier_task = broker.spawn(TaskKind::Connection, &"broker".into(), async move { zero.received() });
+    one.send(0, 1);
+    assert_eq!(earlier_task.await.unwrap().unwrap(), ["n1 1"]);
+}

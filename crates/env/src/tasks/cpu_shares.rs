@@ -47,6 +47,8 @@ pub(super) struct CpuShares {
     count: AtomicUsize,
     /// The number of shares with waiting tasks, whether busy or quiet.
     waiting_shares: AtomicIsize,
+    /// The number of urgent tasks (`fair_task.rs`) that were woken and have not run since.
+    waiting_urgent_tasks: AtomicIsize,
 }
 
 /// The CPU share of one broker's tasks.
@@ -84,6 +86,14 @@ impl CpuShares {
         share.set_weight(weight);
         self.count.fetch_add(1, Relaxed);
         share
+    }
+
+    pub(super) fn add_waiting_urgent_task(&self) {
+        self.waiting_urgent_tasks.fetch_add(1, Relaxed);
+    }
+
+    pub(super) fn remove_waiting_urgent_task(&self) {
+        self.waiting_urgent_tasks.fetch_sub(1, Relaxed);
     }
 
     /// Adds a share to the busy ones. A starved thread may hold the lock, in which case the share's next poll tries again.
@@ -153,6 +163,11 @@ impl CpuShare {
     /// Returns whether one of the share's tasks waits for a thread.
     pub(super) fn has_waiting(&self) -> bool {
         self.waiting.load(Relaxed) > 0
+    }
+
+    /// Returns whether an urgent task of the same process waits for a thread.
+    pub(super) fn is_urgent_task_waiting(&self) -> bool {
+        self.shares.waiting_urgent_tasks.load(Relaxed) > 0
     }
 
     /// Returns whether this is the only share.
@@ -284,7 +299,7 @@ mod tests {
     #[test]
     fn a_new_weight_applies_to_later_run_time() {
         let tasks = crate::Tasks::new().with_cpu_share(1);
-        let share = tasks.share.as_ref().unwrap();
+        let share = tasks.class.share().unwrap();
         share.record_poll(0, 100);
         tasks.child().set_cpu_weight(4);
         share.record_poll(100, 100);

@@ -7,6 +7,9 @@
 //!                                └────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
+//! A broker's task is also deferred while an *urgent* task waits. Those carry Raft heartbeats, which pass through a dozen
+//! tasks on a round trip. If each waited behind all busy brokers, load alone would cost a leader its role.
+//!
 //! Tokio keeps the task that a thread woke last in that thread's LIFO slot, where no other thread can steal it. The
 //! protection against a hung disk (`hung_disk.rs`) must move that task away before the thread blocks. Every wakeup goes
 //! through the task's `WakeTracker`, so this module also knows whether there is such a task
@@ -21,7 +24,43 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Instant;
 
-use super::cpu_shares::CpuShare;
+use super::cpu_shares::{CpuShare, CpuShares};
+
+/// How often in a row a task is deferred for urgent tasks, so that a flood of their work cannot starve the brokers.
+const URGENT_DEFERRALS_MAX: u32 = 32;
+
+/// How a task competes for the threads.
+#[derive(Clone)]
+pub(super) enum Class {
+    /// It runs in wakeup order.
+    Plain,
+    /// It is charged to a broker's share.
+    Charged(Arc<CpuShare>),
+    /// The tasks of these shares give way to it.
+    Urgent(Arc<CpuShares>),
+}
+
+impl Class {
+    pub(super) fn share(&self) -> Option<&Arc<CpuShare>> {
+        if let Class::Charged(share) = self { Some(share) } else { None }
+    }
+
+    fn add_waiting(&self) {
+        match self {
+            Class::Plain => {}
+            Class::Charged(share) => share.add_waiting(),
+            Class::Urgent(shares) => shares.add_waiting_urgent_task(),
+        }
+    }
+
+    fn remove_waiting(&self) {
+        match self {
+            Class::Plain => {}
+            Class::Charged(share) => share.remove_waiting(),
+            Class::Urgent(shares) => shares.remove_waiting_urgent_task(),
+        }
+    }
+}
 
 /// A task that is deferred in favor of other shares' tasks when its CPU share does not allow it to run. A task without
 /// a share is never deferred.
@@ -31,8 +70,8 @@ pub(super) struct FairTask<F> {
 }
 
 impl<F> FairTask<F> {
-    pub(super) fn new(task: F, share: Option<Arc<CpuShare>>) -> FairTask<F> {
-        FairTask { task, schedule: ScheduleState::new(share) }
+    pub(super) fn new(task: F, class: Class) -> FairTask<F> {
+        FairTask { task, schedule: ScheduleState::new(class) }
     }
 
     pub(super) fn into_inner(self) -> F {
@@ -48,6 +87,8 @@ struct ScheduleState {
     /// The thread's `POLL_COUNT` when this task was deferred (sent to the end of the run queue), or `None` if it has
     /// run since.
     poll_count_at_deferral: Option<u64>,
+    /// How often the task has been deferred for urgent tasks since it last ran.
+    urgent_deferrals: u32,
 }
 
 thread_local! {
@@ -101,9 +142,9 @@ pub(super) fn mark_lifo_slot_empty() {
     LAST_WOKEN.set(0);
 }
 
-/// Counts a task as waiting in its share, from its first wakeup until it runs.
+/// Counts a task as waiting in its class, from its first wakeup until it runs.
 struct WakeTracker {
-    share: Option<Arc<CpuShare>>,
+    class: Class,
     /// Whether the task has been woken since it last ran, and so is counted as waiting. It also stays set once the task
     /// has been dropped.
     is_woken: AtomicBool,
@@ -113,10 +154,10 @@ struct WakeTracker {
 
 impl ScheduleState {
     /// Creates the state of a new task, which counts as waiting until its first poll.
-    fn new(share: Option<Arc<CpuShare>>) -> ScheduleState {
-        let tracker = Arc::new(WakeTracker { share, is_woken: AtomicBool::new(false), runtime_waker: OnceLock::new() });
+    fn new(class: Class) -> ScheduleState {
+        let tracker = Arc::new(WakeTracker { class, is_woken: AtomicBool::new(false), runtime_waker: OnceLock::new() });
         tracker.mark_woken();
-        ScheduleState { waker: Arc::clone(&tracker).into(), tracker, poll_count_at_deferral: None }
+        ScheduleState { waker: Arc::clone(&tracker).into(), tracker, poll_count_at_deferral: None, urgent_deferrals: 0 }
     }
 }
 
@@ -125,9 +166,7 @@ impl WakeTracker {
     fn mark_woken(&self) {
         if !self.is_woken.swap(true, Ordering::AcqRel) {
             LAST_WOKEN.set(self.address());
-            if let Some(share) = &self.share {
-                share.add_waiting();
-            }
+            self.class.add_waiting();
         }
     }
 
@@ -146,10 +185,8 @@ impl WakeTracker {
 
     /// Stops counting the task as waiting. With `ignore_later_wakeups`, no later wakeup counts it again.
     fn stop_waiting(&self, ignore_later_wakeups: bool) {
-        if self.is_woken.swap(ignore_later_wakeups, Ordering::AcqRel)
-            && let Some(share) = &self.share
-        {
-            share.remove_waiting();
+        if self.is_woken.swap(ignore_later_wakeups, Ordering::AcqRel) {
+            self.class.remove_waiting();
         }
     }
 
@@ -182,13 +219,14 @@ impl<F: Future + Unpin> Future for FairTask<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let FairTask { task, schedule: ScheduleState { tracker, waker, poll_count_at_deferral } } = &mut *self;
+        let FairTask { task, schedule: ScheduleState { tracker, waker, poll_count_at_deferral, urgent_deferrals } } =
+            &mut *self;
         tracker.on_dequeued();
-        let Some(share) = &tracker.share else {
+        let Some(share) = tracker.class.share() else {
             tracker.on_poll(context.waker());
             return poll_task(task, waker);
         };
-        // If there is only one share, nothing competes with it, so its tasks are neither charged nor deferred.
+        // If there is only one share, its tasks are not charged, and give way only to urgent ones.
         let has_competitors = !share.is_alone();
         let started_at = monotonic_nanos();
         let poll_count = POLL_COUNT.get();
@@ -196,12 +234,15 @@ impl<F: Future + Unpin> Future for FairTask<F> {
         // deferred, those tasks are queued on another thread. Deferring again would only leave this thread without
         // useful work.
         let deferral_was_useless = *poll_count_at_deferral == Some(poll_count);
-        if has_competitors && !deferral_was_useless && !share.try_admit_task(started_at) {
+        let yields_to_urgent = *urgent_deferrals < URGENT_DEFERRALS_MAX && share.is_urgent_task_waiting();
+        if !deferral_was_useless && (yields_to_urgent || has_competitors && !share.try_admit_task(started_at)) {
+            *urgent_deferrals += u32::from(yields_to_urgent);
             *poll_count_at_deferral = Some(poll_count);
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
         *poll_count_at_deferral = None;
+        *urgent_deferrals = 0;
         POLL_COUNT.set(poll_count + 1);
         tracker.on_poll(context.waker());
         let polled = poll_task(task, waker);
@@ -259,6 +300,45 @@ mod tests {
         tasks.ended().await;
     }
 
+    const BROKERS: u64 = 200;
+
+    /// Returns how often busy brokers run while a task of `tasks` passes through the run queue `hops` times.
+    async fn broker_polls_during(tasks: Tasks, hops: u64) -> u64 {
+        let (owner, polls) = (Arc::from("test"), Arc::new(AtomicU64::new(0)));
+        for _ in 0..BROKERS {
+            let (broker, polls) = (tasks.with_cpu_share(1), Arc::clone(&polls));
+            drop(broker.clone().spawn(TaskKind::Load, &owner, async move {
+                while !broker.is_cancelled() {
+                    polls.fetch_add(1, Ordering::Relaxed);
+                    requeue().await;
+                }
+            }));
+        }
+        let task = tasks.spawn(TaskKind::RaftPeers, &owner, async move {
+            for _ in 1..hops {
+                requeue().await;
+            }
+            polls.load(Ordering::Relaxed)
+        });
+        let polls = task.await.unwrap().unwrap();
+        tasks.cancel();
+        tasks.ended().await;
+        polls
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_urgent_task_overtakes_busy_brokers() {
+        assert_eq!(broker_polls_during(Tasks::new(), 12).await, 12 * BROKERS);
+        let polls = broker_polls_during(Tasks::new().urgent(), 12).await;
+        assert!(polls <= 12, "{polls}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_busy_urgent_task_does_not_starve_the_brokers() {
+        let polls = broker_polls_during(Tasks::new().urgent(), 3 * u64::from(URGENT_DEFERRALS_MAX + 1)).await;
+        assert!(polls >= 3 * BROKERS, "{polls}");
+    }
+
     /// Moves the calling task to the end of the run queue.
     async fn requeue() {
         let mut has_yielded = false;
@@ -301,7 +381,7 @@ mod tests {
                 Poll::Ready(())
             }),
         );
-        let share = tasks.share.clone().unwrap();
+        let share = tasks.class.share().unwrap();
         assert!(share.has_waiting(), "a new task counts as waiting");
         task.await.unwrap().unwrap();
         waker.recv().unwrap().wake();

@@ -45,9 +45,9 @@ use tokio_util::task::TaskTracker;
 
 pub use compute::ComputeQueue;
 pub use compute::{Computation, ComputePool, INLINE_ITEMS_MAX};
-use cpu_shares::{CpuShare, CpuShares};
+use cpu_shares::CpuShares;
 pub use cpu_usage::CpuUsage;
-use fair_task::FairTask;
+use fair_task::{Class, FairTask};
 use hung_disk::DiskWatchdog;
 use saturated_runtime::SaturatedRuntime;
 pub use waiting_threads::WaitingThreads;
@@ -129,8 +129,7 @@ pub struct Tasks {
     compute_pool: ComputePool,
     /// `None` if all tasks stay on the caller's runtime.
     saturated_runtime: Option<Arc<SaturatedRuntime>>,
-    /// The CPU share that this group's tasks are charged to; `None` for process-wide tasks.
-    share: Option<Arc<CpuShare>>,
+    class: Class,
 }
 
 impl Default for Tasks {
@@ -163,7 +162,7 @@ impl Tasks {
             disk_watchdog,
             compute_pool: ComputePool::default(),
             saturated_runtime: None,
-            share: None,
+            class: Class::Plain,
         }
     }
 
@@ -186,19 +185,27 @@ impl Tasks {
     /// proportion to `weight`, regardless of their number.
     #[must_use]
     pub fn with_cpu_share(&self, weight: usize) -> Tasks {
-        Tasks { share: Some(self.shares.add_share(weight)), ..self.clone() }
+        Tasks { class: Class::Charged(self.shares.add_share(weight)), ..self.clone() }
+    }
+
+    /// Returns a handle to the same group whose tasks, and those of its children, run before the brokers' tasks. It is
+    /// for the short work on which a leadership depends.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn urgent(&self) -> Tasks {
+        Tasks { class: Class::Urgent(Arc::clone(&self.shares)), ..self.clone() }
     }
 
     /// Changes the weight of this handle's CPU share, if it has one.
     pub fn set_cpu_weight(&self, weight: usize) {
-        if let Some(share) = &self.share {
+        if let Some(share) = self.class.share() {
             share.set_weight(weight);
         }
     }
 
     /// Returns the CPU usage of this handle's share. Without a share, it stays zero.
     pub fn cpu_usage(&self) -> Arc<CpuUsage> {
-        self.share.as_ref().map(|share| Arc::clone(&share.usage)).unwrap_or_default()
+        self.class.share().map(|share| Arc::clone(&share.usage)).unwrap_or_default()
     }
 
     /// Signals cancellation to all tasks of the group.
@@ -227,7 +234,7 @@ impl Tasks {
     /// not track this, and always returns true.
     #[must_use]
     pub fn has_waiting_tasks(&self) -> bool {
-        self.share.as_ref().is_none_or(|share| share.has_waiting())
+        self.class.share().is_none_or(|share| share.has_waiting())
     }
 
     /// Returns the pool for long computations, which this group shares with its ancestors and descendants.
@@ -276,12 +283,12 @@ impl Tasks {
         task: BoxedTask<T>,
     ) -> JoinHandle<Result<T, Panicked>> {
         let carries_messages = matches!(kind, TaskKind::BrokerActor | TaskKind::Connection | TaskKind::Replication);
-        let task = match (&self.saturated_runtime, &self.share) {
+        let task = match (&self.saturated_runtime, self.class.share()) {
             (Some(runtime), Some(share)) if carries_messages => {
                 // The box keeps the many short tasks of the other kinds small.
                 Either::Left(Box::pin(Arc::clone(runtime).run(CatchPanic(task), Arc::clone(share))))
             }
-            _ => Either::Right(FairTask::new(CatchPanic(task), self.share.clone())),
+            _ => Either::Right(FairTask::new(CatchPanic(task), self.class.clone())),
         };
         let task = self.tracker.track_future(async move {
             task.await.map_err(|message| {

@@ -20,7 +20,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::cpu_shares::{CpuShare, CpuShares};
-use super::fair_task::FairTask;
+use super::fair_task::{Class, FairTask};
 use super::hung_disk::DiskWatchdog;
 use super::idle_priority::WatchedThreads;
 use super::spare_worker;
@@ -145,7 +145,7 @@ async fn poll_while<F: Future + Unpin>(
     share: Arc<CpuShare>,
     may_stay: impl Fn(&CpuShare) -> bool,
 ) -> Stop<F> {
-    let mut task = FairTask::new(future, Some(Arc::clone(&share)));
+    let mut task = FairTask::new(future, Class::Charged(Arc::clone(&share)));
     let output = poll_fn(|context| match may_stay(&share) {
         true => Pin::new(&mut task).poll(context).map(Some),
         false => Poll::Ready(None),
