@@ -18,7 +18,7 @@ use std::time::Duration;
 use mqcontainer::broker::{self, LocalLinks, MasterAddresses, PeerChannels, RaftStatus, StartedBroker};
 use mqcontainer::config::{Broker, Config, Role};
 use mqcontainer::container;
-use mqcontainer::env::{Env, Tasks, mailbox};
+use mqcontainer::env::{Clock, Env, Tasks, mailbox};
 use mqcontainer::ports::{OpenPort, PortTable};
 use mqcontainer::protocol::raft::{MemberId, Parcel};
 use mqcontainer::remoting::{Client, Limits, Service, Transport};
@@ -114,6 +114,11 @@ impl Group {
             local_links: watch::channel(LocalLinks::new()).0,
             dir,
         })
+    }
+
+    pub fn with_clock(mut self, clock: Arc<dyn Clock>) -> Group {
+        self.env.clock = clock;
+        self
     }
 
     /// Returns the store directory of a member.

@@ -5,6 +5,7 @@ mod consumer_offsets;
 mod corruption;
 mod expired_queue;
 mod group;
+mod late_heartbeats;
 mod long_outage;
 mod max_offsets;
 mod membership_change;
@@ -73,8 +74,7 @@ impl Producer {
     }
 }
 
-/// Sends a message, retrying while it is refused. A new leader is announced before a majority has acknowledged its
-/// first heartbeat, and refuses sends until then.
+/// Sends a message, retrying while it is refused. A new leader can be announced before it accepts sends.
 async fn send_to_new_leader(peer: &TestClient, leader: &str, topic: &str, body: &str) -> TestResult<QueueOffset> {
     let sending = async {
         loop {

@@ -110,6 +110,8 @@ pub struct Inputs {
     internal_inputs: Vec<Input>,
     /// Requests, decoded heartbeats and closed connections. A send that may take the fast path has its decoded form.
     client_events: VecDeque<(Event, Option<Box<FastPathSend>>)>,
+    /// Requests that no turn sees until they are released. They still count against the admission limits.
+    held_requests: VecDeque<(Event, Option<Box<FastPathSend>>)>,
     must_yield: bool,
 }
 
@@ -140,6 +142,26 @@ impl Inputs {
             }
             input => self.internal_inputs.push(input),
         }
+    }
+
+    /// Sets aside the waiting requests whose code satisfies `must_wait`.
+    pub(crate) fn hold_requests(&mut self, must_wait: impl Fn(i32) -> bool) {
+        for input in std::mem::take(&mut self.client_events) {
+            match &input.0 {
+                Event::Request { command, .. } if must_wait(command.code) => self.held_requests.push_back(input),
+                _ => self.client_events.push_back(input),
+            }
+        }
+    }
+
+    pub(crate) fn has_held_requests(&self) -> bool {
+        !self.held_requests.is_empty()
+    }
+
+    /// Puts the held requests before all that are waiting.
+    pub(crate) fn release_requests(&mut self) {
+        self.held_requests.append(&mut self.client_events);
+        self.client_events = std::mem::take(&mut self.held_requests);
     }
 
     /// Adds a request that arrived before all those that are waiting.

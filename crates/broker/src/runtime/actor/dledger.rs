@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer_env::{Stream, TaskKind};
-use mqcontainer_protocol::ids::PhysicalOffset;
+use mqcontainer_protocol::ids::{Now, PhysicalOffset};
 use mqcontainer_protocol::raft::{Content, MemberId, Message, Parcel, Term};
 use mqcontainer_raft::HardState;
 use mqcontainer_replication::follower_task::LeaderEndpoint;
 use mqcontainer_replication::link::local::LocalLink;
 
 use super::replication::LINK_EVENTS_MAX;
-use super::{ActorHost, TaskResult};
+use super::{Actor, ActorHost, TaskResult, is_send};
 use crate::engine::core::Core;
 use crate::features::ha::dledger::RaftStatus;
 use crate::features::ha::upstream::MasterAddresses;
@@ -46,6 +46,23 @@ pub(super) struct FollowedLeader {
 pub(super) struct DeferredInputs {
     pub(super) raft_events: bool,
     pub(super) link_events: bool,
+}
+
+impl Actor {
+    /// Runs a turn of the machine. A leader whose lease is overdue usually keeps its role, so sends wait for the outcome
+    /// instead of failing.
+    pub(super) fn run_turn_under_lease(&mut self, now: Now, day: i64) {
+        let Actor { machine, inputs, host, .. } = self;
+        machine.core.set_time(now);
+        if inputs.has_held_requests() || machine.core.ha.awaits_lease() {
+            inputs.hold_requests(is_send);
+        }
+        machine.turn(now, day, inputs, host);
+        if inputs.has_held_requests() && !machine.core.ha.awaits_lease() {
+            inputs.release_requests();
+            machine.turn(now, day, inputs, host);
+        }
+    }
 }
 
 impl ActorHost {

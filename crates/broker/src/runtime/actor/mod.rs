@@ -344,7 +344,7 @@ impl Actor {
         let day = self.host.cached_local_day(now);
         let env = &self.host.resources.env;
         self.machine.core.context.memory_shortage = env.memory.recent_shortage(|| env.clock.monotonic());
-        self.machine.turn(now, day, &mut self.inputs, &mut self.host);
+        self.run_turn_under_lease(now, day);
         if relay::recall_deferred_requests(&mut self.machine.core, &mut self.inputs) {
             self.machine.turn(now, day, &mut self.inputs, &mut self.host);
         }

@@ -49,6 +49,14 @@ impl HaState {
         self.log.raft_member.as_ref().map(Member::raft_status)
     }
 
+    /// Returns whether this leader lacks only its lease. Within an election timeout, a response to a heartbeat grants
+    /// the lease or the leader steps down.
+    pub(crate) fn awaits_lease(&self) -> bool {
+        let is_staying = |member: &Member| member.raft().is_voter() && member.raft().transfer_target().is_none();
+        self.pending_shutdown.is_none()
+            && self.dledger_member().is_some_and(|it| it.is_leader() && !it.has_leader_lease() && is_staying(it))
+    }
+
     /// On a broker that its group has removed, says what to do. It keeps following its last leader, to relay requests.
     pub(crate) fn describe_removal(&self) -> Option<String> {
         let member = self.dledger_member()?;
