@@ -368,7 +368,7 @@ impl Core {
         notify_changed_groups(&self.metadata, &mut self.clients, &self.context, actions);
         self.metadata_files().persist_due_files(actions);
         let revisions = self.revisions();
-        notify_table_watchers(&mut self.responses, &self.ha, &self.context, revisions, actions);
+        notify_table_watchers(&mut self.responses, &self.consumer_state, &self.ha, &self.context, revisions, actions);
         self.responder().release_synced_responses(actions);
         offer_lost_entries(&mut self.metadata, &self.ha, &self.context, actions);
         if let Some(content) = self.ha.log.epoch_log.begin_write(steady) {

@@ -210,7 +210,7 @@ impl Responder<'_> {
     /// changes). Responses that were waiting for slaves to confirm metadata are treated as timed out.
     pub(crate) fn release_watches(&mut self, actions: &mut Vec<Action>) {
         let watches = self.responses.slave_sync.take_all_watches();
-        actions.extend(watches.into_iter().map(|to| Action::Reply { to, response: ok() }));
+        actions.extend(watches.into_iter().map(|watcher| Action::Reply { to: watcher.request_id, response: ok() }));
         self.end_slave_waits(true, actions);
     }
 

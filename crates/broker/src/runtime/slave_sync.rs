@@ -219,11 +219,11 @@ impl SlaveSyncTask {
                         self.await_users(master).await;
                         has_awaited_users = true;
                     }
-                    let long_poll = |mut request: Command| {
+                    watch = plan.due_watch_request(now).map(|mut request| {
+                        plan.ask_for_offsets(&mut request);
                         request.ext.set_some(SLAVE_READS_FIELD, self.serves_reads.then_some(true));
                         Box::pin(self.client.call(master, request, WATCH_TIMEOUT))
-                    };
-                    watch = plan.due_watch_request(now).map(long_poll);
+                    });
                 }
                 let next_due = if watch.is_some() { plan.next_table_due() } else { plan.next_due() };
                 tokio::select! {
@@ -241,7 +241,10 @@ impl SlaveSyncTask {
                 }
                 continue;
             };
-            let response = self.client.call(master, request, RESPONSE_TIMEOUT).await;
+            let response = match plan.take_attached(table) {
+                Some(response) => Ok(response),
+                None => self.client.call(master, request, RESPONSE_TIMEOUT).await,
+            };
             contacts_at_failure = updated_contacts_at_failure(&response, &log, contacts_at_failure);
             let response = response.map_err(|error| error.to_string());
             let (now, items) = (self.clock.monotonic(), response.as_ref().map_or(0, estimated_entry_count));

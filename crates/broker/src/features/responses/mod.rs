@@ -36,7 +36,7 @@ use crate::basics::durability::Durability;
 use crate::basics::request::RequestId;
 use crate::tables::metadata::broker_config_file::BrokerConfWrites;
 use crate::tables::metadata::persistence::{MetadataFile, MetadataWrites};
-use slave_sync_waiters::SlaveSyncWaiters;
+use slave_sync_waiters::{SlaveSyncWaiters, TableWatcher};
 use waiters::DurabilityWaiters;
 
 /// A response that waits for its record to be flushed, replicated or committed.
@@ -147,7 +147,7 @@ pub struct PendingResponses {
     /// Responses that wait for the commit log to be flushed, replicated or committed.
     pub waiters: DurabilityWaiters<AwaitingDurability>,
     /// Responses that wait for slaves to fetch metadata.
-    pub slave_sync: SlaveSyncWaiters<RequestId, AwaitingSlaveSync>,
+    pub slave_sync: SlaveSyncWaiters<TableWatcher, AwaitingSlaveSync>,
     /// Schedules the writes of the metadata files (`topics.json` and so on), and holds the responses that wait for
     /// them.
     pub metadata_writes: MetadataWrites,

@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 
 use mqcontainer_protocol::ids::{BrokerId, Moment};
 
+use crate::basics::request::RequestId;
+
 /// The maximum number of pending watches. Any further watch completes at once. The same limit applies to the slaves
 /// whose progress is tracked.
 const WATCHES_MAX: usize = 64;
@@ -65,6 +67,14 @@ pub struct Confirmation {
     pub is_synced: bool,
     /// Whether the [`AdminQuorum`] has confirmed it.
     pub has_quorum: bool,
+}
+
+/// The request of a watch.
+#[derive(Clone, Copy, Debug)]
+pub struct TableWatcher {
+    pub(crate) request_id: RequestId,
+    /// The slave's revision of the consumer offsets, if it wants newer ones in the response.
+    pub(crate) wants_offsets_after: Option<u64>,
 }
 
 #[derive(Debug)]

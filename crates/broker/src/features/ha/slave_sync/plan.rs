@@ -20,7 +20,7 @@ use mqcontainer_protocol::ids::BrokerId;
 use mqcontainer_protocol::json;
 use serde::de::DeserializeOwned;
 
-use super::watch::TableWatch;
+use super::watch::{TableWatch, WITH_OFFSETS_FIELD, attached_offsets};
 use crate::tables::metadata::groups::{GROUPS_MAX, GroupsFile};
 use crate::tables::metadata::request_modes::RequestModes;
 use crate::tables::metadata::topics::{TOPICS_MAX, TopicsFile};
@@ -93,6 +93,10 @@ pub enum Outcome {
 pub struct SyncPlan {
     progress: BTreeMap<Table, TableProgress>,
     watch: TableWatch,
+    /// Whether no table has been fetched since the watch was sent. Otherwise the offsets in its response may be older.
+    is_watch_latest: bool,
+    /// The consumer offsets that came with the last response to a watch, until any table is fetched.
+    attached_offsets: Option<Command>,
 }
 
 #[derive(Debug, Default)]
@@ -144,7 +148,12 @@ impl SyncPlan {
     #[must_use]
     pub fn new(own_id: BrokerId, now: Duration) -> SyncPlan {
         let progress = |table| (table, TableProgress { due: now, ..TableProgress::default() });
-        SyncPlan { progress: Table::ALL.map(progress).into(), watch: TableWatch::new(own_id, now) }
+        SyncPlan {
+            progress: Table::ALL.map(progress).into(),
+            watch: TableWatch::new(own_id, now),
+            is_watch_latest: false,
+            attached_offsets: None,
+        }
     }
 
     /// Returns the watch request, which asks which tables have changed, if it is due.
@@ -153,10 +162,25 @@ impl SyncPlan {
         self.watch.due().is_some_and(|due| due <= now).then(|| self.watch.request())
     }
 
+    /// Makes a watch request that is about to be sent ask for the consumer offsets, unless their size limits how often
+    /// they are fetched.
+    pub(crate) fn ask_for_offsets(&mut self, watch: &mut Command) {
+        self.is_watch_latest = true;
+        if self.progress.get(&Table::ConsumerOffsets).is_some_and(|it| it.last_fetch_bytes < BYTES_PER_EXTRA_SECOND) {
+            watch.ext.set_text(WITH_OFFSETS_FIELD, "true");
+        }
+    }
+
+    /// Returns the response to the request for `table`, if it has already arrived with the response to a watch.
+    pub(crate) fn take_attached(&mut self, table: Table) -> Option<Command> {
+        self.attached_offsets.take().filter(|_| table == Table::ConsumerOffsets)
+    }
+
     /// Handles the response to a watch request, or `None` if it failed. If the master reports that it is handing over
     /// its role (`is_last`), all tables are due at once, because this is the last chance to fetch them.
     pub fn on_watch_response(&mut self, now: Duration, response: Option<Command>) {
         let was_active = self.watch.is_active();
+        let attached = response.as_ref().and_then(attached_offsets);
         if response
             .as_ref()
             .is_some_and(|response| WatchTablesResponse::decode(&response.ext).is_ok_and(|header| header.is_last))
@@ -177,10 +201,11 @@ impl SyncPlan {
         }
         if let Some(progress) = self.progress.get_mut(&Table::ConsumerOffsets)
             && self.watch.is_active()
-            && self.watch.has_unfetched_resets()
+            && (self.watch.has_unfetched_resets() || attached.is_some())
         {
             progress.due = now;
         }
+        self.attached_offsets = attached.filter(|_| self.is_watch_latest);
         // The watch request has failed, so fall back to polling instead of waiting up to `POLL_INTERVAL_MAX`.
         if was_active && !self.watch.is_active() {
             for progress in self.progress.values_mut() {
@@ -220,6 +245,7 @@ impl SyncPlan {
 
     /// Handles the master's response to a table request, or its failure.
     pub fn on_response(&mut self, now: Duration, table: Table, response: Result<Command, String>) -> Outcome {
+        self.is_watch_latest = false;
         let Some(progress) = self.progress.get_mut(&table) else { return Outcome::Continue };
         let result = response.and_then(|response| match response.code {
             response::SUCCESS => progress.add_page(table, &response),

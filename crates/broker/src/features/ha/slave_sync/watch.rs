@@ -8,13 +8,21 @@ use std::time::Duration;
 
 use mqcontainer_protocol::codes::{own as mqcontainer_request, response};
 use mqcontainer_protocol::command::Command;
-use mqcontainer_protocol::headers::slave::{OFFSET_RESETS_FIELD, WatchTablesRequest, WatchTablesResponse};
+use mqcontainer_protocol::headers::slave::{
+    OFFSET_RESETS_FIELD, OffsetsOrigin, WatchTablesRequest, WatchTablesResponse,
+};
 use mqcontainer_protocol::ids::{BrokerId, Millis};
 
 use super::plan::Table;
 
 /// The field of a watch request with which a slave reports `slaveReadEnable`.
 pub(crate) const SLAVE_READS_FIELD: &str = "slaveReadEnable";
+/// The field of a watch request that asks for changed consumer offsets as the body of the response.
+/// Releases before 0.1.4 ignore it.
+pub(crate) const WITH_OFFSETS_FIELD: &str = "withOffsets";
+/// The field of such a response that holds `OffsetsOrigin::offset_resets`. The watch's own count differs from that in a
+/// DLedger group and on a stopping master.
+pub(crate) const ATTACHED_RESETS_FIELD: &str = "attachedResets";
 /// How long the master may hold a watch request.
 pub(crate) const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before retrying a master that does not support watches. Retrying is worthwhile because a broker that
@@ -27,6 +35,15 @@ const FAILURE_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// same release began to report offset resets.
 pub(crate) fn sends_modes_with_groups(response: &Command) -> bool {
     response.ext.get(OFFSET_RESETS_FIELD).is_some()
+}
+
+/// Converts a response to a watch that carries the consumer offsets into a response to GET_ALL_CONSUMER_OFFSET.
+pub(super) fn attached_offsets(response: &Command) -> Option<Command> {
+    let offset_resets = response.ext.get(ATTACHED_RESETS_FIELD)?.parse().ok()?;
+    let life = WatchTablesResponse::decode(&response.ext).ok()?.life;
+    let mut offsets = Command { body: response.body.clone(), ..Command::default() };
+    OffsetsOrigin { life, offset_resets }.encode(&mut offsets.ext);
+    Some(offsets)
 }
 
 /// The revision of each table. Revisions are comparable only within one incarnation of the master.

@@ -7,15 +7,18 @@
 
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::slave::{OFFSET_RESETS_FIELD, WatchTablesRequest, WatchTablesResponse};
+use mqcontainer_protocol::requests::Requirement;
 
 use crate::basics::context::BrokerContext;
 use crate::basics::error::Error;
 use crate::basics::request::{RequestId, ok};
 use crate::features::ha::HaState;
-use crate::features::ha::slave_sync::watch::SLAVE_READS_FIELD;
+use crate::features::ha::slave_sync::watch::{ATTACHED_RESETS_FIELD, SLAVE_READS_FIELD, WITH_OFFSETS_FIELD};
+use crate::features::pull::consumer_state::ConsumerState;
 use crate::features::responses::PendingResponses;
-use crate::features::responses::slave_sync_waiters::Revisions;
+use crate::features::responses::slave_sync_waiters::{Revisions, TableWatcher};
 use crate::messages::action::Action;
+use crate::tables::offsets::ConsumerOffsets;
 
 /// The longest time for which a watch request is held.
 const WATCH_MILLIS_MAX: i64 = 30_000;
@@ -47,7 +50,9 @@ pub(crate) fn watch_tables(
         Revisions::default()
     };
     let deadline = context.time.steady.plus(header.wait_millis.clamp(0, WATCH_MILLIS_MAX));
-    if !responses.slave_sync.add_watch(context.time.steady, request_id, header.broker_id, slave_revisions, deadline) {
+    let wants_offsets_after = command.ext.get(WITH_OFFSETS_FIELD).map(|_| slave_revisions.consumer_offsets);
+    let watcher = TableWatcher { request_id, wants_offsets_after };
+    if !responses.slave_sync.add_watch(context.time.steady, watcher, header.broker_id, slave_revisions, deadline) {
         // There are too many watches to hold another, so respond at once.
         actions.push(Action::Reply { to: request_id, response: revisions_response(ha, context, current) });
     }
@@ -57,13 +62,30 @@ pub(crate) fn watch_tables(
 /// Responds to the watches whose tables have changed or whose deadline has passed.
 pub(crate) fn notify_table_watchers(
     responses: &mut PendingResponses,
+    consumer_state: &ConsumerState,
     ha: &HaState,
     context: &BrokerContext,
     current: Revisions,
     actions: &mut Vec<Action>,
 ) {
-    for to in responses.slave_sync.take_due_watches(context.time.steady, current) {
-        actions.push(Action::Reply { to, response: revisions_response(ha, context, current) });
+    for watcher in responses.slave_sync.take_due_watches(context.time.steady, current) {
+        let mut response = revisions_response(ha, context, current);
+        if watcher.wants_offsets_after.is_some_and(|revision| revision != current.consumer_offsets) {
+            attach_offsets(consumer_state, ha, context, &mut response);
+        }
+        actions.push(Action::Reply { to: watcher.request_id, response });
+    }
+}
+
+/// Adds a small table of consumer offsets to the response to a watch, which saves the slave a request.
+fn attach_offsets(consumer_state: &ConsumerState, ha: &HaState, context: &BrokerContext, response: &mut Command) {
+    // The broker's state may have changed since the watch arrived.
+    let is_source =
+        !context.is_slave() && !ha.has_lost_offsets() && ha.check_no_slave_is_ahead(Requirement::Source).is_ok();
+    let body = consumer_state.offsets.compute_on_snapshot(ConsumerOffsets::to_response_body);
+    if is_source && body.is_short() {
+        response.body = body.run().into();
+        response.ext.set_number(ATTACHED_RESETS_FIELD, consumer_state.recent_changes.count());
     }
 }
 

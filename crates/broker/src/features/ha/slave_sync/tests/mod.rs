@@ -5,6 +5,7 @@
 //! codes are 0 (SUCCESS), 1 (SYSTEM_ERROR) and 14 (SERVICE_NOT_AVAILABLE).
 
 mod admin_changes;
+mod attached_offsets;
 mod incomplete_tables;
 mod older_tables;
 
