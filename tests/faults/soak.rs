@@ -20,15 +20,28 @@ use serde_json::json;
 use crate::archive::expire_logs;
 use crate::site::{BROKER_NAMES, Site, writable_master};
 use crate::support::archive::EXPIRING_LOG;
-use crate::support::{TestClient, TestResult, pull_command, send_command, until};
+use crate::support::{TestClient, TestResult, get, pull_command, send_command, until};
 
 const ROUNDS_MIN: usize = 2;
 
 /// Caches and tables need this long to reach their usual size, so a shorter run does not judge growth.
 const SETTLING_TIME: Duration = Duration::from_secs(900);
 
-/// What is measured on each node, with the growth that is tolerated in addition to 15%.
-const RESOURCES: [(&str, u64); 4] = [("memory in KiB", 8 << 10), ("threads", 4), ("descriptors", 40), ("files", 60)];
+/// What is measured on each node, with the growth that is tolerated in addition to 15%. The last two reveal leaks that
+/// are too small to show in the memory.
+const RESOURCES: [(&str, u64); 6] = [
+    ("memory in KiB", 8 << 10),
+    ("threads", 4),
+    ("descriptors", 40),
+    ("files", 60),
+    ("metric series of deleted topics and groups", 20),
+    ("needless floors in archive/replica", 10),
+];
+
+/// The prefix of the topic, group and user that exist for one round.
+const VISITOR: &str = "visitor";
+/// The prefix of another such topic. It has no archived message that its floor could hide.
+const UNARCHIVED: &str = "unarchived";
 
 /// The use of the `RESOURCES` on each node after a round.
 struct Sample {
@@ -121,6 +134,18 @@ impl Peer<'_> {
         self.try_call(Command { body: heartbeat.to_string().into_bytes().into(), ..command(request::HEART_BEAT) }, &[])
             .await;
     }
+
+    /// Lets a short-lived group leave its traces on the slaves too. A replica that is behind may refuse.
+    async fn pull_from_each_replica(&self, group: &str) {
+        let Ok(route) = self.client.route_data(&self.site.namesrvs[0], "t").await else { return };
+        let brokers = route.broker_datas.iter().filter(|broker| broker.broker_name == self.name);
+        for replica in brokers.flat_map(|broker| broker.broker_addrs.values()) {
+            let Ok(min) = self.client.offset(replica, request::GET_MIN_OFFSET, "t").await else { continue };
+            let mut pull = pull_command("t", min);
+            pull.ext.set("consumerGroup", group);
+            let _may_be_refused = self.client.call(replica, pull).await;
+        }
+    }
 }
 
 fn command(code: i32) -> Command {
@@ -136,7 +161,14 @@ fn count_files(dir: &Path) -> u64 {
     fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| 1 + count_files(&entry.path())).sum()
 }
 
-fn measure(site: &Site, node: usize) -> [u64; RESOURCES.len()] {
+fn count_needless_floors(disk: &Path) -> u64 {
+    let files = fs::read_dir(disk).unwrap().map(|store| store.unwrap().path().join("archive/replica"));
+    let contents: Vec<_> = files.filter_map(|file| fs::read_to_string(file).ok()).collect();
+    assert!(!contents.is_empty(), "no store in {} has an archive", disk.display());
+    contents.concat().matches(UNARCHIVED).count() as u64
+}
+
+async fn measure(site: &Site, node: usize) -> [u64; RESOURCES.len()] {
     let process = format!("/proc/{}", site.cluster.hosts[node].pid());
     let status = fs::read_to_string(format!("{process}/status")).unwrap();
     let field = |name| {
@@ -144,7 +176,13 @@ fn measure(site: &Site, node: usize) -> [u64; RESOURCES.len()] {
         line.split_whitespace().next().unwrap().parse().unwrap()
     };
     let descriptors = fs::read_dir(format!("{process}/fd")).unwrap().count() as u64;
-    [field("RssAnon:"), field("Threads:"), descriptors, count_files(&site.disk(node))]
+    let (code, metrics) = get(site.cluster.hosts[node].http().parse().unwrap(), "/metrics").await.unwrap();
+    assert_eq!(code, 200, "{metrics}");
+    // A client that never unregisters stays in its group until its heartbeat expires.
+    let lines = metrics.lines().filter(|line| !line.starts_with("rocketmq_consumer_connections"));
+    let series = lines.filter(|line| line.contains(VISITOR) || line.contains(UNARCHIVED)).count() as u64;
+    let disk = site.disk(node);
+    [field("RssAnon:"), field("Threads:"), descriptors, count_files(&disk), series, count_needless_floors(&disk)]
 }
 
 /// Compares the highest use in the middle of the run with the median of its last fifth.
@@ -170,7 +208,9 @@ fn growth(samples: &[Sample], duration: Duration) -> Vec<String> {
 }
 
 async fn run_round(site: &mut Site, round: usize, restarted_node: Option<usize>) -> TestResult<()> {
-    let visitor = format!("visitor{round}");
+    let visitor = format!("{VISITOR}{round}");
+    site.change(&format!("topic create {UNARCHIVED}{round} --queues 1"));
+    site.change(&format!("topic delete {UNARCHIVED}{round} --yes"));
     site.change(&format!("topic create {visitor} --queues 1 --retention 30d"));
     site.change(&format!("group create {visitor}"));
     site.change(&format!("user create {visitor}"));
@@ -196,6 +236,7 @@ async fn run_round(site: &mut Site, round: usize, restarted_node: Option<usize>)
         let mut expected = expected.remove(peer.name).unwrap_or_default();
         expected.extend(acknowledged.iter().filter(|body| body.starts_with(peer.name)).cloned());
         peer.consume(&expected).await;
+        peer.pull_from_each_replica(&visitor).await;
     }
     site.change("topic purge t --yes");
     for kind in ["topic", "group", "user"] {
@@ -208,7 +249,9 @@ async fn run_round(site: &mut Site, round: usize, restarted_node: Option<usize>)
 async fn a_site_under_constant_change_loses_nothing_and_stops_growing() -> TestResult<()> {
     let duration = Duration::from_secs(std::env::var("SOAK_SECONDS").map_or(Ok(0), |seconds| seconds.parse())?);
     let mut site = Site::new()?;
-    site.add_settings(EXPIRING_LOG, "[archive]\ndelete_after = \"5s\"\n");
+    site.add_settings(&format!("{EXPIRING_LOG}slaveReadEnable = true\n"), "[archive]\ndelete_after = \"5s\"\n");
+    // `measure` reads the metrics over plain HTTP.
+    site.cluster.edit("tls.http.mode = 'permissive'\nsecurity.http.require_credentials = false");
     site.start();
     site.change("topic create t --queues 1 --retention 30d");
     site.change("topic create filler --queues 1");
@@ -221,7 +264,8 @@ async fn a_site_under_constant_change_loses_nothing_and_stops_growing() -> TestR
     for round in (0..).take_while(|round| *round < ROUNDS_MIN || started.elapsed() < duration) {
         let is_restart_due = round % 4 == 1 && (round < ROUNDS_MIN || started.elapsed() < duration / 3);
         run_round(&mut site, round, is_restart_due.then_some(round % 3)).await?;
-        let sample = Sample { at: started.elapsed(), nodes: [0, 1, 2].map(|node| measure(&site, node)) };
+        let nodes = [measure(&site, 0).await, measure(&site, 1).await, measure(&site, 2).await];
+        let sample = Sample { at: started.elapsed(), nodes };
         println!("round {round} after {:.0?}: {:?}", sample.at, sample.nodes);
         samples.push(sample);
     }
