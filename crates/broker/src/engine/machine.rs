@@ -119,7 +119,12 @@ impl Inputs {
     /// Returns whether there are no inputs.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.raft_events.is_empty() && self.internal_inputs.is_empty() && self.client_events.is_empty()
+        self.raft_events.is_empty() && self.has_only_raft_events()
+    }
+
+    /// Returns whether all inputs, if any, come from Raft.
+    pub(crate) fn has_only_raft_events(&self) -> bool {
+        self.internal_inputs.is_empty() && self.client_events.is_empty()
     }
 
     /// Returns whether the last turn used up its budget for filter expressions or JSON bodies, in which case some

@@ -343,7 +343,10 @@ impl Actor {
         let now = self.host.now();
         let day = self.host.cached_local_day(now);
         let env = &self.host.resources.env;
-        self.machine.core.context.memory_shortage = env.memory.recent_shortage(|| env.clock.monotonic());
+        // A measurement takes a dozen system calls, and Raft's heartbeats create no topics or groups.
+        if !self.inputs.has_only_raft_events() {
+            self.machine.core.context.memory_shortage = env.memory.recent_shortage(|| env.clock.monotonic());
+        }
         self.run_turn_under_lease(now, day);
         if relay::recall_deferred_requests(&mut self.machine.core, &mut self.inputs) {
             self.machine.turn(now, day, &mut self.inputs, &mut self.host);
