@@ -104,6 +104,8 @@ impl TableWatch {
 
     pub(super) fn request(&self) -> Command {
         let mut command = Command { code: mqcontainer_request::WATCH_TABLES, ..Command::default() };
+        // The slave polls all tables until a watch has succeeded, so the master must not hold the first one.
+        let wait = if self.is_active { LONG_POLL_TIMEOUT } else { Duration::ZERO };
         WatchTablesRequest {
             broker_id: self.own_id,
             life: self.incarnation,
@@ -111,7 +113,7 @@ impl TableWatch {
             groups: self.fetched.groups,
             consumer_offsets: self.reported.consumer_offsets,
             delay_offsets: self.reported.delay_offsets,
-            wait_millis: i64::try_from(LONG_POLL_TIMEOUT.as_millis()).unwrap_or(i64::MAX),
+            wait_millis: i64::try_from(wait.as_millis()).unwrap_or(i64::MAX),
         }
         .encode(&mut command.ext);
         command.ext.set_number(OFFSET_RESETS_FIELD, self.fetched.offset_resets);

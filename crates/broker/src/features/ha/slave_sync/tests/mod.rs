@@ -357,6 +357,17 @@ fn a_slave_that_watches_fetches_what_has_changed() {
 }
 
 #[test]
+fn an_idle_dledger_leader_holds_every_watch_but_the_first() {
+    let (mut plan, mut master) = (SyncPlan::new(BrokerId(1), Duration::ZERO), Master::new());
+    (master.0.machine.core.ha.log, _) = mqcontainer_quorum::testing::elected_leader(master.0.now.steady, 3);
+    plan.on_watch_response(Duration::ZERO, Some(master.respond(plan.due_watch_request(Duration::ZERO).unwrap())));
+    fetch_due(&mut plan, 0, |request| Ok(master.respond(request)));
+    assert_eq!(plan.next_table_due(), Duration::from_secs(60));
+    let second_watch = master.0.send(plan.due_watch_request(Duration::ZERO).unwrap());
+    assert_eq!(master.0.take_response(second_watch), None);
+}
+
+#[test]
 fn topic_creation_on_a_sync_master_waits_for_its_slave() {
     let config = "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2";
     let mut master = Master(TestBroker::with_config(config));
