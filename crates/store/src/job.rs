@@ -261,6 +261,7 @@ impl Job {
                 shared.clock.save_if_due(disk, &store.root);
                 losses.save_if_changed(disk);
                 shared.missing_files.date_if_unknown(log);
+                shared.block_cache.clear_if_idle();
                 WorkResult::CheckDisk(check_disk(store, log, queues, archive, disk, input))
             }
             Work::DeleteSegments { segments, log_start } => {

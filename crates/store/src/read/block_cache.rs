@@ -11,10 +11,14 @@
 //!
 //! Only blocks that lie entirely within the log are cached, and a truncation invalidates them. The reader must check
 //! that retention has not deleted the range. The cache is only an optimization: a miss falls back to the file.
+//!
+//! Each block is an anonymous mapping, so an idle cache returns its memory to the system. Any thread can fill the cache,
+//! and glibc's allocator would keep a cache's worth of freed blocks in the arena of each.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use memmap2::MmapMut;
 use mqcontainer_protocol::ids::PhysicalOffset;
 use parking_lot::Mutex;
 
@@ -47,8 +51,9 @@ struct Table {
     /// The slots, indexed by block number modulo `BLOCKS_MAX`, so adjacent blocks use different slots. Empty while the
     /// cache is idle.
     slots: Vec<CacheSlot>,
-    /// The last evicted block that no reader was using. Its buffer is reused for the next block.
-    spare: Option<Block>,
+    /// Evicted blocks, whose buffers are reused because a new mapping costs page faults. A buffer is added only while
+    /// there is no spare, so slots and spares together exceed `BLOCKS_MAX` only by the number of concurrent readers.
+    spares: Vec<Block>,
     /// Whether there was a lookup since the last [`BlockCache::clear_if_idle`].
     was_used_since_idle_check: bool,
 }
@@ -67,7 +72,7 @@ struct CacheSlot {
 /// A contiguous range of commit log bytes.
 pub(crate) struct Block {
     start: PhysicalOffset,
-    bytes: Vec<u8>,
+    bytes: MmapMut,
 }
 
 /// The result of a cache lookup.
@@ -82,7 +87,7 @@ pub(crate) enum BlockLookup {
 
 impl Block {
     /// Returns a block to fill, reusing `spare` if its size matches. Returns `None` if the process-wide limit is
-    /// reached.
+    /// reached or the system has no memory.
     pub(crate) fn new(start: PhysicalOffset, len: usize, spare: Option<Block>) -> Option<Block> {
         if let Some(mut block) = spare
             && block.bytes.len() == len
@@ -91,9 +96,13 @@ impl Block {
             return Some(block);
         }
         let allocated = PROCESS_BYTES.fetch_add(len, Ordering::Relaxed);
-        // Create the block even when over the limit, because its `Drop` undoes the addition above.
-        let block = Block { start, bytes: vec![0; len] };
-        (allocated + len <= PROCESS_BYTES_MAX).then_some(block)
+        if allocated + len <= PROCESS_BYTES_MAX
+            && let Ok(bytes) = MmapMut::map_anon(len)
+        {
+            return Some(Block { start, bytes });
+        }
+        PROCESS_BYTES.fetch_sub(len, Ordering::Relaxed);
+        None
     }
 
     pub(super) fn bytes_mut(&mut self) -> &mut [u8] {
@@ -131,14 +140,17 @@ impl BlockCache {
         }
         slot.misses += 1;
         let should_load = slot.misses + upcoming_records >= BLOCK_READ_THRESHOLD;
-        table.spare = evicted.and_then(Arc::into_inner).or(table.spare.take());
-        if should_load { BlockLookup::Load(table.spare.take()) } else { BlockLookup::Bypass }
+        table.spares.extend(evicted.and_then(Arc::into_inner));
+        if should_load { BlockLookup::Load(table.spares.pop()) } else { BlockLookup::Bypass }
     }
 
     /// Caches a block that was read while the log's generation was `generation`.
     pub(crate) fn insert(&self, block: Block, generation: u64) -> Arc<Block> {
         let (start, block) = (block.start, Arc::new(block));
-        *self.table.lock().slot(start) = CacheSlot { start, generation, misses: 0, block: Some(Arc::clone(&block)) };
+        let filled = CacheSlot { start, generation, misses: 0, block: Some(Arc::clone(&block)) };
+        let mut table = self.table.lock();
+        let evicted = std::mem::replace(table.slot(start), filled).block;
+        table.spares.extend(evicted.and_then(Arc::into_inner));
         block
     }
 
@@ -146,7 +158,9 @@ impl BlockCache {
     pub(crate) fn clear_if_idle(&self) {
         let mut table = self.table.lock();
         if !std::mem::take(&mut table.was_used_since_idle_check) {
-            (table.slots, table.spare) = (Vec::new(), None);
+            // The blocks are freed after the lock, which readers need.
+            let _blocks = std::mem::take(&mut *table);
+            drop(table);
         }
     }
 }
@@ -208,6 +222,25 @@ mod tests {
         let colliding = START + BLOCK_BYTES * i64::try_from(BLOCKS_MAX).unwrap();
         assert_eq!(lookup(&cache, colliding, 1, 0), BYPASS);
         assert_eq!(lookup(&cache, START, 1, 0), BYPASS);
+    }
+
+    #[test]
+    fn a_cache_in_use_needs_no_more_buffers_than_it_has_slots() {
+        let cache = BlockCache::default();
+        let starts = || (0..).map(|index| PhysicalOffset(index * BLOCK_BYTES)).take(BLOCKS_MAX);
+        let mut new_buffers = 0;
+        for generation in 0..3 {
+            // These lookups evict all blocks and load none.
+            starts().for_each(|start| assert_eq!(lookup(&cache, start, generation, 0), BYPASS));
+            for start in starts() {
+                let BlockLookup::Load(spare) = cache.lookup(start, generation, BLOCK_READ_THRESHOLD) else {
+                    panic!("the block at {start} is not loaded");
+                };
+                new_buffers += usize::from(spare.is_none());
+                cache.insert(Block::new(start, 10, spare).unwrap(), generation);
+            }
+        }
+        assert_eq!(new_buffers, BLOCKS_MAX);
     }
 
     #[test]

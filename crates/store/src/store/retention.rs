@@ -163,7 +163,6 @@ impl Store {
     /// work of pinned files forward, and updates the limits for appends.
     pub(super) fn on_disk_checked(&mut self, report: &DiskReport, now: Millis, events: &mut Vec<Event>) {
         self.shared.disk_status.set_disks(report.disks);
-        self.shared.block_cache.clear_if_idle();
         let settings = self.shared.settings.get();
         let retention = &settings.retention;
         let retained_from = self.flush.flushed().min(self.reput.dispatched());
