@@ -241,7 +241,7 @@ impl SlaveSyncTask {
                 }
                 continue;
             };
-            let response = match plan.take_attached(table) {
+            let response = match plan.take_attached(now, table) {
                 Some(response) => Ok(response),
                 None => self.client.call(master, request, RESPONSE_TIMEOUT).await,
             };

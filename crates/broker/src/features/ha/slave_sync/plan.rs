@@ -30,6 +30,9 @@ use crate::tables::offsets::ConsumerOffsets;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of bytes in a table's last fetch that adds one second to its poll interval.
 const BYTES_PER_EXTRA_SECOND: usize = 64 << 10;
+/// Offsets that came with a watch are fetched again if they have waited longer, as they do while replication is
+/// interrupted. They could replace newer ones that consumers have committed to the slave.
+const ATTACHED_AGE_MAX: Duration = Duration::from_millis(100);
 /// The longest poll interval, which equals Java's fixed interval.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// The longest backoff after a failure.
@@ -97,6 +100,7 @@ pub struct SyncPlan {
     is_watch_latest: bool,
     /// The consumer offsets that came with the last response to a watch, until any table is fetched.
     attached_offsets: Option<Command>,
+    attached_at: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -153,6 +157,7 @@ impl SyncPlan {
             watch: TableWatch::new(own_id, now),
             is_watch_latest: false,
             attached_offsets: None,
+            attached_at: now,
         }
     }
 
@@ -172,8 +177,9 @@ impl SyncPlan {
     }
 
     /// Returns the response to the request for `table`, if it has already arrived with the response to a watch.
-    pub(crate) fn take_attached(&mut self, table: Table) -> Option<Command> {
-        self.attached_offsets.take().filter(|_| table == Table::ConsumerOffsets)
+    pub(crate) fn take_attached(&mut self, now: Duration, table: Table) -> Option<Command> {
+        let is_fresh = now.saturating_sub(self.attached_at) <= ATTACHED_AGE_MAX;
+        self.attached_offsets.take().filter(|_| is_fresh && table == Table::ConsumerOffsets)
     }
 
     /// Handles the response to a watch request, or `None` if it failed. If the master reports that it is handing over
@@ -206,6 +212,7 @@ impl SyncPlan {
             progress.due = now;
         }
         self.attached_offsets = attached.filter(|_| self.is_watch_latest);
+        self.attached_at = now;
         // The watch request has failed, so fall back to polling instead of waiting up to `POLL_INTERVAL_MAX`.
         if was_active && !self.watch.is_active() {
             for progress in self.progress.values_mut() {

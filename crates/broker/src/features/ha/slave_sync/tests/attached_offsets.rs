@@ -28,7 +28,7 @@ fn watch_a_commit(meanwhile: impl FnOnce(&mut SyncPlan, &mut Master)) -> (SyncPl
 fn changed_offsets_need_no_further_request() {
     let (mut plan, mut master) = watch_a_commit(|_, _| {});
     let (table, request) = plan.next_request(NOW).unwrap();
-    let (attached, fetched) = (plan.take_attached(table).unwrap(), master.respond(request));
+    let (attached, fetched) = (plan.take_attached(NOW, table).unwrap(), master.respond(request));
     assert_eq!(attached.body.to_bytes(), fetched.body.to_bytes());
     assert_eq!(OffsetsOrigin::decode(&attached.ext).unwrap(), OffsetsOrigin::decode(&fetched.ext).unwrap());
     assert!(matches!(plan.on_response(NOW, table, Ok(attached)), Outcome::Fetched(FetchedTable::ConsumerOffsets(_))));
@@ -42,7 +42,7 @@ fn attached_offsets_do_not_replace_those_fetched_during_the_watch() {
         fetch_due(plan, NOW.as_secs(), |request| Ok(master.respond(request)));
     });
     assert_eq!(plan.next_request(NOW).unwrap().0, Table::ConsumerOffsets);
-    assert_eq!(plan.take_attached(Table::ConsumerOffsets), None);
+    assert_eq!(plan.take_attached(NOW, Table::ConsumerOffsets), None);
 }
 
 #[test]
@@ -51,12 +51,20 @@ fn a_master_attaches_neither_lost_offsets_nor_a_large_table() {
         let core = &mut master.0.machine.core;
         core.ha.condition.lost_tables.insert(MetadataFile::offsets(&core.context.config.store));
     });
-    assert_eq!(plan.take_attached(Table::ConsumerOffsets), None);
+    assert_eq!(plan.take_attached(NOW, Table::ConsumerOffsets), None);
     let (mut plan, _) = watch_a_commit(|_, master| {
         let (now, offsets) = (master.0.now.wall, &mut master.0.machine.core.consumer_state.offsets);
         for group in 0..INLINE_ITEMS_MAX {
             offsets.commit(now, "T0000", &format!("g{group}"), QueueId(0), QueueOffset(1));
         }
     });
-    assert_eq!(plan.take_attached(Table::ConsumerOffsets), None);
+    assert_eq!(plan.take_attached(NOW, Table::ConsumerOffsets), None);
+}
+
+#[test]
+fn attached_offsets_are_fetched_again_after_an_interruption() {
+    let (mut plan, _) = watch_a_commit(|_, _| {});
+    let later = NOW + Duration::from_millis(500);
+    assert_eq!(plan.next_request(later).unwrap().0, Table::ConsumerOffsets);
+    assert_eq!(plan.take_attached(later, Table::ConsumerOffsets), None);
 }
