@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::QueueOffset;
+use tokio::task::coop::unconstrained;
 
 use super::group::Group;
 use super::{TOPIC, response_code, send_to_new_leader};
@@ -16,6 +18,8 @@ use crate::support::{TestClient, TestResult};
 const SETTINGS: &str = "raft.election_timeout_millis = [120000, 130000]\nhaHousekeepingInterval = 3600000";
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(120);
 const LEASE: Duration = Duration::from_secs(108);
+/// More than one turn handles.
+const HELD_SENDS: i64 = 200;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sends_wait_until_the_lease_is_renewed_or_the_leader_steps_down() -> TestResult<()> {
@@ -31,9 +35,10 @@ async fn sends_wait_until_the_lease_is_renewed_or_the_leader_steps_down() -> Tes
 
     group.set_isolated(leader, true);
     clock.advance(LEASE);
-    let (second, third, _) =
-        tokio::try_join!(biased; send(), send(), async { query().await.inspect(|_| group.set_isolated(leader, false)) })?;
-    assert_eq!([second, third], [1, 2].map(QueueOffset));
+    let sends = unconstrained(try_join_all((0..HELD_SENDS).map(|_| send())));
+    let (offsets, _) =
+        tokio::try_join!(biased; sends, async { query().await.inspect(|_| group.set_isolated(leader, false)) })?;
+    assert_eq!(offsets, Vec::from_iter((1..=HELD_SENDS).map(QueueOffset)));
 
     group.set_isolated(leader, true);
     clock.advance(LEASE);

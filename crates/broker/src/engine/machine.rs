@@ -112,6 +112,8 @@ pub struct Inputs {
     client_events: VecDeque<(Event, Option<Box<FastPathSend>>)>,
     /// Requests that no turn sees until they are released. They still count against the admission limits.
     held_requests: VecDeque<(Event, Option<Box<FastPathSend>>)>,
+    /// While released requests remain, the most client events that one turn may handle.
+    released_per_turn: Option<usize>,
     must_yield: bool,
 }
 
@@ -127,8 +129,8 @@ impl Inputs {
         self.internal_inputs.is_empty() && self.client_events.is_empty()
     }
 
-    /// Returns whether the last turn used up its budget for filter expressions or JSON bodies, in which case some
-    /// requests may still be unhandled. The owner then lets other tasks run and starts another turn.
+    /// Returns whether the last turn used up its budget for filter expressions, JSON bodies or released requests.
+    /// Some requests may then be unhandled, so the owner lets other tasks run and starts another turn.
     #[must_use]
     pub(crate) fn must_yield(&self) -> bool {
         self.must_yield
@@ -163,8 +165,9 @@ impl Inputs {
         !self.held_requests.is_empty()
     }
 
-    /// Puts the held requests before all that are waiting.
-    pub(crate) fn release_requests(&mut self) {
+    /// Puts the held requests before all that are waiting. They can be many, so each turn takes only `per_turn`.
+    pub(crate) fn release_requests(&mut self, per_turn: usize) {
+        self.released_per_turn = Some(per_turn);
         self.held_requests.append(&mut self.client_events);
         self.client_events = std::mem::take(&mut self.held_requests);
     }
@@ -252,7 +255,9 @@ impl Machine {
         self.core.consumer_state.filters.begin_turn();
         self.core.turn_budget = TurnBudget::default();
         inputs.must_yield = false;
+        let postponed = inputs.released_per_turn.map_or(0, |limit| inputs.client_events.len().saturating_sub(limit));
         while !inputs.must_yield
+            && inputs.client_events.len() > postponed
             && let Some((mut event, fast_path)) = inputs.client_events.pop_front()
         {
             if let Event::Request { id, client, command } = &mut event
@@ -270,6 +275,11 @@ impl Machine {
                 inputs.must_yield =
                     self.core.turn_budget.is_spent() || self.core.consumer_state.filters.is_turn_budget_spent();
             }
+        }
+        if postponed > 0 {
+            inputs.must_yield = true;
+        } else {
+            inputs.released_per_turn = None;
         }
         self.finish_turn(now, day, &mut actions, host);
         self.scratch.actions = actions;

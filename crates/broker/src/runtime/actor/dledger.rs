@@ -10,13 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer_env::{Stream, TaskKind};
-use mqcontainer_protocol::ids::{Now, PhysicalOffset};
+use mqcontainer_protocol::ids::{Moment, Now, PhysicalOffset, millis};
 use mqcontainer_protocol::raft::{Content, MemberId, Message, Parcel, Term};
 use mqcontainer_raft::HardState;
 use mqcontainer_replication::follower_task::LeaderEndpoint;
 use mqcontainer_replication::link::local::LocalLink;
 
 use super::replication::LINK_EVENTS_MAX;
+use super::time_slice::TURN_REQUESTS_MAX;
 use super::{Actor, ActorHost, TaskResult, is_send};
 use crate::engine::core::Core;
 use crate::features::ha::dledger::RaftStatus;
@@ -48,18 +49,38 @@ pub(super) struct DeferredInputs {
     pub(super) link_events: bool,
 }
 
+/// Limits the wait for a lease to an election timeout. Responses to heartbeats can keep arriving too late for the lease,
+/// yet in time for the leader to keep its role.
+#[derive(Default)]
+pub(super) struct LeaseWait {
+    started_at: Option<Moment>,
+}
+
+impl LeaseWait {
+    fn holds_sends(&mut self, core: &Core) -> bool {
+        let Some(options) = &core.context.config.dledger else { return false };
+        self.update(core.context.time.steady, core.ha.awaits_lease(), options.election_min)
+    }
+
+    /// Returns whether a wait is in progress and has lasted less than `limit`.
+    fn update(&mut self, now: Moment, awaits_lease: bool, limit: Duration) -> bool {
+        self.started_at = awaits_lease.then_some(self.started_at.unwrap_or(now));
+        self.started_at.is_some_and(|started_at| now.since(started_at) < millis(limit))
+    }
+}
+
 impl Actor {
     /// Runs a turn of the machine. A leader whose lease is overdue usually keeps its role, so sends wait for the outcome
     /// instead of failing.
     pub(super) fn run_turn_under_lease(&mut self, now: Now, day: i64) {
-        let Actor { machine, inputs, host, .. } = self;
+        let Actor { machine, inputs, host, lease_wait, .. } = self;
         machine.core.set_time(now);
-        if inputs.has_held_requests() || machine.core.ha.awaits_lease() {
+        if lease_wait.holds_sends(&machine.core) || inputs.has_held_requests() {
             inputs.hold_requests(is_send);
         }
         machine.turn(now, day, inputs, host);
-        if inputs.has_held_requests() && !machine.core.ha.awaits_lease() {
-            inputs.release_requests();
+        if !lease_wait.holds_sends(&machine.core) && inputs.has_held_requests() {
+            inputs.release_requests(TURN_REQUESTS_MAX);
             machine.turn(now, day, inputs, host);
         }
     }
@@ -180,4 +201,19 @@ pub(super) fn is_write_completion(event: &Event) -> bool {
             | Event::ReplicaFileSaved { .. }
             | Event::Raft(mqcontainer_raft::Event::Saved { .. } | mqcontainer_raft::Event::SaveFailed { .. })
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_wait_for_a_lease_ends_at_the_limit() {
+        let mut wait = LeaseWait::default();
+        let mut holds = |now, awaits_lease| wait.update(Moment(now), awaits_lease, Duration::from_secs(1));
+        assert!(holds(0, true) && holds(999, true));
+        assert!(!holds(1_000, true) && !holds(1_500, true));
+        assert!(!holds(1_600, false));
+        assert!(holds(1_700, true));
+    }
 }

@@ -62,7 +62,7 @@ use crate::runtime::metrics_collector::SnapshotStart;
 use crate::tables::metadata::persistence::MetadataFile;
 use crate::tables::metadata::snapshot::TableSnapshot;
 use batching::RecentConnections;
-use dledger::{FollowedLeader, RAFT_EVENTS_MAX, is_write_completion};
+use dledger::{FollowedLeader, LeaseWait, RAFT_EVENTS_MAX, is_write_completion};
 use fast_failure::WriteStalls;
 use low_load_path::{LowLoadPath, TurnLoad};
 use time_slice::{TURN_BYTES_MAX, TURN_REQUESTS_MAX, TimeSlice};
@@ -121,6 +121,7 @@ pub(crate) struct Actor {
     inputs: Inputs,
     /// A reusable buffer for the reports of pulls that reader tasks have served.
     completed_pulls: Vec<PullCompleted>,
+    lease_wait: LeaseWait,
     host: ActorHost,
 }
 
@@ -197,7 +198,13 @@ impl Actor {
             cached_local_day: 0,
             day_refreshed_at: None,
         };
-        Actor { machine, inputs: Inputs::default(), completed_pulls: Vec::new(), host }
+        Actor {
+            machine,
+            inputs: Inputs::default(),
+            completed_pulls: Vec::new(),
+            lease_wait: LeaseWait::default(),
+            host,
+        }
     }
 
     /// Runs until the broker is stopped or has failed.
@@ -329,7 +336,7 @@ impl Actor {
         }
     }
 
-    /// Handles the requests that a turn left over because it used up its budget for filter expressions or JSON bodies.
+    /// Handles the requests that a turn left over because it used up its budget.
     /// Other tasks run before each further turn.
     async fn handle_leftover_requests(&mut self) {
         while self.inputs.must_yield() {
@@ -343,7 +350,7 @@ impl Actor {
         let now = self.host.now();
         let day = self.host.cached_local_day(now);
         let env = &self.host.resources.env;
-        // A measurement takes a dozen system calls, and Raft's heartbeats create no topics or groups.
+        // A measurement takes a dozen system calls, and timers and Raft's heartbeats create no topics or groups.
         if !self.inputs.has_only_raft_events() {
             self.machine.core.context.memory_shortage = env.memory.recent_shortage(|| env.clock.monotonic());
         }

@@ -49,8 +49,7 @@ impl HaState {
         self.log.raft_member.as_ref().map(Member::raft_status)
     }
 
-    /// Returns whether this leader lacks only its lease. Within an election timeout, a response to a heartbeat grants
-    /// the lease or the leader steps down.
+    /// Returns whether this leader lacks only its lease. The next response to a heartbeat may renew it.
     pub(crate) fn awaits_lease(&self) -> bool {
         let is_staying = |member: &Member| member.raft().is_voter() && member.raft().transfer_target().is_none();
         self.pending_shutdown.is_none()
