@@ -1,8 +1,9 @@
 //! The messages and wake-ups of replicated groups, while they are idle and for each send. Three containers each have a
 //! NameServer, a replica of every group and a third of the masters. In Controller mode, each also has a Controller.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use mqcontainer::BrokerStatus;
 use mqcontainer::env::Tasks;
 use mqcontainer::protocol::command::Serialization;
@@ -20,6 +21,7 @@ const OPEN_FILES: u64 = 4_096;
 const SETTLE_TIME: Duration = Duration::from_secs(16);
 const IDLE_SECONDS: u32 = 10;
 const SENDS_PER_GROUP: usize = 25;
+const DURABLE_SENDS: usize = 200;
 /// With this pause after each send, a group gets about 22 messages per second.
 const LOW_RATE_PAUSE: Duration = Duration::from_millis(5);
 
@@ -47,6 +49,8 @@ struct Budgets {
     send: Work,
     /// For a send that is followed by a pause, with the deferred and periodic work of that pause.
     low_rate_send: Work,
+    /// Like `send`, with `SYNC_FLUSH`.
+    durable_send: Work,
 }
 
 fn budgets(mode: Mode) -> Budgets {
@@ -55,11 +59,13 @@ fn budgets(mode: Mode) -> Budgets {
             idle: Work { messages: 14.6, wake_ups: 69.0, io_jobs: 0.6 },
             send: Work { messages: 6.5, wake_ups: 14.0, io_jobs: 0.2 },
             low_rate_send: Work { messages: 7.0, wake_ups: 16.8, io_jobs: 0.4 },
+            durable_send: Work { messages: 6.5, wake_ups: 20.0, io_jobs: 3.2 },
         },
         Mode::Controller => Budgets {
             idle: Work { messages: 10.6, wake_ups: 66.0, io_jobs: 0.45 },
             send: Work { messages: 6.5, wake_ups: 14.0, io_jobs: 0.2 },
             low_rate_send: Work { messages: 7.1, wake_ups: 18.2, io_jobs: 0.4 },
+            durable_send: Work { messages: 6.5, wake_ups: 20.0, io_jobs: 3.2 },
         },
     }
 }
@@ -67,6 +73,7 @@ fn budgets(mode: Mode) -> Budgets {
 /// The ports of all servers, by host.
 struct Layout {
     mode: Mode,
+    flush_disk_type: &'static str,
     namesrvs: [u16; HOSTS],
     controllers: [u16; HOSTS],
     groups: [[u16; HOSTS]; GROUPS],
@@ -75,7 +82,13 @@ struct Layout {
 impl Layout {
     fn new(mode: Mode) -> Layout {
         let ports = || [(); HOSTS].map(|()| free_port());
-        Layout { mode, namesrvs: ports(), controllers: ports(), groups: std::array::from_fn(|_| ports()) }
+        Layout {
+            mode,
+            flush_disk_type: "ASYNC_FLUSH",
+            namesrvs: ports(),
+            controllers: ports(),
+            groups: std::array::from_fn(|_| ports()),
+        }
     }
 
     fn master_ports(&self) -> [u16; GROUPS] {
@@ -98,7 +111,9 @@ impl Layout {
                 u8::from(host != master)
             ),
         };
-        broker_table(&format!("group-{group}"), ports[host]) + &settings
+        broker_table(&format!("group-{group}"), ports[host])
+            + &settings
+            + &format!("flushDiskType = '{}'\n", self.flush_disk_type)
     }
 
     async fn start_host(&self, host: usize, simulation: &Simulation) -> TestResult<TestContainer> {
@@ -215,6 +230,34 @@ fn mode_over_budget(mode: Mode) -> TestResult<Vec<String>> {
     Ok(results.into_iter().flatten().collect())
 }
 
+/// Checks that a durable send takes one fsync on each replica, and that none of them waits for another.
+fn durable_send_over_budget(mode: Mode) -> TestResult<Vec<String>> {
+    let simulation = Simulation::new()?;
+    let layout = Layout { flush_disk_type: "SYNC_FLUSH", ..Layout::new(mode) };
+    let hosts = start(&layout, &simulation)?;
+    let mut producer = simulation.run(RawClient::connect(layout.master_ports()[0]));
+    let request = send_frame(Serialization::Json);
+    let mut send = || {
+        simulation.run(producer.round_trip(&request, 1));
+        assert_eq!(producer.last_code(), 0, "{mode:?}: a send failed");
+    };
+    send();
+    simulation.run_for(Duration::from_secs(1));
+    let work = measure(&simulation, DURABLE_SENDS, || (0..DURABLE_SENDS).for_each(|_| send()))?;
+
+    // The slow disk runs a job only when time advances.
+    simulation.run_for(Duration::ZERO);
+    simulation.has_slow_disk.set(true);
+    simulation.run(async { assert!(producer.round_trip(&request, 1).now_or_never().is_none()) });
+    let started_at = Instant::now();
+    while simulation.waiting_jobs() < HOSTS {
+        assert!(started_at.elapsed() < DEADLINE, "{mode:?}: the fsyncs do not overlap");
+        simulation.run_for(Duration::ZERO);
+    }
+    simulation.run(async { drop(hosts) });
+    Ok(Vec::from_iter(check(mode, "a durable send", work, budgets(mode).durable_send)))
+}
+
 /// Describes every scenario that exceeds its budget.
 pub fn costs_over_budget() -> TestResult<Vec<String>> {
     if !SentSegments::are_available() {
@@ -224,5 +267,11 @@ pub fn costs_over_budget() -> TestResult<Vec<String>> {
     if !support::has_open_files(OPEN_FILES) {
         return Ok(Vec::new());
     }
-    Ok([mode_over_budget(Mode::Dledger)?, mode_over_budget(Mode::Controller)?].concat())
+    Ok([
+        mode_over_budget(Mode::Dledger)?,
+        mode_over_budget(Mode::Controller)?,
+        durable_send_over_budget(Mode::Dledger)?,
+        durable_send_over_budget(Mode::Controller)?,
+    ]
+    .concat())
 }

@@ -67,6 +67,10 @@ impl Simulation {
         self.clock.monotonic()
     }
 
+    pub fn waiting_jobs(&self) -> usize {
+        self.pool.waiting_jobs()
+    }
+
     pub fn completed_jobs(&self) -> u64 {
         self.pool.completed_jobs()
     }
