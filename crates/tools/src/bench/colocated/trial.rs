@@ -366,6 +366,7 @@ mod tests {
     #[tokio::test]
     async fn brokers_that_do_not_start_fail_the_capacity_scenario() {
         let arguments = Arguments {
+            durable: false,
             output: None,
             rounds: 1,
             duration: Duration::from_millis(1),
