@@ -53,7 +53,8 @@ if [ -z "$binary" ] && $use_pgo; then
   fi
 fi
 if [ -z "$binary" ]; then
-  MQCONTAINER_REVISION=$revision cargo build --profile dist --locked --package mqcontainer --target-dir "$target"
+  MQCONTAINER_REVISION=$revision cargo build --profile dist --locked --package mqcontainer --no-default-features \
+    --target-dir "$target"
   binary=$target/dist/mqcontainer
 fi
 

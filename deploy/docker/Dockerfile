@@ -12,7 +12,8 @@ ARG MQCONTAINER_REVISION
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,target=/src/target,sharing=locked \
     deploy/licenses.sh >/THIRD-PARTY-LICENSES && \
-    cargo build --profile dist --locked --package mqcontainer && cp target/dist/mqcontainer /mqcontainer
+    cargo build --profile dist --locked --package mqcontainer --no-default-features \
+    && cp target/dist/mqcontainer /mqcontainer
 
 # Existing compose files and charts run `sh mqbroker` and probe ports with bash, so the image needs both shells.
 FROM debian:bookworm-slim

@@ -63,7 +63,8 @@ build() {
   flags+=("$1")
   # The encoded form allows spaces in paths. With --target, the flags do not apply to build scripts and macros.
   CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && echo "${flags[*]}") \
-    cargo build --profile dist --locked --package mqcontainer --target "$host" --target-dir "$target" >&2
+    cargo build --profile dist --locked --package mqcontainer --no-default-features \
+    --target "$host" --target-dir "$target" >&2
 }
 
 profdata=$(find_profdata)
