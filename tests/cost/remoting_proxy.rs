@@ -13,9 +13,9 @@ const SENDS: usize = 16;
 
 /// What is counted per batch. Only the allocations may depend on the number of sends.
 const COSTS: [&str; 3] = ["allocations", "task polls", "TCP segments"];
-const LOCAL_BUDGETS: [f64; 3] = [66.0, 5.5, 0.2];
+const LOCAL_BUDGETS: [f64; 3] = [57.0, 2.5, 0.2];
 /// The requests reach the broker in one segment, and the responses return in one.
-const REMOTE_BUDGETS: [f64; 3] = [146.0, 5.5, 2.2];
+const REMOTE_BUDGETS: [f64; 3] = [137.0, 5.5, 2.2];
 
 fn proxy_table(remoting_port: u16) -> String {
     format!("[proxy]\ngrpcServerPort = {}\nremotingListenPort = {remoting_port}\n", free_port())

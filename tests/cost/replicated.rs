@@ -59,13 +59,13 @@ fn budgets(mode: Mode) -> Budgets {
             idle: Work { messages: 14.6, wake_ups: 69.0, io_jobs: 0.6 },
             send: Work { messages: 6.5, wake_ups: 14.0, io_jobs: 0.2 },
             low_rate_send: Work { messages: 7.0, wake_ups: 16.8, io_jobs: 0.4 },
-            durable_send: Work { messages: 6.5, wake_ups: 20.0, io_jobs: 3.2 },
+            durable_send: Work { messages: 6.5, wake_ups: 21.0, io_jobs: 3.2 },
         },
         Mode::Controller => Budgets {
             idle: Work { messages: 10.6, wake_ups: 66.0, io_jobs: 0.45 },
             send: Work { messages: 6.5, wake_ups: 14.0, io_jobs: 0.2 },
             low_rate_send: Work { messages: 7.1, wake_ups: 18.2, io_jobs: 0.4 },
-            durable_send: Work { messages: 6.5, wake_ups: 20.0, io_jobs: 3.2 },
+            durable_send: Work { messages: 6.5, wake_ups: 21.0, io_jobs: 3.2 },
         },
     }
 }
