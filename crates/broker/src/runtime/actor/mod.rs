@@ -341,6 +341,9 @@ impl Actor {
     async fn handle_leftover_requests(&mut self) {
         while self.inputs.must_yield() {
             let_others_run().await;
+            // Each turn checks Raft's deadlines, so a leader would step down if it left the responses unread.
+            let raft_events = std::iter::from_fn(|| self.host.resources.raft.events.try_recv().ok());
+            raft_events.take(RAFT_EVENTS_MAX).for_each(|event| self.inputs.push(Input::Event(Event::Raft(event))));
             self.run_turn();
         }
     }
