@@ -154,14 +154,15 @@ impl BlockCache {
         block
     }
 
-    /// Drops all blocks if there was no lookup since the last call.
+    /// Drops all blocks if there was no lookup since the last call. Otherwise it drops only the spares, which count
+    /// against the limit that all stores share.
     pub(crate) fn clear_if_idle(&self) {
         let mut table = self.table.lock();
-        if !std::mem::take(&mut table.was_used_since_idle_check) {
-            // The blocks are freed after the lock, which readers need.
-            let _blocks = std::mem::take(&mut *table);
-            drop(table);
-        }
+        let is_idle = !std::mem::take(&mut table.was_used_since_idle_check);
+        // The blocks are freed after the lock, which readers need.
+        let _spares = std::mem::take(&mut table.spares);
+        let _slots = is_idle.then(|| std::mem::take(&mut table.slots));
+        drop(table);
     }
 }
 
@@ -254,6 +255,16 @@ mod tests {
         cache.clear_if_idle();
         assert!(cache.table.lock().slots.is_empty());
         assert_eq!(lookup(&cache, START, 0, 0), BYPASS);
+    }
+
+    #[test]
+    fn a_cache_that_is_only_bypassed_keeps_no_spares() {
+        let cache = BlockCache::default();
+        cache.insert(filled_block(START, 10, 1), 0);
+        assert_eq!(lookup(&cache, START, 1, 0), BYPASS);
+        assert_eq!(cache.table.lock().spares.len(), 1);
+        cache.clear_if_idle();
+        assert!(cache.table.lock().spares.is_empty());
     }
 
     #[test]
