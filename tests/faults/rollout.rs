@@ -69,6 +69,20 @@ fn hosts_change_only_if_all_can_and_restart_in_their_process() {
     assert!(shell.run("reload --all --yes").expect(INCOMPLETE, "host b").contains("Applied 4 changes"));
 }
 
+#[test]
+fn a_restart_does_not_take_a_master_away_from_its_store() {
+    let cluster = Cluster::builder(Mode::MasterSlave).hosts(1).settings(NO_ROUTE_WAIT).start();
+    let mistyped = cluster.dir().join("mistyped");
+    // The shorter retention waits for the pending [archive], so no reload would restart the broker.
+    cluster.edit(&format!(
+        "archive.cache_size = '48MiB'\ndefaults.fileReservedTime = 1\ndefaults.storePathRootDir = '{}'",
+        mistyped.display()
+    ));
+    cluster.shell().ok("reload --all --dry-run");
+    cluster.shell().run(RESTART).expect(FAILED, "mistyped does not exist");
+    assert_eq!(restarts(&cluster), [0]);
+}
+
 /// These run before a release.
 mod all {
     use super::*;

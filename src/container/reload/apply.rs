@@ -71,7 +71,7 @@ impl Run {
         Run { reloader, caller, index: 0, has_vacated: false, replaced, turn: Some(turn) }
     }
 
-    pub(super) async fn apply(mut self, Prepared { file, plan, description }: Prepared) {
+    pub(super) async fn apply(mut self, Prepared { file, plan, description, .. }: Prepared) {
         tracing::info!(file = description.file, steps = plan.steps.len(), source = %self.caller.source, "reloading");
         // A plan with risks runs only after a confirmation.
         let risks = if description.steps.iter().all(|step| step.risks.is_empty()) { "none" } else { "confirmed" };

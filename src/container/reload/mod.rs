@@ -59,7 +59,7 @@ use mqcontainer_ports::access::Quotas;
 use mqcontainer_protocol::body::reload::{self as wire, Reload};
 use mqcontainer_protocol::headers::container::StartReloadRequest;
 use mqcontainer_protocol::ids::BrokerIdentity;
-use plan::{Condition, Plan, RunningBroker, Work};
+use plan::{Condition, Plan, RunningBroker, Step, Work};
 pub(super) use routes::RouteVerdict;
 
 /// Number of reloads whose result can still be queried.
@@ -174,9 +174,10 @@ impl History {
     }
 }
 
-/// A plan with the file from which it was made.
+/// A plan with the file and the brokers from which it was made.
 struct Prepared {
     file: Config,
+    running: Vec<RunningBroker>,
     plan: Plan,
     description: Reload,
 }
@@ -309,19 +310,19 @@ impl Reloader {
         let running = join_all(brokers.iter().map(|broker| self.inspect(broker))).await;
         let mut running: Vec<RunningBroker> = running.into_iter().flatten().collect();
         let plan = self.plan_in_cluster(&process, &mut running, &file).await.map_err(Refusal::Invalid)?;
-        self.check_stores(&plan, &file, &running).await?;
+        self.check_stores(&plan.steps, &file, &running).await?;
         let description = Reload {
             file: normalize_path(&self.host_env.current_dir.join(process.main_file())).display().to_string(),
             file_digest: file.cluster_host.as_ref().map(|host| host.file_digest.clone()),
             plan_id: self.plan_id(&plan, &file),
-            steps: plan.steps.iter().map(plan::Step::describe).collect(),
+            steps: plan.steps.iter().map(Step::describe).collect(),
             pending: plan.pending.clone(),
             pending_risks: plan.pending_risks.clone(),
             has_new_program: self.has_new_program().await?,
             warnings: warnings.iter().take(WARNINGS_MAX).map(ToString::to_string).collect(),
             ..Reload::default()
         };
-        Ok(Prepared { file, plan, description })
+        Ok(Prepared { file, running, plan, description })
     }
 
     async fn read_file(&self, process: Arc<Config>) -> Result<(Config, Warnings), Refusal> {
@@ -379,8 +380,8 @@ impl Reloader {
     }
 
     /// Finds the problems with store directories that would otherwise show only after a broker has been stopped.
-    async fn check_stores(&self, plan: &Plan, file: &Config, running: &[RunningBroker]) -> Result<(), Refusal> {
-        let starts = plan.steps.iter().filter(|step| matches!(step.work, Work::Add(_) | Work::Restart(_)));
+    async fn check_stores(&self, steps: &[Step], file: &Config, running: &[RunningBroker]) -> Result<(), Refusal> {
+        let starts = steps.iter().filter(|step| matches!(step.work, Work::Add(_) | Work::Restart(_)));
         let mut starting = file.clone();
         starting.brokers = starts.filter_map(|step| step.work.new_settings()).map(|it| Broker::clone(it)).collect();
         let predecessor = |new: &Broker| plan::predecessor(new, running, file).map(|old| Arc::clone(&old.config));
@@ -398,7 +399,7 @@ impl Reloader {
 
     /// Returns a digest of what the steps do. It ignores their order, which an election can change.
     fn plan_id(&self, plan: &Plan, file: &Config) -> String {
-        let digest = |step: &plan::Step| {
+        let digest = |step: &Step| {
             let mut hasher: DefaultHasher = self.hasher.build_hasher();
             step.describe().hash(&mut hasher);
             if let Some(broker) = step.work.new_settings() {

@@ -70,6 +70,8 @@ pub(super) struct Plan {
     pub pending: Vec<String>,
     /// The risks that a new process would take with these changes.
     pub pending_risks: Vec<String>,
+    /// The steps among these changes. A new process has their effect.
+    pub held: Vec<Step>,
 }
 
 #[derive(Clone, Debug)]
@@ -219,8 +221,9 @@ pub(super) fn plan(process: &Config, running: &[RunningBroker], file: &Config) -
     }
     let Draft { steps, held } = draft.ordered(process, running);
     let pending_risks = held.iter().flat_map(Held::risks).collect();
-    let held = held.iter().map(|Held { step, reason }| format!("{}, {reason}", step.describe().title()));
-    Ok(Plan { steps, pending: changes.pending.into_iter().chain(held).collect(), pending_risks })
+    let titles = held.iter().map(|Held { step, reason }| format!("{}, {reason}", step.describe().title()));
+    let pending = changes.pending.into_iter().chain(titles).collect();
+    Ok(Plan { steps, pending, pending_risks, held: held.into_iter().map(|held| held.step).collect() })
 }
 
 /// Refuses a cluster file whose list of hosts would add or remove a Controller. Its group would not follow.

@@ -86,8 +86,10 @@ impl Reloader {
         Ok(check)
     }
 
-    async fn check_restart_with(&self, Prepared { file, plan, .. }: &Prepared) -> Result<RestartCheck, Refusal> {
+    async fn check_restart_with(&self, prepared: &Prepared) -> Result<RestartCheck, Refusal> {
+        let Prepared { file, running, plan, .. } = prepared;
         let program = self.restart.program.get().ok_or(Refusal::NoProgram)?;
+        self.check_stores(&plan.held, file, running).await?;
         let path = program.path().display().to_string();
         let output = self.run_trial(program, vec!["--version".into()]).await?;
         let Some(version) = output.lines().find(|line| line.starts_with(VERSION_PREFIX)) else {
