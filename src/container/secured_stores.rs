@@ -15,6 +15,7 @@ use mqcontainer_auth::users_file;
 use mqcontainer_config::{Broker, BrokerAccess, Config, Security};
 use mqcontainer_env::{Disk, Env};
 use mqcontainer_store::file_names::{ACCESS_CONTROL, CONFIG};
+use parking_lot::Mutex;
 
 /// How long a start or a reload waits for the records of its stores. A hung disk must stall only its own brokers.
 const DISK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,6 +35,9 @@ enum Part {
 
 impl Part {
     const ALL: [Part; 5] = [Part::Brokers, Part::BrokerPolicies, Part::Proxy, Part::ProxyPolicies, Part::Servers];
+
+    /// The parts whose access control only a new process changes.
+    const OF_PROCESS: [Part; 3] = [Part::Proxy, Part::ProxyPolicies, Part::Servers];
 
     fn name(self) -> &'static str {
         match self {
@@ -78,6 +82,8 @@ pub(crate) struct ProcessAccess {
     closes_servers: bool,
     is_cluster_host: bool,
     allows_opening: bool,
+    /// The parts of the process that a confirmed reload lets the next process open.
+    permitted: Mutex<Parts>,
 }
 
 impl ProcessAccess {
@@ -88,7 +94,24 @@ impl ProcessAccess {
             closes_servers: [namesrv, controller, admin, ha, raft].iter().any(|port| port.requires_credentials),
             is_cluster_host: config.cluster_host.is_some(),
             allows_opening: config.security.allows_open_access,
+            permitted: Mutex::default(),
         }
+    }
+
+    /// Remembers that the next process may start with the settings of `store`.
+    pub(super) fn permit(&self, store: &StoreAccess) {
+        self.permitted.lock().0.extend(Part::OF_PROCESS.into_iter().filter(|part| store.open.0.contains(part)));
+    }
+
+    /// Withdraws the permission for the parts that the settings of `store` no longer open.
+    pub(super) fn withdraw(&self, store: &StoreAccess) {
+        self.permitted.lock().0.retain(|part| store.open.0.contains(part));
+    }
+
+    /// Returns what a starting broker records. Its start must not undo a confirmed reload.
+    pub(super) fn to_record(&self, broker: &Broker) -> StoreAccess {
+        let store = self.for_store(broker);
+        StoreAccess { secured: Parts(&store.secured.0 - &self.permitted.lock().0), ..store }
     }
 
     pub(super) fn for_store(&self, Broker { access, store, .. }: &Broker) -> StoreAccess {

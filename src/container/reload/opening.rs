@@ -35,6 +35,7 @@ impl Reloader {
     }
 
     pub(super) async fn permit_opening(&self, stores: Vec<StoreAccess>) -> Result<(), String> {
+        stores.iter().for_each(|store| self.shared.process_access.permit(store));
         on_pool_in_time(&self.shared.env, move |disk| stores.iter().try_for_each(|store| store.permit(disk))).await
     }
 
@@ -42,6 +43,7 @@ impl Reloader {
     /// that was taken back, and protects a container that has just been converted to a cluster file.
     pub(super) async fn record_access_control(&self, file: &Config) {
         let access = ProcessAccess::of(file);
+        file.brokers.iter().for_each(|new| self.shared.process_access.withdraw(&access.for_store(new)));
         let now = self.supervisor.now();
         for status in self.supervisor.brokers().into_iter().filter(|status| status.is_ready(now)) {
             let new = file.brokers.iter().find(|new| new.store.root == status.store);

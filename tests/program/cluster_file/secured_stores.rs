@@ -94,6 +94,21 @@ fn a_confirmed_reload_opens_a_store_unless_the_edit_is_taken_back() {
 }
 
 #[test]
+fn a_broker_that_restarts_neither_undoes_nor_renews_a_confirmation() {
+    let cluster = Cluster::builder(Mode::MasterSlave).hosts(1).secured().settings("security.stage = 'servers'").start();
+    let host = cluster.host("a");
+    let reload = format!("reload --yes --timeout 60s --connection {}", cluster.secrets().display());
+    host.file.edit("security.stage = 'prepare'\ndefaults.haTransferBatchSize = 65536");
+    host.run(&reload).expect(0, "done: restart");
+    host.run("check").ok();
+
+    host.file.edit("security.stage = 'servers'\ndefaults.haTransferBatchSize = 32768");
+    host.run(&reload).expect(0, "done: restart");
+    host.file.edit("security.stage = 'prepare'");
+    host.run("check").expect(1, REFUSAL);
+}
+
+#[test]
 fn adding_a_broker_does_not_open_its_store() {
     let cluster = secured_host();
     let host = cluster.host("a");

@@ -127,7 +127,7 @@ impl LifecycleTask {
 
     /// A full disk must not prevent the start, because only a running broker frees space.
     async fn record_access_control(&self) {
-        let store = self.shared.process_access.for_store(&self.config);
+        let store = self.shared.process_access.to_record(&self.config);
         if let Err(reason) = on_pool(&self.shared.env, move |disk| store.record(disk)).await {
             tracing::warn!(broker = %self.label, "{reason}; the next start or reload tries again");
         }
