@@ -56,7 +56,7 @@ pub(super) fn check(file: ConfigFile<'_>, skips_bucket: bool) -> ExitCode {
 }
 
 /// Validates every host, reports their errors and contradictions, and returns their own warnings. If the command
-/// `has_host`, this machine need not have the files, such as secrets, that only other hosts use.
+/// `has_host`, this machine need not have the files and variables, such as secrets, that only other hosts use.
 fn check_hosts(
     cluster: &ClusterFile,
     file: ConfigFile<'_>,
@@ -74,7 +74,7 @@ fn check_hosts(
             }
             Err(errors) => {
                 for error in errors.0 {
-                    if has_host && matches!(error, mqcontainer_config::Error::Unreadable { .. }) {
+                    if has_host && error.depends_on_machine(host_env) {
                         logs::print_warning(&format!("the host {name} was not fully checked: {error}"));
                     } else {
                         hosts_by_error.entry(error.to_string()).or_default().push(name);

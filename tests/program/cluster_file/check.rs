@@ -63,6 +63,13 @@ fn values_that_differ_between_the_hosts_give_no_warning() {
 }
 
 #[test]
+fn a_host_does_not_need_the_variables_of_another() {
+    let file = format!("{FILE}on.b.storePathRootDir = '${{env:DISK}}/events'");
+    run_with_file(&file, "check --host a", &[]).expect(0, "the host b was not fully checked");
+    run_with_file(&file, "check --host b", &[]).expect(1, "DISK");
+}
+
+#[test]
 fn a_machine_in_another_domain_is_not_silently_taken_for_a_host() {
     let file = FILE.replace("198.18.0.2", "b.prod.test");
     let is_doubted = |line: &str, variables: &[(&str, &str)]| {

@@ -28,7 +28,7 @@ impl RemoteConfig {
     /// Loads that part of a cluster file, after loading all of it has failed with `errors`. Returns `None` unless they
     /// all come from files or variables that only the hosts need to have.
     pub fn load(file: &Path, choice: HostChoice<'_>, errors: &Errors, host_env: &HostEnv) -> Option<RemoteConfig> {
-        if !errors.0.iter().all(|error| depends_on_machine(error, host_env)) {
+        if !errors.0.iter().all(|error| error.depends_on_machine(host_env)) {
             return None;
         }
         let content = (host_env.read)(file).ok()?;
@@ -52,11 +52,16 @@ impl RemoteConfig {
     }
 }
 
-fn depends_on_machine(error: &Error, host_env: &HostEnv) -> bool {
-    match error {
-        Error::Unreadable { .. } => true,
-        Error::Contradiction { place, .. } => variables::is_used_at(place, host_env),
-        _ => false,
+impl Error {
+    /// Returns whether the cause may be a file or a variable that another machine has.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn depends_on_machine(&self, host_env: &HostEnv) -> bool {
+        match self {
+            Error::Unreadable { .. } => true,
+            Error::Contradiction { place, .. } => variables::is_used_at(place, host_env),
+            _ => false,
+        }
     }
 }
 
