@@ -1,6 +1,7 @@
 //! The plan for all hosts: their order, what needs a confirmation, and the text for the operator. It does no I/O.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use mqcontainer_protocol::body::maintenance::Assessment;
 use mqcontainer_protocol::body::reload::{Action, Reload, State, Step};
@@ -112,6 +113,14 @@ impl HostPlan {
 impl Plan {
     pub(super) fn sort(&mut self) {
         self.hosts.sort_by_cached_key(HostPlan::rank);
+    }
+
+    /// Returns how long the first restart waits for clients. An interrupted command may just have restarted a host that
+    /// no longer needs it.
+    pub(super) fn first_rejoin_wait(&self) -> Duration {
+        let may_continue = self.hosts.iter().any(|host| host.restart.is_none());
+        let first = self.hosts.iter().find_map(|host| host.restart.as_ref()).filter(|_| may_continue);
+        Duration::from_millis(first.map_or(0, |restart| restart.check.rejoin_wait_millis))
     }
 
     pub(super) fn lines(&self) -> Vec<String> {

@@ -20,7 +20,7 @@ use crate::commands::{Error, Output};
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) async fn restart_all(plan: &mut Plan, hosts: &Hosts, out: &mut Output) -> Result<(), Error> {
-    let mut rejoin_wait = Duration::ZERO;
+    let mut rejoin_wait = plan.first_rejoin_wait();
     let mut former_leader = None;
     for planned in &mut plan.hosts {
         let host = &hosts[&planned.name];
@@ -31,7 +31,7 @@ pub(super) async fn restart_all(plan: &mut Plan, hosts: &Hosts, out: &mut Output
             continue;
         };
         if !rejoin_wait.is_zero() {
-            out.note(format_args!("waiting: clients may need {rejoin_wait:?} to return to the restarted host"));
+            out.note(format_args!("waiting: clients may need {rejoin_wait:?} to return to a restarted host"));
             tokio::time::sleep(rejoin_wait).await;
         }
         rejoin_wait = Duration::from_millis(shown.check.rejoin_wait_millis);

@@ -1,7 +1,9 @@
-use mqcontainer_protocol::body::reload::{Action, Reload, State, Step};
-use mqcontainer_protocol::body::restart::{HostState, Readiness};
+use std::time::Duration;
 
-use super::plan::{HostPlan, Plan, laggard};
+use mqcontainer_protocol::body::reload::{Action, Reload, State, Step};
+use mqcontainer_protocol::body::restart::{HostState, Readiness, RestartCheck};
+
+use super::plan::{HostPlan, Plan, PlannedRestart, laggard};
 
 fn reload(action: Action, risks: &[&str]) -> Reload {
     let risks = risks.iter().map(|risk| (*risk).to_owned()).collect();
@@ -41,6 +43,19 @@ fn a_confirmation_covers_fewer_steps_and_risks_but_no_others() {
     assert_eq!(shown.surprise_in(&reload(Action::Restart, &[])), None);
     assert_eq!(shown.surprise_in(&reload(Action::Restart, &["new"])).unwrap(), "restart orders [risk: new]");
     assert_eq!(shown.surprise_in(&reload(Action::Remove, &[])).unwrap(), "remove orders");
+}
+
+#[test]
+fn the_first_restart_waits_for_clients_if_another_host_may_just_have_restarted() {
+    let settled = |name| host(name, Action::Update, HostState::default());
+    let restarting = |name| {
+        let check = RestartCheck { rejoin_wait_millis: 35_000, ..RestartCheck::default() };
+        let restart = PlannedRestart { check, risks: Vec::new(), obstacles: Vec::new(), is_done: false };
+        HostPlan { restart: Some(restart), ..settled(name) }
+    };
+    let wait = |hosts| Plan { hosts, ..Plan::default() }.first_rejoin_wait();
+    assert_eq!(wait(vec![restarting("a"), restarting("b")]), Duration::ZERO);
+    assert_eq!(wait(vec![settled("a"), restarting("b")]), Duration::from_secs(35));
 }
 
 #[test]
