@@ -283,7 +283,9 @@ async fn a_dledger_leader_that_missed_a_revocation_never_honours_the_revoked_use
     // have missed the revocation (the deletion of `leaked`).
     let file = group.store(outdated).join("config/users.json");
     let old_file = fs::read(&file)?;
-    group.admin.call(&group.address(leader), delete_user("leaked")).await?;
+    group.admin.until_acknowledged(&group.address(leader), delete_user("leaked")).await;
+    // The leader and `outdated` suffice for the acknowledgement.
+    group.until_all_have(&["app:app-secret Topic:a"]).await;
     group.stop_replica(up_to_date).await;
     assert_eq!(group.send(leader, "app").await?, SUCCESS, "the other follower must have the longer commit log");
     group.stop_replica(outdated).await;
