@@ -2,6 +2,7 @@
 //! requests.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::watch;
 
@@ -9,7 +10,10 @@ use super::AccessTable;
 
 /// The current [`AccessTable`] of one broker. Clones share the cell.
 #[derive(Clone, Debug, Default)]
-pub struct SharedAccessTable(watch::Sender<Arc<AccessTable>>);
+pub struct SharedAccessTable {
+    table: watch::Sender<Arc<AccessTable>>,
+    generation: Arc<AtomicU64>,
+}
 
 impl SharedAccessTable {
     /// Creates a cell whose table has no users.
@@ -21,17 +25,24 @@ impl SharedAccessTable {
     /// Returns the current table.
     #[must_use]
     pub fn get(&self) -> Arc<AccessTable> {
-        Arc::clone(&self.0.borrow())
+        Arc::clone(&self.table.borrow())
+    }
+
+    /// Returns how many tables have been published. A later [`Self::get`] returns a table that is at least as new.
+    #[must_use]
+    pub fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
     }
 
     /// Replaces the table and notifies the subscribers.
     pub fn publish(&self, table: impl Into<Arc<AccessTable>>) {
-        self.0.send_replace(table.into());
+        self.table.send_replace(table.into());
+        self.generation.fetch_add(1, Ordering::Release);
     }
 
     /// Returns a receiver that is notified of each later table.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<Arc<AccessTable>> {
-        self.0.subscribe()
+        self.table.subscribe()
     }
 }

@@ -104,6 +104,7 @@ pub struct ReplySlot {
     original_header: Option<Box<ExtFields>>,
     is_from_local_proxy: bool,
     proxy_remote_credentials: Option<Arc<Credentials>>,
+    users_generation: Option<u64>,
 }
 
 /// How the request that a service has received relates to the one that its client has signed.
@@ -163,6 +164,7 @@ impl ReplySlot {
             original_header: None,
             is_from_local_proxy: false,
             proxy_remote_credentials: None,
+            users_generation: None,
         }
     }
 
@@ -292,6 +294,19 @@ impl ReplySlot {
     /// Keeps the request's header before it is changed. Only the first call has an effect.
     pub fn keep_original_header(&mut self, request: &Command) {
         self.original_header.get_or_insert_with(|| Box::new(request.ext.clone()));
+    }
+
+    /// Records that access control uses the broker's users of this generation, or newer ones.
+    #[doc(hidden)]
+    pub fn set_users_generation(&mut self, generation: u64) {
+        self.users_generation = Some(generation);
+    }
+
+    /// Returns `None` if the request was not checked against a broker's users.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn users_generation(&self) -> Option<u64> {
+        self.users_generation
     }
 
     /// Records that the request has the verified signature of this process's Proxy.

@@ -231,8 +231,9 @@ pub async fn start(
     let local_link = replication.spawn_all(store.view(), &users, peers.listener);
     let senders = ActorSenders { mailbox: requests, control, raft_events };
     let disk_percent = store.view().full_disk_percent();
+    let identity = config.identity.clone();
     Ok(StartedBroker {
-        handle: Handle::new(config.identity.clone(), senders, mailbox_limit(&config), &resources, users, disk_percent),
+        handle: Handle::new(identity, senders, mailbox_limit(&config), &resources, Arc::clone(&users), disk_percent),
         retained_messages: store.view().retained_messages(is_user_topic),
         registrations: resources.status.registration.subscribe(),
         online_status: resources.status.online.subscribe(),
@@ -241,7 +242,7 @@ pub async fn start(
         is_diverged: resources.status.is_diverged.subscribe(),
         local_link,
         replication_tasks: env.tasks,
-        join_handle: spawn_actor(Machine::new(store, core), resources),
+        join_handle: spawn_actor(Machine::new(store, core), resources, users),
     })
 }
 
@@ -276,9 +277,13 @@ fn is_user_topic(topic: &str) -> bool {
     !topic_name::is_system(topic) && !topic_name::is_lmq(topic)
 }
 
-fn spawn_actor(machine: Machine, resources: ActorResources) -> JoinHandle<Result<Exit, Panicked>> {
+fn spawn_actor(
+    machine: Machine,
+    resources: ActorResources,
+    users: Arc<UserService>,
+) -> JoinHandle<Result<Exit, Panicked>> {
     let (tasks, broker_label) = (resources.env.tasks.clone(), Arc::clone(&resources.broker_label));
-    tasks.spawn(TaskKind::BrokerActor, &broker_label, Actor::new(machine, resources).run())
+    tasks.spawn(TaskKind::BrokerActor, &broker_label, Actor::new(machine, resources, users).run())
 }
 
 /// Returns the capacity of the mailbox. It holds all sends, fetches and other requests that admission control lets in,

@@ -129,6 +129,10 @@ impl BrokerPolicy {
         })
     }
 
+    pub(super) fn users_generation(&self) -> u64 {
+        self.table.generation()
+    }
+
     /// Returns the broker's cluster, name and configured id.
     #[must_use]
     pub(crate) fn identity(&self) -> &BrokerIdentity {

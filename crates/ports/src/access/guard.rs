@@ -123,6 +123,9 @@ impl Guard {
             }
             return Ok(());
         }
+        if let Some(broker) = self.broker_policy() {
+            reply.set_users_generation(broker.users_generation());
+        }
         let session = self.sessions.get(connection);
         let allowed =
             self.decide(command, connection, &session).map_err(|denial| self.refuse(*denial, command, connection))?;

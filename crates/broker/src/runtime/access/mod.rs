@@ -13,7 +13,7 @@ pub(crate) mod role;
 mod slave;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use mqcontainer_auth::{Credentials, Secret};
@@ -62,6 +62,8 @@ pub(crate) struct UserService {
     /// The newest term in which this broker, as master, is known to have every acknowledged change of users and
     /// policies, or -1 if there is none. A term is a Raft term, a master epoch, or 0 for a configured master.
     users_complete_in_term: AtomicI64,
+    /// The generation of the table of users when `users_complete_in_term` was set. Older tables may lack a revocation.
+    complete_generation: AtomicU64,
     /// The address of this slave's master, once the slave has fetched the master's users or found that replication is
     /// unsupported, for example because the master runs Java.
     users_synced_with: watch::Sender<Option<String>>,
@@ -114,6 +116,7 @@ impl UserService {
             role_sources,
             session: watch::Sender::new(RoleSession::default()),
             users_complete_in_term: AtomicI64::new(-1),
+            complete_generation: AtomicU64::new(0),
             users_synced_with: watch::Sender::new(None),
         });
         service.spawn(Arc::clone(&service).run());
@@ -126,7 +129,11 @@ impl UserService {
     }
 
     /// Handles a request in a task of its own. Admission control limits the number of these tasks.
-    pub(crate) fn serve(self: &Arc<UserService>, Request { command, mut reply, connection }: Request) {
+    pub(crate) fn serve(self: &Arc<UserService>, request: Request) {
+        if let Err(error) = self.require_complete_users(&request) {
+            return request.reply.respond(error.to_response());
+        }
+        let Request { command, mut reply, connection } = request;
         let service = Arc::clone(self);
         self.spawn(async move {
             let result = match command.code {

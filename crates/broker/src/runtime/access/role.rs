@@ -205,6 +205,7 @@ impl UserService {
                 break;
             }
         }
+        self.complete_generation.store(self.context.table.generation(), Ordering::Release);
         self.users_complete_in_term.store(term, Ordering::Release);
         self.session.send_modify(|session| session.has_collected_users = true);
     }
@@ -216,8 +217,12 @@ impl UserService {
     }
 
     /// Returns whether the request must wait because it was authenticated against a user table that may be outdated.
-    /// Returns false for requests from other brokers, which the master must serve in order to come online.
     pub(crate) fn must_delay(&self, command: &Command) -> bool {
+        self.needs_complete_users(command) && self.is_collecting()
+    }
+
+    /// Returns false for requests from other brokers, which the master must serve in order to come online.
+    fn needs_complete_users(&self, command: &Command) -> bool {
         let Some(own_credentials) = self.context.credentials.as_ref().filter(|_| self.config.access.authenticates)
         else {
             return false;
@@ -226,8 +231,7 @@ impl UserService {
             self.context.container_credentials.iter().chain([own_credentials]).any(|known| known.access_key == key)
         };
         // Delayed requests may be reordered, so a relay waits before it sends any.
-        self.is_collecting()
-            && command.code != own::SYNC_USERS
+        command.code != own::SYNC_USERS
             && command
                 .ext
                 .get(ACCESS_KEY_FIELD)
@@ -238,17 +242,25 @@ impl UserService {
         self.leading_term().is_some_and(|term| term != self.users_complete_in_term.load(Ordering::Acquire))
     }
 
-    /// Holds a request until collecting has finished. If the users have not changed meanwhile, the request proceeds.
-    /// Otherwise it is refused as busy, so that the client's retry is checked against the new users.
+    /// Refuses a request that was authenticated against users that may lack a revocation, so that the client's retry is
+    /// checked against the new ones. Call this just before the request is handled: the election and the whole collecting
+    /// phase can pass between its authentication and that moment.
+    pub(crate) fn require_complete_users(&self, request: &Request) -> Result<(), Error> {
+        let is_outdated =
+            |generation| self.is_collecting() || generation < self.complete_generation.load(Ordering::Acquire);
+        if request.reply.users_generation().is_some_and(is_outdated) && self.needs_complete_users(&request.command) {
+            let reason = "this broker is receiving newer users and policies, try again".to_owned();
+            return Err(Error::Busy { reason });
+        }
+        Ok(())
+    }
+
+    /// Holds a request until collecting has finished, so that it can still be served if the users have not changed.
     pub(crate) fn delay(self: &Arc<UserService>, request: Request, proceed: impl FnOnce(Request) + Send + 'static) {
-        let (service, revision) = (Arc::clone(self), self.storage.snapshot().revision);
+        let service = Arc::clone(self);
         self.spawn(async move {
             service.wait_until_users_collected().await;
-            if service.storage.snapshot().revision == revision {
-                return proceed(request);
-            }
-            let reason = "this broker has just received newer users and policies, try again".to_owned();
-            request.reply.respond(Error::Busy { reason }.to_response());
+            proceed(request);
         });
     }
 

@@ -32,6 +32,7 @@ mod shutdown;
 mod time_slice;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashMap;
@@ -57,7 +58,7 @@ use crate::features::ha::replication::catch_up::CatchUpStatus;
 use crate::features::pull::long_poll::Pull;
 use crate::handlers::metrics::topic_group_count;
 use crate::messages::event::{Event, PullCompleted};
-use crate::runtime::access::group_view;
+use crate::runtime::access::{UserService, group_view};
 use crate::runtime::metrics_collector::SnapshotStart;
 use crate::tables::metadata::persistence::MetadataFile;
 use crate::tables::metadata::snapshot::TableSnapshot;
@@ -128,6 +129,7 @@ pub(crate) struct Actor {
 /// The I/O side of the actor: the runtime, client connections, other brokers and files.
 struct ActorHost {
     resources: ActorResources,
+    users: Arc<UserService>,
     /// For each pending request, the handle through which its response is sent.
     reply_slots: HashMap<RequestId, ReplySlot>,
     connections: HashMap<ConnectionId, Connection>,
@@ -172,7 +174,7 @@ struct InputBuffers {
 }
 
 impl Actor {
-    pub(crate) fn new(machine: Machine, resources: ActorResources) -> Actor {
+    pub(crate) fn new(machine: Machine, resources: ActorResources, users: Arc<UserService>) -> Actor {
         let published_log_state = resources.replication.log_state.borrow().clone();
         let published_catch_up_status = *resources.status.catch_up.borrow();
         let host = ActorHost {
@@ -187,6 +189,7 @@ impl Actor {
             snapshot_waiter: None,
             relay: relay::Relay::new(&machine.core, &resources),
             resources,
+            users,
             reply_slots: HashMap::new(),
             connections: HashMap::new(),
             backpressure: Backpressure::default(),
@@ -455,6 +458,9 @@ impl ActorHost {
     ) {
         if let Some(rejection) = self.stalled_send_rejection(&request, max_send_wait) {
             return request.reply.respond(rejection);
+        }
+        if let Err(error) = self.users.require_complete_users(&request) {
+            return request.reply.respond(error.to_response());
         }
         let id = RequestId(self.next_request_id);
         self.next_request_id += 1;
