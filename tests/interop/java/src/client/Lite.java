@@ -1,10 +1,13 @@
 import java.util.ArrayList;
 import java.util.List;
 import java.util.TreeSet;
+import java.util.concurrent.atomic.AtomicLong;
 import org.apache.rocketmq.client.consumer.DefaultLitePullConsumer;
 import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
 import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.common.message.MessageQueue;
+import org.apache.rocketmq.remoting.RPCHook;
+import org.apache.rocketmq.remoting.protocol.RemotingCommand;
 
 /** DefaultLitePullConsumer: subscribed, and with queues assigned by hand. */
 final class Lite {
@@ -15,8 +18,36 @@ final class Lite {
         s.add("lite.commit", Lite::commit);
     }
 
+    /**
+     * Observes a consumer's pulls. The client loses a seek that happens between two pulls, because the cancelled pull
+     * task can still take the new offset. A seek is safe while a pull waits at the end of the queue.
+     */
+    private static final class Pulls implements RPCHook {
+        private final AtomicLong lastOffset = new AtomicLong(-1);
+
+        @Override
+        public void doBeforeRequest(String address, RemotingCommand request) {
+            request.makeCustomHeaderToNet();
+            if (request.getExtFields() != null && request.getExtFields().containsKey("queueOffset")) {
+                lastOffset.set(Long.parseLong(request.getExtFields().get("queueOffset")));
+            }
+        }
+
+        @Override
+        public void doAfterResponse(String address, RemotingCommand request, RemotingCommand response) {
+        }
+
+        void awaitNextAt(Env env, long offset) throws Exception {
+            env.eventually("a pull at " + offset, 60, () -> lastOffset.compareAndSet(offset, -1));
+        }
+    }
+
     private static DefaultLitePullConsumer consumer(Env env, String group) {
-        DefaultLitePullConsumer consumer = new DefaultLitePullConsumer(group);
+        return consumer(env, group, null);
+    }
+
+    private static DefaultLitePullConsumer consumer(Env env, String group, RPCHook hook) {
+        DefaultLitePullConsumer consumer = new DefaultLitePullConsumer(group, hook);
         consumer.setNamesrvAddr(env.shared.namesrv);
         consumer.setInstanceName(env.unique("lite"));
         consumer.setClientIP("127.0.0.1");
@@ -51,17 +82,18 @@ final class Lite {
     private static void seek(Env env) throws Exception {
         String topic = env.topicOnOne("lite-seek", 1);
         env.sendMany(topic, "s", 20);
-        DefaultLitePullConsumer consumer = consumer(env, env.unique("g-seek"));
+        Pulls pulls = new Pulls();
+        DefaultLitePullConsumer consumer = consumer(env, env.unique("g-seek"), pulls);
         MessageQueue queue = env.queues(topic).get(0);
         consumer.assign(List.of(queue));
-        // Or the client may keep what its first pull brings.
-        consumer.pause(List.of(queue));
         consumer.start();
+        pulls.awaitNextAt(env, 20);
         consumer.seek(queue, 15);
-        consumer.resume(List.of(queue));
         env.equal("from 15", List.of("s15", "s16", "s17", "s18", "s19"), poll(env, consumer, 5));
+        pulls.awaitNextAt(env, 20);
         consumer.seekToBegin(queue);
         env.equal("from the beginning", "s0", poll(env, consumer, 20).get(0));
+        pulls.awaitNextAt(env, 20);
         consumer.seekToEnd(queue);
         env.equal("nothing at the end", List.of(), consumer.poll(500));
         env.sendMany(topic, "after", 1);
