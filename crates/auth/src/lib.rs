@@ -61,7 +61,7 @@ pub use scope::destination;
 pub use scope::{RecordScope, Selection};
 pub use scope::{possible_group_topic_pairs, require_topic_match};
 pub use secret::{Credentials, OldPassword, Secret};
-pub use shared::SharedAccessTable;
+pub use shared::{AccessTableOwner, SharedAccessTable};
 pub use signature::{ACCESS_KEY_FIELD, CODE_FIELD, SIGNATURE_FIELD};
 pub use signature::{AuthenticationError, Signature};
 pub use table::{AccessTable, Refusal, User, Verdict};

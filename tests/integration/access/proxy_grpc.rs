@@ -80,7 +80,7 @@ async fn first_status(client: &Client, method: &str, request: &[u8]) -> Status {
     call.next::<HeartbeatResponse>().await.unwrap().status.unwrap()
 }
 
-async fn send_to(client: &Client, topic: &str) -> Code {
+pub async fn send_to(client: &Client, topic: &str) -> Code {
     let messages = vec![Message { topic: Some(topic.into()), ..message("m") }];
     client.call_for_code("SendMessage", &SendMessageRequest { messages }).await
 }

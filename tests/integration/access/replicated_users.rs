@@ -5,19 +5,24 @@
 use std::cell::Cell;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use mqcontainer::Credentials;
 use mqcontainer::broker::ReplicaRole;
+use mqcontainer::protocol::codes::request::{AUTH_GET_ACL, AUTH_GET_USER};
 use mqcontainer::protocol::codes::response::{NO_PERMISSION, SUCCESS, SYSTEM_BUSY, SYSTEM_ERROR};
+use mqcontainer::proxy::api::Code;
 use tempfile::TempDir;
 
+use super::proxy_cluster::{CLOSED, Proxy};
+use super::proxy_grpc::send_to;
 use super::user_admin::{SECURITY, UserAdmin, create_user, delete_user, grant, revoke, update_user};
+use crate::support::requests::command;
 use crate::support::{
     NO_FAST_FAILURE, TestContainer, TestResult, broker_table, configuration, create_topic_command, free_port,
     only_on_master, send_command, until,
 };
-
-const ACCESS_CONTROL: &str = "authenticationEnabled = true\nauthorizationEnabled = true\n";
 
 /// The replicas of the broker `g`, and a container with their NameServer.
 struct Group {
@@ -26,6 +31,8 @@ struct Group {
     ports: Vec<u16>,
     /// The extra configuration lines of each replica.
     keys: Vec<String>,
+    /// The access control settings of the replicas that start from now on.
+    access_control: &'static str,
     running: Vec<Option<TestContainer>>,
     admin: UserAdmin,
 }
@@ -42,6 +49,7 @@ impl Group {
             namesrv_container: TestContainer::from_text(dir, &text, namesrv_ports, |env| env).await?,
             stores: TempDir::new()?,
             keys: (0..size).map(|number| keys(number, &ports)).collect(),
+            access_control: CLOSED,
             running: (0..size).map(|_| None).collect(),
             ports,
             admin: UserAdmin::container(),
@@ -57,9 +65,10 @@ impl Group {
         let text = format!(
             "[container]\nlistenPort = {admin}\nbindAddress = \"127.0.0.1\"\nnamesrvAddr = \"{}\"\n\
              [http]\nlisten = \"127.0.0.1:0\"\n{SECURITY}{}brokerIP1 = \"127.0.0.1\"\n\
-             mappedFileSizeCommitLog = \"1MiB\"\nstorePathRootDir = {store:?}\n{ACCESS_CONTROL}{NO_FAST_FAILURE}{}",
+             mappedFileSizeCommitLog = \"1MiB\"\nstorePathRootDir = {store:?}\n{}{NO_FAST_FAILURE}{}",
             self.namesrv_container.namesrv,
             broker_table("g", self.ports[number]),
+            self.access_control,
             self.keys[number]
         );
         let running = TestContainer::from_text(TempDir::new()?, &text, (admin, 0), |env| env).await?;
@@ -207,6 +216,40 @@ async fn changes_made_while_the_other_replica_was_down_are_merged() -> TestResul
     }
     group.start_replica(0).await?;
     group.until_all_have(&["app:app-secret Topic:b"]).await;
+    group.stop().await;
+    Ok(())
+}
+
+/// The broker is open, so only the Proxies check clients. The slave stays down, so the master gives up on it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_proxy_uses_the_users_of_a_master_that_still_waits_for_its_slave() -> TestResult<()> {
+    const WAIT_FOR_SLAVES: Duration = Duration::from_secs(5);
+    let mut group = Group::start(2, "", |number, _| configured_role(number, "ASYNC_MASTER")).await?;
+    group.create_users().await;
+    group.stop_replica(0).await;
+    group.stop_replica(1).await;
+    let (proxy, proxy_table) = Proxy::new(CLOSED);
+    group.access_control = "";
+    group.keys[0] += &proxy_table;
+
+    let started_at = Instant::now();
+    group.start_replica(0).await?;
+    let client = proxy.client_with(Some(Credentials::new("app", "app-secret"))).await;
+    let local_send = async {
+        until("the local Proxy accepts a send", || async { send_to(&client, "a").await == Code::Ok }).await;
+        started_at.elapsed()
+    };
+    // A Proxy in another process makes these requests.
+    let remote_lookup = async |lookup| {
+        UserAdmin::container().until_acknowledged(&group.address(0), lookup).await;
+        started_at.elapsed()
+    };
+    let (send, user, acl) = tokio::join!(
+        local_send,
+        remote_lookup(command(AUTH_GET_USER, &[("username", "app")])),
+        remote_lookup(command(AUTH_GET_ACL, &[("subject", "User:app")])),
+    );
+    assert!(send.min(user).min(acl) >= WAIT_FOR_SLAVES, "send after {send:?}, user after {user:?}, ACL after {acl:?}");
     group.stop().await;
     Ok(())
 }

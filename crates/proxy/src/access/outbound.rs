@@ -264,6 +264,8 @@ impl Access {
         local_broker: Option<&LocalBroker>,
     ) -> Option<Users> {
         match (local_broker, &client.remote_user) {
+            // A protected broker delays the request until its users are complete, but an open one would serve it.
+            (Some(broker), _) if broker.enforced_policy().is_none() && !broker.users.is_complete() => None,
             (Some(broker), _) => users_of(broker),
             (None, Some(remote_user)) if !client.identity.has_container_credentials => {
                 remote_user.cached_account(&master.name, self.clock.monotonic())

@@ -119,6 +119,7 @@ impl UserService {
             complete_generation: AtomicU64::new(0),
             users_synced_with: watch::Sender::new(None),
         });
+        service.context.table.set_owner(Arc::<UserService>::downgrade(&service));
         service.spawn(Arc::clone(&service).run());
         service
     }
