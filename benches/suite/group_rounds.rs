@@ -163,7 +163,7 @@ pub fn measure_kafka(
     let measure = || {
         let cluster = PeerCluster::kafka(fsync)?;
         cluster.create_groups(KAFKA_WARM_UP_GROUPS)?;
-        warm_up_jvms(suite, KAFKA, &cluster, if suite.options.smoke { 0 } else { WARM_UP_MESSAGES })?;
+        warm_up_jvms(suite, KAFKA, &cluster)?;
         let meter = CpuMeter::start(cluster.pids())?;
         for &scenario in scenarios {
             cluster.create_groups(scenario.count)?;
@@ -177,9 +177,10 @@ pub fn measure_kafka(
     }
 }
 
-/// Sends `messages_min` messages. Then repeats all loads until the JIT compilers are nearly done, or the whole warm-up
+/// Sends [`WARM_UP_MESSAGES`]. Then repeats all loads until the JIT compilers are nearly done, or the whole warm-up
 /// has taken `--warm-up-seconds`.
-pub fn warm_up_jvms(suite: &Suite, name: &str, groups: &dyn Groups, messages_min: u32) -> Result {
+pub fn warm_up_jvms(suite: &Suite, name: &str, groups: &dyn Groups) -> Result {
+    let messages_min = if suite.options.smoke { 0 } else { WARM_UP_MESSAGES };
     let started_at = Instant::now();
     // The first sends to cold JVMs can time out.
     wait_for("sends without failures", || {

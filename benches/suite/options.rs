@@ -39,7 +39,7 @@ pub struct Options {
     /// How long the part groups measures each idle cluster. The default is the period of a broker's registration
     #[arg(long, value_name = "SECONDS", default_value_t = 30.0, value_parser = parse_seconds)]
     pub idle_seconds: f64,
-    /// The time limit for warming up a cluster of JVMs in the parts groups and durable. Kafka gets a million messages
+    /// The time limit for warming up a cluster of JVMs in the parts groups and durable. It gets a million messages
     /// even if that takes longer
     #[arg(long, value_name = "SECONDS", default_value_t = 180.0, value_parser = parse_seconds)]
     pub warm_up_seconds: f64,

@@ -55,7 +55,7 @@ fn measure_java(suite: &Suite, scenarios: &[Scenario]) -> Result {
     for &scenario in scenarios.iter().filter(|scenario| scenario.count as usize <= count_max) {
         let Some(plan) = suite.java_plan() else { break };
         let cluster = scenario.plan(plan, Replication::Dledger).start()?;
-        warm_up_jvms(suite, JAVA, &cluster, 0)?;
+        warm_up_jvms(suite, JAVA, &cluster)?;
         let meter = CpuMeter::start(cluster.pids())?;
         scenario.prepare(&cluster)?;
         measure_all_rounds(suite, scenario, &cluster, &suite.column(JAVA))?;
