@@ -32,9 +32,9 @@ use std::time::Instant;
 
 use harness::machine;
 use options::Options;
-use parts::{PARTS, Part, regression, sustained};
+use parts::{PARTS, Part, durable, regression, sustained};
 use results::{Results, Row, Run};
-use steal::{ATTEMPTS_MAX, Decision, STEAL_PERCENT_MAX};
+use steal::{ATTEMPTS_MAX, Decision, STEAL_PERCENT_MAX, STEAL_PERCENT_MAX_WITH_FSYNCS};
 use suite::{Recorded, Suite};
 use verdicts::Verdicts;
 
@@ -108,18 +108,23 @@ fn run_until_undisturbed(
     revision: &str,
     summary: &mut String,
 ) -> Result<Option<(Run, Vec<Row>)>> {
+    let percent_max = if part.name == durable::NAME { STEAL_PERCENT_MAX_WITH_FSYNCS } else { STEAL_PERCENT_MAX };
     for attempt in 1.. {
         let (run, rows) = run_part(suite, part, revision)?;
         *summary += &format!("{:<14}{:>5.1} min, steal {:.1}%\n", part.name, run.minutes, run.steal_percent);
         summary.extend(run.failures.iter().map(|failure| format!("    FAILED: {failure}\n")));
         // A smoke test saves nothing, so steal does not matter.
-        let decision = if suite.options.smoke { Decision::Publish } else { steal::decide(run.steal_percent, attempt) };
+        let decision = if suite.options.smoke {
+            Decision::Publish
+        } else {
+            steal::decide(run.steal_percent, percent_max, attempt)
+        };
         let consequence = match decision {
             Decision::Publish => return Ok(Some((run, rows))),
             Decision::Repeat => "repeating the part".to_owned(),
             Decision::GiveUp => format!("giving up after {ATTEMPTS_MAX} attempts; run `{}` again later", part.name),
         };
-        let line = format!("    DISCARDED: steal exceeded {STEAL_PERCENT_MAX}%; {consequence}\n");
+        let line = format!("    DISCARDED: steal exceeded {percent_max}%; {consequence}\n");
         eprint!("{line}");
         *summary += &line;
         suite.retry_broken_servers();

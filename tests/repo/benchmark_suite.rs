@@ -14,19 +14,25 @@ use comparison::{BLOCKS_FOR_INTERVAL, Comparison, Regression, Verdict, geometric
 use cpu_time::CpuTime;
 use proptest::prelude::RngExt;
 use proptest::test_runner::{RngAlgorithm, TestRng};
-use steal::{ATTEMPTS_MAX, Decision, decide};
+use steal::{ATTEMPTS_MAX, Decision, STEAL_PERCENT_MAX, STEAL_PERCENT_MAX_WITH_FSYNCS, decide};
 
 #[test]
 fn a_run_with_at_most_five_percent_of_steal_is_published() {
-    assert_eq!(decide(0.0, 1), Decision::Publish);
-    assert_eq!(decide(5.0, 1), Decision::Publish);
-    assert_eq!(decide(5.0, ATTEMPTS_MAX), Decision::Publish);
+    assert_eq!(decide(0.0, STEAL_PERCENT_MAX, 1), Decision::Publish);
+    assert_eq!(decide(5.0, STEAL_PERCENT_MAX, 1), Decision::Publish);
+    assert_eq!(decide(5.0, STEAL_PERCENT_MAX, ATTEMPTS_MAX), Decision::Publish);
 }
 
 #[test]
 fn a_run_with_more_steal_is_repeated_and_then_given_up() {
-    let decisions: Vec<Decision> = (1..=ATTEMPTS_MAX).map(|attempt| decide(5.1, attempt)).collect();
+    let decisions: Vec<Decision> = (1..=ATTEMPTS_MAX).map(|attempt| decide(5.1, STEAL_PERCENT_MAX, attempt)).collect();
     assert_eq!(decisions, [Decision::Repeat, Decision::Repeat, Decision::GiveUp]);
+}
+
+#[test]
+fn a_load_with_fsyncs_may_have_ten_percent_of_steal() {
+    assert_eq!(decide(10.0, STEAL_PERCENT_MAX_WITH_FSYNCS, 1), Decision::Publish);
+    assert_eq!(decide(10.1, STEAL_PERCENT_MAX_WITH_FSYNCS, 1), Decision::Repeat);
 }
 
 /// The number of simulated comparisons in each test.

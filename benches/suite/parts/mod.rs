@@ -6,7 +6,7 @@ mod colocation;
 mod consume;
 mod consumers;
 pub mod curve;
-mod durable;
+pub mod durable;
 mod everyday;
 mod groups;
 mod hosts;
