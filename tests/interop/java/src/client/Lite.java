@@ -19,16 +19,18 @@ final class Lite {
     }
 
     /**
-     * Observes a consumer's pulls. The client loses a seek that happens between two pulls, because the cancelled pull
-     * task can still take the new offset. A seek is safe while a pull waits at the end of the queue.
+     * Observes a consumer's pulls. The client can lose a seek that happens between two pulls: the interrupted pull task
+     * takes the new offset, or closes the connection. A seek is safe while a pull waits at the end of the queue.
      */
     private static final class Pulls implements RPCHook {
         private final AtomicLong lastOffset = new AtomicLong(-1);
+        private volatile Thread puller;
 
         @Override
         public void doBeforeRequest(String address, RemotingCommand request) {
             request.makeCustomHeaderToNet();
             if (request.getExtFields() != null && request.getExtFields().containsKey("queueOffset")) {
+                puller = Thread.currentThread();
                 lastOffset.set(Long.parseLong(request.getExtFields().get("queueOffset")));
             }
         }
@@ -39,6 +41,7 @@ final class Lite {
 
         void awaitNextAt(Env env, long offset) throws Exception {
             env.eventually("a pull at " + offset, 60, () -> lastOffset.compareAndSet(offset, -1));
+            env.eventually("that pull waits", 60, () -> puller.getState() == Thread.State.TIMED_WAITING);
         }
     }
 
