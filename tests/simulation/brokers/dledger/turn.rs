@@ -259,8 +259,10 @@ impl RunningBroker {
         let (was_leader, mut effects) = (self.is_leader(), TurnEffects::new(self));
         self.requests_waiting = 0;
         self.machine.turn(now, DAY, &mut self.inputs, &mut effects);
-        // A member diverges if it would have to truncate committed data, which must never happen.
-        effects.failed = match self.machine.core.ha.divergence_reason() {
+        // A member diverges if it would have to truncate committed data, which must never happen. It also reports that
+        // while a disk error prevents the quarantine of an uncommitted tail, but then keeps the tail and tries again.
+        let divergence = self.machine.core.ha.divergence_reason().filter(|it| !it.contains("cannot quarantine"));
+        effects.failed = match divergence {
             Some(reason) => Some(Failure { reason: reason.to_owned(), lost_committed_data: true }),
             None => self.machine.take_failure().map(|reason| Failure { reason, lost_committed_data: false }),
         };
