@@ -12,7 +12,7 @@ use std::time::Duration;
 use mqcontainer_auth::{ACCESS_KEY_FIELD, AccessTableOwner};
 use mqcontainer_config::Role;
 use mqcontainer_env::mailbox::oneshot;
-use mqcontainer_protocol::codes::{own, request};
+use mqcontainer_protocol::codes::own;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::ids::BrokerId;
 use mqcontainer_protocol::raft::MemberId;
@@ -223,17 +223,15 @@ impl UserService {
 
     /// Returns false for requests from other brokers, which the master must serve in order to come online.
     fn needs_complete_users(&self, command: &Command) -> bool {
-        let Some(own_credentials) = &self.context.credentials else { return false };
-        // A Proxy in another process checks its clients against these responses, even if this broker checks no one.
-        if matches!(command.code, request::AUTH_GET_USER | request::AUTH_GET_ACL) {
-            return true;
-        }
+        let Some(own_credentials) = self.context.credentials.as_ref().filter(|_| self.config.access.authenticates)
+        else {
+            return false;
+        };
         let is_broker_key = |key: &str| {
             self.context.container_credentials.iter().chain([own_credentials]).any(|known| known.access_key == key)
         };
         // Delayed requests may be reordered, so a relay waits before it sends any.
-        self.config.access.authenticates
-            && command.code != own::SYNC_USERS
+        command.code != own::SYNC_USERS
             && command
                 .ext
                 .get(ACCESS_KEY_FIELD)
