@@ -152,7 +152,9 @@ pub(crate) fn repair(corrupt: &[u8], position: PhysicalOffset) -> Replacement {
     let likely_magic = if stored_magic == MAGIC_V2.to_be_bytes() { MAGIC_V2 } else { MAGIC_V1 };
     for magic in [likely_magic, MAGIC_V1, MAGIC_V2] {
         write_field(&mut bytes, 4, &magic.to_be_bytes());
-        if len_if_framing_valid(&bytes, position).is_some() || repair_bit_flip(&mut bytes, position) {
+        // If more is damaged, as by a zeroed sector, a changed length can fit by chance and span several records.
+        let may_be_one_bit = bytes == corrupt;
+        if len_if_framing_valid(&bytes, position).is_some() || may_be_one_bit && repair_bit_flip(&mut bytes, position) {
             return fix_crc_or_mark_lost(bytes, position);
         }
     }
