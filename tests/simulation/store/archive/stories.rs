@@ -378,6 +378,38 @@ fn a_new_leader_deletes_the_expired_objects_that_it_had_left_to_its_predecessor(
 }
 
 #[test]
+fn a_former_leader_deletes_its_upload_that_expired_without_a_manifest() {
+    let simulation = pair(true);
+    simulation.world().set_retention("a", Some(LONG_RETENTION));
+    simulation.pass(CLEANING_INTERVAL_MILLIS);
+    fill_files(&simulation);
+    let network = simulation.world().network.clone();
+    network.state().scripted_outcomes.insert("manifests/", Outcome::FailsBeforeEffect);
+    while !network.state().scripted_outcomes.is_empty() {
+        let mut world = simulation.world();
+        world.now += CLEANING_INTERVAL_MILLIS;
+        let now = world.clocks();
+        world.members[LEADER].finish_jobs(now);
+        let Some(step) = world.advance_step(LEADER) else { continue };
+        drop(world);
+        simulation.run_step(step);
+    }
+    assert!(simulation.names("manifests").is_empty() && !simulation.names("data").is_empty());
+
+    // The purge lets the file leave the log during the outage, so the manifest is never written.
+    network.state().is_bucket_down = true;
+    simulation.world().purge("a");
+    fill_files(&simulation);
+    simulation.world().purge("a");
+    simulation.world().flush_leader();
+    (0..3).for_each(|_| _ = simulation.pass(FILE_RESERVED_MILLIS + 1));
+    assert!(simulation.world().members[LEADER].log_start > Some(PhysicalOffset(0)));
+    simulation.world().promote(FOLLOWER);
+    network.state().is_bucket_down = false;
+    simulation.heal_and_check(&ForeignObjects::new());
+}
+
+#[test]
 fn a_switch_to_a_bucket_leaves_nothing_of_an_interrupted_upload_in_the_directory() {
     let mut interrupted_count = 0;
     for fatal_change in 0..30 {

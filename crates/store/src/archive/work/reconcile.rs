@@ -120,7 +120,10 @@ impl Work<'_> {
         self.delete_abandoned_in_directory(&objects)?;
         self.delete_abandoned(objects.names_in_backend(), &listing.manifests)?;
         let interrupted = self.worker.upload.interrupted.as_ref().map(|upload| upload.name);
-        self.archive.knowledge.lock().state.unfinished.retain(|name| Some(*name) == interrupted);
+        // No other replica knows an upload without a manifest, so this one must delete it if it expires in that state.
+        let catalog = self.archive.catalog();
+        let is_unlisted = |name: &UploadName| catalog.uploads.contains_key(name) && !listing.manifests.contains(name);
+        self.archive.knowledge.lock().state.unfinished.retain(|name| Some(*name) == interrupted || is_unlisted(name));
         self.save_state()
     }
 
