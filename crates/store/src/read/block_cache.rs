@@ -18,7 +18,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use memmap2::MmapMut;
+use memmap2::{MmapMut, MmapOptions};
 use mqcontainer_protocol::ids::PhysicalOffset;
 use parking_lot::Mutex;
 
@@ -96,8 +96,9 @@ impl Block {
             return Some(block);
         }
         let allocated = PROCESS_BYTES.fetch_add(len, Ordering::Relaxed);
+        // The whole block is about to be written, and populating it at once is cheaper than a fault for each page.
         if allocated + len <= PROCESS_BYTES_MAX
-            && let Ok(bytes) = MmapMut::map_anon(len)
+            && let Ok(bytes) = MmapOptions::new().len(len).populate().map_anon()
         {
             return Some(Block { start, bytes });
         }
