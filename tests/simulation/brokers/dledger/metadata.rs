@@ -129,6 +129,7 @@ impl World {
 
     pub(super) fn on_metadata_change_response(&mut self, name: &str, number: u64, response: &Command) {
         if response.code != response::SUCCESS {
+            self.metadata.histories.entry(name.to_owned()).or_default().fail(number);
             return self.coverage.record("metadata changes not acknowledged");
         }
         self.trace(|| format!("{name} change {number} is acknowledged"));
