@@ -5,6 +5,8 @@
 //! copies that of another broker. Before a broker discards data, it saves a copy in quarantine, the store's
 //! `set-aside` directory.
 
+use mqcontainer::store::MessageLookup;
+
 use super::foreign_store::relocate;
 use super::*;
 use crate::brokers::load::AcknowledgedMessage;
@@ -80,8 +82,9 @@ impl World {
         let Some(running) = &self.members[member].running else { return Vec::new() };
         let view = running.machine.store.view();
         let holds = |message: &&AcknowledgedMessage| {
-            let record = view.record_at(PhysicalOffset(message.physical_offset), ReadMode::Blocking).ok().flatten();
-            record.is_some_and(|record| contains_body(&record, &message.body))
+            // The offset may be from another log. `record_at` would report damage if no record starts there.
+            let lookup = view.message_in_log_at(PhysicalOffset(message.physical_offset), ReadMode::Blocking);
+            matches!(lookup, Ok(MessageLookup::Found(record)) if contains_body(&record, &message.body))
         };
         self.load
             .ever_acknowledged
