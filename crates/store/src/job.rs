@@ -300,8 +300,7 @@ impl Job {
             }
             Work::Recheck => {
                 let mut effects = RepairEffects::default();
-                let saved = shared.checksummed_file.save_ranges(log, disk);
-                let result = saved.and_then(|()| shared.repair_target().recheck(disk, &mut effects));
+                let result = shared.repair_target().recheck(disk, &mut effects);
                 effects.has_sync_failed = result.is_err() && log.has_sync_failed();
                 WorkResult::Recheck { effects, result }
             }

@@ -116,11 +116,12 @@ impl Shared {
     }
 
     pub(super) fn repair_target(&self) -> RepairTarget<'_> {
-        let Shared { options, index, tombstones, deleted_topics, .. } = self;
+        let Shared { options, index, checksummed_file, tombstones, deleted_topics, .. } = self;
         RepairTarget {
             options,
             reader: self.log_reader(),
             index,
+            checksummed_file,
             tombstones,
             deleted_topics,
             lite_deletions: OnceCell::new(),

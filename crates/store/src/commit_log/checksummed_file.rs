@@ -138,8 +138,7 @@ impl ChecksummedFile {
         self.save(log, disk, checkpoint)
     }
 
-    /// Like `save`, between two checkpoints. Call this before findings are saved: after a power failure, a record that is
-    /// no longer known to have a checksum would pass its recheck.
+    /// Like `save`, between two checkpoints.
     pub(crate) fn save_ranges(&self, log: &CommitLog, disk: &dyn Disk) -> Result<(), Error> {
         let saved = self.saved.lock().clone();
         let checkpoint = Checkpoint {

@@ -217,7 +217,7 @@ impl<'a> Comparison<'a> {
         let padding = (rest.len() == BLANK_SIZE).then(|| start + bytes.len() as i64..log.file_end(start));
         let padding = padding.unwrap_or_default();
         log.damage.remove_within(padding.clone());
-        log.damage.save(self.disk, &store.lost_messages())?;
+        self.target.save_findings(self.disk)?;
         let old_bytes = scanner::read(log, start, range.end, (bytes.len() - rest.len()).max(BLANK_SIZE))?;
         set_aside::keep(self.disk, &store.root, start, "replaced", &old_bytes)?;
         if let Piece::Record(damaged) = local

@@ -33,6 +33,7 @@ use std::sync::Arc;
 use mqcontainer_env::Disk;
 use mqcontainer_protocol::ids::PhysicalOffset;
 
+use super::commit_log::checksummed_file::ChecksummedFile;
 use super::consume_queue::deleted_topics::DeletedTopics;
 use super::consume_queue::queue::Queue;
 use super::consume_queue::table::QueueFile;
@@ -51,6 +52,7 @@ pub(super) struct RepairTarget<'a> {
     pub(super) options: &'a Options,
     pub(super) reader: LogReader<'a>,
     pub(super) index: &'a Index,
+    pub(super) checksummed_file: &'a ChecksummedFile,
     pub(super) tombstones: &'a Tombstones,
     pub(super) deleted_topics: &'a DeletedTopics,
     /// The position of the newest deletion of each lite topic or parent topic. It is read when it is first needed.
@@ -58,6 +60,14 @@ pub(super) struct RepairTarget<'a> {
 }
 
 impl RepairTarget<'_> {
+    /// Saves the list of damage, after the ranges that are known to have checksums. After a crash, a damaged record that
+    /// is no longer known to have a checksum would pass its recheck, and be delivered.
+    fn save_findings(&self, disk: &dyn Disk) -> Result<(), Error> {
+        let log = self.reader.log;
+        self.checksummed_file.save_ranges(log, disk)?;
+        log.damage.save(disk, &self.options.store.lost_messages())
+    }
+
     /// Takes the next step for the unreadable log files, the damaged queue files and the index. Each logs its failure, and
     /// stays listed for a retry.
     pub(super) fn examine_faults(&self, disk: &dyn Disk) {

@@ -199,7 +199,7 @@ impl RepairTarget<'_> {
             return Ok(());
         }
         // A blank must not outlast the finding that makes readers wait at it.
-        self.reader.log.damage.save(disk, &self.options.store.lost_messages())?;
+        self.save_findings(disk)?;
         queues.replace_file(disk, queue, start, &entries)?;
         queues.files.faults.count_rebuild();
         tracing::warn!(path = %queues.path_of(queue, start).display(), offsets = ?search.offsets,

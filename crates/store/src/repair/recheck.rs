@@ -22,7 +22,7 @@ impl RepairTarget<'_> {
         // A finding that cannot be read must not hold up the others.
         let results: Vec<_> =
             damage.to_check().iter().map(|finding| self.recheck_finding(finding, disk, effects)).collect();
-        damage.save(disk, &self.options.store.lost_messages())?;
+        self.save_findings(disk)?;
         results.into_iter().collect()
     }
 
