@@ -8,7 +8,7 @@ use mqcontainer::store::{AppendError, DamageStatus, Event, ReadError, ReadMode, 
 use crate::disk::Crash;
 use crate::runner;
 use crate::store::corrupt_master::connect;
-use crate::store::corruption::{log_file, missing_messages};
+use crate::store::corruption::{delete_all_derived_files, log_file, missing_messages};
 use crate::store::log_repair::{BODY_AT, QUEUE_ID_AT, QUEUE_OFFSET_AT, flip_bit, overwrite, rebuild};
 use crate::store::replication::check_replica;
 use crate::store::world::{World, options, path};
@@ -180,6 +180,74 @@ fn the_offsets_of_unidentified_records_are_not_assigned_again_before_the_repair(
         assert_whole(damaged, healthy);
         assert_eq!(damaged.append_one("t0", 0, 1).unwrap().queue_offset.0, 10);
     }
+}
+
+#[test]
+fn zeros_that_reach_into_the_next_record_do_not_merge_the_two() {
+    let master = &mut REPLICATED.open();
+    let start = master.append_one("t0", 0, 10).unwrap().end.0;
+    let next = master.append_one("t0", 0, 10).unwrap().end.0;
+    // After the zeros, an empty body and a topic of 512 bytes would lead from `start` to the next record's properties.
+    let properties_length_at = start + BODY_AT + 2 + 512;
+    master.append_one("t0", 0, (properties_length_at - next - BODY_AT - 3) as usize).unwrap();
+    (0..3).for_each(|_| drop(master.append_one("t0", 0, BODY_BYTES).unwrap()));
+    master.run_until_idle();
+    let healthy = &REPLICATED.slave_of(master);
+    master.stop();
+    overwrite(master, start + SYS_FLAG_AT, &[0; 512]);
+    delete_all_derived_files(master);
+    master.open();
+    repair(master, healthy);
+    assert_whole(master, healthy);
+}
+
+#[test]
+fn a_repaired_message_is_found_by_its_key() {
+    for is_index_written in [false, true] {
+        let master = &mut REPLICATED.master();
+        let healthy = &REPLICATED.slave_of(master);
+        let start = master.model[4].physical_offset;
+        overwrite(master, start, &vec![0; (master.model[5].end - start) as usize]);
+        rebuild(master);
+        if is_index_written {
+            master.stop();
+            master.open();
+        }
+        repair(master, healthy);
+        master.check_keys();
+    }
+}
+
+#[test]
+fn a_crash_does_not_hide_that_a_repaired_record_has_a_checksum() {
+    let master = &CHECKSUMMED.master();
+    let slave = &mut CHECKSUMMED.slave_of(master);
+    let zero_properties = |world: &World| {
+        let start = world.model[4].physical_offset + TOPIC_END_AT + 3;
+        overwrite(world, start, &vec![0; (world.model[4].end - start) as usize]);
+    };
+    // The slave has saved no ranges, so it learns only from the repair that this record has a checksum.
+    slave.crash(Crash::Process);
+    slave.disk.paths().iter().filter(|file| **file == path("checksummed")).for_each(|it| slave.disk.delete_durably(it));
+    zero_properties(slave);
+    delete_all_derived_files(slave);
+    slave.open();
+    slave.run_until_idle();
+    let copy = master.view().inspect_log(PhysicalOffset(0)..PhysicalOffset(i64::MAX)).unwrap().unwrap();
+    slave.store().compare(copy, 0);
+    slave.collect_jobs();
+    while !slave.pending_jobs.is_empty() {
+        slave.run_job(0);
+    }
+    assert_eq!(slave.view().damage_status().repaired, 1);
+
+    slave.crash(Crash::Process);
+    zero_properties(slave);
+    slave.open();
+    slave.run_until_idle();
+    assert!(read(slave, "t0", 4).is_err_and(|error| error.is_awaiting_repair()));
+    repair(slave, master);
+    assert_whole(slave, master);
 }
 
 #[test]

@@ -25,10 +25,13 @@ pub(super) struct Rebuild {
 }
 
 impl Index {
-    /// Requests a rebuild of the keys from `position` on, and returns the error for a query.
+    /// Requests a rebuild of the keys from `position` on, and returns the error for a query. A rebuild that has passed
+    /// the position goes back to it.
     pub(crate) fn report_damage(&self, position: PhysicalOffset, reason: &dyn Display) -> Error {
         let mut state = self.state.lock();
-        if state.rebuild.is_none() {
+        if let Some(rebuild) = state.rebuild.as_mut().filter(|rebuild| position < rebuild.next) {
+            *rebuild = Rebuild { next: position, has_dropped_files: false, ..*rebuild };
+        } else if state.rebuild.is_none() {
             tracing::warn!(dir = %self.dir.display(), %position, %reason,
                 "the index is incomplete or damaged; queries by key fail while it is rebuilt from the commit log");
             let last = state.pending.last().map_or(PhysicalOffset(-1), |key| key.physical_offset);
@@ -117,7 +120,9 @@ impl Index {
     pub(crate) fn lacks(&self, hash: i32, position: PhysicalOffset) -> Result<bool, Error> {
         let files: Vec<IndexFile> = {
             let state = self.state.lock();
-            if state.rebuild.is_some() || state.pending.first().is_some_and(|key| key.physical_offset <= position) {
+            let first_pending = state.pending.partition_point(|key| key.physical_offset < position);
+            let mut pending = state.pending[first_pending..].iter().take_while(|key| key.physical_offset == position);
+            if state.rebuild.is_some_and(|rebuild| rebuild.next <= position) || pending.any(|key| key.hash == hash) {
                 return Ok(false);
             }
             let covers = |file: &IndexFile| {

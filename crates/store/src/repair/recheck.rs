@@ -96,6 +96,10 @@ impl RepairTarget<'_> {
             if record.topic == topic_name::TOPIC_TOMBSTONES {
                 self.tombstones.add(record, log.start());
             }
+            // The index may have been built while the record was damaged. Its failure must not hold up the consumers.
+            if let Err(error) = self.check_keys(record) {
+                tracing::warn!(%error, position = %record.physical_offset, "cannot check the index for a repaired message, so a query by key may miss it; run mqcontainer broker verify");
+            }
         }
         match finding.kind {
             DamageKind::Gap => self.follows_a_message(record),
