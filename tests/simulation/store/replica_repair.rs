@@ -202,6 +202,23 @@ fn zeros_that_reach_into_the_next_record_do_not_merge_the_two() {
 }
 
 #[test]
+fn readers_wait_at_the_first_messages_of_a_queue_after_a_second_replay() {
+    let master = &mut REPLICATED.master();
+    let healthy = &REPLICATED.slave_of(master);
+    overwrite(master, 0, &vec![0; master.model[1].end as usize]);
+    rebuild(master);
+    master.stop();
+    master.open();
+    master.crash(Crash::Process);
+    // The replay starts at 0 again, so only the queue's leading blanks are loaded.
+    master.disk.delete_durably(&path("checkpoint"));
+    master.open();
+    assert!(read(master, "t0", 0).is_err_and(|error| error.is_awaiting_repair()));
+    repair(master, healthy);
+    assert_whole(master, healthy);
+}
+
+#[test]
 fn a_repaired_message_is_found_by_its_key() {
     for is_index_written in [false, true] {
         let master = &mut REPLICATED.master();

@@ -492,10 +492,11 @@ impl QueueTable {
             return Ok(None);
         }
         let mut reader = EntryReader::new(self, queue);
-        let Some(entry) = reader.read_blocking(first_message)? else { return Ok(None) };
+        // During recovery, a queue has only its blanks if the replay has yet to add its first message.
+        let damage_end =
+            reader.read_blocking(first_message)?.map_or(PhysicalOffset(i64::MAX), |entry| entry.physical_offset);
         let oldest = queue.first_file_start().unwrap_or_else(|| queue.written_end());
-        let lowest =
-            oldest.max(first_message - damage.missing_entries_max(&(PhysicalOffset(0)..entry.physical_offset)));
+        let lowest = oldest.max(first_message - damage.missing_entries_max(&(PhysicalOffset(0)..damage_end)));
         let mut first = first_message;
         while first > lowest && reader.read_blocking(first - 1)?.is_some_and(|entry| entry.is_blank()) {
             first -= 1;
