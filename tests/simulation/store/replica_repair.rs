@@ -11,7 +11,7 @@ use crate::store::corrupt_master::connect;
 use crate::store::corruption::{delete_all_derived_files, log_file, missing_messages};
 use crate::store::log_repair::{BODY_AT, QUEUE_ID_AT, QUEUE_OFFSET_AT, flip_bit, overwrite, rebuild};
 use crate::store::replication::check_replica;
-use crate::store::world::{World, options, path};
+use crate::store::world::{LOG_FILE_BYTES, World, options, path};
 use crate::support::rng::SeededRng;
 
 const BODY_BYTES: usize = 200;
@@ -87,6 +87,10 @@ fn assert_whole(world: &mut World, source: &World) {
     assert_eq!(world.view().findings(), []);
     assert_eq!(missing_messages(world, false), [0; 0]);
     assert!(world.disk.content(&log_file(0)) == source.disk.content(&log_file(0)));
+}
+
+fn forget_checksummed_ranges(world: &World) {
+    world.disk.paths().iter().filter(|file| **file == path("checksummed")).for_each(|it| world.disk.delete_durably(it));
 }
 
 /// Returns the number of messages that one read of queue 0 gets.
@@ -236,6 +240,26 @@ fn a_repaired_message_is_found_by_its_key() {
 }
 
 #[test]
+fn a_damaged_checksum_is_suspected_after_other_damage() {
+    let master = &CHECKSUMMED.master();
+    let first_of_second_file = master.model.iter().position(|it| it.physical_offset >= LOG_FILE_BYTES as i64).unwrap();
+    for message in [4, first_of_second_file] {
+        let slave = &mut CHECKSUMMED.slave_of(master);
+        slave.crash(Crash::Process);
+        forget_checksummed_ranges(slave);
+        let (previous, record) = (&master.model[message - 1], &master.model[message]);
+        overwrite(slave, previous.physical_offset, &vec![0; (previous.end - previous.physical_offset) as usize]);
+        // This byte is in the name of the checksum's property.
+        let at = record.end as u64 - 15;
+        slave.disk.flip_bit(&log_file(at - at % LOG_FILE_BYTES), (at % LOG_FILE_BYTES) as usize, 0);
+        rebuild(slave);
+        assert!(slave.view().findings().iter().any(|it| it.range.start.0 == record.physical_offset), "{message}");
+        repair(slave, master);
+        assert_whole(slave, master);
+    }
+}
+
+#[test]
 fn a_crash_does_not_hide_that_a_repaired_record_has_a_checksum() {
     let master = &CHECKSUMMED.master();
     let slave = &mut CHECKSUMMED.slave_of(master);
@@ -245,7 +269,7 @@ fn a_crash_does_not_hide_that_a_repaired_record_has_a_checksum() {
     };
     // The slave has saved no ranges, so it learns only from the repair that this record has a checksum.
     slave.crash(Crash::Process);
-    slave.disk.paths().iter().filter(|file| **file == path("checksummed")).for_each(|it| slave.disk.delete_durably(it));
+    forget_checksummed_ranges(slave);
     zero_properties(slave);
     delete_all_derived_files(slave);
     slave.open();

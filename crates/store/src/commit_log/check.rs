@@ -132,7 +132,7 @@ impl CommitLog {
             // Either the record is damaged, or its master was the first not to write checksums.
             found
                 if (found == Checksum::Mismatch || may_have_lost_checksum(record))
-                    && self.checksummed.covers(position + -1) =>
+                    && self.may_follow_checksum(position) =>
             {
                 DamagedRange::new(DamageKind::Suspect, range)
             }
@@ -144,8 +144,14 @@ impl CommitLog {
 
     /// Continues a range of checksummed records across the end-of-file blank at `position`.
     pub(crate) fn examine_blank(&self, position: PhysicalOffset) {
-        if self.checksummed.covers(position + -1) {
+        if self.may_follow_checksum(position) {
             self.checksummed.add(position..self.file_end(position));
         }
+    }
+
+    /// Returns whether the record before `position` has a checksum, or is damaged in a log that has checksums.
+    fn may_follow_checksum(&self, position: PhysicalOffset) -> bool {
+        let previous = position + -1;
+        self.checksummed.covers(previous) || self.damage.at(previous).is_some() && !self.checksummed.is_empty()
     }
 }
