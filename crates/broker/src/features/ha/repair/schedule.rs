@@ -85,6 +85,8 @@ struct Search {
     /// The position up to which each replica has been compared.
     compared: BTreeMap<String, PhysicalOffset>,
     has_conflict: bool,
+    /// Whether the replicas are being asked a second time, because a repair has left the finding listed.
+    is_repeated: bool,
     ask_again_at: Option<Moment>,
     unchecked_since: Option<Moment>,
 }
@@ -192,6 +194,12 @@ impl Schedule {
             {
                 steps.push(Step::Dismiss(finding.id));
             } else if !finding.is_skipped && (have_all_answered || is_overdue) {
+                // A record may have been damaged again between its repair and its check.
+                if finding.is_confirmed && !search.is_repeated {
+                    search.restart();
+                    search.is_repeated = true;
+                    continue;
+                }
                 steps.push(Step::Skip(finding.clone()));
             }
             // A gap can span most of the log, so only a restart or a verification searches it again.

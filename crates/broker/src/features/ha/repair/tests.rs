@@ -1,7 +1,7 @@
 use mqcontainer_protocol::body::log_copy::Digest;
 use mqcontainer_protocol::body::verify::{VerifyAction, VerifyRequest, VerifyState};
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
-use mqcontainer_store::{DamageKind, DamageStatus, DamagedRange};
+use mqcontainer_store::{Compared, DamageKind, DamageStatus, DamagedRange};
 
 use super::scans::InspectedWindow;
 use super::schedule::{Fetched, Schedule, Situation, Step};
@@ -50,6 +50,28 @@ fn readers_wait_only_for_replicas_that_have_not_answered() {
     for replicas in [&["empty"][..], &[], &["empty", "hung"], &["hung", "hung too"]] {
         assert!((30..40).contains(&seconds_until_skipped(replicas)), "{replicas:?}");
     }
+}
+
+#[test]
+fn the_replicas_are_asked_once_more_if_a_repaired_record_is_still_damaged() {
+    let mut findings = [DamagedRange::new(DamageKind::Corrupt, PhysicalOffset(100)..PhysicalOffset(200))];
+    let mut schedule = Schedule::default();
+    let now = Moment(1);
+    let mut asked = Vec::new();
+    loop {
+        match schedule.next_steps(&situation(now, &findings)).remove(0) {
+            Step::FindReplicas => schedule.on_replicas_found(now, ["a", "b"].map(String::from).into_iter()),
+            Step::Fetch { replica, .. } if asked.len() < 10 => {
+                asked.push(replica);
+                findings[0].is_confirmed = true;
+                let compared = Compared { next: PhysicalOffset(200), conflicts: Vec::new() };
+                schedule.on_fetched(now, &Fetched::Compared(compared));
+            }
+            Step::Skip(_) => break,
+            step => panic!("{step:?}"),
+        }
+    }
+    assert_eq!(asked, ["a", "b", "a", "b"]);
 }
 
 #[test]
