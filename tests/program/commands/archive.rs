@@ -401,20 +401,27 @@ fn a_restore_warns_about_messages_that_will_expire_and_can_keep_them() -> TestRe
     let process = site.start()?;
     site.shell.ok("topic create bulk --retention 1s");
     site.shell.ok("topic create t --queues 1");
-    site.shell.ok("send t 1");
-    site.await_archive(&[("t", 1)]);
+    // A topic's settings reach the bucket after its first upload, and before the next one.
+    for count in 1..=2 {
+        site.shell.ok(&format!("send t {count}"));
+        site.await_archive(&[("t", count)]);
+    }
     process.stop()?;
     site.lose_disk()?;
 
     site.edit_config("\"30d\"", "\"1s\"")?;
     let started = Instant::now();
-    while !site.run("archive restore --dry-run").stderr.contains("all messages of topic t of a are older than") {
-        assert!(started.elapsed() < DEADLINE, "timed out waiting for the warning");
+    loop {
+        let planned = site.run("archive restore --dry-run");
+        if planned.stderr.contains("all messages of topic t of a are older than") {
+            break;
+        }
+        assert!(started.elapsed() < DEADLINE, "timed out waiting for the warning: {planned:?}");
         std::thread::sleep(Duration::from_millis(100));
     }
     let restored = site.run("archive restore --yes --retention 7d");
     assert!(!restored.stderr.contains("topic t of a are older"), "{restored:?}");
-    assert_eq!(site.messages()?, ["0:1"]);
+    assert_eq!(site.messages()?, ["0:1", "1:2"]);
     Ok(())
 }
 
