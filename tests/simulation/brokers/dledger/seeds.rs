@@ -37,12 +37,12 @@ impl RareBug {
 const RARE_BUGS: [RareBug; 8] = [
     RareBug { bug: Bug::IgnoreDiskFailure, scenario_seed: 12, first_schedule_seed: 2 },
     RareBug { bug: Bug::RespondBeforeCommit, scenario_seed: 21, first_schedule_seed: 11 },
-    RareBug { bug: Bug::SkipQueueEndsQuery, scenario_seed: 126, first_schedule_seed: 629 },
-    RareBug { bug: Bug::RestartQueueAtZero, scenario_seed: 147, first_schedule_seed: 201 },
-    RareBug { bug: Bug::VoteDespiteLogLoss, scenario_seed: 49, first_schedule_seed: 0 },
+    RareBug { bug: Bug::SkipQueueEndsQuery, scenario_seed: 126, first_schedule_seed: 632 },
+    RareBug { bug: Bug::RestartQueueAtZero, scenario_seed: 147, first_schedule_seed: 250 },
+    RareBug { bug: Bug::VoteDespiteLogLoss, scenario_seed: 49, first_schedule_seed: 8 },
     RareBug { bug: Bug::ReadyAtOnce, scenario_seed: 49, first_schedule_seed: 0 },
     RareBug { bug: Bug::TrustWallClock, scenario_seed: 91, first_schedule_seed: 86 },
-    RareBug { bug: Bug::AcceptSendBeforeTurn, scenario_seed: 104, first_schedule_seed: 26 },
+    RareBug { bug: Bug::AcceptSendBeforeTurn, scenario_seed: 104, first_schedule_seed: 28 },
 ];
 
 #[test]
