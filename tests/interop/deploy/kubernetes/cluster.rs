@@ -67,8 +67,9 @@ impl Cluster {
     pub fn extract_chart(&self, revision: &str) -> String {
         let archive = self.host.shared().join("chart.tar");
         run(Command::new("git").args(["archive", revision, CHART, "-o"]).arg(archive).current_dir(repository_path("")));
-        self.exec("cd /shared; tar -xf chart.tar").ok();
-        format!("/shared/{CHART}")
+        let dir = format!("/shared/chart-{revision}");
+        self.exec(&format!("mkdir -p {dir}; tar -xf /shared/chart.tar -C {dir}")).ok();
+        format!("{dir}/{CHART}")
     }
 
     /// Runs `mqcontainer secure`, which creates the missing files in `/shared/secrets`, and stores all files in the

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::cluster::{Cluster, NAMESRV};
+use super::cluster::{COLOCATED, Cluster, NAMESRV, TIMEOUT};
 use super::load::Load;
 use super::readiness::ReadinessWatch;
 use crate::deploy::clients::{ClientSettings, RemotingClient};
@@ -11,6 +11,9 @@ use crate::deploy::host::PROGRAM;
 /// Until pod 1 is replaced, broker-f has only its replica in pod 4, which must become ready for the rollout to begin.
 const GROWTH: &str =
     "--set 'pods=5,extraBrokers.broker-d={3,4,0},extraBrokers.broker-e={4,3,2},extraBrokers.broker-f={1,0,4}'";
+
+/// The revision of 0.1.3, the last release whose chart has no `extraBrokers`.
+const WITHOUT_GROWTH: &str = "cf6bc774";
 
 #[test]
 fn the_last_release_grows_to_five_pods_and_six_brokers_without_losing_a_message() {
@@ -56,6 +59,10 @@ fn refuse_to_abandon_data(cluster: &Cluster) {
     let container_ids = cluster.container_ids();
     cluster.upgrade("--set pods=4").expect(1, "has a replica in pod 4");
     cluster.upgrade("--set 'extraBrokers.broker-d={0,1,2}'").expect(1, "would abandon the messages of broker-d");
+    // The image of that release is not loaded, so the chart's check runs in the current one.
+    let older = format!("{} --set image.tag={}", cluster.extract_chart(WITHOUT_GROWTH), env!("CARGO_PKG_VERSION"));
+    let downgrade = cluster.exec(&format!("helm upgrade mq {older} {COLOCATED} {TIMEOUT}"));
+    downgrade.expect(1, "this chart is too old, and would abandon the messages of broker-d");
     cluster.roll_back(1).expect(1, "would abandon the messages of broker-d");
     assert_eq!(cluster.container_ids(), container_ids);
 }
