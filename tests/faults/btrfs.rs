@@ -12,7 +12,7 @@ fn sync_flush_causes_a_warning_until_its_remedy_is_applied() -> TestResult<()> {
         skip("needs root and mkfs.btrfs");
         return Ok(());
     }
-    run_isolated("faults::btrfs::sync_flush_causes_a_warning_until_its_remedy_is_applied", || {
+    run_isolated(|| {
         run_script("ip link set lo up")?;
         let mut cluster = Cluster::builder(Mode::MasterSlave).hosts(1).build();
         let host = cluster.host_mut("a");

@@ -10,15 +10,13 @@ use crate::support::{TestClient, TestResult, get, until};
 /// A send then succeeds only after the remaining slave has connected to the new master.
 const TWO_COPIES: &str = "[defaults]\ninSyncReplicas = 2\nminInSyncReplicas = 2";
 
-fn with_dns(test: &str, body: impl AsyncFnOnce(NameService) -> TestResult<()>) -> TestResult<()> {
-    run_isolated(&format!("faults::dns::{test}"), || {
-        tokio::runtime::Runtime::new()?.block_on(body(NameService::start()?))
-    })
+fn with_dns(body: impl AsyncFnOnce(NameService) -> TestResult<()>) -> TestResult<()> {
+    run_isolated(|| tokio::runtime::Runtime::new()?.block_on(body(NameService::start()?)))
 }
 
 #[test]
 fn controller_mode_fails_over_while_lookups_fail() -> TestResult<()> {
-    with_dns("controller_mode_fails_over_while_lookups_fail", async |dns| {
+    with_dns(async |dns| {
         let cluster = Cluster::builder(Mode::Controller).host_names(&dns).proxies().settings(TWO_COPIES).start();
         fail_over_and_move(cluster, &dns, DnsCondition::Failing).await
     })
@@ -26,7 +24,7 @@ fn controller_mode_fails_over_while_lookups_fail() -> TestResult<()> {
 
 #[test]
 fn dledger_fails_over_while_lookups_hang() -> TestResult<()> {
-    with_dns("dledger_fails_over_while_lookups_hang", async |dns| {
+    with_dns(async |dns| {
         let cluster = Cluster::builder(Mode::Dledger).host_names(&dns).proxies().start();
         fail_over_and_move(cluster, &dns, DnsCondition::Silent).await
     })
@@ -64,7 +62,7 @@ async fn fail_over_and_move(mut cluster: Cluster, dns: &NameService, outage: Dns
 /// The NameServer and the Controller have a host of their own, so no replica's configuration names another replica.
 #[test]
 fn replicas_resolve_each_other_before_they_need_to() -> TestResult<()> {
-    with_dns("replicas_resolve_each_other_before_they_need_to", async |dns| {
+    with_dns(async |dns| {
         let mut cluster = Cluster::builder(Mode::Controller).hosts(4).host_names(&dns).settings(TWO_COPIES).build();
         cluster.edit("namesrv.hosts = ['d']\ncontroller.hosts = ['d']\ndefaults.hosts = ['a', 'b', 'c']");
         cluster.edit(&format!("defaults.controllerAddr = '{}'", cluster.host("d").address("controller.listenPort")));
@@ -94,7 +92,7 @@ fn replicas_resolve_each_other_before_they_need_to() -> TestResult<()> {
 
 #[test]
 fn a_command_waits_for_a_slow_lookup_and_names_a_failed_one() -> TestResult<()> {
-    with_dns("a_command_waits_for_a_slow_lookup_and_names_a_failed_one", async |dns| {
+    with_dns(async |dns| {
         let cluster = Cluster::builder(Mode::MasterSlave).hosts(1).host_names(&dns).start();
         // This is longer than the timeout of a connection.
         dns.set_condition(DnsCondition::Slow(Duration::from_millis(3100)));

@@ -37,8 +37,8 @@ impl Scale {
     }
 }
 
-fn isolated(test: &str, scenario: impl AsyncFnOnce() -> TestResult<()>) -> TestResult<()> {
-    run_isolated(&format!("faults::shared_disk::{test}"), || {
+fn isolated(scenario: impl AsyncFnOnce() -> TestResult<()>) -> TestResult<()> {
+    run_isolated(|| {
         run_script("ip link set lo up")?;
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?.block_on(scenario())
     })
@@ -111,7 +111,7 @@ async fn update_config(client: &TestClient, broker: &str, properties: &'static s
 
 #[test]
 fn one_of_eight_brokers_fills_the_disk_and_the_others_pay_nothing() -> TestResult<()> {
-    isolated("one_of_eight_brokers_fills_the_disk_and_the_others_pay_nothing", async || {
+    isolated(async || {
         let host = Host::start(8, LARGE, |_| Ok(())).await?;
         // Each quiet broker has more than two files, so it could delete some.
         let mut quiet_count = 25;
@@ -192,7 +192,7 @@ async fn assert_use_and_share_are_shown(host: &Host) -> TestResult<()> {
 
 #[test]
 fn an_archive_directory_counts_towards_the_share_of_its_broker() -> TestResult<()> {
-    isolated("an_archive_directory_counts_towards_the_share_of_its_broker", async || {
+    isolated(async || {
         let host = Host::start(2, SMALL, |_| Ok(())).await?;
         host.create_archived_topic();
         for _ in 0..100 {
@@ -215,7 +215,7 @@ fn an_archive_directory_counts_towards_the_share_of_its_broker() -> TestResult<(
 
 #[test]
 fn an_archive_leaves_the_rest_of_a_shared_archive_disk_to_its_neighbor() -> TestResult<()> {
-    isolated("an_archive_leaves_the_rest_of_a_shared_archive_disk_to_its_neighbor", async || {
+    isolated(async || {
         let archives = tempfile::tempdir()?;
         disk::mount(archives.path(), "10m")?;
         let host = Host::start(2, SMALL, |stores| {

@@ -39,7 +39,7 @@ fn assert_update_reaches_target(conf: &Path, target: &Path) -> TestResult<()> {
 
 #[test]
 fn an_updated_configuration_file_keeps_its_links_owner_mode_and_mount() -> TestResult<()> {
-    run_isolated("faults::unusual_files::an_updated_configuration_file_keeps_its_links_owner_mode_and_mount", || {
+    run_isolated(|| {
         run("ip", &["link", "set", "lo", "up"])?;
         let dir = tempfile::tempdir()?;
         let [target, symbolic, hard, mounted] =
@@ -66,26 +66,23 @@ fn an_updated_configuration_file_keeps_its_links_owner_mode_and_mount() -> TestR
 
 #[test]
 fn a_configuration_file_that_is_overwritten_on_a_full_disk_keeps_its_content() -> TestResult<()> {
-    run_isolated(
-        "faults::unusual_files::a_configuration_file_that_is_overwritten_on_a_full_disk_keeps_its_content",
-        || {
-            let dir = tempfile::tempdir()?;
-            disk::mount(dir.path(), "1m")?;
-            let (conf, before) = (dir.path().join("a.conf"), "a".repeat(4095));
-            fs::write(&conf, &before)?;
-            // A file with a second link is overwritten in place.
-            fs::hard_link(&conf, dir.path().join("link"))?;
-            assert!(SystemDisk.rewrite_operator_file(&conf, &vec![b'b'; 2 << 20]).is_err());
-            assert!(fs::read_to_string(&conf)? == before, "the old content must be restored");
-            Ok(())
-        },
-    )
+    run_isolated(|| {
+        let dir = tempfile::tempdir()?;
+        disk::mount(dir.path(), "1m")?;
+        let (conf, before) = (dir.path().join("a.conf"), "a".repeat(4095));
+        fs::write(&conf, &before)?;
+        // A file with a second link is overwritten in place.
+        fs::hard_link(&conf, dir.path().join("link"))?;
+        assert!(SystemDisk.rewrite_operator_file(&conf, &vec![b'b'; 2 << 20]).is_err());
+        assert!(fs::read_to_string(&conf)? == before, "the old content must be restored");
+        Ok(())
+    })
 }
 
 /// Linking across two mounts fails as it does on a file system without hard links.
 #[test]
 fn a_file_and_its_backup_are_replaced_where_no_hard_link_can_be_made() -> TestResult<()> {
-    run_isolated("faults::unusual_files::a_file_and_its_backup_are_replaced_where_no_hard_link_can_be_made", || {
+    run_isolated(|| {
         let (dir, other_mount) = (tempfile::tempdir()?, tempfile::tempdir()?);
         disk::mount(other_mount.path(), "1m")?;
         let (file, backup) = (dir.path().join("topics.json"), other_mount.path().join("topics.json.bak"));

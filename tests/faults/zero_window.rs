@@ -33,7 +33,7 @@ fn on_file_system(format: &str, test: impl FnOnce(&mut Broker) -> TestResult<()>
         skip(&format!("needs root, xfs_io and mkfs.{format}"));
         return Ok(());
     }
-    run_isolated(std::thread::current().name().ok_or("the test has no name")?, || {
+    run_isolated(|| {
         run_script("ip link set lo up")?;
         let mut cluster = Cluster::builder(Mode::MasterSlave).hosts(1).settings(SETTINGS).build();
         let dir = cluster.host("a").data_dir.display().to_string();

@@ -10,7 +10,7 @@ use crate::support::{TestClient, TestResult, java_conf, until};
 
 #[test]
 fn a_broker_registers_with_the_replacement() -> TestResult<()> {
-    run_isolated("interop::vanished_host::a_broker_registers_with_the_replacement", || {
+    run_isolated(|| {
         let dir = tempfile::tempdir()?;
         let hosts_file = HostsFile::mount(dir.path())?;
         let start = |name: &str, text: String| -> TestResult<Process> {

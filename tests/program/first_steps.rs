@@ -104,10 +104,10 @@ fn follow(page: &str) -> TestResult<()> {
 
 #[test]
 fn the_readme_works() -> TestResult<()> {
-    run_isolated("program::first_steps::the_readme_works", || follow("README.md"))
+    run_isolated(|| follow("README.md"))
 }
 
 #[test]
 fn the_quick_start_works() -> TestResult<()> {
-    run_isolated("program::first_steps::the_quick_start_works", || follow("docs/getting-started/quick-start.md"))
+    run_isolated(|| follow("docs/getting-started/quick-start.md"))
 }

@@ -17,9 +17,9 @@ const UNSHARE_FLAGS: [&str; 5] = ["--net", "--pid", "--fork", "--kill-child", "-
 /// Additional `unshare` flags for users who are not root.
 const USER_NAMESPACE_FLAGS: [&str; 2] = ["--user", "--map-root-user"];
 
-/// Runs `body` in new namespaces. `test` must be the full name of the calling test. The test is skipped if the machine
-/// does not allow namespaces or lacks `unshare` or `ip`.
-pub fn run_isolated(test: &str, body: impl FnOnce() -> TestResult<()>) -> TestResult<()> {
+/// Runs `body` in new namespaces. The test is skipped if the machine does not allow namespaces or lacks `unshare` or
+/// `ip`.
+pub fn run_isolated(body: impl FnOnce() -> TestResult<()>) -> TestResult<()> {
     if is_isolated() {
         return body();
     }
@@ -27,6 +27,9 @@ pub fn run_isolated(test: &str, body: impl FnOnce() -> TestResult<()>) -> TestRe
         skip("needs `unshare`, `ip`, and permission to create network namespaces with TUN interfaces");
         return Ok(());
     };
+    // The harness names a test's thread after the test.
+    let thread = std::thread::current();
+    let test = thread.name().ok_or("the test has no name")?;
     let output = command
         .arg(std::env::current_exe()?)
         .args(["--exact", test, "--nocapture"])
@@ -34,7 +37,7 @@ pub fn run_isolated(test: &str, body: impl FnOnce() -> TestResult<()>) -> TestRe
         .output()?;
     let stdout = String::from_utf8_lossy(&output.stdout);
     println!("{stdout}{}", String::from_utf8_lossy(&output.stderr));
-    // Check the count as well, because a wrong test name would run no test and still succeed.
+    // Check the count as well, because the name of any other thread would run no test and still succeed.
     let passed = output.status.success() && stdout.contains(" 1 passed");
     if passed { Ok(()) } else { Err(format!("{test}: {}", output.status).into()) }
 }

@@ -54,16 +54,12 @@ enum Victim {
 
 #[test]
 fn sync_flush_keeps_what_both_acknowledged() -> TestResult<()> {
-    namespaces::run_isolated("faults::cluster::faults::sync_flush_keeps_what_both_acknowledged", || {
-        faults_under_load("SYNC_FLUSH")
-    })
+    namespaces::run_isolated(|| faults_under_load("SYNC_FLUSH"))
 }
 
 #[test]
 fn async_flush_keeps_what_both_acknowledged() -> TestResult<()> {
-    namespaces::run_isolated("faults::cluster::faults::async_flush_keeps_what_both_acknowledged", || {
-        faults_under_load("ASYNC_FLUSH")
-    })
+    namespaces::run_isolated(|| faults_under_load("ASYNC_FLUSH"))
 }
 
 fn faults_under_load(flush: &str) -> TestResult<()> {

@@ -27,7 +27,7 @@ const DEFAULTS: &str = "cleanResourceInterval = 500\n";
 
 #[test]
 fn log_and_data_fill_one_disk() -> TestResult<()> {
-    namespaces::run_isolated("faults::hostile::full_disk::log_and_data_fill_one_disk", || {
+    namespaces::run_isolated(|| {
         assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status()?.success());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(fill_disk_then_free_space())
@@ -137,7 +137,7 @@ async fn keep_reading(broker: &str, oldest: &[String], pull_count: &Cell<usize>)
 
 #[test]
 fn the_banner_names_the_key_that_lets_sends_through() -> TestResult<()> {
-    namespaces::run_isolated(std::thread::current().name().ok_or("the test has no name")?, || {
+    namespaces::run_isolated(|| {
         let dir = tempfile::tempdir()?;
         let disk = dir.path().display();
         namespaces::run_script(&format!(

@@ -16,9 +16,7 @@ const GROUPS: [(&str, u16); 2] = [("raft", 10_911), ("elected", 10_921)];
 
 #[test]
 fn pods_find_each_other_after_their_names_appear_and_change() -> TestResult<()> {
-    run_isolated("faults::hosts::host_names::pods_find_each_other_after_their_names_appear_and_change", || {
-        tokio::runtime::Runtime::new()?.block_on(start_and_replace_a_pod())
-    })
+    run_isolated(|| tokio::runtime::Runtime::new()?.block_on(start_and_replace_a_pod()))
 }
 
 async fn start_and_replace_a_pod() -> TestResult<()> {

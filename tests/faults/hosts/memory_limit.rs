@@ -71,7 +71,7 @@ fn mixed_overload_stays_within_the_limit() -> TestResult<()> {
     if !has_open_files(2 * UNFINISHED_FRAMES as u64) {
         return Ok(());
     }
-    run_isolated("faults::hosts::memory_limit::mixed_overload_stays_within_the_limit", || {
+    run_isolated(|| {
         let dir = tempfile::tempdir()?;
         let process = start(dir.path(), LIMIT)?;
         tokio::runtime::Runtime::new()?.block_on(async {
@@ -113,7 +113,7 @@ fn mixed_overload_stays_within_the_limit() -> TestResult<()> {
 
 #[test]
 fn topics_are_not_created_near_the_limit() -> TestResult<()> {
-    run_isolated("faults::hosts::memory_limit::topics_are_not_created_near_the_limit", || {
+    run_isolated(|| {
         let dir = tempfile::tempdir()?;
         let _process = start(dir.path(), 1 << 20)?;
         tokio::runtime::Runtime::new()?.block_on(async {

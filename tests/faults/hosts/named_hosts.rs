@@ -28,9 +28,7 @@ hosts = ['b']
 
 #[test]
 fn a_command_acts_on_the_host_that_it_names() -> TestResult<()> {
-    run_isolated("faults::hosts::named_hosts::a_command_acts_on_the_host_that_it_names", || {
-        tokio::runtime::Runtime::new()?.block_on(async { name_hosts(&Network::create(0, 2)?) })
-    })
+    run_isolated(|| tokio::runtime::Runtime::new()?.block_on(async { name_hosts(&Network::create(0, 2)?) }))
 }
 
 fn name_hosts(network: &Network) -> TestResult<()> {

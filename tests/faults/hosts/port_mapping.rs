@@ -31,9 +31,7 @@ const PUBLISHED_OFFSET: u16 = 10_000;
 
 #[test]
 fn inside_and_outside_clients_follow_a_failover() -> TestResult<()> {
-    run_isolated("faults::hosts::port_mapping::inside_and_outside_clients_follow_a_failover", || {
-        tokio::runtime::Runtime::new()?.block_on(follow_a_failover())
-    })
+    run_isolated(|| tokio::runtime::Runtime::new()?.block_on(follow_a_failover()))
 }
 
 async fn follow_a_failover() -> TestResult<()> {

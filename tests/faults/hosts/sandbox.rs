@@ -20,8 +20,8 @@ const BROKER: &str = "[[broker]]\nbrokerName = \"b\"\nlistenPort = 10911\n";
 
 /// Runs `body` in namespaces with a loopback interface. It gets a directory with a `container.toml` for a NameServer
 /// and one broker.
-fn in_sandbox(test: &str, body: impl AsyncFnOnce(&Path) -> TestResult<()>) -> TestResult<()> {
-    run_isolated(&format!("faults::hosts::sandbox::{test}"), || {
+fn in_sandbox(body: impl AsyncFnOnce(&Path) -> TestResult<()>) -> TestResult<()> {
+    run_isolated(|| {
         let dir = TempDir::new()?;
         fs::write(dir.path().join("container.toml"), format!("[namesrv]\n{DEFAULTS}{BROKER}"))?;
         run_script("ip link set lo up")?;
@@ -48,7 +48,7 @@ fn children(parent: u32) -> Vec<u32> {
 
 #[test]
 fn as_pid_1_on_a_read_only_root_it_serves_reaps_and_stops() -> TestResult<()> {
-    in_sandbox("as_pid_1_on_a_read_only_root_it_serves_reaps_and_stops", async |dir| {
+    in_sandbox(async |dir| {
         // Only the working directory stays writable. `sleep` becomes a child that mqcontainer has not started.
         let script = r#"mount --bind "$PWD" "$PWD"; cd "$PWD"
             for target in $(findmnt -rno TARGET); do
@@ -73,7 +73,7 @@ fn as_pid_1_on_a_read_only_root_it_serves_reaps_and_stops() -> TestResult<()> {
 
 #[test]
 fn a_volume_is_reopened_under_a_new_host_name() -> TestResult<()> {
-    in_sandbox("a_volume_is_reopened_under_a_new_host_name", async |dir| {
+    in_sandbox(async |dir| {
         let mqbroker = |host_name: &str, keys: &str| {
             fs::write(dir.join("b.conf"), format!("mappedFileSizeCommitLog=16777216\n{keys}")).unwrap();
             let script = format!("hostname {host_name}; exec \"$MQ\" mqbroker -c b.conf");
@@ -97,7 +97,7 @@ fn a_volume_is_reopened_under_a_new_host_name() -> TestResult<()> {
 
 #[test]
 fn threads_and_memory_budgets_follow_the_cgroup() -> TestResult<()> {
-    in_sandbox("threads_and_memory_budgets_follow_the_cgroup", async |dir| {
+    in_sandbox(async |dir| {
         let text = "[container.limits]\noutbound_bytes = \"200MiB\"\n[namesrv]\n";
         fs::write(dir.join("container.toml"), text)?;
         // Each script writes the files of one setup: cgroup v2, cgroup v1, or no limit.
@@ -133,7 +133,7 @@ fn threads_and_memory_budgets_follow_the_cgroup() -> TestResult<()> {
 
 #[test]
 fn an_unwritable_directory_is_reported_with_its_remedy() -> TestResult<()> {
-    in_sandbox("an_unwritable_directory_is_reported_with_its_remedy", async |dir| {
+    in_sandbox(async |dir| {
         let check = |text: &str, setup: &str, expected: &str| {
             fs::write(dir.join("container.toml"), text).unwrap();
             let script = format!("{setup}; exec unshare --user --map-user=3000 --map-group=3000 \"$MQ\"");
@@ -155,7 +155,7 @@ fn an_unwritable_directory_is_reported_with_its_remedy() -> TestResult<()> {
 
 #[test]
 fn the_default_address_needs_neither_a_route_nor_ipv4() -> TestResult<()> {
-    in_sandbox("the_default_address_needs_neither_a_route_nor_ipv4", async |dir| {
+    in_sandbox(async |dir| {
         const WARNING: &str = "no address other than loopback";
         let check = || Exited::run(&mut shell(dir, "\"$MQ\" check"), b"");
         assert!(check().expect(0, WARNING).contains("127.0.0.1:10911"));
@@ -175,7 +175,7 @@ fn the_default_address_needs_neither_a_route_nor_ipv4() -> TestResult<()> {
 
 #[test]
 fn a_time_zone_that_is_not_installed_is_reported() -> TestResult<()> {
-    in_sandbox("a_time_zone_that_is_not_installed_is_reported", async |dir| {
+    in_sandbox(async |dir| {
         let warns = |zone: &str| {
             let exited = Exited::run(shell(dir, "\"$MQ\" check").env("TZ", zone), b"");
             assert_eq!(exited.code, 0, "{exited:#?}");
@@ -192,7 +192,7 @@ fn a_time_zone_that_is_not_installed_is_reported() -> TestResult<()> {
 
 #[test]
 fn a_start_beyond_loopback_without_authentication_warns() -> TestResult<()> {
-    in_sandbox("a_start_beyond_loopback_without_authentication_warns", async |dir| {
+    in_sandbox(async |dir| {
         let warns = |arguments: &str, banner: &str| -> TestResult<bool> {
             let mut command = shell(dir, &format!("exec \"$MQ\" {arguments} 2>stderr.log"));
             Process::start_until_output(command.env("RUST_LOG", "warn"), banner)?.0.stop()?;

@@ -140,9 +140,7 @@ fn placement_findings(hosts: [&str; 2]) -> TestResult<Vec<String>> {
 
 #[test]
 fn doctor_warns_of_replicas_in_one_process_or_on_one_host_unless_the_cluster_is_on_loopback() -> TestResult<()> {
-    const NAME: &str = "faults::moves::diagnosis::\
-                        doctor_warns_of_replicas_in_one_process_or_on_one_host_unless_the_cluster_is_on_loopback";
-    run_isolated(NAME, || {
+    run_isolated(|| {
         run_script("ip link set lo up; ip address add 198.18.0.1/32 dev lo; ip address add 198.18.0.2/32 dev lo")?;
         let one_process = "all 2 replicas of b run in one process, so they fail together";
         let one_host = "all 2 replicas of a run on the host 198.18.0.1, so they fail together";

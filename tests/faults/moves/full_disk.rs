@@ -32,7 +32,7 @@ fn check_isolated(mode: Mode, remedy: Remedy) -> TestResult<()> {
 }
 
 fn run_in_namespace(test: impl Future<Output = TestResult<()>>) -> TestResult<()> {
-    run_isolated(std::thread::current().name().ok_or("the test has no name")?, || {
+    run_isolated(|| {
         run_script("ip link set lo up")?;
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?.block_on(test)
     })

@@ -145,10 +145,10 @@ fn check_mixed_faults(mode: Mode) -> TestResult<()> {
 
 #[test]
 fn in_controller_mode() -> TestResult<()> {
-    run_isolated("faults::stale_routes::mixed_faults::in_controller_mode", || check_mixed_faults(Mode::Controller))
+    run_isolated(|| check_mixed_faults(Mode::Controller))
 }
 
 #[test]
 fn in_dledger_mode() -> TestResult<()> {
-    run_isolated("faults::stale_routes::mixed_faults::in_dledger_mode", || check_mixed_faults(Mode::Dledger))
+    run_isolated(|| check_mixed_faults(Mode::Dledger))
 }

@@ -36,8 +36,7 @@ struct Host {
 /// Runs the calling test in new namespaces.
 fn on_new_host(test: impl FnOnce(&Host) -> TestResult<()>) -> TestResult<()> {
     // The harness names a test's thread after the test.
-    let name = std::thread::current().name().ok_or("the test has no name")?.to_owned();
-    run_isolated(&name, || {
+    run_isolated(|| {
         Exited::run(Command::new("ip").args(["link", "set", "lo", "up"]), b"").ok();
         let host = Host { home: tempfile::tempdir()? };
         mount_passwd(host.home.path(), host.home.path())?;

@@ -53,7 +53,7 @@ fn processes() -> TestResult<()> {
         ("master-stop", FaultKind::Stopped, false),
         ("master-suspend", FaultKind::Suspended, false),
     ];
-    namespaces::run_isolated("faults::cluster::controlled::processes", || faults_under_load(&faults))
+    namespaces::run_isolated(|| faults_under_load(&faults))
 }
 
 /// The master's network links are blocked in one or both directions.
@@ -65,7 +65,7 @@ fn network() -> TestResult<()> {
         ("master-deaf", FaultKind::InboundBlocked, false),
         ("master-and-controller-isolation", FaultKind::Isolated, true),
     ];
-    namespaces::run_isolated("faults::cluster::controlled::network", || faults_under_load(&faults))
+    namespaces::run_isolated(|| faults_under_load(&faults))
 }
 
 fn faults_under_load(fault_types: &[Fault]) -> TestResult<()> {

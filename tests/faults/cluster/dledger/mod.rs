@@ -102,16 +102,12 @@ impl Fault {
 
 #[test]
 fn processes_and_network() -> TestResult<()> {
-    namespaces::run_isolated("faults::cluster::dledger::processes_and_network", || {
-        faults_under_load(&PROCESS_AND_NETWORK_FAULTS, |_| Ok(()))
-    })
+    namespaces::run_isolated(|| faults_under_load(&PROCESS_AND_NETWORK_FAULTS, |_| Ok(())))
 }
 
 #[test]
 fn full_disks() -> TestResult<()> {
-    namespaces::run_isolated("faults::cluster::dledger::full_disks", || {
-        faults_under_load(&[Fault::DiskFull], |dir| disk::mount(dir, "512m"))
-    })
+    namespaces::run_isolated(|| faults_under_load(&[Fault::DiskFull], |dir| disk::mount(dir, "512m")))
 }
 
 fn faults_under_load(kinds: &[Fault], prepare_store_dir: impl Fn(&Path) -> TestResult<()>) -> TestResult<()> {

@@ -47,7 +47,7 @@ fn a_pod_with_only_ipv6_answers_probes_and_clients() -> TestResult<()> {
     if !is_installed("helm", "version") {
         return Ok(());
     }
-    run_isolated("interop::deploy::chart::platform::a_pod_with_only_ipv6_answers_probes_and_clients", || {
+    run_isolated(|| {
         let pod = Pod::new();
         let release = Release::render("ipv6=true,config.defaults.mappedFileSizeCommitLog=16MiB");
         let _server = pod.start_server(&release, "2001:db8::2")?;

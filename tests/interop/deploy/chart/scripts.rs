@@ -232,8 +232,7 @@ fn a_store_without_a_marker_counts_as_secured_by_its_configured_user() -> TestRe
     if !is_installed("helm", "version") {
         return Ok(());
     }
-    let name = "interop::deploy::chart::scripts::a_store_without_a_marker_counts_as_secured_by_its_configured_user";
-    run_isolated(name, || {
+    run_isolated(|| {
         let open = Release::render("config.defaults.mappedFileSizeCommitLog=16MiB");
         let with_initial_user = Release::with_values(&with_admin(&json!({})));
         let pod = Pod::new();
@@ -261,7 +260,7 @@ fn the_jobs_read_passwords_from_secrets_and_spare_a_rollback() -> TestResult<()>
     if !is_installed("helm", "version") {
         return Ok(());
     }
-    run_isolated("interop::deploy::chart::scripts::the_jobs_read_passwords_from_secrets_and_spare_a_rollback", || {
+    run_isolated(|| {
         let as_yaml = json!({ "user": [{ "name": "shipping", "password_secret": "shipping/password" }] });
         let as_toml =
             "# password_secret = 'gone/key'\nuser = [{ name = 'shipping', password_secret = 'shipping/password' }]";
