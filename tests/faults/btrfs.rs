@@ -7,7 +7,7 @@ use crate::support::{TestResult, skip};
 const WARNING: &str = "is on Btrfs";
 
 #[test]
-fn sync_flush_causes_a_warning_until_its_remedy_is_applied() -> TestResult<()> {
+fn slow_sync_flush_causes_a_warning_until_its_remedy_is_applied() -> TestResult<()> {
     if !rustix::process::geteuid().is_root() || run_script("mkfs.btrfs --version").is_err() {
         skip("needs root and mkfs.btrfs");
         return Ok(());

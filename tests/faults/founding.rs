@@ -52,17 +52,17 @@ fn an_emptied_dledger_group_starts_afresh_only_on_command() {
 }
 
 #[test]
-fn emptied_replicas_in_controller_mode_start_afresh_only_on_command() {
+fn slow_emptied_replicas_in_controller_mode_start_afresh_only_on_command() {
     check_lost_stores_need_the_command(Mode::Controller, 3);
 }
 
 #[test]
-fn an_emptied_master_and_slave_start_afresh_only_on_command() {
+fn slow_an_emptied_master_and_slave_start_afresh_only_on_command() {
     check_lost_stores_need_the_command(Mode::MasterSlave, 2);
 }
 
 #[test]
-fn an_emptied_master_copies_the_log_of_its_acting_master() {
+fn slow_an_emptied_master_copies_the_log_of_its_acting_master() {
     let settings = "defaults.enableSlaveActingMaster = true\nnamesrv.supportActingMaster = true";
     let mut cluster = Cluster::builder(Mode::MasterSlave).hosts(2).settings(settings).start();
     send_first_message(&cluster, "old");

@@ -142,12 +142,12 @@ fn a_lone_broker_enters_controller_mode() {
 }
 
 #[test]
-fn a_master_and_its_slave_become_a_dledger_group() {
+fn slow_a_master_and_its_slave_become_a_dledger_group() {
     Growth { old_hosts: &["a", "b"], from: Mode::MasterSlave, to: Mode::Dledger }.check(&[("cab", OldHosts::Run)]);
 }
 
 #[test]
-fn a_master_and_its_slave_enter_controller_mode() {
+fn slow_a_master_and_its_slave_enter_controller_mode() {
     Growth { old_hosts: &["a", "b"], from: Mode::MasterSlave, to: Mode::Controller }
         .check(&[("bca", OldHosts::AreDown)]);
 }
@@ -158,6 +158,6 @@ fn one_controller_becomes_three() {
 }
 
 #[test]
-fn one_dledger_member_becomes_three() {
+fn slow_one_dledger_member_becomes_three() {
     Growth { old_hosts: &["a"], from: Mode::Dledger, to: Mode::Dledger }.check(&[("bac", OldHosts::Run)]);
 }

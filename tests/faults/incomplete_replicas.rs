@@ -172,7 +172,7 @@ async fn a_dledger_member_with_a_shorter_log_leads_only_after_a_resync() {
 }
 
 #[tokio::test]
-async fn a_controller_elects_a_shorter_log_only_after_a_resync() {
+async fn slow_a_controller_elects_a_shorter_log_only_after_a_resync() {
     a_shorter_log_leads_only_after_a_resync(Mode::Controller).await;
 }
 
@@ -216,7 +216,7 @@ async fn consumers_wait_for_the_complete_replica(mode: Mode) {
 }
 
 #[tokio::test]
-async fn consumers_of_an_incomplete_dledger_leader_wait_for_its_handover() {
+async fn slow_consumers_of_an_incomplete_dledger_leader_wait_for_its_handover() {
     consumers_wait_for_the_complete_replica(Mode::Dledger).await;
 }
 

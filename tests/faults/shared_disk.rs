@@ -110,7 +110,7 @@ async fn update_config(client: &TestClient, broker: &str, properties: &'static s
 }
 
 #[test]
-fn one_of_eight_brokers_fills_the_disk_and_the_others_pay_nothing() -> TestResult<()> {
+fn slow_one_of_eight_brokers_fills_the_disk_and_the_others_pay_nothing() -> TestResult<()> {
     isolated(async || {
         let host = Host::start(8, LARGE, |_| Ok(())).await?;
         // Each quiet broker has more than two files, so it could delete some.
@@ -255,7 +255,7 @@ fn an_archive_leaves_the_rest_of_a_shared_archive_disk_to_its_neighbor() -> Test
 
 /// The masters get a larger size than their replicas while they run, so the replicas must delete on their own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replicas_keep_to_their_size_and_stay_in_sync_in_every_ha_mode() -> TestResult<()> {
+async fn slow_replicas_keep_to_their_size_and_stay_in_sync_in_every_ha_mode() -> TestResult<()> {
     let mut site = Site::new()?;
     site.cluster.remove("defaults.cleanFileForciblyEnable");
     site.add_settings(&(LARGE.settings() + "limits.max_store_size = \"3MiB\"\n"), "");

@@ -174,110 +174,106 @@ fn a_restored_master_finds_a_slave_that_listens_on_one_address() {
     cluster.await_ready(2);
 }
 
-mod all {
-    use super::*;
+#[test]
+fn slow_dledger_keeps_the_new_log() {
+    check_choice(Mode::Dledger, NEW);
+}
 
-    #[test]
-    fn dledger_keeps_the_new_log() {
-        check_choice(Mode::Dledger, NEW);
-    }
+#[test]
+fn slow_a_leader_whose_only_follower_has_another_log_is_not_writable() {
+    let mut cluster = start_with_old_log(Mode::Dledger);
+    found_again(&mut cluster, Some(NEW));
+    cluster.start();
+    assert_conflict(&cluster);
+    let follower = usize::from(cluster.master() == 0);
+    cluster.hosts[follower].kill();
+    wait_until("status says why sends fail", || {
+        let status = cluster.shell().run("status").stdout;
+        status.starts_with("Clients cannot send") && status.contains("too few replicas are in sync")
+    });
+    assert!(cluster.shell().run("broker show a").stdout.contains("Writable:  no"));
+}
 
-    #[test]
-    fn a_leader_whose_only_follower_has_another_log_is_not_writable() {
-        let mut cluster = start_with_old_log(Mode::Dledger);
-        found_again(&mut cluster, Some(NEW));
+#[test]
+fn slow_controller_mode_keeps_the_old_log() {
+    check_choice(Mode::Controller, OLD);
+}
+
+#[test]
+fn slow_controller_mode_keeps_the_new_log() {
+    check_choice(Mode::Controller, NEW);
+}
+
+#[test]
+fn slow_a_master_takes_the_log_of_its_slave() {
+    check_choice(Mode::MasterSlave, OLD);
+}
+
+#[test]
+fn slow_a_slave_takes_the_log_of_its_master() {
+    check_choice(Mode::MasterSlave, NEW);
+}
+
+#[test]
+fn slow_an_unused_dledger_group_gives_way() {
+    let cluster = check_unused_group_gives_way(Cluster::builder(Mode::Dledger).start());
+    assert!(!quarantined_counts(cluster.host("a"), OLD).is_empty());
+}
+
+#[test]
+fn slow_a_secured_container_has_the_rights_to_make_its_group_give_way() {
+    check_unused_group_gives_way(Cluster::builder(Mode::Controller).secured().start());
+}
+
+/// Gives the old DLedger member or Controller the higher term, and starts it with only one of the others.
+fn let_old_host_win_election(mode: Mode, new_messages: Option<Messages>) -> Cluster {
+    let mut cluster = start_with_old_log(mode);
+    for _ in 0..3 {
+        cluster.hosts.iter_mut().for_each(Host::kill);
         cluster.start();
-        assert_conflict(&cluster);
-        let follower = usize::from(cluster.master() == 0);
-        cluster.hosts[follower].kill();
-        wait_until("status says why sends fail", || {
-            let status = cluster.shell().run("status").stdout;
-            status.starts_with("Clients cannot send") && status.contains("too few replicas are in sync")
-        });
-        assert!(cluster.shell().run("broker show a").stdout.contains("Writable:  no"));
+        cluster.await_ready(3);
     }
+    found_again(&mut cluster, new_messages);
+    cluster.host_mut("b").kill();
+    cluster.host_mut("c").start();
+    cluster
+}
 
-    #[test]
-    fn controller_mode_keeps_the_old_log() {
-        check_choice(Mode::Controller, OLD);
-    }
+#[test]
+fn slow_unused_replicas_give_way_after_the_old_controller_has_won() {
+    let mut cluster = let_old_host_win_election(Mode::Controller, None);
+    cluster.start();
+    OLD.assert_served(&cluster);
+}
 
-    #[test]
-    fn controller_mode_keeps_the_new_log() {
-        check_choice(Mode::Controller, NEW);
-    }
+fn check_old_host_wins_election(mode: Mode, kept: Messages) {
+    let mut cluster = let_old_host_win_election(mode, Some(NEW));
+    assert_conflict(&cluster);
+    cluster.start();
+    choose(&cluster, kept);
+}
 
-    #[test]
-    fn a_master_takes_the_log_of_its_slave() {
-        check_choice(Mode::MasterSlave, OLD);
-    }
+#[test]
+fn slow_a_member_replaces_no_log_by_winning_an_election() {
+    check_old_host_wins_election(Mode::Dledger, NEW);
+}
 
-    #[test]
-    fn a_slave_takes_the_log_of_its_master() {
-        check_choice(Mode::MasterSlave, NEW);
-    }
+#[test]
+fn slow_a_controller_replaces_no_log_by_winning_an_election() {
+    check_old_host_wins_election(Mode::Controller, NEW);
+}
 
-    #[test]
-    fn an_unused_dledger_group_gives_way() {
-        let cluster = check_unused_group_gives_way(Cluster::builder(Mode::Dledger).start());
-        assert!(!quarantined_counts(cluster.host("a"), OLD).is_empty());
-    }
-
-    #[test]
-    fn a_secured_container_has_the_rights_to_make_its_group_give_way() {
-        check_unused_group_gives_way(Cluster::builder(Mode::Controller).secured().start());
-    }
-
-    /// Gives the old DLedger member or Controller the higher term, and starts it with only one of the others.
-    fn let_old_host_win_election(mode: Mode, new_messages: Option<Messages>) -> Cluster {
-        let mut cluster = start_with_old_log(mode);
-        for _ in 0..3 {
-            cluster.hosts.iter_mut().for_each(Host::kill);
-            cluster.start();
-            cluster.await_ready(3);
-        }
-        found_again(&mut cluster, new_messages);
-        cluster.host_mut("b").kill();
-        cluster.host_mut("c").start();
-        cluster
-    }
-
-    #[test]
-    fn unused_replicas_give_way_after_the_old_controller_has_won() {
-        let mut cluster = let_old_host_win_election(Mode::Controller, None);
-        cluster.start();
+#[test]
+fn slow_a_healthy_slave_can_resync_but_its_master_cannot() {
+    for mode in [Mode::MasterSlave, Mode::Controller, Mode::Dledger] {
+        let cluster = start_with_old_log(mode);
+        let master = cluster.master();
+        let slave = &cluster.hosts[(master + 1) % 3];
+        let resync =
+            |host: &Host| cluster.shell().run(&format!("broker resync a --yes --replica {}", host.broker("a")));
+        resync(&cluster.hosts[master]).expect(2, "is the master");
+        resync(slave).ok();
+        wait_until("the store is quarantined", || quarantined_counts(slave, OLD) == [OLD.count]);
         OLD.assert_served(&cluster);
-    }
-
-    fn check_old_host_wins_election(mode: Mode, kept: Messages) {
-        let mut cluster = let_old_host_win_election(mode, Some(NEW));
-        assert_conflict(&cluster);
-        cluster.start();
-        choose(&cluster, kept);
-    }
-
-    #[test]
-    fn a_member_replaces_no_log_by_winning_an_election() {
-        check_old_host_wins_election(Mode::Dledger, NEW);
-    }
-
-    #[test]
-    fn a_controller_replaces_no_log_by_winning_an_election() {
-        check_old_host_wins_election(Mode::Controller, NEW);
-    }
-
-    #[test]
-    fn a_healthy_slave_can_resync_but_its_master_cannot() {
-        for mode in [Mode::MasterSlave, Mode::Controller, Mode::Dledger] {
-            let cluster = start_with_old_log(mode);
-            let master = cluster.master();
-            let slave = &cluster.hosts[(master + 1) % 3];
-            let resync =
-                |host: &Host| cluster.shell().run(&format!("broker resync a --yes --replica {}", host.broker("a")));
-            resync(&cluster.hosts[master]).expect(2, "is the master");
-            resync(slave).ok();
-            wait_until("the store is quarantined", || quarantined_counts(slave, OLD) == [OLD.count]);
-            OLD.assert_served(&cluster);
-        }
     }
 }

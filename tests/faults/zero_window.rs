@@ -9,17 +9,17 @@ use crate::support::{TestClient, TestResult, skip, zero_window};
 const SETTINGS: &str = "[defaults]\nflushDiskType = 'SYNC_FLUSH'\ncleanResourceInterval = 3600000\n";
 
 #[test]
-fn no_message_is_lost_on_ext4() -> TestResult<()> {
+fn slow_no_message_is_lost_on_ext4() -> TestResult<()> {
     on_file_system("ext4 -b 4096", Broker::survive_full_disk_and_power_loss)
 }
 
 #[test]
-fn no_message_is_lost_on_xfs() -> TestResult<()> {
+fn slow_no_message_is_lost_on_xfs() -> TestResult<()> {
     on_file_system("xfs", Broker::survive_full_disk_and_power_loss)
 }
 
 #[test]
-fn btrfs_gets_no_window() -> TestResult<()> {
+fn slow_btrfs_gets_no_window() -> TestResult<()> {
     on_file_system("btrfs", |broker| {
         broker.send(10)?;
         assert!(!broker.has_window());

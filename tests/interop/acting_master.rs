@@ -40,7 +40,7 @@ enum MasterFailure {
 }
 
 #[test]
-fn a_native_slave_acts_for_a_java_master() {
+fn slow_a_native_slave_acts_for_a_java_master() {
     run_acting_master_scenario(
         [Implementation::Java, implementation_under_test()],
         [MASTER, SLAVE],
@@ -50,7 +50,7 @@ fn a_native_slave_acts_for_a_java_master() {
 }
 
 #[test]
-fn a_java_slave_acts_for_a_native_master() {
+fn slow_a_java_slave_acts_for_a_native_master() {
     run_acting_master_scenario(
         [implementation_under_test(), Implementation::Java],
         [MASTER, SLAVE],
@@ -62,7 +62,7 @@ fn a_java_slave_acts_for_a_native_master() {
 /// There is no other master to which the slave could forward ("escape") messages, so delayed messages that become due
 /// wait for the master to return.
 #[test]
-fn a_java_slave_acts_for_a_hung_native_master() {
+fn slow_a_java_slave_acts_for_a_hung_native_master() {
     run_acting_master_scenario(
         [implementation_under_test(), Implementation::Java],
         [LEGACY_MASTER, LEGACY_SLAVE],

@@ -106,7 +106,7 @@ impl Site {
 
 /// `Archived.java` drives this test and checks the remoting client and mqadmin.
 #[test]
-fn stock_clients_read_the_archive_and_wait_for_a_bucket_that_hangs() {
+fn slow_stock_clients_read_the_archive_and_wait_for_a_bucket_that_hangs() {
     if skip_with_java_peer() {
         return;
     }

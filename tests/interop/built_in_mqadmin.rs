@@ -43,7 +43,7 @@ getBrokerConfig -b $A
 getBrokerConfig -c DefaultCluster";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn output_and_effect_equal_those_of_java_s_tool() {
+async fn slow_output_and_effect_equal_those_of_java_s_tool() {
     let Some(java) = toolchain::java() else { return };
     let dir = tempfile::tempdir().unwrap();
     let slave = Broker::replica("broker-a", 1, "brokerRole=SLAVE", dir.path());
@@ -74,7 +74,7 @@ async fn output_and_effect_equal_those_of_java_s_tool() {
 }
 
 #[test]
-fn the_commands_have_the_same_output_for_a_java_broker() {
+fn slow_the_commands_have_the_same_output_for_a_java_broker() {
     let Some(java) = toolchain::java() else { return };
     let dir = tempfile::tempdir().unwrap();
     let mut server = Server::java_namesrv(java, dir.path());

@@ -13,7 +13,7 @@ fn batch_deletions_and_lite_notifications_work() {
 }
 
 #[test]
-fn the_client_sends_consumes_and_queries() {
+fn slow_the_client_sends_consumes_and_queries() {
     let Some(java) = toolchain::java() else { return };
     let arguments = [MESSAGE_DELAY_LEVEL, "threads=6", "send", "consume", "pull", "query"];
     run::java_5_5_1(java, &server::shared(java), "Scenarios", &arguments);

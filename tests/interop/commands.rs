@@ -14,7 +14,7 @@ use crate::support::shell::Shell;
 use crate::toolchain::{self, Java};
 
 #[test]
-fn the_commands_work_against_a_java_cluster() {
+fn slow_the_commands_work_against_a_java_cluster() {
     let Some(java) = toolchain::java() else { return };
     let dir = tempfile::tempdir().unwrap();
     let mut server = Server::java_namesrv(java, dir.path());
@@ -68,7 +68,7 @@ pub fn grow_an_ordered_topic(shell: &Shell) {
 }
 
 #[test]
-fn users_reach_a_java_slave_and_java_secrets_stay_out_of_a_bundle() {
+fn slow_users_reach_a_java_slave_and_java_secrets_stay_out_of_a_bundle() {
     let Some(java) = toolchain::java() else { return };
     let dir = tempfile::tempdir().unwrap();
     let mut server = Server::java_namesrv(java, dir.path());

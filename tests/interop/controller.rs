@@ -22,22 +22,22 @@ use crate::support::{self, TestResult, until};
 use crate::toolchain::{self, Java};
 
 #[test]
-fn java_brokers_under_native_controllers() {
+fn slow_java_brokers_under_native_controllers() {
     fail_over_and_back(Implementation::Native, [Implementation::Java, Implementation::Java]);
 }
 
 #[test]
-fn native_brokers_under_a_java_controller() {
+fn slow_native_brokers_under_a_java_controller() {
     fail_over_and_back(Implementation::Java, [Implementation::Native, Implementation::Native]);
 }
 
 #[test]
-fn a_java_master_and_a_native_slave_under_native_controllers() {
+fn slow_a_java_master_and_a_native_slave_under_native_controllers() {
     fail_over_and_back(Implementation::Native, [Implementation::Java, Implementation::Native]);
 }
 
 #[test]
-fn a_native_master_and_a_java_slave_under_a_java_controller() {
+fn slow_a_native_master_and_a_java_slave_under_a_java_controller() {
     fail_over_and_back(Implementation::Java, [Implementation::Native, Implementation::Java]);
 }
 
@@ -105,7 +105,7 @@ fn fail_over_and_back(controllers: Implementation, broker_implementations: [Impl
 /// epoch and does not record the next one (`EpochFileCache.appendEntry`). When it later becomes master, the epochs that
 /// it reports therefore omit one whose data it has.
 #[test]
-fn data_outside_a_java_masters_epochs_is_resynced_and_stores_can_be_swapped() -> TestResult<()> {
+fn slow_data_outside_a_java_masters_epochs_is_resynced_and_stores_can_be_swapped() -> TestResult<()> {
     let Some(java) = toolchain::java() else { return Ok(()) };
     let directory = tempfile::tempdir()?;
     let (namesrv, addresses) = start_controllers(java, Implementation::Native, 1, directory.path());
@@ -293,7 +293,7 @@ const REQUESTS: &[(i32, &str, &str, i32)] = &[
 ];
 
 #[test]
-fn a_native_controller_responds_like_java_and_takes_over_its_log() -> TestResult<()> {
+fn slow_a_native_controller_responds_like_java_and_takes_over_its_log() -> TestResult<()> {
     let Some(java) = toolchain::java() else { return Ok(()) };
     let directory = tempfile::tempdir()?;
     let (mut server, java_addresses) =

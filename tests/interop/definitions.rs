@@ -20,7 +20,7 @@ policy = [{ user = "app", resource = "Topic:t*", entries = [{ actions = ["Pub"],
 "#;
 
 #[test]
-fn definitions_reach_a_java_broker_and_survive_its_move_out_of_rocksdb() {
+fn slow_definitions_reach_a_java_broker_and_survive_its_move_out_of_rocksdb() {
     let Some(java) = toolchain::java() else { return };
     let dir = tempfile::tempdir().unwrap();
     // The broker keeps users but does not check requests, because `Consumer` does not sign them.

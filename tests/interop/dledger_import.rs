@@ -18,7 +18,7 @@ const STORE_CONFIG: &str = "mappedFileSizeCommitLog=1048576\nflushConsumerOffset
 const NAME: &str = "broker-a";
 
 #[test]
-fn a_java_dledger_log_is_imported_as_a_plain_commit_log() {
+fn slow_a_java_dledger_log_is_imported_as_a_plain_commit_log() {
     if skip_with_java_peer() {
         return;
     }

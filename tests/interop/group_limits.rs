@@ -25,7 +25,7 @@ const RATE: usize = 20;
 const PAUSE: Duration = Duration::from_secs(21);
 
 #[test]
-fn java_consumers_are_paused_slowed_and_resumed_without_errors() {
+fn slow_java_consumers_are_paused_slowed_and_resumed_without_errors() {
     let (Some(java), Some(grpc_command)) = (toolchain::java(), Language::Java.command()) else { return };
     let deployment = Deployment::start(Layout::Colocated).unwrap();
     let shell = Shell::new(&deployment.proxy().namesrv);

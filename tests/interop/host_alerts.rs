@@ -125,11 +125,11 @@ async fn check_one_alert_per_cause(mode: Mode, settings: &str) -> TestResult<()>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_cause_gives_one_alert_in_dledger_mode() -> TestResult<()> {
+async fn slow_one_cause_gives_one_alert_in_dledger_mode() -> TestResult<()> {
     check_one_alert_per_cause(Mode::Dledger, "").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_cause_gives_one_alert_in_controller_mode() -> TestResult<()> {
+async fn slow_one_cause_gives_one_alert_in_controller_mode() -> TestResult<()> {
     check_one_alert_per_cause(Mode::Controller, "[defaults]\nallAckInSyncStateSet = true\nminInSyncReplicas = 2").await
 }

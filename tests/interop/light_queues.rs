@@ -166,7 +166,7 @@ fn run_round(
 }
 
 #[test]
-fn light_queues_behave_as_in_java_and_survive_a_store_swap_in_both_directions() {
+fn slow_light_queues_behave_as_in_java_and_survive_a_store_swap_in_both_directions() {
     let Some(java) = toolchain::java() else { return };
     let config = format!("{CONFIG_LINES}enableLmqQuota=true\nmaxLmqConsumeQueueNum=3\n");
     let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());

@@ -6,7 +6,7 @@ use crate::store_swap::start;
 use crate::{run, toolchain};
 
 #[test]
-fn lite_topics_survive_a_store_swap_with_java() {
+fn slow_lite_topics_survive_a_store_swap_with_java() {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
     let broker = Broker::replica("broker-a", 0, "enableLmq=true\nenableMultiDispatch=true", directory.path());

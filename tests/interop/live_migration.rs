@@ -33,7 +33,7 @@ async fn consume(shell: &Shell, broker: &str, consumer: &Consumer) -> Vec<String
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_java_broker_is_drained_under_load_without_losing_a_message() {
+async fn slow_a_java_broker_is_drained_under_load_without_losing_a_message() {
     let Some(java) = toolchain::java() else { return };
     let dir = tempfile::tempdir().unwrap();
     let mut old = Server::java_namesrv(java, dir.path());

@@ -101,7 +101,7 @@ fn fifo_and_lite_groups_consume_in_order() {
 }
 
 #[test]
-fn groups_allow_five_retries() {
+fn slow_groups_allow_five_retries() {
     let Some(setup) = Setup::start() else { return };
     for (topic, group, args) in [("orders", "billing", &[][..]), ("payments", "ledger", &[("order", "ann")])] {
         let sent = setup.grpc.client("producer", topic, &[]).send("poison", args);
@@ -118,7 +118,7 @@ fn groups_allow_five_retries() {
 }
 
 #[test]
-fn a_remoting_consumer_switches_to_pop() {
+fn slow_a_remoting_consumer_switches_to_pop() {
     let Some(setup) = Setup::start() else { return };
     let mut mqadmin = run::jvm(&setup.java.client_5_5_0);
     mqadmin.current_dir(setup.cluster.dir()).args(["-Duser.home=.", "AdminCommands"]);
@@ -132,7 +132,7 @@ fn a_remoting_consumer_switches_to_pop() {
 }
 
 #[test]
-fn a_new_instance_receives_its_added_tag_beside_an_old_one() {
+fn slow_a_new_instance_receives_its_added_tag_beside_an_old_one() {
     let Some(setup) = Setup::start() else { return };
     let mut instances = Vec::new();
     for endpoint in [setup.cluster.namesrvs(), setup.cluster.host("a").address("proxy.remotingListenPort")] {
@@ -166,7 +166,7 @@ fn a_new_instance_receives_its_added_tag_beside_an_old_one() {
 }
 
 #[test]
-fn a_retry_follows_its_group_to_grpc_and_back() {
+fn slow_a_retry_follows_its_group_to_grpc_and_back() {
     let Some(setup) = Setup::start() else { return };
     let group = [("group", "billing")];
     setup.send(0, "fail");

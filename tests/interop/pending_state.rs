@@ -12,7 +12,7 @@ const CONF: &str =
     "recallMessageEnable=true\ntransactionTimeOut=1000\ntransactionCheckInterval=1000\ntransactionCheckMax=1000\n";
 
 #[test]
-fn timers_transactions_and_pops_survive_a_store_swap_with_java() {
+fn slow_timers_transactions_and_pops_survive_a_store_swap_with_java() {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
     let (broker, handles_dir) =

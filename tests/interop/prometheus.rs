@@ -421,7 +421,7 @@ async fn prometheus_drops_no_samples_while_brokers_are_added_and_removed() -> Te
 
 /// Stages the outages during which every scrape of a broker can succeed. Container 0 runs only the NameServer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn outages_fire_their_alerts_and_a_healthy_cluster_fires_none() -> TestResult<()> {
+async fn slow_outages_fire_their_alerts_and_a_healthy_cluster_fires_none() -> TestResult<()> {
     if skip_with_java_peer() || !toolchain::is_installed("prometheus", "--version") {
         return Ok(());
     }

@@ -18,7 +18,7 @@ fn with_a_proxy_colocated_with_brokers() {
 }
 
 #[test]
-fn with_a_standalone_tls_proxy_and_a_java_broker() {
+fn slow_with_a_standalone_tls_proxy_and_a_java_broker() {
     let (Some(java), Some(deployment)) = (toolchain::java(), Deployment::start(Layout::StandaloneWithJava)) else {
         return;
     };

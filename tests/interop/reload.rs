@@ -112,7 +112,7 @@ async fn assert_brokers_closed_nothing(http: u16) -> TestResult<()> {
 }
 
 #[tokio::test]
-async fn fifty_random_reloads_lose_no_message_and_no_connection_of_an_unchanged_broker() -> TestResult<()> {
+async fn slow_fifty_random_reloads_lose_no_message_and_no_connection_of_an_unchanged_broker() -> TestResult<()> {
     if skip_with_java_peer() {
         return Ok(());
     }

@@ -25,7 +25,7 @@ const MASTER: &str = "brokerRole=SYNC_MASTER\ntotalReplicas=2\ninSyncReplicas=2\
 const SLAVE: &str = "brokerRole=SLAVE\ntotalReplicas=2\ninSyncReplicas=2\n";
 
 #[test]
-fn a_java_slave_replicates_a_native_master() {
+fn slow_a_java_slave_replicates_a_native_master() {
     run_replication_scenario(implementation_under_test(), Implementation::Java);
 }
 
@@ -161,7 +161,7 @@ fn difference(master_log: &Path, slave_log: &Path) -> Option<String> {
 /// A Java master sends only its newest commit log file to an empty slave, so the slave must get the max offsets of the
 /// queues from the master.
 #[test]
-fn a_late_native_slave_learns_the_max_offsets_of_a_java_master() {
+fn slow_a_late_native_slave_learns_the_max_offsets_of_a_java_master() {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
     let manifest = directory.path().join("manifest").display().to_string();

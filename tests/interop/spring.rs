@@ -10,7 +10,7 @@ use crate::support::until;
 use crate::{run, server, toolchain};
 
 #[test]
-fn spring_boot_starter_sends_and_consumes() {
+fn slow_spring_boot_starter_sends_and_consumes() {
     let Some(java) = toolchain::java() else { return };
     let class_path = build();
     let server = server::shared(java);
@@ -27,7 +27,7 @@ fn block_of_page(language: &str) -> &'static str {
 }
 
 #[tokio::test]
-async fn the_application_of_the_manual_receives_its_message() {
+async fn slow_the_application_of_the_manual_receives_its_message() {
     if server::skip_with_java_peer() || toolchain::java().is_none() {
         return;
     }

@@ -17,7 +17,7 @@ use crate::toolchain::Java;
 use crate::{run, toolchain};
 
 #[test]
-fn a_java_store_is_taken_over_and_given_back() {
+fn slow_a_java_store_is_taken_over_and_given_back() {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
     let manifest = directory.path().join("manifest").display().to_string();
@@ -40,7 +40,7 @@ fn a_java_store_is_taken_over_and_given_back() {
 }
 
 #[test]
-fn a_store_of_5_5_1_is_taken_over_and_given_back() {
+fn slow_a_store_of_5_5_1_is_taken_over_and_given_back() {
     let (Some(java), Some(release)) = (toolchain::java(), toolchain::java_release("5.5.1")) else { return };
     let directory = tempfile::tempdir().unwrap();
     let manifest = directory.path().join("manifest").display().to_string();
@@ -89,7 +89,7 @@ fn assert_check_knows_all_keys(shell: &Shell, broker: &Broker, directory: &Path)
 /// Java must be able to open a store that mqcontainer wrote, both after kill -9 and after a graceful shutdown. It
 /// must keep a group's limit, which it does not enforce, and still be able to update that group.
 #[test]
-fn a_native_store_opens_in_java() {
+fn slow_a_native_store_opens_in_java() {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
     let manifest = directory.path().join("manifest").display().to_string();
@@ -144,7 +144,7 @@ fn leave_zero_window(server: &Server, broker: &Broker) {
 
 /// With `forceVerifyPropCRC`, Java's recovery ends the log at the first record whose checksum it does not accept.
 #[test]
-fn record_checksums_are_valid_in_both_directions() {
+fn slow_record_checksums_are_valid_in_both_directions() {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
     let manifest = directory.path().join("manifest").display().to_string();
@@ -172,7 +172,7 @@ fn record_checksums_are_valid_in_both_directions() {
 
 /// The way out that the refusal of several commit log directories names. Java also writes extension files here.
 #[test]
-fn a_commit_log_in_several_directories_is_taken_over_after_merging_them() {
+fn slow_a_commit_log_in_several_directories_is_taken_over_after_merging_them() {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
     let manifest = directory.path().join("manifest").display().to_string();

@@ -26,7 +26,7 @@ fn timers_are_delivered_on_time() {
 /// An mqcontainer slave of a Java master is promoted to master. Java then takes over its store, and finally mqcontainer
 /// takes it back.
 #[test]
-fn timers_survive_a_store_swap_with_java() {
+fn slow_timers_survive_a_store_swap_with_java() {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
     let new_dir = || tempfile::tempdir_in(&directory).unwrap().keep();

@@ -26,7 +26,7 @@ fn the_messages_of_a_java_client_are_traced() {
 }
 
 #[test]
-fn messages_are_traced_on_a_java_broker_as_far_as_it_shows_them() {
+fn slow_messages_are_traced_on_a_java_broker_as_far_as_it_shows_them() {
     let Some(java) = toolchain::java() else { return };
     let dir = tempfile::tempdir().unwrap();
     let mut server = Server::java_namesrv(java, dir.path());

@@ -59,7 +59,7 @@ async fn start_proxy(namesrv: &str) -> Container {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_consumer_keeps_its_stream_and_its_message_for_more_than_a_minute() -> TestResult<()> {
+async fn slow_a_consumer_keeps_its_stream_and_its_message_for_more_than_a_minute() -> TestResult<()> {
     if skip_with_java_peer() || !is_installed("traefik", "version") {
         return Ok(());
     }

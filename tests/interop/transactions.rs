@@ -46,7 +46,7 @@ fn the_go_client_ends_transactions() {
 /// Each broker is killed instead of shut down. The Java broker is killed before it has written any op message, which
 /// marks a half message as committed or rolled back.
 #[test]
-fn open_transactions_survive_a_store_swap_with_java() {
+fn slow_open_transactions_survive_a_store_swap_with_java() {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
     let broker = broker(directory.path(), "transactionCheckMax=1000\ntransactionOpBatchInterval=3600000");

@@ -9,7 +9,7 @@ use crate::support::process::Process;
 use crate::support::{TestClient, TestResult, java_conf, until};
 
 #[test]
-fn a_broker_registers_with_the_replacement() -> TestResult<()> {
+fn slow_a_broker_registers_with_the_replacement() -> TestResult<()> {
     run_isolated(|| {
         let dir = tempfile::tempdir()?;
         let hosts_file = HostsFile::mount(dir.path())?;

@@ -48,7 +48,7 @@ fn lose_the_disk_and_then_the_host_of_the_master(mode: Mode) {
 }
 
 #[test]
-fn a_disk_and_a_host_are_replaced_without_elections() {
+fn slow_a_disk_and_a_host_are_replaced_without_elections() {
     lose_the_disk_and_then_the_host_of_the_master(Mode::MasterSlave);
 }
 
@@ -109,76 +109,71 @@ fn the_only_surviving_dledger_member_is_told_how_to_go_on() {
     assert_serves(&cluster, MESSAGES);
 }
 
-/// The slower tests, which only `.ci/release` runs.
-mod all {
-    use super::*;
+#[test]
+fn slow_a_disk_and_a_host_are_replaced_in_controller_mode() {
+    lose_the_disk_and_then_the_host_of_the_master(Mode::Controller);
+}
 
-    #[test]
-    fn a_disk_and_a_host_are_replaced_in_controller_mode() {
-        lose_the_disk_and_then_the_host_of_the_master(Mode::Controller);
+#[test]
+fn slow_a_disk_and_a_host_are_replaced_in_dledger_mode() {
+    lose_the_disk_and_then_the_host_of_the_master(Mode::Dledger);
+}
+
+fn start_a_new_group_and_grow_it(mode: Mode) {
+    let mut cluster = lose_majority(mode);
+    cluster.host_mut("a").stop();
+    if mode == Mode::Controller {
+        cluster.edit("controller.hosts = ['a']");
+        let dir = cluster.host("a").data_dir.join("controller");
+        fs::rename(&dir, dir.with_extension("old")).unwrap();
     }
+    cluster.host("a").run("restore --in-place --new-group --yes").ok();
+    cluster.start();
+    assert_serves(&cluster, MESSAGES);
 
-    #[test]
-    fn a_disk_and_a_host_are_replaced_in_dledger_mode() {
-        lose_the_disk_and_then_the_host_of_the_master(Mode::Dledger);
-    }
-
-    fn start_a_new_group_and_grow_it(mode: Mode) {
-        let mut cluster = lose_majority(mode);
+    cluster.add_host("d", 3);
+    cluster.add_host("e", 4);
+    cluster.edit("namesrv.hosts = ['a', 'd', 'e']\ndefaults.hosts = ['a', 'd', 'e']");
+    if mode == Mode::Controller {
+        cluster.edit("controller.hosts = ['a', 'd', 'e']");
         cluster.host_mut("a").stop();
-        if mode == Mode::Controller {
-            cluster.edit("controller.hosts = ['a']");
-            let dir = cluster.host("a").data_dir.join("controller");
-            fs::rename(&dir, dir.with_extension("old")).unwrap();
-        }
-        cluster.host("a").run("restore --in-place --new-group --yes").ok();
-        cluster.start();
-        assert_serves(&cluster, MESSAGES);
-
-        cluster.add_host("d", 3);
-        cluster.add_host("e", 4);
-        cluster.edit("namesrv.hosts = ['a', 'd', 'e']\ndefaults.hosts = ['a', 'd', 'e']");
-        if mode == Mode::Controller {
-            cluster.edit("controller.hosts = ['a', 'd', 'e']");
-            cluster.host_mut("a").stop();
-        } else {
-            cluster.host("a").run("reload").ok();
-        }
-        cluster.start();
-        assert_serves(&cluster, MESSAGES + 1);
+    } else {
+        cluster.host("a").run("reload").ok();
     }
+    cluster.start();
+    assert_serves(&cluster, MESSAGES + 1);
+}
 
-    #[test]
-    fn a_lost_majority_is_replaced_in_controller_mode() {
-        start_a_new_group_and_grow_it(Mode::Controller);
-    }
+#[test]
+fn slow_a_lost_majority_is_replaced_in_controller_mode() {
+    start_a_new_group_and_grow_it(Mode::Controller);
+}
 
-    #[test]
-    fn a_lost_majority_is_replaced_in_dledger_mode() {
-        start_a_new_group_and_grow_it(Mode::Dledger);
-    }
+#[test]
+fn slow_a_lost_majority_is_replaced_in_dledger_mode() {
+    start_a_new_group_and_grow_it(Mode::Dledger);
+}
 
-    #[test]
-    fn the_last_member_of_a_sync_state_set_is_forgotten_only_by_its_id() {
-        let two_replicas = "[defaults]\nhosts = ['a', 'b']\non.c.enableControllerMode = false";
-        let mut cluster = filled(Cluster::builder(Mode::Controller).settings(two_replicas));
-        let master = cluster.master();
-        cluster.hosts[1 - master].stop();
-        let shell = cluster.shell();
-        let mut in_sync = Vec::new();
-        until("the master is alone in its set", || {
-            let shown: Value = serde_json::from_str(&shell.run("broker show a --json").stdout).unwrap_or_default();
-            let replicas = shown["replicas"].as_array().into_iter().flatten();
-            in_sync = replicas.filter(|it| it["is_in_sync"] == true).map(|it| it["id"].clone()).collect();
-            in_sync.len() == 1
-        });
-        let ip = cluster.hosts.remove(master).ip();
-        cluster.start();
-        until("forget-host skips the name", || {
-            shell.run(&format!("broker forget-host {ip} --yes")).stderr.contains("no member of its SyncStateSet runs")
-        });
-        shell.ok(&format!("broker forget a --id {} --yes", in_sync[0]));
-        cluster.hosts.iter().for_each(Host::await_ready);
-        until("the messages are readable", || shell.run("read t").stdout.lines().count() == MESSAGES);
-    }
+#[test]
+fn slow_the_last_member_of_a_sync_state_set_is_forgotten_only_by_its_id() {
+    let two_replicas = "[defaults]\nhosts = ['a', 'b']\non.c.enableControllerMode = false";
+    let mut cluster = filled(Cluster::builder(Mode::Controller).settings(two_replicas));
+    let master = cluster.master();
+    cluster.hosts[1 - master].stop();
+    let shell = cluster.shell();
+    let mut in_sync = Vec::new();
+    until("the master is alone in its set", || {
+        let shown: Value = serde_json::from_str(&shell.run("broker show a --json").stdout).unwrap_or_default();
+        let replicas = shown["replicas"].as_array().into_iter().flatten();
+        in_sync = replicas.filter(|it| it["is_in_sync"] == true).map(|it| it["id"].clone()).collect();
+        in_sync.len() == 1
+    });
+    let ip = cluster.hosts.remove(master).ip();
+    cluster.start();
+    until("forget-host skips the name", || {
+        shell.run(&format!("broker forget-host {ip} --yes")).stderr.contains("no member of its SyncStateSet runs")
+    });
+    shell.ok(&format!("broker forget a --id {} --yes", in_sync[0]));
+    cluster.hosts.iter().for_each(Host::await_ready);
+    until("the messages are readable", || shell.run("read t").stdout.lines().count() == MESSAGES);
 }

@@ -164,40 +164,33 @@ fn a_machine_with_the_name_of_a_running_host_does_not_serve() {
     assert!(!cluster.host("b").log().contains(advice));
 }
 
-/// The slower tests, which only `.ci/release` runs.
-mod all {
-    use super::*;
-
-    #[test]
-    fn a_replica_in_controller_mode_fetches_the_end_of_its_log_and_rejoins_without_its_state_files() {
-        let mut cluster = master_fetches_the_end_of_its_log(Mode::Controller);
-        let slave = (cluster.master() + 1) % 3;
-        let host = &mut cluster.hosts[slave];
-        host.stop();
-        let controller_state = host.data_dir.join(format!("controller/controller-n{slave}/state"));
-        for (file, advice) in
-            [(controller_state, "move it away"), (host.store("a").join("brokerIdentity"), "remove it")]
-        {
-            fs::write(&file, "corrupt").unwrap();
-            assert_refuses_to_start(host, advice);
-            fs::remove_file(file).unwrap();
-        }
-        cluster.start();
-        forget_replaced_replica(&cluster, &cluster.hosts[slave].ip());
-        assert_serves(&cluster, MESSAGES + 1);
+#[test]
+fn slow_a_replica_in_controller_mode_fetches_the_end_of_its_log_and_rejoins_without_its_state_files() {
+    let mut cluster = master_fetches_the_end_of_its_log(Mode::Controller);
+    let slave = (cluster.master() + 1) % 3;
+    let host = &mut cluster.hosts[slave];
+    host.stop();
+    let controller_state = host.data_dir.join(format!("controller/controller-n{slave}/state"));
+    for (file, advice) in [(controller_state, "move it away"), (host.store("a").join("brokerIdentity"), "remove it")] {
+        fs::write(&file, "corrupt").unwrap();
+        assert_refuses_to_start(host, advice);
+        fs::remove_file(file).unwrap();
     }
+    cluster.start();
+    forget_replaced_replica(&cluster, &cluster.hosts[slave].ip());
+    assert_serves(&cluster, MESSAGES + 1);
+}
 
-    #[test]
-    fn a_dledger_member_fetches_the_end_of_its_log_and_rejoins_without_its_raft_state() {
-        let mut cluster = master_fetches_the_end_of_its_log(Mode::Dledger);
-        let follower = (cluster.master() + 1) % 3;
-        let host = &mut cluster.hosts[follower];
-        host.stop();
-        let state = host.store("a").join("raftState");
-        fs::write(&state, "").unwrap();
-        assert_refuses_to_start(host, "remove only this file");
-        fs::remove_file(state).unwrap();
-        cluster.start();
-        assert_serves(&cluster, MESSAGES + 1);
-    }
+#[test]
+fn slow_a_dledger_member_fetches_the_end_of_its_log_and_rejoins_without_its_raft_state() {
+    let mut cluster = master_fetches_the_end_of_its_log(Mode::Dledger);
+    let follower = (cluster.master() + 1) % 3;
+    let host = &mut cluster.hosts[follower];
+    host.stop();
+    let state = host.store("a").join("raftState");
+    fs::write(&state, "").unwrap();
+    assert_refuses_to_start(host, "remove only this file");
+    fs::remove_file(state).unwrap();
+    cluster.start();
+    assert_serves(&cluster, MESSAGES + 1);
 }

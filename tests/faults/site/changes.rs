@@ -152,7 +152,7 @@ async fn roll_out_secrets(site: &mut Site, load: &Load) -> TestResult<()> {
 
 /// The nine restarts for the cluster's secret also show that a client's old password survives restarts and failovers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_passwords_of_a_client_and_of_the_cluster_are_rotated_without_a_refusal() -> TestResult<()> {
+async fn slow_the_passwords_of_a_client_and_of_the_cluster_are_rotated_without_a_refusal() -> TestResult<()> {
     let mut site = Site::new()?;
     site.start();
     site.change("topic create t --queues 1");

@@ -144,7 +144,7 @@ fn check_mixed_faults(mode: Mode) -> TestResult<()> {
 }
 
 #[test]
-fn in_controller_mode() -> TestResult<()> {
+fn slow_in_controller_mode() -> TestResult<()> {
     run_isolated(|| check_mixed_faults(Mode::Controller))
 }
 

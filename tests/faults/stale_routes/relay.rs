@@ -114,7 +114,7 @@ async fn a_broadcasting_consumer_with_two_connections_is_reset_and_listed_once()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sends_beyond_the_size_of_an_outbox_wait_for_a_slow_master() -> TestResult<()> {
+async fn slow_sends_beyond_the_size_of_an_outbox_wait_for_a_slow_master() -> TestResult<()> {
     const SENDS: i32 = 24;
     let Handover { group, former, successor } = start_and_hand_over(Mode::Controller).await?;
     let mut connection = RawConnection::connect(&former).await?;
@@ -168,6 +168,6 @@ async fn a_restarted_master_relays_in_controller_mode() -> TestResult<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restarted_master_relays_in_dledger_mode() -> TestResult<()> {
+async fn slow_a_restarted_master_relays_in_dledger_mode() -> TestResult<()> {
     check_restarts(Mode::Dledger).await
 }

@@ -31,7 +31,7 @@ async fn no_consumer_of_a_dledger_group_skips() {
 }
 
 #[tokio::test]
-async fn no_consumer_in_controller_mode_skips() {
+async fn slow_no_consumer_in_controller_mode_skips() {
     run_cases(Mode::Controller).await;
 }
 

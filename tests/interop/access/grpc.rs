@@ -34,13 +34,13 @@ const REFUSAL_SCENARIOS: [(&str, Scenario); 3] =
     [("wrong_key", wrong_key), ("wrong_topic", wrong_topic), ("revoked", revoked)];
 
 #[test]
-fn in_plaintext_with_colocated_and_remote_brokers() {
+fn slow_in_plaintext_with_colocated_and_remote_brokers() {
     let uses_tls = false;
     run(Layout::Colocated, uses_tls);
 }
 
 #[test]
-fn over_tls_with_a_java_broker() {
+fn slow_over_tls_with_a_java_broker() {
     let uses_tls = true;
     run(Layout::StandaloneWithJava, uses_tls);
 }

@@ -37,7 +37,7 @@ fn java_access() -> String {
 }
 
 #[test]
-fn a_native_master_with_a_java_proxy_and_a_java_slave() {
+fn slow_a_native_master_with_a_java_proxy_and_a_java_slave() {
     let Some(java) = toolchain::java().filter(|_| !skip_with_java_peer()) else { return };
     let dir = tempfile::tempdir().unwrap();
     let proxy_user = json!({"username": "proxy", "password": password("proxy")});
@@ -102,7 +102,7 @@ fn start_native_proxy(dir: &Path, cluster: &mut Cluster) -> Server {
 /// This test also copies the Java master's users and policies to a second cluster with `mqadmin copyUser` and
 /// `copyAcl`. A separate test would have to start another JVM.
 #[test]
-fn a_java_master_with_a_native_proxy_and_slave_and_its_users_copied() {
+fn slow_a_java_master_with_a_native_proxy_and_slave_and_its_users_copied() {
     let Some(java) = toolchain::java().filter(|_| !skip_with_java_peer()) else { return };
     let dir = tempfile::tempdir().unwrap();
     let master = broker(0, &java_access(), dir.path());

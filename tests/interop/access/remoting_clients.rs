@@ -23,7 +23,7 @@ fn java_5_5_0_with_and_without_tls() {
 }
 
 #[test]
-fn java_4_9_8_with_and_without_tls_and_with_acl_v1() {
+fn slow_java_4_9_8_with_and_without_tls_and_with_acl_v1() {
     let Some(java) = toolchain::java().filter(|_| !skip_with_java_peer()) else { return };
     let scenarios = [&COMMON[..], &JAVA_ONLY].concat();
     let tls = Cluster::start("tls", &[&scenarios[..], &["renewed"]].concat());
@@ -33,7 +33,7 @@ fn java_4_9_8_with_and_without_tls_and_with_acl_v1() {
 
 /// The Go library 2.1.2 has neither TLS nor POP.
 #[test]
-fn go_in_plaintext() {
+fn slow_go_in_plaintext() {
     let Some(go) = toolchain::go().filter(|_| !skip_with_java_peer()) else { return };
     let cluster = Cluster::start("plaintext", &COMMON);
     let mut command = Command::new(go);

@@ -19,7 +19,7 @@ fn program(dir: &Path) -> Command {
 }
 
 #[test]
-fn no_send_fails_under_the_conditions_of_the_manual() -> TestResult<()> {
+fn slow_no_send_fails_under_the_conditions_of_the_manual() -> TestResult<()> {
     if skip_with_java_peer() {
         return Ok(());
     }

@@ -57,7 +57,7 @@ impl MqAdmin<'_> {
 }
 
 #[test]
-fn mqadmin_manages_the_users_of_a_mixed_cluster() {
+fn slow_mqadmin_manages_the_users_of_a_mixed_cluster() {
     if skip_with_java_peer() {
         return;
     }

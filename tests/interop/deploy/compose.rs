@@ -30,7 +30,7 @@ fn checked_services(host: &Host, compose: &str) -> Value {
 }
 
 #[test]
-fn a_single_node_serves_the_host_and_other_containers_at_once() {
+fn slow_a_single_node_serves_the_host_and_other_containers_at_once() {
     let Some(host) = &start_host() else { return };
     checked_services(host, SINGLE_NODE);
     block_direct_access(host);
@@ -54,7 +54,7 @@ fn a_single_node_serves_the_host_and_other_containers_at_once() {
 }
 
 #[test]
-fn three_nodes_fail_over_and_are_monitored() {
+fn slow_three_nodes_fail_over_and_are_monitored() {
     if !is_installed("prometheus", "--version") {
         return;
     }
@@ -84,7 +84,7 @@ fn three_nodes_fail_over_and_are_monitored() {
 }
 
 #[test]
-fn a_node_reaches_its_bucket_and_restarts_without_it() {
+fn slow_a_node_reaches_its_bucket_and_restarts_without_it() {
     let Some(weed) = minio::find_seaweedfs() else { return skip("weed is not installed") };
     let Some(host) = &Host::start(Kind::Docker) else { return };
     run(host.script("base-images").arg(PROGRAM));

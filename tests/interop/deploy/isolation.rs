@@ -59,7 +59,7 @@ fn kernel_settings() -> String {
 }
 
 #[test]
-fn a_host_changes_nothing_outside_and_removes_only_itself() {
+fn slow_a_host_changes_nothing_outside_and_removes_only_itself() {
     let settings = kernel_settings();
     let Some(neighbor) = Host::start(Kind::Systemd) else { return };
     let host = Host::start(Kind::Docker).unwrap();
@@ -84,7 +84,7 @@ fn a_host_changes_nothing_outside_and_removes_only_itself() {
 }
 
 #[test]
-fn a_host_is_removed_when_its_owner_is_killed() {
+fn slow_a_host_is_removed_when_its_owner_is_killed() {
     if !is_supported() {
         return;
     }
@@ -97,7 +97,7 @@ fn a_host_is_removed_when_its_owner_is_killed() {
 }
 
 #[test]
-fn a_host_that_fails_to_boot_is_removed() {
+fn slow_a_host_that_fails_to_boot_is_removed() {
     if !is_supported() {
         return;
     }

@@ -50,7 +50,7 @@ fn assert_starts_new_process(host: &Host, command: &str) {
 }
 
 #[test]
-fn the_package_is_installed_upgraded_and_purged_without_touching_data() {
+fn slow_the_package_is_installed_upgraded_and_purged_without_touching_data() {
     let Some(host) = &Host::start(Kind::Systemd) else { return };
     build(host, "1.0");
     install(host, "1.0");
@@ -102,7 +102,7 @@ fn assert_unit_is_valid_and_hardened(host: &Host) {
 }
 
 #[test]
-fn the_tarball_is_installed_as_the_manual_says() {
+fn slow_the_tarball_is_installed_as_the_manual_says() {
     let Some(host) = &Host::start(Kind::Systemd) else { return };
     build(host, "1.0");
     host.exec(&format!("cd /shared; {}", commands_in_manual("## Install the tarball"))).ok();
@@ -114,7 +114,7 @@ fn the_tarball_is_installed_as_the_manual_says() {
 }
 
 #[test]
-fn the_service_is_secured_as_the_manual_says() {
+fn slow_the_service_is_secured_as_the_manual_says() {
     let Some(host) = &Host::start(Kind::Systemd) else { return };
     build(host, "1.0");
     install(host, "1.0");

@@ -22,7 +22,7 @@ fn start(host: &Host, name: &str, options: &str, command: &str) {
 }
 
 #[test]
-fn the_compose_guide_works() {
+fn slow_the_compose_guide_works() {
     let Some(host) = &start_host_with_network() else { return };
     // The guide's `depends_on` does not wait for a service to start, so the reverse order must work too.
     start(host, "rmqproxy", "-e NAMESRV_ADDR=rmqnamesrv:9876 -p 8081:8081", "sh mqproxy");
@@ -50,7 +50,7 @@ fn the_compose_guide_works() {
 }
 
 #[test]
-fn the_docker_run_guide_works() {
+fn slow_the_docker_run_guide_works() {
     let Some(host) = &start_host_with_network() else { return };
     start(host, "rmqnamesrv", "-p 9876:9876", "sh mqnamesrv");
     // The path deliberately names a RocketMQ version other than the image's 5.5.0.
@@ -66,7 +66,7 @@ fn the_docker_run_guide_works() {
 }
 
 #[test]
-fn the_helm_guide_works() {
+fn slow_the_helm_guide_works() {
     let Some(host) = &start_host_with_network() else { return };
     // Each pod replaces the entrypoint by a shell, and reads one file from a read-only ConfigMap.
     let start_pod = |name: &str, command: &str, path: &str, contents: &str| {
@@ -94,7 +94,7 @@ fn the_helm_guide_works() {
 }
 
 #[test]
-fn the_entrypoint_starts_a_role_or_runs_a_command() {
+fn slow_the_entrypoint_starts_a_role_or_runs_a_command() {
     let Some(host) = &start_host_with_network() else { return };
     start(host, "namesrv", "", "nameserver");
     start(host, "by-word", "", "broker -n namesrv:9876");
@@ -110,7 +110,7 @@ fn the_entrypoint_starts_a_role_or_runs_a_command() {
 }
 
 #[test]
-fn a_store_that_belongs_to_root_is_reported_with_its_remedy() {
+fn slow_a_store_that_belongs_to_root_is_reported_with_its_remedy() {
     let Some(host) = &start_host_with_network() else { return };
     // Docker creates the missing directory as root.
     start(host, "standalone", "-v /srv/store:/home/rocketmq/store", "");

@@ -22,7 +22,7 @@ fn commit(directory: &Path, second: u32) {
 }
 
 #[test]
-fn package_versions_sort_in_the_order_of_their_commits() {
+fn slow_package_versions_sort_in_the_order_of_their_commits() {
     let scratch = tempfile::tempdir().unwrap();
     let clone = scratch.path();
     let version_of_head = |version: &str| {
@@ -49,7 +49,7 @@ fn package_versions_sort_in_the_order_of_their_commits() {
 }
 
 #[test]
-fn a_clone_on_windows_has_no_crlf() {
+fn slow_a_clone_on_windows_has_no_crlf() {
     let scratch = tempfile::tempdir().unwrap();
     let line = r#"git clone --config core.autocrlf=true "$REPOSITORY" .; git ls-files --eol deploy"#;
     let files = run(&mut shell(scratch.path(), line));
@@ -58,7 +58,7 @@ fn a_clone_on_windows_has_no_crlf() {
 }
 
 #[test]
-fn the_release_script_lists_all_problems_before_it_builds() {
+fn slow_the_release_script_lists_all_problems_before_it_builds() {
     let scratch = tempfile::tempdir().unwrap();
     // The script is untracked, and the PATH has none of the build tools.
     let line = r#"
@@ -84,7 +84,7 @@ fn create_crate(directory: &Path, name: &str, dependencies: &str) {
 }
 
 #[test]
-fn every_linked_crate_needs_a_licence_text() {
+fn slow_every_linked_crate_needs_a_licence_text() {
     let scratch = tempfile::tempdir().unwrap();
     let program = scratch.path().join("program");
     let linked = scratch.path().join("linked-1.0.0");

@@ -20,7 +20,7 @@ fn cluster_file(host: &Host, io_threads: usize) -> String {
 }
 
 #[test]
-fn under_systemd_the_new_program_outlives_the_stop_timeout() {
+fn slow_under_systemd_the_new_program_outlives_the_stop_timeout() {
     let Some(host) = &Host::start(Kind::Systemd) else { return };
     build(host, "1.0");
     install(host, "1.0");
@@ -43,7 +43,7 @@ fn under_systemd_the_new_program_outlives_the_stop_timeout() {
 }
 
 #[test]
-fn the_first_process_of_a_container_restarts_and_still_stops_on_a_signal() {
+fn slow_the_first_process_of_a_container_restarts_and_still_stops_on_a_signal() {
     const FILE: &str = "/srv/conf/cluster.toml";
     let Some(host) = &docker::start_host() else { return };
     host.write(FILE, &cluster_file(host, 4));

@@ -50,7 +50,7 @@ fn assert_serves_with(host: &Host, settings: &str) {
 }
 
 #[test]
-fn the_journal_has_the_priority_of_each_line() {
+fn slow_the_journal_has_the_priority_of_each_line() {
     let Some(host) = &start_host() else { return };
     configure(host, "listenPort = 10911", "flushDiskType = \"SYNC\"");
     restart(host, "");
@@ -75,7 +75,7 @@ fn the_journal_has_the_priority_of_each_line() {
 }
 
 #[test]
-fn systemctl_reload_applies_a_change_unless_it_needs_a_confirmation() {
+fn slow_systemctl_reload_applies_a_change_unless_it_needs_a_confirmation() {
     let Some(host) = &start_host() else { return };
     assert_serves_with(host, "");
     let process = property(host, "MainPID");
@@ -90,7 +90,7 @@ fn systemctl_reload_applies_a_change_unless_it_needs_a_confirmation() {
 }
 
 #[test]
-fn a_forbidden_path_is_reported_with_a_remedy_that_works() {
+fn slow_a_forbidden_path_is_reported_with_a_remedy_that_works() {
     let Some(host) = &start_host() else { return };
     move_store(host, "/srv/100% of it");
     restart(host, "");
@@ -128,7 +128,7 @@ fn a_forbidden_path_is_reported_with_a_remedy_that_works() {
 }
 
 #[test]
-fn the_service_runs_and_reloads_its_host_of_a_cluster_file() {
+fn slow_the_service_runs_and_reloads_its_host_of_a_cluster_file() {
     let Some(host) = &start_host() else { return };
     let file = include_str!("../../../examples/controller.toml").replace("10.0.0", "127.0.0");
     host.write(CONFIG, &file);

@@ -7,17 +7,17 @@ use super::run_programs;
 use super::scenarios::JAVA_5_2_2_SCENARIOS;
 
 #[test]
-fn with_a_proxy_colocated_with_brokers() {
+fn slow_with_a_proxy_colocated_with_brokers() {
     run(Layout::Colocated);
 }
 
 #[test]
-fn with_a_standalone_proxy_and_native_brokers() {
+fn slow_with_a_standalone_proxy_and_native_brokers() {
     run(Layout::StandaloneWithNative);
 }
 
 #[test]
-fn with_a_standalone_proxy_and_a_java_broker() {
+fn slow_with_a_standalone_proxy_and_a_java_broker() {
     run(Layout::StandaloneWithJava);
 }
 

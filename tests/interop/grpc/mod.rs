@@ -32,12 +32,12 @@ fn with_a_proxy_colocated_with_brokers() {
 
 /// "Native" brokers are mqcontainer brokers.
 #[test]
-fn with_a_standalone_proxy_and_native_brokers() {
+fn slow_with_a_standalone_proxy_and_native_brokers() {
     run(Layout::StandaloneWithNative);
 }
 
 #[test]
-fn with_a_standalone_proxy_and_a_java_broker() {
+fn slow_with_a_standalone_proxy_and_a_java_broker() {
     run(Layout::StandaloneWithJava);
 }
 

@@ -14,7 +14,7 @@ use crate::toolchain;
 const SETTINGS: &str = "transactionCheckInterval=3600000\nmessageDelayLevel=1s 1h";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_command_works_or_names_what_the_broker_lacks() {
+async fn slow_each_command_works_or_names_what_the_broker_lacks() {
     let Some(release) = toolchain::java_release(super::VERSION) else { return };
     let [dir, new_dir] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let mut server = Server::namesrv_of_release(&release, dir.path());

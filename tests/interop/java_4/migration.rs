@@ -22,7 +22,7 @@ fn await_every_kind(application: &mut ClientProgram, broker: &str, server: &Serv
 }
 
 #[test]
-fn a_dledger_group_is_replaced_under_load() {
+fn slow_a_dledger_group_is_replaced_under_load() {
     let Some(release) = toolchain::java_release(super::VERSION) else { return };
     let [namesrv_dir, old_dir, new_dir] = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let namesrv = Server::namesrv_of_release(&release, namesrv_dir.path());

@@ -14,12 +14,12 @@ use crate::toolchain;
 const GROUPS: usize = 12;
 
 #[test]
-fn nothing_is_lost_in_controller_mode() {
+fn slow_nothing_is_lost_in_controller_mode() {
     change_hosts_under_load(Mode::Controller);
 }
 
 #[test]
-fn nothing_is_lost_in_dledger_mode() {
+fn slow_nothing_is_lost_in_dledger_mode() {
     change_hosts_under_load(Mode::Dledger);
 }
 

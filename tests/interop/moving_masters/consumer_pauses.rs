@@ -20,17 +20,17 @@ enum Event {
 }
 
 #[test]
-fn consumers_continue_in_controller_mode() {
+fn slow_consumers_continue_in_controller_mode() {
     measure(Mode::Controller, |java| &java.client_5_5_0, &[Event::StopSlave, Event::StopMaster, Event::KillMaster]);
 }
 
 #[test]
-fn consumers_continue_in_dledger_mode() {
+fn slow_consumers_continue_in_dledger_mode() {
     measure(Mode::Dledger, |java| &java.client_5_5_0, &[Event::StopSlave, Event::StopMaster, Event::KillMaster]);
 }
 
 #[test]
-fn consumers_of_4_9_8_continue() {
+fn slow_consumers_of_4_9_8_continue() {
     measure(Mode::Dledger, |java| &java.client_4_9_8, &[Event::StopSlave]);
 }
 

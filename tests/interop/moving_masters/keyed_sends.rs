@@ -6,12 +6,12 @@ use crate::support::cluster::{Cluster, Mode};
 use crate::toolchain;
 
 #[test]
-fn no_key_moves_in_controller_mode() {
+fn slow_no_key_moves_in_controller_mode() {
     check(Mode::Controller);
 }
 
 #[test]
-fn no_key_moves_in_dledger_mode() {
+fn slow_no_key_moves_in_dledger_mode() {
     check(Mode::Dledger);
 }
 

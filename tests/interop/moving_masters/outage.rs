@@ -20,12 +20,12 @@ enum Event {
 }
 
 #[test]
-fn producers_recover_in_controller_mode() {
+fn slow_producers_recover_in_controller_mode() {
     measure(Mode::Controller);
 }
 
 #[test]
-fn producers_recover_in_dledger_mode() {
+fn slow_producers_recover_in_dledger_mode() {
     measure(Mode::Dledger);
 }
 

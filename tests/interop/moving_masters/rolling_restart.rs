@@ -23,12 +23,12 @@ const START_INTERVAL: Duration = Duration::from_secs(6);
 const SEND_INTERVAL: Duration = Duration::from_millis(150);
 
 #[test]
-fn no_client_notices_in_controller_mode() {
+fn slow_no_client_notices_in_controller_mode() {
     restart_under_load(Mode::Controller);
 }
 
 #[test]
-fn no_client_notices_in_dledger_mode() {
+fn slow_no_client_notices_in_dledger_mode() {
     restart_under_load(Mode::Dledger);
 }
 

@@ -23,12 +23,12 @@ const ROUTE_WAIT: &str = "container.masters.route_wait = '6s'";
 const NEW_SECRET: &str = "5c1f0e6b7a9d4c3e8f2a1b0c9d8e7f6a";
 
 #[test]
-fn no_client_notices_in_controller_mode() {
+fn slow_no_client_notices_in_controller_mode() {
     change_under_load(Mode::Controller);
 }
 
 #[test]
-fn no_client_notices_in_dledger_mode() {
+fn slow_no_client_notices_in_dledger_mode() {
     change_under_load(Mode::Dledger);
 }
 

@@ -312,7 +312,7 @@ async fn status_page_shows_messages() -> TestResult<()> {
 
 /// A debug build needs both cores of a small machine to query 200 brokers within the page's timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_container_is_shown_in_pages() -> TestResult<()> {
+async fn slow_a_large_container_is_shown_in_pages() -> TestResult<()> {
     let Some(mut browser) = Browser::start() else { return Ok(()) };
     let ports: Vec<u16> = (0..200).map(|_| free_port()).collect();
     let table = |(number, port): (usize, &u16)| broker_table(&format!("broker-{number:03}"), *port);

@@ -27,12 +27,12 @@ async fn move_leader(cluster: &Cluster, client: &TestClient, number: usize) -> T
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_former_leader_relays_to_a_successor_of_the_last_release() -> TestResult<()> {
+async fn slow_a_former_leader_relays_to_a_successor_of_the_last_release() -> TestResult<()> {
     check_handover_to(last_release::program()).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_former_leader_responds_like_a_follower_if_its_successor_has_no_relay() -> TestResult<()> {
+async fn slow_a_former_leader_responds_like_a_follower_if_its_successor_has_no_relay() -> TestResult<()> {
     check_handover_to(&last_release::build(WITHOUT_RELAY)).await
 }
 

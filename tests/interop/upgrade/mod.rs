@@ -56,7 +56,7 @@ fn restart(host: &mut Host, program: &Path) {
 }
 
 #[test]
-fn an_application_loses_nothing_while_three_containers_are_upgraded() {
+fn slow_an_application_loses_nothing_while_three_containers_are_upgraded() {
     if skip_with_java_peer() {
         return;
     }
@@ -81,7 +81,7 @@ fn an_application_loses_nothing_while_three_containers_are_upgraded() {
 }
 
 #[test]
-fn an_older_release_replicates_and_keeps_the_pause_of_a_group() {
+fn slow_an_older_release_replicates_and_keeps_the_pause_of_a_group() {
     let older = last_release::program();
     let newer = newer_program();
     let can_pause = Command::new(older).args(["group", "pause", "--help"]).output().unwrap().status.success();

@@ -13,7 +13,7 @@ const NO_ROUTE_WAIT: &str = "container.masters.route_wait = 0";
 const WITHOUT_RESTART: &str = "cf6bc774";
 
 #[test]
-fn one_command_upgrades_from_the_last_release_and_goes_back() {
+fn slow_one_command_upgrades_from_the_last_release_and_goes_back() {
     let older = last_release::program();
     let cluster = Cluster::builder(Mode::Dledger).release(older).installed().secured().settings(NO_ROUTE_WAIT).start();
     let shell = cluster.shell();
@@ -29,7 +29,7 @@ fn one_command_upgrades_from_the_last_release_and_goes_back() {
 }
 
 #[test]
-fn a_host_can_go_back_to_a_release_without_restarts_which_is_then_named() {
+fn slow_a_host_can_go_back_to_a_release_without_restarts_which_is_then_named() {
     let older = last_release::build(WITHOUT_RESTART);
     let mut cluster = Cluster::builder(Mode::Dledger).installed().secured().settings(NO_ROUTE_WAIT).start();
     cluster.host("b").install_copy(&older);

@@ -19,22 +19,22 @@ use crate::support::{TestClient, TestResult, last_release, until, zero_window};
 const HOUR_SECONDS: u32 = 3_600;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_master_is_upgraded_and_goes_back() -> TestResult<()> {
+async fn slow_one_master_is_upgraded_and_goes_back() -> TestResult<()> {
     upgrade_and_go_back(Mode::MasterSlave, 1).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_and_its_slave_are_upgraded_and_go_back() -> TestResult<()> {
+async fn slow_a_master_and_its_slave_are_upgraded_and_go_back() -> TestResult<()> {
     upgrade_and_go_back(Mode::MasterSlave, 2).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dledger_group_is_upgraded_and_goes_back() -> TestResult<()> {
+async fn slow_a_dledger_group_is_upgraded_and_goes_back() -> TestResult<()> {
     upgrade_and_go_back(Mode::Dledger, 3).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn controllers_and_their_brokers_are_upgraded_and_go_back() -> TestResult<()> {
+async fn slow_controllers_and_their_brokers_are_upgraded_and_go_back() -> TestResult<()> {
     upgrade_and_go_back(Mode::Controller, 3).await
 }
 

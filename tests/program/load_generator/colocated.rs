@@ -108,12 +108,12 @@ fn check_replicated_run(mode: &str) -> TestResult<()> {
 }
 
 #[test]
-fn compares_replicated_groups_in_dledger_mode() -> TestResult<()> {
+fn slow_compares_replicated_groups_in_dledger_mode() -> TestResult<()> {
     check_replicated_run("dledger")
 }
 
 #[test]
-fn compares_replicated_groups_in_controller_mode() -> TestResult<()> {
+fn slow_compares_replicated_groups_in_controller_mode() -> TestResult<()> {
     check_replicated_run("controller")
 }
 
@@ -153,7 +153,7 @@ async fn compares_durable_brokers() -> TestResult<()> {
 }
 
 #[tokio::test]
-async fn compares_replicated_groups_of_durable_brokers() -> TestResult<()> {
+async fn slow_compares_replicated_groups_of_durable_brokers() -> TestResult<()> {
     check_durable_run(&["--replication", "dledger"]).await
 }
 

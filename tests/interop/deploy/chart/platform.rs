@@ -43,7 +43,7 @@ fn copy_chart(target: &Path) {
 }
 
 #[test]
-fn a_pod_with_only_ipv6_answers_probes_and_clients() -> TestResult<()> {
+fn slow_a_pod_with_only_ipv6_answers_probes_and_clients() -> TestResult<()> {
     if !is_installed("helm", "version") {
         return Ok(());
     }
@@ -69,7 +69,7 @@ fn a_pod_with_only_ipv6_answers_probes_and_clients() -> TestResult<()> {
 }
 
 #[test]
-fn the_certificate_can_come_from_other_secrets() {
+fn slow_the_certificate_can_come_from_other_secrets() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -97,7 +97,7 @@ fn the_certificate_can_come_from_other_secrets() {
 }
 
 #[test]
-fn affinity_adds_to_the_rule_that_separates_the_pods() {
+fn slow_affinity_adds_to_the_rule_that_separates_the_pods() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -117,7 +117,7 @@ fn affinity_adds_to_the_rule_that_separates_the_pods() {
 }
 
 #[test]
-fn the_jobs_request_no_more_than_the_limits() {
+fn slow_the_jobs_request_no_more_than_the_limits() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -135,7 +135,7 @@ fn the_jobs_request_no_more_than_the_limits() {
 }
 
 #[test]
-fn all_pods_get_the_extra_volumes() {
+fn slow_all_pods_get_the_extra_volumes() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -150,7 +150,7 @@ fn all_pods_get_the_extra_volumes() {
 }
 
 #[test]
-fn common_labels_reach_everything_but_the_immutable_fields() {
+fn slow_common_labels_reach_everything_but_the_immutable_fields() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -169,7 +169,7 @@ fn immutable_fields(release: &Release) -> [Value; 4] {
 }
 
 #[test]
-fn the_longest_name_gives_valid_and_distinct_names() {
+fn slow_the_longest_name_gives_valid_and_distinct_names() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -188,7 +188,7 @@ fn the_longest_name_gives_valid_and_distinct_names() {
 }
 
 #[test]
-fn the_network_policy_admits_clients_only_to_their_ports() {
+fn slow_the_network_policy_admits_clients_only_to_their_ports() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -213,7 +213,7 @@ fn the_network_policy_admits_clients_only_to_their_ports() {
 }
 
 #[test]
-fn a_parent_chart_can_include_the_chart_under_several_aliases() {
+fn slow_a_parent_chart_can_include_the_chart_under_several_aliases() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -238,7 +238,7 @@ fn a_parent_chart_can_include_the_chart_under_several_aliases() {
 
 /// `--reuse-values` replaces the chart's defaults with those of the installed chart.
 #[test]
-fn the_values_of_older_charts_render_the_same_stateful_set() {
+fn slow_the_values_of_older_charts_render_the_same_stateful_set() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -264,7 +264,7 @@ fn the_values_of_older_charts_render_the_same_stateful_set() {
 }
 
 #[test]
-fn a_pod_in_recovery_has_the_files_of_the_bucket_and_runs_no_server() {
+fn slow_a_pod_in_recovery_has_the_files_of_the_bucket_and_runs_no_server() {
     if !is_installed("helm", "version") {
         return;
     }

@@ -45,7 +45,7 @@ fn duration_of(command: &mut Command) -> Duration {
 }
 
 #[test]
-fn the_check_passes_while_the_bucket_is_down() {
+fn slow_the_check_passes_while_the_bucket_is_down() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -59,7 +59,7 @@ fn the_check_passes_while_the_bucket_is_down() {
 }
 
 #[test]
-fn the_check_refuses_a_change_of_the_name() {
+fn slow_the_check_refuses_a_change_of_the_name() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -73,7 +73,7 @@ fn the_check_refuses_a_change_of_the_name() {
 }
 
 #[test]
-fn the_check_refuses_new_pods_while_a_ready_pod_comes_after_an_unready_one() {
+fn slow_the_check_refuses_new_pods_while_a_ready_pod_comes_after_an_unready_one() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -113,7 +113,7 @@ fn the_check_refuses_new_pods_while_a_ready_pod_comes_after_an_unready_one() {
 }
 
 #[test]
-fn a_stopping_pod_waits_only_while_exactly_one_other_is_ready() {
+fn slow_a_stopping_pod_waits_only_while_exactly_one_other_is_ready() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -146,7 +146,7 @@ fn a_stopping_pod_waits_only_while_exactly_one_other_is_ready() {
 }
 
 #[test]
-fn the_check_and_the_pods_refuse_to_abandon_a_broker() {
+fn slow_the_check_and_the_pods_refuse_to_abandon_a_broker() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -174,7 +174,7 @@ fn the_check_and_the_pods_refuse_to_abandon_a_broker() {
 }
 
 #[test]
-fn a_secured_store_opens_only_with_permission() {
+fn slow_a_secured_store_opens_only_with_permission() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -210,7 +210,7 @@ fn a_secured_store_opens_only_with_permission() {
 }
 
 #[test]
-fn the_stage_of_a_security_directory_says_what_is_secured() {
+fn slow_the_stage_of_a_security_directory_says_what_is_secured() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -228,7 +228,7 @@ fn with_admin(definitions: &Value) -> Value {
 }
 
 #[test]
-fn a_store_without_a_marker_counts_as_secured_by_its_configured_user() -> TestResult<()> {
+fn slow_a_store_without_a_marker_counts_as_secured_by_its_configured_user() -> TestResult<()> {
     if !is_installed("helm", "version") {
         return Ok(());
     }
@@ -256,7 +256,7 @@ fn a_store_without_a_marker_counts_as_secured_by_its_configured_user() -> TestRe
 }
 
 #[test]
-fn the_jobs_read_passwords_from_secrets_and_spare_a_rollback() -> TestResult<()> {
+fn slow_the_jobs_read_passwords_from_secrets_and_spare_a_rollback() -> TestResult<()> {
     if !is_installed("helm", "version") {
         return Ok(());
     }

@@ -15,7 +15,7 @@ fn lint(values: &str) -> Exited {
 }
 
 #[test]
-fn the_chart_passes_lint_and_rejects_unknown_values() {
+fn slow_the_chart_passes_lint_and_rejects_unknown_values() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -35,7 +35,7 @@ fn the_chart_passes_lint_and_rejects_unknown_values() {
 }
 
 #[test]
-fn the_service_monitor_selects_the_pods() {
+fn slow_the_service_monitor_selects_the_pods() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -55,7 +55,7 @@ fn the_service_monitor_selects_the_pods() {
 }
 
 #[test]
-fn config_values_override_the_keys_of_the_chart() {
+fn slow_config_values_override_the_keys_of_the_chart() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -72,7 +72,7 @@ fn config_values_override_the_keys_of_the_chart() {
 }
 
 #[test]
-fn a_removed_broker_leaves_the_ports_and_priorities_of_the_others_unchanged() {
+fn slow_a_removed_broker_leaves_the_ports_and_priorities_of_the_others_unchanged() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -81,7 +81,7 @@ fn a_removed_broker_leaves_the_ports_and_priorities_of_the_others_unchanged() {
 }
 
 #[test]
-fn no_service_or_disruption_budget_selects_the_pod_of_a_job() {
+fn slow_no_service_or_disruption_budget_selects_the_pod_of_a_job() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -99,7 +99,7 @@ fn no_service_or_disruption_budget_selects_the_pod_of_a_job() {
 }
 
 #[test]
-fn other_definitions_give_new_jobs_and_the_same_pods() {
+fn slow_other_definitions_give_new_jobs_and_the_same_pods() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -115,7 +115,7 @@ fn other_definitions_give_new_jobs_and_the_same_pods() {
 }
 
 #[test]
-fn the_servers_and_the_check_hook_get_the_files_of_the_bucket() {
+fn slow_the_servers_and_the_check_hook_get_the_files_of_the_bucket() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -142,7 +142,7 @@ fn the_servers_and_the_check_hook_get_the_files_of_the_bucket() {
 }
 
 #[test]
-fn added_pods_and_brokers_move_no_broker_or_controller() {
+fn slow_added_pods_and_brokers_move_no_broker_or_controller() {
     if !is_installed("helm", "version") {
         return;
     }
@@ -163,7 +163,7 @@ fn added_pods_and_brokers_move_no_broker_or_controller() {
 }
 
 #[test]
-fn an_impossible_placement_is_rejected() {
+fn slow_an_impossible_placement_is_rejected() {
     if !is_installed("helm", "version") {
         return;
     }

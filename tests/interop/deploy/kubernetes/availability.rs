@@ -15,7 +15,7 @@ use crate::deploy::host::PROGRAM;
 use crate::support::shell::Exited;
 
 #[test]
-fn two_pods_stay_ready_and_nothing_is_lost_during_upgrades_and_disruptions() {
+fn slow_two_pods_stay_ready_and_nothing_is_lost_during_upgrades_and_disruptions() {
     let program = std::env::var_os("UPGRADE_TO").map_or(PROGRAM.into(), PathBuf::from);
     let Some(cluster) = Cluster::start(&program, 30) else { return };
     cluster.install_last_release("");

@@ -33,7 +33,7 @@ const SCENARIOS: [Scenario; 7] = [
 ];
 
 #[test]
-fn changes_keep_the_cluster_available_configured_and_closed() {
+fn slow_changes_keep_the_cluster_available_configured_and_closed() {
     let Some(mut cluster) = Cluster::start(Path::new(PROGRAM), 1) else { return };
     if let Ok(revision) = std::env::var("CHART_REVISION") {
         cluster.chart = cluster.extract_chart(&revision);

@@ -16,7 +16,7 @@ const GROWTH: &str =
 const WITHOUT_GROWTH: &str = "cf6bc774";
 
 #[test]
-fn the_last_release_grows_to_five_pods_and_six_brokers_without_losing_a_message() {
+fn slow_the_last_release_grows_to_five_pods_and_six_brokers_without_losing_a_message() {
     let Some(cluster) = Cluster::start(Path::new(PROGRAM), 1) else { return };
     // The only node may have just two cores.
     cluster.install_last_release("--set dnsCacheSeconds=1,resources.requests.cpu=100m");

@@ -23,7 +23,7 @@ policy = [
 "#;
 
 #[test]
-fn the_procedures_of_the_manual_work() {
+fn slow_the_procedures_of_the_manual_work() {
     let Some(cluster) = Cluster::start(Path::new(PROGRAM), DNS_CACHE_SECONDS) else { return };
     cluster.exec("kubectl run unrestricted --image mqcontainer").expect(1, "violates PodSecurity");
 
