@@ -53,12 +53,12 @@ async fn history_survives_the_loss_of_every_disk(archive: &str) -> TestResult<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn archive_directories_survive_the_loss_of_every_disk_in_every_ha_mode() -> TestResult<()> {
+async fn slow_archive_directories_survive_the_loss_of_every_disk_in_every_ha_mode() -> TestResult<()> {
     history_survives_the_loss_of_every_disk("").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bucket_survives_the_loss_of_every_disk_in_every_ha_mode() -> TestResult<()> {
+async fn slow_a_bucket_survives_the_loss_of_every_disk_in_every_ha_mode() -> TestResult<()> {
     let Some(minio) = Minio::start()? else { return Ok(()) };
     history_survives_the_loss_of_every_disk(&(minio.toml() + "read_timeout = \"60s\"\n")).await
 }

@@ -137,7 +137,7 @@ fn a_lone_broker_becomes_a_dledger_group() {
 }
 
 #[test]
-fn a_lone_broker_enters_controller_mode() {
+fn slow_a_lone_broker_enters_controller_mode() {
     Growth { old_hosts: &["a"], from: Mode::MasterSlave, to: Mode::Controller }.check(&[("abc", OldHosts::Run)]);
 }
 
@@ -153,7 +153,7 @@ fn slow_a_master_and_its_slave_enter_controller_mode() {
 }
 
 #[test]
-fn one_controller_becomes_three() {
+fn slow_one_controller_becomes_three() {
     Growth { old_hosts: &["a"], from: Mode::Controller, to: Mode::Controller }.check(&[("cba", OldHosts::Run)]);
 }
 

@@ -167,7 +167,7 @@ async fn a_shorter_log_leads_only_after_a_resync(mode: Mode) {
 }
 
 #[tokio::test]
-async fn a_dledger_member_with_a_shorter_log_leads_only_after_a_resync() {
+async fn slow_a_dledger_member_with_a_shorter_log_leads_only_after_a_resync() {
     a_shorter_log_leads_only_after_a_resync(Mode::Dledger).await;
 }
 

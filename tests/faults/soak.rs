@@ -246,7 +246,7 @@ async fn run_round(site: &mut Site, round: usize, restarted_node: Option<usize>)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_site_under_constant_change_loses_nothing_and_stops_growing() -> TestResult<()> {
+async fn slow_a_site_under_constant_change_loses_nothing_and_stops_growing() -> TestResult<()> {
     let duration = Duration::from_secs(std::env::var("SOAK_SECONDS").map_or(Ok(0), |seconds| seconds.parse())?);
     let mut site = Site::new()?;
     site.add_settings(&format!("{EXPIRING_LOG}slaveReadEnable = true\n"), "[archive]\ndelete_after = \"5s\"\n");

@@ -58,7 +58,7 @@ fn sync_flush_keeps_what_both_acknowledged() -> TestResult<()> {
 }
 
 #[test]
-fn async_flush_keeps_what_both_acknowledged() -> TestResult<()> {
+fn slow_async_flush_keeps_what_both_acknowledged() -> TestResult<()> {
     namespaces::run_isolated(|| faults_under_load("ASYNC_FLUSH"))
 }
 

@@ -48,7 +48,7 @@ async fn sync_flush_keeps_what_both_acknowledged() -> TestResult<()> {
 
 /// No fsync is needed here, because the page cache survives the death of a process.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn async_flush_survives_process_kills() -> TestResult<()> {
+async fn slow_async_flush_survives_process_kills() -> TestResult<()> {
     kill_under_load("ASYNC_FLUSH").await
 }
 

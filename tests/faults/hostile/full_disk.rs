@@ -26,7 +26,7 @@ const BODY_BYTES: usize = 64 << 10;
 const DEFAULTS: &str = "cleanResourceInterval = 500\n";
 
 #[test]
-fn log_and_data_fill_one_disk() -> TestResult<()> {
+fn slow_log_and_data_fill_one_disk() -> TestResult<()> {
     namespaces::run_isolated(|| {
         assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status()?.success());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -59,7 +59,7 @@ async fn a_slave_moves() -> TestResult<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_moves_with_a_pause_of_sends() -> TestResult<()> {
+async fn slow_a_master_moves_with_a_pause_of_sends() -> TestResult<()> {
     let (cluster, witness) = pair_with_new_slave().await?;
     // Step 1 of "Swap the roles".
     write_replica(&cluster.hosts[0], &slave(3));
@@ -121,12 +121,12 @@ async fn move_in_controller_mode(moved: Moved) -> TestResult<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_moves_in_controller_mode() -> TestResult<()> {
+async fn slow_a_master_moves_in_controller_mode() -> TestResult<()> {
     move_in_controller_mode(Moved::Master).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slave_moves_in_controller_mode() -> TestResult<()> {
+async fn slow_a_slave_moves_in_controller_mode() -> TestResult<()> {
     move_in_controller_mode(Moved::Slave).await
 }
 
@@ -189,7 +189,7 @@ async fn a_dledger_leader_moves() -> TestResult<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dledger_move_completes_although_every_member_got_the_list_as_a_follower() -> TestResult<()> {
+async fn slow_a_dledger_move_completes_although_every_member_got_the_list_as_a_follower() -> TestResult<()> {
     let (cluster, witness) = group_with_new_voter().await?;
     let leader = cluster.master();
     let old = Moved::Slave.node(&cluster, 3);

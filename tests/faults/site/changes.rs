@@ -54,7 +54,7 @@ async fn ten_steps_secure_three_nodes() -> TestResult<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn four_steps_add_a_broker_that_has_the_definitions_and_survives_a_restart() -> TestResult<()> {
+async fn slow_four_steps_add_a_broker_that_has_the_definitions_and_survives_a_restart() -> TestResult<()> {
     let mut site = Site::new()?;
     site.start();
     site.change("topic create t --queues 1");
@@ -86,7 +86,7 @@ async fn four_steps_add_a_broker_that_has_the_definitions_and_survives_a_restart
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_is_added_and_later_retired_with_its_timers() -> TestResult<()> {
+async fn slow_a_broker_is_added_and_later_retired_with_its_timers() -> TestResult<()> {
     let mut site = Site::new()?;
     site.start();
     site.change("topic create t --queues 1");

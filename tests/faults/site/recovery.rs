@@ -4,7 +4,7 @@ use super::Site;
 use crate::support::TestResult;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_whole_site_is_restored_from_the_backup_of_one_node() -> TestResult<()> {
+async fn slow_the_whole_site_is_restored_from_the_backup_of_one_node() -> TestResult<()> {
     let mut site = Site::new()?;
     site.start();
     site.change("topic create t --queues 1");

@@ -149,6 +149,6 @@ fn slow_in_controller_mode() -> TestResult<()> {
 }
 
 #[test]
-fn in_dledger_mode() -> TestResult<()> {
+fn slow_in_dledger_mode() -> TestResult<()> {
     run_isolated(|| check_mixed_faults(Mode::Dledger))
 }

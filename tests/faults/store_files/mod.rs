@@ -26,7 +26,7 @@ const SETTINGS: &str = "[defaults]\nflushDiskType = 'SYNC_FLUSH'\nenabledAppendP
     maxHashSlotNum = 100\nmaxIndexNum = 400";
 
 #[tokio::test]
-async fn no_consumer_of_a_dledger_group_skips() {
+async fn slow_no_consumer_of_a_dledger_group_skips() {
     run_cases(Mode::Dledger).await;
 }
 

@@ -92,7 +92,7 @@ fn each_form_of_listing_is_complete_and_costs_one_request_per_page() -> TestResu
 }
 
 #[test]
-fn a_real_bucket_is_listed_in_pages() -> TestResult<()> {
+fn slow_a_real_bucket_is_listed_in_pages() -> TestResult<()> {
     let Some(minio) = Minio::start()? else { return Ok(()) };
     let objects = minio.objects("")?;
     let all: Vec<_> = (0..1_010).map(|number| format!("d/{}/{number:04} +%é", number / 300)).collect();

@@ -160,7 +160,7 @@ fn anonymous_mib(process: &Process) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_memory_of_a_replay_returns_to_the_system() -> TestResult<()> {
+async fn slow_the_memory_of_a_replay_returns_to_the_system() -> TestResult<()> {
     /// Of 256 KiB each, which makes 64 MiB.
     const MESSAGES: i64 = 256;
     let site = Site::new("")?;

@@ -44,12 +44,12 @@ fn the_hosts_of_a_dledger_group_remove_it_in_any_order() {
 }
 
 #[test]
-fn the_hosts_of_a_controlled_group_remove_it_in_any_order() {
+fn slow_the_hosts_of_a_controlled_group_remove_it_in_any_order() {
     remove_in_every_order(Mode::Controller);
 }
 
 #[test]
-fn the_hosts_of_a_configured_master_remove_it_in_any_order() {
+fn slow_the_hosts_of_a_configured_master_remove_it_in_any_order() {
     remove_in_every_order(Mode::MasterSlave);
 }
 

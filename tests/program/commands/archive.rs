@@ -244,12 +244,12 @@ fn a_lost_broker_is_recovered_from_the_bucket() -> TestResult<()> {
 }
 
 #[test]
-fn a_lost_master_is_recovered_beside_an_empty_slave() -> TestResult<()> {
+fn slow_a_lost_master_is_recovered_beside_an_empty_slave() -> TestResult<()> {
     recover_from_bucket(Layout::MasterAndSlave, " --broker a/0")
 }
 
 #[test]
-fn a_lost_master_and_its_slave_are_both_recovered() -> TestResult<()> {
+fn slow_a_lost_master_and_its_slave_are_both_recovered() -> TestResult<()> {
     recover_from_bucket(Layout::MasterAndSlave, "")
 }
 
@@ -259,12 +259,12 @@ fn a_lost_dledger_group_is_recovered_from_the_bucket() -> TestResult<()> {
 }
 
 #[test]
-fn one_recovered_dledger_member_supplies_the_empty_ones() -> TestResult<()> {
+fn slow_one_recovered_dledger_member_supplies_the_empty_ones() -> TestResult<()> {
     recover_from_bucket(Layout::Dledger, " --broker a/1")
 }
 
 #[test]
-fn a_lost_group_in_controller_mode_is_recovered_from_the_bucket() -> TestResult<()> {
+fn slow_a_lost_group_in_controller_mode_is_recovered_from_the_bucket() -> TestResult<()> {
     recover_from_bucket(Layout::ControllerMode, "")
 }
 
@@ -348,7 +348,7 @@ fn an_archive_without_its_state_is_restored_only_by_force() -> TestResult<()> {
 }
 
 #[test]
-fn one_of_several_archives_is_chosen_by_its_id() -> TestResult<()> {
+fn slow_one_of_several_archives_is_chosen_by_its_id() -> TestResult<()> {
     let Some(minio) = Minio::start()? else { return Ok(()) };
     let site = Site::with_three_uploads(Some(&minio))?;
     site.lose_disk()?;

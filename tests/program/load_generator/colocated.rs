@@ -148,7 +148,7 @@ async fn check_durable_run(options: &[&str]) -> TestResult<()> {
 }
 
 #[tokio::test]
-async fn compares_durable_brokers() -> TestResult<()> {
+async fn slow_compares_durable_brokers() -> TestResult<()> {
     check_durable_run(&[]).await
 }
 

@@ -58,7 +58,7 @@ fn processes() -> TestResult<()> {
 
 /// The master's network links are blocked in one or both directions.
 #[test]
-fn network() -> TestResult<()> {
+fn slow_network() -> TestResult<()> {
     let faults = [
         ("master-isolation", FaultKind::Isolated, false),
         ("master-unheard", FaultKind::OutboundBlocked, false),

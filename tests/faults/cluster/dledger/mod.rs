@@ -106,7 +106,7 @@ fn processes_and_network() -> TestResult<()> {
 }
 
 #[test]
-fn full_disks() -> TestResult<()> {
+fn slow_full_disks() -> TestResult<()> {
     namespaces::run_isolated(|| faults_under_load(&[Fault::DiskFull], |dir| disk::mount(dir, "512m")))
 }
 
