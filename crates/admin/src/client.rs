@@ -43,6 +43,9 @@ const MAINTENANCE_WAIT: Duration = Duration::from_secs(120);
 /// How long a container may need to try its program file and to query its peers.
 const RESTART_WAIT: Duration = Duration::from_secs(130);
 
+/// The pause before a query that a busy broker has rejected is repeated.
+const BUSY_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Maximum number of concurrent requests in one step of an operation.
 pub(super) const CONCURRENT_CALLS_MAX: usize = 32;
 
@@ -141,7 +144,8 @@ impl AdminClient {
     }
 
     /// Sets the time limit of each request, including the time to connect. A change of a broker's metadata gets 3
-    /// seconds more, because a master may wait that long for its replicas.
+    /// seconds more, because a master may wait that long for its replicas. A read of messages or offsets is repeated for
+    /// this long while the broker is busy.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> AdminClient {
         AdminClient { timeout, ..self }
@@ -238,13 +242,32 @@ impl AdminClient {
     }
 
     /// Returns a broker's response whatever its code. `extra_time` is added to the timeout. It is how long the broker
-    /// may hold the request, as in a long poll.
+    /// may hold the request, as in a long poll. A query for messages or offsets is repeated while the broker is busy.
     pub(super) async fn call_accepting_any_code(
         &self,
         broker: &Broker,
         command: Command,
         extra_time: Duration,
     ) -> Result<Command, Error> {
+        if !is_message_or_offset_query(command.code) {
+            return self.call_once(broker, command, extra_time).await;
+        }
+        let started = self.clock.monotonic();
+        loop {
+            let response = self.call_once(broker, command.clone(), extra_time).await?;
+            if response.code != response::SYSTEM_BUSY || self.has_timed_out(started) {
+                return Ok(response);
+            }
+            tokio::time::sleep(BUSY_RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Returns whether the time limit has passed since `started`, a monotonic time.
+    pub(super) fn has_timed_out(&self, started: Duration) -> bool {
+        self.clock.monotonic().saturating_sub(started) >= self.timeout
+    }
+
+    async fn call_once(&self, broker: &Broker, command: Command, extra_time: Duration) -> Result<Command, Error> {
         let timeout = self.timeout.saturating_add(extra_time);
         if let Some(viewer) = &self.viewer {
             // Boxed, because it would enlarge the future of every call.
@@ -354,6 +377,21 @@ pub(super) fn parse_addresses(list: &str, default_port: u16) -> Vec<String> {
         false => format!("{address}:{default_port}"),
     };
     list.split([';', ',']).map(str::trim).filter(|address| !address.is_empty()).map(with_port).collect()
+}
+
+/// A broker rejects these as busy after an election, during a repair and while it loads its archive. Pulls are not
+/// listed, because their cursor may have to repeat them at another replica.
+fn is_message_or_offset_query(code: i32) -> bool {
+    matches!(
+        code,
+        request::GET_MIN_OFFSET
+            | request::GET_MAX_OFFSET
+            | request::SEARCH_OFFSET_BY_TIMESTAMP
+            | request::QUERY_CONSUMER_OFFSET
+            | request::QUERY_MESSAGE
+            | request::VIEW_MESSAGE_BY_ID
+            | own::TRACE_MESSAGE
+    )
 }
 
 fn is_metadata_change(code: i32) -> bool {

@@ -22,8 +22,6 @@ use crate::{AdminClient, Broker, Error, Message, MessageFilter};
 
 /// Maximum number of messages per pull. Brokers also limit the bytes, by default to 256 KiB or one message.
 const PULL_MESSAGES_MAX: i32 = 256;
-/// How long a pull is repeated while the broker is busy. Most repairs of a record or a consume queue take less.
-const BUSY_WAIT_MILLIS: i64 = 2_000;
 
 /// Maximum number of consecutive retries of a pull that a quota rejects. Together they take about two minutes.
 const QUOTA_RETRIES_MAX: usize = 480;
@@ -114,19 +112,41 @@ impl Cursor {
     }
 
     /// Pulls without long polling. Retries while the broker rejects the pull because a receive quota (rate limit) is
-    /// used up, and briefly while it is busy.
+    /// used up, and for the client's time limit while it is busy.
     async fn pull_with_retries(&mut self) -> Result<PullOutcome, Error> {
-        let busy_deadline = self.context.admin.now().plus(BUSY_WAIT_MILLIS);
-        for _ in 0..QUOTA_RETRIES_MAX {
+        let mut quota_retries = 0;
+        let mut started = self.context.admin.clock.monotonic();
+        loop {
             match self.pull(Duration::ZERO).await {
-                Err(Error::Rejected { code: response::FLOW_CONTROL, .. }) => {}
+                Err(Error::Rejected { code: response::FLOW_CONTROL, .. }) if quota_retries < QUOTA_RETRIES_MAX => {
+                    quota_retries += 1;
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                    started = self.context.admin.clock.monotonic();
+                }
                 Err(Error::Rejected { code: response::SYSTEM_BUSY, .. })
-                    if self.context.admin.now() < busy_deadline => {}
+                    if !self.context.admin.has_timed_out(started) =>
+                {
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                    // Boxed, because it is rare and would enlarge the future of every read.
+                    Box::pin(self.switch_to_new_master()).await;
+                }
                 result => return result,
             }
-            tokio::time::sleep(RETRY_INTERVAL).await;
         }
-        self.pull(Duration::ZERO).await
+    }
+
+    /// Continues at the current master if that is another replica. Without `slaveReadEnable`, a master that has lost an
+    /// election rejects every pull as busy.
+    async fn switch_to_new_master(&mut self) {
+        let ReadContext { admin, topic, .. } = &*self.context;
+        // A new master responds to the query for the max offset only once its queues have all committed messages.
+        if let Ok(group) = admin.replica_group(&self.broker.name).await
+            && let Ok(master) = group.master()
+            && master.address != self.broker.address
+            && admin.max_offset(master, topic, self.queue).await.is_ok()
+        {
+            self.broker.clone_from(master);
+        }
     }
 
     /// Pulls once, without committing an offset. If there is no message, the broker may hold the pull for

@@ -13,6 +13,8 @@
 
 pub(super) mod cursor;
 pub(super) mod range;
+#[cfg(test)]
+mod tests;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
