@@ -13,10 +13,12 @@ use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::ids::{QueueId, QueueOffset};
 use mqcontainer_protocol::json;
 
+use crate::features::ha::condition::Survey;
 use crate::handlers::clients::broker_to_client::merge_consumer_status;
 use crate::messages::action::Action;
 use crate::tables::metadata::creation_latency::{CreationHistogram, CreationKind};
 use crate::tables::metadata::persistence::MetadataFile;
+use crate::testing::messages::expire_first_file;
 use crate::testing::{START, TestBroker, command, response_parts, topic_fields};
 
 /// Sends a request without a body and asserts the response code and remark.
@@ -294,6 +296,24 @@ fn runtime_info_of_an_empty_slave_has_no_earliest_message() {
     assert_eq!(response.code, 0, "{:?}", response.remark);
     let table = json::from_java::<KvTable>(&response.body.to_bytes()).unwrap().table;
     assert_eq!(table.get("earliestMessageTimeStamp").map(String::as_str), Some("-1"));
+}
+
+#[test]
+fn runtime_info_shows_that_consumers_wait_until_the_other_replicas_have_reported_their_logs() {
+    let mut broker = TestBroker::new();
+    expire_first_file(&mut broker);
+    // Like a restored broker, it now dates the missing file by its oldest message, which has not expired.
+    let mut broker = broker.crash_and_reopen();
+    let unanswered = Survey::new(broker.now.steady);
+    for (survey, must_wait) in [(Some(unanswered), true), (None, false)] {
+        let core = &mut broker.machine.core;
+        core.ha.condition.survey = survey;
+        core.ha.guard_old_messages(&core.context);
+        let search = [("topic", "filler"), ("queueId", "0"), ("timestamp", "0")];
+        assert_eq!(broker.call(SEARCH_OFFSET_BY_TIMESTAMP, &search, "").code, if must_wait { 2 } else { 0 });
+        let info: KvTable = json::from_java(&broker.call(GET_BROKER_RUNTIME_INFO, &[], "").body.to_bytes()).unwrap();
+        assert_eq!(info.table.get("waitsFor").is_some_and(|it| it.starts_with("makes consumers wait")), must_wait);
+    }
 }
 
 #[test]

@@ -95,6 +95,8 @@ fn add_own_keys(ha: &HaState, context: &BrokerContext, status: &OwnStatus<'_>, t
         table.insert(runtime_key::WAITS_FOR, reason);
     } else if context.is_slave() {
         table.insert(runtime_key::IS_CATCHING_UP, ha.is_catching_up());
+    } else if let Some(reason) = ha.describe_wait_for_longer_log(context) {
+        table.insert(runtime_key::WAITS_FOR, reason);
     }
     if let Some(replica) = ha.controller_replica() {
         table.insert(runtime_key::REACHES_CONTROLLER, replica.status().controller.is_some());

@@ -139,6 +139,15 @@ impl HaState {
         context.view.set_skippable_end(if must_wait { PhysicalOffset(0) } else { own.log_start });
     }
 
+    /// Returns why this master's consumers wait, if the reports of its group do not show that it lacks anything.
+    pub(crate) fn describe_wait_for_longer_log(&self, context: &BrokerContext) -> Option<&'static str> {
+        let survey = self.condition.survey.as_ref().filter(|_| context.view.awaits_old_messages())?;
+        survey.awaits_longer_log(&self.condition_if_in_sync(context)).then_some(
+            "makes consumers wait for messages from before the start of its commit log, which another replica may \
+             have; if this persists, check that the other replicas run and that their disks work",
+        )
+    }
+
     /// Returns whether this master must not serve consumers yet, because another replica may have its lost tables.
     pub(crate) fn awaits_tables(&self, context: &BrokerContext) -> bool {
         !self.condition.lost_tables.is_empty() && !context.is_slave()
