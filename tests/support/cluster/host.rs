@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
@@ -47,13 +48,23 @@ impl Host {
 
     /// Like [`Host::start`], but returns an error if the container refuses to start.
     pub fn try_start(&mut self) -> TestResult<()> {
+        self.process = Some(Process::start_until_banner(&mut self.start_command())?.0);
+        Ok(())
+    }
+
+    /// Like [`Host::start`], but requires the banner to report that all brokers are serving.
+    #[track_caller]
+    pub fn start_serving(&mut self) {
+        self.process = Some(Process::start(&mut self.start_command()).unwrap());
+    }
+
+    fn start_command(&self) -> Command {
         assert!(!self.is_running(), "the host {} is already running", self.name);
         let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
         let mut command = command(&self.program, &self.file);
         command.env("MQCONTAINER_HOST", &self.name).stderr(log);
         command.envs(std::env::var_os("FAULTS_LOG").map(|filter| ("RUST_LOG", filter)));
-        self.process = Some(Process::start_until_banner(&mut command)?.0);
-        Ok(())
+        command
     }
 
     /// Starts the container with the program of another release, which later starts use too.
