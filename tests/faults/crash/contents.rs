@@ -1,9 +1,7 @@
 //! Round-trip test of arbitrary message contents. A master, its slave and a DLedger group must return bodies and
 //! properties unchanged, before and after kill -9.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -12,11 +10,10 @@ use mqcontainer::protocol::ids::QueueOffset;
 use mqcontainer::protocol::record::{BodyCrc, RecordView, records};
 
 use crate::load::create_topic;
-use crate::support::process::Process;
+use crate::support::cluster::Cluster;
 use crate::support::rng::SeededRng;
 use crate::support::{
-    DEADLINE, TestClient, TestResult, broker_table, configuration, free_port, get, member_tables, pull_command,
-    send_command, until,
+    DEADLINE, TestClient, TestResult, broker_table, free_port, member_tables, pull_command, send_command, until,
 };
 
 /// Number of messages sent to the master/slave pair, and again to the DLedger group.
@@ -152,31 +149,22 @@ async fn wait_for_messages(peer: &TestClient, brokers: &[String], topic: &str, s
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn message_contents_survive_replication_and_kill() -> TestResult<()> {
     let mut rng = SeededRng::from_environment();
-    let dir = tempfile::tempdir()?;
+    let mut cluster = Cluster::empty();
+    let host = cluster.add_container("a", "127.0.0.1");
     let ports: Vec<u16> = (0..5).map(|_| free_port()).collect();
     let addresses: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-    let store = |name: &str| format!("storePathRootDir = \"{}\"\n", dir.path().join(name).display());
+    let store = |name: &str| format!("storePathRootDir = \"{}\"\n", host.data_dir.join(name).display());
     let pair = broker_table("pair", ports[0])
         + &store("master")
         + &broker_table("pair", ports[1])
         + "brokerRole = \"SLAVE\"\nbrokerId = 1\nslaveReadEnable = true\n"
         + &store("slave");
-    let tables = pair + &member_tables("group", &ports[2..], dir.path()).concat();
-    let file = dir.path().join("container.toml");
-    let http = SocketAddr::from(([127, 0, 0, 1], free_port()));
-    let config = configuration(dir.path(), free_port(), free_port(), &tables);
-    std::fs::write(&file, config.replace("127.0.0.1:0", &http.to_string()))?;
-    let start_program = async || {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
-        let (process, _banner) =
-            Process::start_until_banner(command.args(["--log", "error", "-c"]).arg(&file).current_dir(dir.path()))?;
-        // The startup banner does not imply readiness, because the server waits only a few seconds for an election
-        // before it prints the banner.
-        until("all brokers are ready", || async { matches!(get(http, "/readyz").await, Ok((200, _))) }).await;
-        TestResult::Ok(process)
-    };
+    let tables = pair + &member_tables("group", &ports[2..], &host.data_dir).concat();
+    host.file.edit(&tables);
+    host.start();
+    // The server waits only a few seconds for an election before it prints its banner.
+    host.await_ready();
 
-    let running = start_program().await?;
     let peer = TestClient::new();
     // For the pair and then for the group: the brokers, the topic, the sent messages and the stored records.
     let mut written = Vec::new();
@@ -202,7 +190,7 @@ async fn message_contents_survive_replication_and_kill() -> TestResult<()> {
     assert_eq!(&wait_for_messages(&peer, &addresses[1..2], topic, sent).await, records, "the slave has the same bytes");
     let log_path = |port: &u16| -> PathBuf {
         let member = ports[2..].iter().position(|other| other == port).unwrap_or(0);
-        dir.path().join(format!("group-{member}/commitlog/{:020}", 0))
+        host.data_dir.join(format!("group-{member}/commitlog/{:020}", 0))
     };
     until("each member of the group has the same bytes", || async {
         ports[2..].iter().all(|port| {
@@ -217,12 +205,13 @@ async fn message_contents_survive_replication_and_kill() -> TestResult<()> {
     })
     .await;
 
-    running.kill()?;
-    let running = start_program().await?;
+    host.kill_and_restart();
+    host.await_ready();
     let peer = TestClient::new();
     for (brokers, topic, sent, records) in &written {
         assert_eq!(&wait_for_messages(&peer, brokers, topic, sent).await, records, "after a kill");
     }
     assert_eq!(&wait_for_messages(&peer, &addresses[1..2], topic, sent).await, records, "the slave after a kill");
-    running.stop()
+    host.stop();
+    Ok(())
 }
