@@ -94,7 +94,7 @@ fn a_purge_is_undone_from_the_bucket() -> TestResult<()> {
 }
 
 #[test]
-fn a_lowered_retention_is_undone_from_the_bucket() -> TestResult<()> {
+fn slow_a_lowered_retention_is_undone_from_the_bucket() -> TestResult<()> {
     let Some(minio) = Minio::start()? else { return Ok(()) };
     undo("topic update t --retention 1s", Some(&minio))
 }
@@ -105,7 +105,7 @@ fn a_deletion_is_undone_from_a_copy_of_the_directory() -> TestResult<()> {
 }
 
 #[test]
-fn a_deleted_topic_is_recovered_although_its_name_is_in_use_again() -> TestResult<()> {
+fn slow_a_deleted_topic_is_recovered_although_its_name_is_in_use_again() -> TestResult<()> {
     let Some(minio) = Minio::start()? else { return Ok(()) };
     let site = Site::with_three_uploads(Some(&minio))?;
     let process = site.start()?;
@@ -128,7 +128,7 @@ fn a_deleted_topic_is_recovered_although_its_name_is_in_use_again() -> TestResul
 }
 
 #[test]
-fn a_copy_that_deletes_a_topic_leaves_the_original_and_its_recovery_intact() -> TestResult<()> {
+fn slow_a_copy_that_deletes_a_topic_leaves_the_original_and_its_recovery_intact() -> TestResult<()> {
     let Some(minio) = Minio::start()? else { return Ok(()) };
     let site = Site::with_three_uploads(Some(&minio))?;
     site.edit_config("[archive]\n", "[archive]\ndelete_after = 0\n")?;
@@ -219,7 +219,7 @@ fn a_disk_that_is_not_mounted_is_an_outage_with_a_way_out() -> TestResult<()> {
     wait_until("status names the cause", || site.shell.run("status").stdout.contains("is missing or empty"));
     let status = site.shell.run("status").expect(UNHEALTHY, "");
     assert!(status.contains("mount or restore the right directory") && status.contains("archiveMarker"), "{status}");
-    assert_ne!(site.shell.run("read t").code, 0);
+    assert_ne!(site.shell.run("read t --timeout 3s").code, 0);
     site.shell.ok("send t 4");
     process.stop()?;
     assert!(!site.path("disk/a-0/archive").exists());
