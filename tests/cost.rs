@@ -1,7 +1,7 @@
 //! Cost budgets per message, in units that do not depend on the machine's speed: allocations, allocated bytes, and
 //! socket reads and writes. A change that makes a path more expensive fails this test, which reports by how much.
 //!
-//! Containers run in simulated time (`cost/simulation.rs`). The client is a plain socket with prebuilt frames, so it
+//! Containers run in simulated time (`support/simulation.rs`). The client is a plain socket with prebuilt frames, so it
 //! allocates nothing during a measurement. Tables and buffers grow in steps, so the cost of a message is the lowest of
 //! several measurements. Each budget is about 10% above that cost.
 
@@ -16,7 +16,6 @@ mod cost {
     pub mod remoting_proxy;
     pub mod replicated;
     pub mod segments;
-    pub mod simulation;
     pub mod stages;
     pub mod tables;
     pub mod turn;
@@ -25,7 +24,6 @@ mod cost {
 use std::alloc::System;
 
 use bytes::BytesMut;
-use cost::simulation::Simulation;
 use cost::stages;
 use mqcontainer::protocol::batch::{self, BatchMessage};
 use mqcontainer::protocol::codes::request;
@@ -33,6 +31,7 @@ use mqcontainer::protocol::command::{Command, Serialization};
 use mqcontainer::protocol::frame;
 use mqcontainer::protocol::ids::QueueOffset;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
+use support::simulation::Simulation;
 use support::{TestClient, TestContainer, TestResult, broker_table, free_port};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -6,7 +6,8 @@
 #![allow(clippy::disallowed_methods, reason = "tests use real files, sockets, clocks and processes")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic fails the test, in shared code too")]
 
-use mqcontainer_test_support as support;
+#[macro_use]
+extern crate mqcontainer_test_support as support;
 
 mod integration {
     pub mod access;

@@ -4,9 +4,9 @@
 use mqcontainer::env::let_others_run;
 use mqcontainer::proxy::api::{Code, Message};
 
-use super::simulation::Simulation;
 use crate::HeapStats;
 use crate::support::grpc::{Client, TOPIC, message, push_poll};
+use crate::support::simulation::Simulation;
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, create_topic_command, free_port, until};
 use crate::{BODY_BYTES, MEASUREMENTS, WARM_UP_ROUNDS};
 

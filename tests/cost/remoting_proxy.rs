@@ -4,7 +4,7 @@ use mqcontainer::env::Tasks;
 use mqcontainer::protocol::frame;
 
 use super::segments::SentSegments;
-use super::simulation::Simulation;
+use crate::support::simulation::Simulation;
 use crate::support::{self, TestClient, TestResult, broker_table, free_port, until};
 use crate::{BODY_BYTES, HeapStats, MEASUREMENTS, PATH_ROUNDS, PROPERTIES, RawClient, TOPIC, WARM_UP_ROUNDS};
 

@@ -10,7 +10,7 @@ use mqcontainer::protocol::command::Serialization;
 use mqcontainer::protocol::ids::BrokerId;
 
 use super::segments::SentSegments;
-use super::simulation::Simulation;
+use crate::support::simulation::Simulation;
 use crate::support::{self, DEADLINE, TestContainer, TestResult, broker_table, free_port};
 use crate::{RawClient, send_frame};
 

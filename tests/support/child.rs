@@ -6,6 +6,7 @@ use std::process::{Child as Process, ChildStdout, Command, ExitStatus, Stdio};
 
 use tempfile::TempDir;
 
+use super::simulation::require_real_time;
 use super::watchdog::Watchdog;
 use super::{TestResult, broker_table, configuration, free_port, paths};
 
@@ -33,6 +34,7 @@ impl Child {
     }
 
     fn spawn(container_keys: &str, tables: &str) -> TestResult<Child> {
+        require_real_time("a container in another process");
         let dir = tempfile::tempdir()?;
         let file = dir.path().join("container.toml");
         let text = configuration(dir.path(), free_port(), free_port(), tables);

@@ -1,14 +1,28 @@
-//! A test clock that follows the system's wall and monotonic clocks and can be advanced by hours at once.
+//! The clocks of a test.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use mqcontainer::env::{Clock, SystemClock};
 
-#[derive(Default)]
+use crate::simulation;
+
+/// Returns the clock of the calling test: that of its simulation, or else the system's.
+pub fn current() -> Arc<dyn Clock> {
+    simulation::current().map_or_else(|| Arc::new(SystemClock::new()) as _, |simulation| simulation.clock())
+}
+
+/// Follows the [`current`] clock, and can be advanced by hours at once.
 pub struct SkippingClock {
-    clock: SystemClock,
+    clock: Arc<dyn Clock>,
     skipped_millis: AtomicU64,
+}
+
+impl Default for SkippingClock {
+    fn default() -> SkippingClock {
+        SkippingClock { clock: current(), skipped_millis: AtomicU64::new(0) }
+    }
 }
 
 impl SkippingClock {

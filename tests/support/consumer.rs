@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use mqcontainer::env::{SystemClock, Tasks};
+use mqcontainer::env::Tasks;
 use mqcontainer::protocol::body::heartbeat::{ConsumerData, HeartbeatData, SubscriptionData};
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
@@ -12,7 +12,7 @@ use mqcontainer::protocol::json;
 use mqcontainer::protocol::record::{BodyCrc, records};
 use mqcontainer::remoting::{Client, Connection, Limits, Request, Service, Transport};
 
-use super::{DEADLINE, pull_command};
+use super::{DEADLINE, clock, pull_command};
 
 pub struct Consumer {
     client: Client,
@@ -44,7 +44,7 @@ impl Service for RunningInfoResponder {
 
 impl Consumer {
     pub fn new(broker: &str, group: &'static str) -> Consumer {
-        let (transport, clock) = (Transport::new(Limits::default()), Arc::new(SystemClock::new()));
+        let (transport, clock) = (Transport::new(Limits::default()), clock::current());
         let client =
             Client::new(&"consumer".into(), &transport, clock, &Tasks::new(), Some(Arc::new(RunningInfoResponder)));
         Consumer { client, broker: broker.to_owned(), group }

@@ -10,6 +10,7 @@ use mqcontainer::env::{DeviceId, DirEntry, Disk, DiskSpace, File, LockGuard, Ope
 
 use super::DEADLINE;
 use super::host_disk::HostDisk;
+use super::simulation::require_real_time;
 
 const BLOCK_BYTES: u64 = 4_096;
 /// Linux's error number for an I/O error.
@@ -72,6 +73,7 @@ impl Faults {
 
     /// Makes lock, write and fsync calls block, or releases them.
     pub fn set_stuck(&self, stuck: bool) {
+        require_real_time("a disk that blocks threads");
         *self.stuck.lock().unwrap() = stuck;
         self.stuck_changed.notify_all();
     }

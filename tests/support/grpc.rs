@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
 use mqcontainer::Container;
-use mqcontainer::env::{Clock, SystemClock};
 use mqcontainer::protocol::ids::Millis;
 use mqcontainer::proxy::api::{receive_message_response::Content, telemetry_command::Command, *};
 use mqcontainer::proxy::grpc::frames::{FrameDecoder, encode_frame};
@@ -14,6 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::DEADLINE;
+use super::clock;
 
 /// The topic that all Proxy tests use. `GROUP` is their consumer group.
 pub const TOPIC: &str = "orders";
@@ -220,7 +220,7 @@ impl Call {
 }
 
 pub fn now() -> Millis {
-    Millis(SystemClock::new().now_millis())
+    Millis(clock::current().now_millis())
 }
 
 /// Builds a message that uses `body` as both its body and its message id.

@@ -30,6 +30,7 @@ pub mod requests;
 pub mod rng;
 pub mod s3_mock;
 pub mod shell;
+pub mod simulation;
 pub mod store;
 pub mod store_fixtures;
 pub mod tls;
@@ -41,13 +42,13 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use mqcontainer::Credentials;
 use mqcontainer::config::{Config, HostEnv};
 use mqcontainer::container::{self, Container};
-use mqcontainer::env::{Env, SystemClock, Tasks};
+use mqcontainer::env::{Env, Tasks};
 use mqcontainer::protocol::body::route::TopicRouteData;
 use mqcontainer::protocol::body::stats::HaRuntimeInfo;
 use mqcontainer::protocol::body::topic::{TopicOffset, TopicStatsTable};
@@ -66,6 +67,9 @@ use mqcontainer::remoting::{Client, Limits, Transport};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::Instant;
+
+pub use macro_rules_attribute::apply;
 
 /// The result of a test or a test helper, with any error.
 pub type TestResult<T> = Result<T, Box<dyn Error>>;
@@ -227,9 +231,17 @@ impl TestContainer {
     }
 }
 
-/// Returns the environment for a container or broker that runs inside the test process.
+/// Like `Container::launch`, but with the [`environment`] of a test.
+pub async fn launch(text: &str) -> TestResult<Container> {
+    let (config, _warnings) = Config::load(Path::new("container.toml"), text.as_bytes(), &host_env())?;
+    let env = environment(&config)?;
+    Ok(Container::start(config, host_env(), &env).await?)
+}
+
+/// Returns the environment for a container or broker that runs inside the test process. In a simulated test, the
+/// simulation controls it.
 pub fn environment(config: &Config) -> TestResult<Env> {
-    Ok(Env { disk: Arc::new(host_disk::HostDisk), ..container::environment(&config.container)? })
+    Ok(simulation::join(Env { disk: Arc::new(host_disk::HostDisk), ..container::environment(&config.container)? }))
 }
 
 /// Returns the configuration of a container that keeps all its data in the given directory. `admin` and `namesrv` are
@@ -289,7 +301,7 @@ impl TestClient {
 
     /// Creates a client that connects through `transport`, for example with TLS.
     pub fn over(transport: &Arc<Transport>) -> TestClient {
-        TestClient { client: Client::new(&"peer".into(), transport, Arc::new(SystemClock::new()), &Tasks::new(), None) }
+        TestClient { client: Client::new(&"peer".into(), transport, clock::current(), &Tasks::new(), None) }
     }
 
     /// Creates a client that signs its requests if it has credentials.
@@ -457,7 +469,6 @@ pub fn only_on_master(creation: Command) -> Command {
 /// Builds a `SEND_MESSAGE_V2` (310) request for queue 0.
 pub fn send_command(topic: &str, properties: Option<&str>, body: Bytes) -> Command {
     let mut command = Command { code: request::SEND_MESSAGE_V2, body: body.into(), ..Command::default() };
-    let born = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let header = SendRequest {
         producer_group: "examples",
         topic,
@@ -465,7 +476,7 @@ pub fn send_command(topic: &str, properties: Option<&str>, body: Bytes) -> Comma
         default_topic_queue_nums: 4,
         queue_id: QueueId(0),
         sys_flag: 0,
-        born_timestamp: Millis(i64::try_from(born).unwrap_or(i64::MAX)),
+        born_timestamp: Millis(clock::current().now_millis()),
         flag: 0,
         properties,
         reconsume_times: None,
@@ -506,17 +517,36 @@ pub fn pull_command(topic: &str, from: QueueOffset) -> Command {
 /// Waits until `condition` holds, and panics after `DEADLINE`. `what` describes the condition for the panic message.
 pub async fn until<F: Future<Output = bool>>(what: &str, mut condition: impl FnMut() -> F) {
     let waiting = async {
-        loop {
-            let start = Instant::now();
-            if condition().await {
-                break;
-            }
-            // A costly check, such as a scrape or a shell command, must leave the CPU to the servers.
-            let pause = (4 * start.elapsed()).clamp(Duration::from_millis(5), Duration::from_millis(100));
-            tokio::time::sleep(pause).await;
+        let mut pauses = Pauses::start();
+        while !condition().await {
+            pauses.wait().await;
         }
     };
     assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "timed out waiting until {what}");
+}
+
+/// The pauses between the checks of a condition. A costly check, such as a scrape or a shell command, must leave the CPU to
+/// the servers.
+pub struct Pauses {
+    first_check: Instant,
+    last_check: Instant,
+}
+
+impl Pauses {
+    /// Call this just before the first check.
+    pub fn start() -> Pauses {
+        Pauses { first_check: Instant::now(), last_check: Instant::now() }
+    }
+
+    pub async fn wait(&mut self) {
+        // Simulated time does not show the cost of a check, but a long pause is cheap there.
+        let (pause, pause_max) = match simulation::current() {
+            Some(_) => (self.first_check.elapsed() / 2, Duration::from_millis(500)),
+            None => (4 * self.last_check.elapsed(), Duration::from_millis(100)),
+        };
+        tokio::time::sleep(pause.clamp(Duration::from_millis(5), pause_max)).await;
+        self.last_check = Instant::now();
+    }
 }
 
 /// Unwraps an operation on a listed file. Returns `None` if a running server has deleted or renamed that file since.

@@ -7,6 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use rustix::process::{Pid, Signal};
 
 use super::TestResult;
+use super::simulation::require_real_time;
 use super::watchdog::Watchdog;
 
 /// Returns a command whose environment is empty, so that the developer's variables cannot affect a test. Only the
@@ -44,6 +45,7 @@ impl Process {
 
     /// Runs any program and waits until it prints a line that contains `expected`. Also returns the output so far.
     pub fn start_until_output(command: &mut Command, expected: &str) -> TestResult<(Process, String)> {
+        require_real_time("a server in another process");
         let mut child = command.stdout(Stdio::piped()).spawn()?;
         let _watchdog = Watchdog::start(&child);
         let stdout = child.stdout.take();

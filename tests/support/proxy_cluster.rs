@@ -1,13 +1,13 @@
 //! A cluster with a Proxy, for tests with gRPC clients.
 
+use mqcontainer::Container;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::topic_admin::CreateTopicRequest;
-use mqcontainer::{Configuration, Container};
 use serde_json::Value;
 
 use super::grpc::{Client, GROUP, TOPIC};
-use super::{TestClient, TestContainer, broker_table, free_port, until};
+use super::{TestClient, TestContainer, broker_table, free_port, launch, until};
 
 /// Lowers the Proxy's minimum polling and invisible times, so that tests can choose short waits.
 pub const NO_MINIMUM_TIMEOUTS: &str =
@@ -52,7 +52,7 @@ impl Cluster {
     /// Starts an additional Proxy in its own container. It reaches the brokers over sockets.
     pub async fn start_proxy(&self, settings: &str) -> Container {
         let settings = format!("namesrvAddr = \"{}\"\n{NO_MINIMUM_TIMEOUTS}{settings}", self.running.namesrv);
-        Container::launch(Configuration::from_text(&proxy_table(&settings)).unwrap()).await.unwrap()
+        launch(&proxy_table(&settings)).await.unwrap()
     }
 
     pub async fn client(&self, id: &str) -> Client {

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::process::isolated;
+use super::simulation::{blocking, require_real_time};
 use super::watchdog::Watchdog;
 use super::{DEADLINE, paths};
 
@@ -38,7 +39,7 @@ impl Exited {
         let output = std::thread::scope(|scope| {
             // A command that fails early does not read its input.
             scope.spawn(move || drop(stdin.write_all(input)));
-            child.wait_with_output().unwrap()
+            blocking(|| child.wait_with_output().unwrap())
         });
         let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
         Exited { code: output.status.code().expect("the command was killed"), stdout, stderr }
@@ -131,7 +132,7 @@ impl Shell {
                 Ok(value) if exited.code == 0 && is_ready(&value) => return value,
                 _ => assert!(started.elapsed() < DEADLINE, "timed out waiting for {line}: {exited:#?}"),
             }
-            std::thread::sleep(Duration::from_millis(50));
+            blocking(|| std::thread::sleep(Duration::from_millis(50)));
         }
     }
 
@@ -164,6 +165,7 @@ pub struct Background {
 
 impl Background {
     pub fn start(command: &mut Command) -> Background {
+        require_real_time("a command in the background");
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let (stdout, stderr) = (lines_of(child.stdout.take().unwrap()), lines_of(child.stderr.take().unwrap()));
         Background { child, stdout, stderr }

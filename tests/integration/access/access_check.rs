@@ -20,7 +20,7 @@ use crate::support::{TestContainer, TestResult, broker_table, free_port, java_co
 
 const REFUSED_METRIC: &str = "mqcontainer_access_refused_total";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn unknown_disabled_and_wrongly_signed_users_get_the_same_response() -> TestResult<()> {
     let fixture = AccessFixture::start(ACL_V2, "").await?;
     let disabled = fixture.add_user("off", &[("Topic:T", "Pub")]).await?;
@@ -45,7 +45,7 @@ async fn unknown_disabled_and_wrongly_signed_users_get_the_same_response() -> Te
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_whitelisted_request_cannot_claim_to_be_a_user() -> TestResult<()> {
     // The request codes are 26 GET_BROKER_CONFIG, 28 GET_BROKER_RUNTIME_INFO, 310 SEND_MESSAGE_V2 and 3004
     // AUTH_GET_USER.
@@ -72,7 +72,7 @@ async fn a_whitelisted_request_cannot_claim_to_be_a_user() -> TestResult<()> {
     fixture.stop().await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn users_of_local_brokers_may_only_query_routes_on_a_closed_name_server() -> TestResult<()> {
     let security = "namesrv.require_credentials = true\nnamesrv.close_routes = true\n\
                     admin.require_credentials = true\nadmin.unsigned_addresses = \"127.0.0.0/8\"";
@@ -92,7 +92,7 @@ async fn users_of_local_brokers_may_only_query_routes_on_a_closed_name_server() 
     fixture.stop().await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn an_added_broker_is_closed_and_has_its_own_users() -> TestResult<()> {
     let (fixture, port) = (AccessFixture::start(ACL_V2, "").await?, free_port());
     fixture.add_user("ann", &[("Topic:T", "Pub")]).await?;
@@ -136,7 +136,7 @@ async fn a_restarting_broker_is_busy_until_it_has_loaded_its_users() -> TestResu
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_broker_in_the_same_process_gains_no_rights() -> TestResult<()> {
     let slave = format!(
         "{ACL_V2}{}{ACL_V2}brokerId = 1\nbrokerRole = \"SLAVE\"\nstorePathRootDir = \"DIR\"\n\
@@ -153,7 +153,7 @@ async fn a_broker_in_the_same_process_gains_no_rights() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn wrong_signatures_reach_no_broker_and_lock_nobody_out() -> TestResult<()> {
     const CONNECTIONS: u64 = 40;
     let neighbour_port = free_port();

@@ -28,7 +28,7 @@ pub(super) fn settings(dir: &Path) -> String {
     format!("aclEnable = true\nacl.file = {:?}\nacl.directory = {:?}", dir.join("plain_acl.yml"), dir.join("acl"))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn files_are_reloaded_and_an_invalid_one_keeps_the_old_rules() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let (main_file, nested_dir, broker_settings) =
@@ -62,7 +62,7 @@ async fn files_are_reloaded_and_an_invalid_one_keeps_the_old_rules() -> TestResu
     fixture.stop().await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_broker_without_usable_files_does_not_start() -> TestResult<()> {
     for (content, reason) in [(None, "there is neither"), (Some("accounts: ["), "malformed YAML")] {
         let dir = tempfile::tempdir()?;
@@ -76,7 +76,7 @@ async fn a_broker_without_usable_files_does_not_start() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn an_account_views_only_messages_of_its_topics_and_queries_only_its_own_rights() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let accounts = [

@@ -32,7 +32,7 @@ async fn disconnections(fixture: AccessFixture) -> TestResult<Vec<Value>> {
     Ok(lines.map(|line| json!([line["user"], line["authenticated"], line["reason"]])).collect())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_connection_is_closed_when_its_account_no_longer_lists_its_address() -> TestResult<()> {
     let file = |address| format!("accounts:\n{}{}", account("staying", "127.0.0.1"), account("leaving", address));
     let fixture = start(&file("127.0.0.1")).await?;
@@ -49,7 +49,7 @@ async fn a_connection_is_closed_when_its_account_no_longer_lists_its_address() -
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn an_unsigned_connection_is_closed_when_its_address_leaves_the_global_list() -> TestResult<()> {
     let fixture = start("globalWhiteRemoteAddresses: [127.0.0.1]\n").await?;
     let poll = start_long_poll(&fixture, User::unsigned(&fixture.broker), request::PULL_MESSAGE, "G").await?;

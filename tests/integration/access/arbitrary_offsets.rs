@@ -207,7 +207,7 @@ async fn run(seed: u64) {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_user_with_one_topic_never_receives_a_byte_of_another() {
     for seed in SEEDS {
         run(seed).await;

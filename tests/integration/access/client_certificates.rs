@@ -44,7 +44,7 @@ async fn is_served(connector: &TlsConnector, port: u16, request: &[u8]) -> TestR
     Ok(tokio::time::timeout(DEADLINE, exchange).await?.is_ok())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn each_client_auth_setting_requires_a_trusted_certificate_only_on_its_own_port() -> TestResult<()> {
     let files = Certificates::new();
     files.authority("other");

@@ -60,7 +60,7 @@ fn operator() -> TestClient {
     TestClient::new().signing_as("old", "old-secret")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn replication_and_an_acting_master_work_during_a_key_rotation() -> TestResult<()> {
     let (shared_namesrv, peer) = (free_port(), operator());
     let ports = [free_port(), free_port(), free_port()];
@@ -103,7 +103,7 @@ async fn replication_and_an_acting_master_work_during_a_key_rotation() -> TestRe
     stop_without_refusals(other_container).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn controllers_elect_and_replace_a_master() -> TestResult<()> {
     let (shared_namesrv, peer) = (free_port(), operator());
     let controllers = [free_port(), free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));

@@ -117,7 +117,7 @@ fn policies(rights: Rights) -> Vec<(Vec<(&'static str, String)>, bool)> {
     [0, 1].map(with_alternative).into_iter().chain(rights.iter().map(without)).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn each_broker_request_needs_exactly_its_rights() -> TestResult<()> {
     let fixture = AccessFixture::start(ACL_V2, "").await?;
     let rules: BTreeMap<i32, Rights> =
@@ -146,7 +146,7 @@ async fn each_broker_request_needs_exactly_its_rights() -> TestResult<()> {
     fixture.stop().await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn closed_ports_refuse_strangers_and_users_without_rights() -> TestResult<()> {
     let (dir, controller) = (tempfile::tempdir()?, format!("127.0.0.1:{}", free_port()));
     let tables = format!(

@@ -23,7 +23,7 @@ pub(super) async fn explain(
     Ok((is_allowed, reason.to_owned()))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_super_user_or_the_user_itself_learns_the_deciding_entry() -> TestResult<()> {
     let fixture = AccessFixture::start(ACL_V2, "").await?;
     let ann = fixture.add_user("ann", &[("Topic:orders*", "Pub")]).await?;
@@ -56,7 +56,7 @@ async fn a_super_user_or_the_user_itself_learns_the_deciding_entry() -> TestResu
     fixture.stop().await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_broker_without_access_control_reports_that_it_is_off() -> TestResult<()> {
     let fixture = AccessFixture::start("", "").await?;
     let decision = explain(&User::unsigned(&fixture.broker), "ann", ("Topic:T", "Pub"), "").await?;

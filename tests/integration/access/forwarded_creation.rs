@@ -9,7 +9,7 @@ use super::setup::{ACL_V2, AccessFixture, User};
 use crate::support::{TestResult, create_topic_command, free_port, slave_table};
 
 /// The slave has no access control, so only the master can refuse. It replicates with the container's credentials.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn the_master_checks_the_rights_of_the_caller() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let port = free_port();
@@ -27,7 +27,7 @@ async fn the_master_checks_the_rights_of_the_caller() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_whitelisted_slave_does_not_lend_its_address_to_a_caller() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     fs::write(dir.path().join("plain_acl.yml"), "globalWhiteRemoteAddresses: [127.0.0.1, 10.0.0.1]\n")?;

@@ -37,7 +37,7 @@ fn basic(user_and_password: &str) -> String {
     format!("Basic {}", STANDARD.encode(user_and_password))
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_closed_port_needs_a_password_except_for_the_probes() -> TestResult<()> {
     let running = start("http.unsigned_addresses = \"10.0.0.0/8\"").await?;
     let wrong = ["monitor:node-secret", "monitor:", "typed-password:pass:word", "monitor", ":"].map(basic);
@@ -72,7 +72,7 @@ async fn a_closed_port_needs_a_password_except_for_the_probes() -> TestResult<()
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_listed_address_needs_no_password() -> TestResult<()> {
     let running = start("http.unsigned_addresses = \"127.0.0.1\"").await?;
     assert_eq!(running.http_get("/brokers").await?.0, 200);
@@ -80,7 +80,7 @@ async fn a_listed_address_needs_no_password() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn both_passwords_work_during_a_rotation() -> TestResult<()> {
     let running =
         start("http.alternate_password = \"next\"\nalternate_access_key = \"node\"\nalternate_secret_key = \"other\"")

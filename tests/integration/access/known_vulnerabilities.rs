@@ -62,7 +62,7 @@ fn has_entry_named(dir: &Path, name: &str) -> bool {
 }
 
 /// CVE-2019-17572.
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_name_never_becomes_a_path() -> TestResult<()> {
     let (servers, peer) = (Servers::start("", "").await?, TestClient::new());
     let absolute = servers.running.file("escaped").display().to_string();
@@ -88,7 +88,7 @@ async fn a_name_never_becomes_a_path() -> TestResult<()> {
 }
 
 /// CVE-2023-33246.
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn no_request_sets_a_path_or_a_security_key() -> TestResult<()> {
     let (servers, peer) = (Servers::start("", "").await?, TestClient::new());
     let (conf, target) = (fs::read(servers.running.file("a.conf"))?, servers.running.file("target"));
@@ -128,7 +128,7 @@ async fn no_request_sets_a_path_or_a_security_key() -> TestResult<()> {
 }
 
 /// CVE-2023-37582.
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn only_listed_keys_change_and_only_a_broker_file_adds_a_broker() -> TestResult<()> {
     let (servers, peer) = (Servers::start("", "").await?, TestClient::new());
     let target = servers.running.file("target");
@@ -160,7 +160,7 @@ async fn only_listed_keys_change_and_only_a_broker_file_adds_a_broker() -> TestR
 }
 
 /// CVE-2024-23321, for ACL 2.0.
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn only_a_super_user_reads_a_password() -> TestResult<()> {
     let conf = "authenticationEnabled=true\nauthorizationEnabled=true\nauthenticationWhitelist=3004\n\
                 authorizationWhitelist=3004\ninitAuthenticationUser={\"username\":\"root\",\"password\":\"s3cr3t-root\"}\n";
@@ -195,7 +195,7 @@ async fn only_a_super_user_reads_a_password() -> TestResult<()> {
 }
 
 /// CVE-2024-23321, for ACL 1.0.
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_listed_address_cannot_read_the_acl_file() -> TestResult<()> {
     let (dir, port) = (tempfile::tempdir()?, free_port());
     let file = dir.path().join("plain_acl.yml");

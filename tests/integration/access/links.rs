@@ -7,7 +7,6 @@ use std::path::Path;
 
 use bytes::Bytes;
 use mqcontainer::config::Config;
-use mqcontainer::container;
 use mqcontainer::env::Stream;
 use mqcontainer::protocol::codes::{own, request, response};
 use mqcontainer::protocol::command::Command;
@@ -59,15 +58,15 @@ async fn response_to(source: &str, port: u16, hello: &[u8]) -> TestResult<Vec<u8
 /// Returns whether a container with this `[security]` table completes the challenge on `port`.
 async fn authenticates(security: &str, port: u16) -> TestResult<bool> {
     let text = format!("[namesrv]\n{security}{REQUIRE_CREDENTIALS}");
-    let (config, _) = Config::load(Path::new("container.toml"), text.as_bytes(), &container::host_env())?;
-    let links = LinkSecurity::new(&container::environment(&config.container)?, &config.security, None, None);
+    let (config, _) = Config::load(Path::new("container.toml"), text.as_bytes(), &crate::support::host_env())?;
+    let links = LinkSecurity::new(&crate::support::environment(&config)?, &config.security, None, None);
     Ok(links
         .secure_outgoing(LinkKind::Replication, &loopback_address(port), Stream::connect(loopback_address(port)).await?)
         .await
         .is_ok())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_slave_replicates_at_every_step_of_closing_and_encrypting_a_group() -> TestResult<()> {
     let (closed, large) = (format!("{CREDENTIALS}{REQUIRE_CREDENTIALS}"), "x".repeat(3_000_000));
     // Each step gives the settings of the master and of the slave at one stage of a rolling change.
@@ -97,7 +96,7 @@ async fn a_slave_replicates_at_every_step_of_closing_and_encrypting_a_group() ->
     futures_util::future::try_join_all(steps.iter().map(replicate)).await.map(drop)
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_closed_port_serves_only_listed_addresses_and_containers_with_its_credentials() -> TestResult<()> {
     let (port, dir) = (free_port(), tempfile::tempdir()?);
     let members = [free_port()];
@@ -128,7 +127,7 @@ async fn a_closed_port_serves_only_listed_addresses_and_containers_with_its_cred
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_closed_slave_does_not_follow_a_master_that_cannot_prove_the_credentials() -> TestResult<()> {
     let impostor = TcpListener::bind("127.0.0.1:0").await?;
     let tables = format!(
@@ -152,7 +151,7 @@ async fn a_closed_slave_does_not_follow_a_master_that_cannot_prove_the_credentia
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn silent_connections_do_not_lock_slaves_out() -> TestResult<()> {
     let (port, mut silent) = (free_port(), Vec::new());
     let _running =
@@ -164,7 +163,7 @@ async fn silent_connections_do_not_lock_slaves_out() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_dledger_group_commits_at_every_step_of_closing_and_encrypting_it() -> TestResult<()> {
     let closed = format!("{CREDENTIALS}{REQUIRE_CREDENTIALS}");
     let pairs = [
@@ -204,7 +203,7 @@ async fn start_controller(ports: &[u16; 3], number: usize, keys: &str) -> TestRe
     TestContainer::start_in(dir, &tables, |env| env).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn controllers_follow_a_leader_while_only_some_are_closed() -> TestResult<()> {
     let ports = [(); 3].map(|()| free_port());
     let closed = format!("{CREDENTIALS}{REQUIRE_CREDENTIALS}");
@@ -221,7 +220,7 @@ async fn controllers_follow_a_leader_while_only_some_are_closed() -> TestResult<
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_closed_controller_refuses_raft_messages_without_a_valid_challenge() -> TestResult<()> {
     let (ports, peer) = ([(); 3].map(|()| free_port()), TestClient::new());
     let _running = start_controller(&ports, 0, &format!("{CREDENTIALS}{REQUIRE_CREDENTIALS}")).await?;
@@ -243,7 +242,7 @@ async fn a_closed_controller_refuses_raft_messages_without_a_valid_challenge() -
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_refused_link_is_in_the_audit_log() -> TestResult<()> {
     let (port, dir) = (free_port(), tempfile::tempdir()?);
     let file = dir.path().join("audit.log");

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::setup::{ACL_V2, AccessFixture, User, request_with_body};
 use crate::support::TestResult;
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn only_a_super_user_reads_the_log() -> TestResult<()> {
     let fixture = AccessFixture::start(ACL_V2, "").await?;
     let body = json!({

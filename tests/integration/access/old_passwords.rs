@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use mqcontainer::Credentials;
-use mqcontainer::env::{Clock, Env, SystemClock};
+use mqcontainer::env::{Clock, Env};
 use mqcontainer::protocol::codes::response::{NO_PERMISSION, SUCCESS};
 use mqcontainer::protocol::codes::{own, request};
 use mqcontainer::proxy::api::{Code, SendMessageRequest, TelemetryCommand};
@@ -18,29 +18,29 @@ use super::revocation::start_long_poll;
 use super::setup::{ACL_V2, AccessFixture, CONTAINER, User, fixture_tables, password, request_with_fields};
 use super::user_admin::{create_user, grant, update_user};
 use crate::container::proxy::client::{Client, message, producer_settings};
-use crate::support::{TestContainer, TestResult, create_topic_command, free_port, until};
+use crate::support::{TestContainer, TestResult, clock, create_topic_command, free_port, until};
 
 const HOUR_MILLIS: i64 = 3_600_000;
 
 /// A clock whose wall time the test sets ahead.
 struct AdjustableClock {
-    system: SystemClock,
+    base: Arc<dyn Clock>,
     hours_ahead: AtomicI64,
 }
 
 impl AdjustableClock {
     fn new(hours_ahead: i64) -> Arc<AdjustableClock> {
-        Arc::new(AdjustableClock { system: SystemClock::new(), hours_ahead: hours_ahead.into() })
+        Arc::new(AdjustableClock { base: clock::current(), hours_ahead: hours_ahead.into() })
     }
 }
 
 impl Clock for AdjustableClock {
     fn now_millis(&self) -> i64 {
-        self.system.now_millis() + self.hours_ahead.load(Ordering::SeqCst) * HOUR_MILLIS
+        self.base.now_millis() + self.hours_ahead.load(Ordering::SeqCst) * HOUR_MILLIS
     }
 
     fn monotonic(&self) -> Duration {
-        self.system.monotonic()
+        self.base.monotonic()
     }
 }
 
@@ -76,7 +76,7 @@ async fn is_accepted(fixture: &AccessFixture, password: &str) -> bool {
     code == SUCCESS
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn an_old_password_and_its_polls_end_at_the_stated_time() -> TestResult<()> {
     let clock = AdjustableClock::new(0);
     let fixture = start(TempDir::new()?, Arc::clone(&clock)).await?;
@@ -111,7 +111,7 @@ async fn an_old_password_and_its_polls_end_at_the_stated_time() -> TestResult<()
     fixture.stop().await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn the_old_password_of_a_super_user_is_never_listed_and_gives_no_access_to_passwords() -> TestResult<()> {
     let fixture = start(TempDir::new()?, AdjustableClock::new(0)).await?;
     let old = password("app");
@@ -152,7 +152,7 @@ async fn the_old_password_of_a_super_user_is_never_listed_and_gives_no_access_to
     fixture.stop().await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn proxies_accept_an_old_password_until_it_expires() -> TestResult<()> {
     let cluster = Cluster::with_users(CLOSED, CLOSED).await;
     let keep_until = |expiry: i64| {
@@ -163,7 +163,7 @@ async fn proxies_accept_an_old_password_until_it_expires() -> TestResult<()> {
         client.call_for_code("SendMessage", &SendMessageRequest { messages: vec![message("m")] }).await
     };
     let new_credentials = || Some(Credentials::new("sender", "new"));
-    keep_until(SystemClock::new().now_millis() + HOUR_MILLIS).await;
+    keep_until(clock::current().now_millis() + HOUR_MILLIS).await;
     let remote_keys = format!("{CLOSED}{ADMIN_CREDENTIALS_CONFIG}");
 
     // A Proxy does not rely on the broker for the expiry: by this one's clock, the time is over.
@@ -182,7 +182,7 @@ async fn proxies_accept_an_old_password_until_it_expires() -> TestResult<()> {
         assert_eq!(send(&proxy.client_with(new_credentials()).await).await, Code::Ok);
         streams.push((client.open_telemetry(producer_settings()).await.0, client));
     }
-    keep_until(SystemClock::new().now_millis() + 300).await;
+    keep_until(clock::current().now_millis() + 300).await;
     for (mut stream, client) in streams {
         while stream.next::<TelemetryCommand>().await.is_some() {}
         assert_eq!(send(&client).await, Code::Unauthorized);

@@ -22,7 +22,7 @@ async fn remoting_refusal(proxy: &Proxy, topic: &str) -> String {
     refusal.remark.unwrap()
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_broker_refuses_the_proxy() {
     let cluster = Cluster::with_users(CLOSED, "").await;
     let unknown = ADMIN_CREDENTIALS_CONFIG.replace("admin", "stranger") + SIGNS_FOR_CLIENTS;
@@ -43,7 +43,7 @@ async fn a_broker_refuses_the_proxy() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_name_server_refuses_the_proxy() {
     let security = "[security]\naccess_key = \"container\"\nsecret_key = \"secret-of-container\"\n\
                     require_credentials = true\nnamesrv.close_routes = true\nhttp.require_credentials = false\n";

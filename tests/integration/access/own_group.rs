@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::setup::{ACL_V2, AccessFixture, CONTAINER, request_with_body, request_with_fields};
 use crate::support::{TestResult, create_topic_command, until};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_user_sees_its_own_group_without_the_topics_that_it_may_not_read() -> TestResult<()> {
     let fixture = AccessFixture::start(ACL_V2, "").await?;
     fixture.shell(CONTAINER, "status --wait 60s --brokers 1").ok();

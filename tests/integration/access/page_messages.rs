@@ -24,7 +24,7 @@ async fn get(running: &TestContainer, path: &str, viewer: &str) -> TestResult<St
     Ok(text)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn a_viewer_reads_only_what_their_own_user_and_address_allow() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let tables = format!(

@@ -2,12 +2,12 @@
 
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
-use mqcontainer::{Configuration, Container, Credentials};
+use mqcontainer::{Container, Credentials};
 use serde_json::{Value, json};
 
 use crate::container::proxy::client::Client;
 use crate::container::proxy::{GROUP, NO_MINIMUM_TIMEOUTS, TOPIC};
-use crate::support::{TestClient, TestContainer, broker_table, create_topic_command, free_port, until};
+use crate::support::{TestClient, TestContainer, broker_table, create_topic_command, free_port, launch, until};
 
 /// The settings that close a broker or a Proxy, so that it requires credentials.
 pub const CLOSED: &str = "authenticationEnabled = true\nauthorizationEnabled = true\n";
@@ -113,7 +113,7 @@ impl Cluster {
     /// Starts a Proxy in a container of its own, which reaches the brokers over sockets.
     pub async fn remote_proxy(&self, keys: &str) -> Proxy {
         let (proxy, table) = Proxy::new(&format!("namesrvAddr = \"{}\"\n{keys}", self.running.namesrv));
-        let container = Container::launch(Configuration::from_text(&table).unwrap()).await.unwrap();
+        let container = launch(&table).await.unwrap();
         Proxy { _container: Some(container), ..proxy }
     }
 

@@ -102,7 +102,7 @@ async fn assert_every_method_needs_its_right(proxy: &Proxy) {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn every_method_needs_its_right() {
     // In the second iteration, the broker is open. It only stores the users, and the Proxy alone checks the rights.
     for broker_keys in [CLOSED, ""] {
@@ -115,7 +115,7 @@ async fn every_method_needs_its_right() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_send_needs_pub_on_each_light_queue_that_it_lists() {
     // The broker is open, so only the Proxy checks the rights.
     let cluster = Cluster::with_users(light_queues::CONFIG_LINES, CLOSED).await;
@@ -136,7 +136,7 @@ async fn a_send_needs_pub_on_each_light_queue_that_it_lists() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn every_method_missing_from_the_cases_is_unimplemented() {
     let cluster = Cluster::start(&[CLOSED], CLOSED).await;
     let client = cluster.proxy.client("admin").await;
@@ -150,7 +150,7 @@ async fn every_method_missing_from_the_cases_is_unimplemented() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_request_is_checked_against_the_users_of_its_target_broker() {
     let cluster = Cluster::start(&[CLOSED, CLOSED], CLOSED).await;
     let users = [Credentials::new("ann", "first"), Credentials::new("ann", "second")];
@@ -167,7 +167,7 @@ async fn a_request_is_checked_against_the_users_of_its_target_broker() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn an_open_proxy_is_no_way_around_a_closed_broker() {
     // With this setting, a Proxy in another process signs its clients' requests with its own credentials.
     const SIGNS_FOR_CLIENTS: &str = "enableAclRpcHookForClusterMode = true\n";
@@ -188,7 +188,7 @@ async fn an_open_proxy_is_no_way_around_a_closed_broker() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_client_id_does_not_reach_the_session_of_another_user() {
     let cluster = Cluster::with_users(CLOSED, CLOSED).await;
     let (reader, other) = (cluster.proxy.client("reader").await, cluster.proxy.client("nobody").await);
@@ -208,7 +208,7 @@ async fn a_client_id_does_not_reach_the_session_of_another_user() {
     assert_eq!(cluster.metric(&["proxy_leases"]).await, 0.0);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_receipt_handle_or_transaction_id_does_not_reach_another_topic() {
     let cluster = Cluster::with_users(CLOSED, CLOSED).await;
     let admin = cluster.proxy.client("admin").await;
@@ -281,12 +281,12 @@ async fn assert_revocation_ends_everything(is_remote: bool) {
     tokio::time::timeout(crate::support::DEADLINE, redelivered).await.unwrap();
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_revoked_right_ends_polls_streams_and_renewals() {
     tokio::join!(assert_revocation_ends_everything(false), assert_revocation_ends_everything(true));
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn whitelists_accept_the_names_of_grpc_requests() {
     let keys = "authenticationWhitelist = \"apache.rocketmq.v2.HeartbeatRequest\"\n\
                 authorizationWhitelist = \"apache.rocketmq.v2.QueryRouteRequest\"";
@@ -299,7 +299,7 @@ async fn whitelists_accept_the_names_of_grpc_requests() {
     assert_eq!(unsigned.call_for_code("QueryRoute", &route_request(TOPIC)).await, Code::Unauthorized);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn headers_set_the_address_only_from_a_trusted_proxy_and_never_set_the_user() {
     for (trusted, expected) in [("192.0.2.9", Code::Unauthorized), ("127.0.0.1", Code::Ok)] {
         let cluster =
@@ -314,7 +314,7 @@ async fn headers_set_the_address_only_from_a_trusted_proxy_and_never_set_the_use
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn unknown_names_are_throttled_while_known_users_are_served() {
     let cluster = Cluster::with_users(CLOSED, CLOSED).await;
     let proxy = cluster.remote_proxy(&format!("{CLOSED}{ADMIN_CREDENTIALS_CONFIG}")).await;
@@ -328,14 +328,14 @@ async fn unknown_names_are_throttled_while_known_users_are_served() {
     assert_eq!(send_to(&sender, TOPIC).await, Code::Ok);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_proxy_that_cannot_read_the_users_admits_no_client() {
     let cluster = Cluster::with_users(CLOSED, CLOSED).await;
     let proxy = cluster.remote_proxy(CLOSED).await;
     assert_eq!(send_to(&proxy.client("sender").await, TOPIC).await, Code::InternalServerError);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn quotas_of_the_proxy_and_of_a_local_broker_count_a_message_once() {
     // One message uses up these quotas for more than a minute.
     let quotas = "quota.user.send_bytes_per_second = 1\nquota.topic.receive_bytes_per_second = 1\n";
@@ -353,7 +353,7 @@ async fn quotas_of_the_proxy_and_of_a_local_broker_count_a_message_once() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_refusal_is_audited_without_the_signature() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("audit.log");
@@ -371,7 +371,7 @@ async fn a_refusal_is_audited_without_the_signature() {
     assert_eq!(record, expected);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn acl_v1_applies_at_a_local_broker_and_at_a_proxy() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("plain_acl.yml");

@@ -23,7 +23,7 @@ async fn send(mut socket: impl AsyncRead + AsyncWrite + Unpin) -> TestResult<()>
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn with_access_control_only_trusted_peers_can_claim_an_address() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let certificate = TestCertificate::new(dir.path())?;

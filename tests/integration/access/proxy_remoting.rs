@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use mqcontainer::Credentials;
-use mqcontainer::env::{SystemClock, Tasks};
+use mqcontainer::env::Tasks;
 use mqcontainer::protocol::codes::request::*;
 use mqcontainer::protocol::codes::response;
 use mqcontainer::protocol::command::Command;
@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 
 use super::proxy_cluster::{ADMIN_CREDENTIALS_CONFIG, CLOSED, Cluster, FOREIGN_TOPIC, USERS, command, credentials};
 use crate::container::proxy::{GROUP, TOPIC};
-use crate::support::{DEADLINE, TestClient, pull_command, send_command, until};
+use crate::support::{DEADLINE, TestClient, clock, pull_command, send_command, until};
 
 /// The codes that the Proxy forwards, with the users who may send them.
 const FORWARDED: [(&[i32], &[&str]); 8] = [
@@ -108,7 +108,7 @@ fn long_poll() -> Command {
     pull
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn every_forwarded_code_needs_its_right() {
     // The broker is open, so every refusal is the Proxy's.
     let cluster = Cluster::with_users("", CLOSED).await;
@@ -130,7 +130,7 @@ async fn every_forwarded_code_needs_its_right() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn no_other_code_is_forwarded_even_for_a_super_user() {
     let cluster = Cluster::with_users(CLOSED, CLOSED).await;
     let has_rule = |code: &i32| Port::ALL.iter().any(|port| port.policy(*code).is_some());
@@ -142,7 +142,7 @@ async fn no_other_code_is_forwarded_even_for_a_super_user() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_closed_broker_checks_the_rights_of_the_client_behind_any_proxy() {
     for proxy_keys in [ADMIN_CREDENTIALS_CONFIG.to_owned(), format!("{CLOSED}{ADMIN_CREDENTIALS_CONFIG}")] {
         let cluster = Cluster::with_users(CLOSED, &proxy_keys).await;
@@ -167,7 +167,7 @@ async fn a_closed_broker_checks_the_rights_of_the_client_behind_any_proxy() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn requests_keep_their_order_while_their_user_is_fetched() {
     let cluster = Cluster::with_users(CLOSED, "").await;
     let proxy = cluster.remote_proxy(&format!("{CLOSED}{ADMIN_CREDENTIALS_CONFIG}")).await;
@@ -183,7 +183,7 @@ async fn requests_keep_their_order_while_their_user_is_fetched() {
     assert_eq!(cluster.admin.pull_all(&cluster.brokers[0], TOPIC, bodies.len()).await.unwrap(), bodies);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_revoked_right_ends_a_waiting_pull() {
     let cluster = Cluster::with_users("", CLOSED).await;
     let (reader, proxy) = (peer("reader"), &cluster.proxy.remoting);
@@ -196,7 +196,7 @@ async fn a_revoked_right_ends_a_waiting_pull() {
     assert_eq!(response.unwrap().code, response::NO_PERMISSION);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn the_quotas_of_the_proxy_apply() {
     let cluster = Cluster::with_users(CLOSED, &format!("{CLOSED}quota.user.send_bytes_per_second = 1")).await;
     let (sender, request) = (peer("sender"), send(TOPIC, &"m".repeat(1_000)));
@@ -220,10 +220,10 @@ impl Service for CheckedTopics {
 
 fn new_client(service: Option<Arc<dyn Service>>) -> Client {
     let transport = Transport::new(Limits::default());
-    Client::new(&"client".into(), &transport, Arc::new(SystemClock::new()), &Tasks::new(), service)
+    Client::new(&"client".into(), &transport, clock::current(), &Tasks::new(), service)
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_check_back_needs_the_right_to_send_to_its_topic() {
     let broker_keys = "transactionTimeOut = 100\ntransactionCheckInterval = 100\ntransactionCheckMax = 100000";
     let cluster = Cluster::with_users(broker_keys, CLOSED).await;

@@ -22,7 +22,7 @@ fn batch_command(topic: &str, count: usize) -> Command {
     command
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn only_the_user_over_its_send_quota_gets_system_busy() -> TestResult<()> {
     // Each user may send one message per second. For "vip", 0 removes the limit.
     let fixture =
@@ -45,7 +45,7 @@ async fn only_the_user_over_its_send_quota_gets_system_busy() -> TestResult<()> 
     fixture.stop().await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn topic_quotas_work_without_access_control() -> TestResult<()> {
     let quotas = "quota.topic.send_bytes_per_second = \"T=100\"\nquota.topic.receive_bytes_per_second = 100";
     let fixture = AccessFixture::start(quotas, "").await?;
@@ -69,7 +69,7 @@ async fn topic_quotas_work_without_access_control() -> TestResult<()> {
     fixture.stop().await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn send_backs_over_the_quota_are_stored_once_and_do_not_stop_the_consumer() -> TestResult<()> {
     let fixture = AccessFixture::start(&format!("{ACL_V2}quota.user.send_bytes_per_second = 100"), "").await?;
     let ann = fixture.add_user("ann", &[("Topic:*", "Pub,Sub"), ("Group:*", "Sub")]).await?;
@@ -98,7 +98,7 @@ async fn send_backs_over_the_quota_are_stored_once_and_do_not_stop_the_consumer(
     fixture.stop().await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_recall_counts_as_a_send() -> TestResult<()> {
     let fixture =
         AccessFixture::start("recallMessageEnable = true\nquota.topic.send_bytes_per_second = 100", "").await?;

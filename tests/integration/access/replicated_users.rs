@@ -5,7 +5,7 @@
 use std::cell::Cell;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use mqcontainer::Credentials;
@@ -14,6 +14,7 @@ use mqcontainer::protocol::codes::request::{AUTH_GET_ACL, AUTH_GET_USER};
 use mqcontainer::protocol::codes::response::{NO_PERMISSION, SUCCESS, SYSTEM_BUSY, SYSTEM_ERROR};
 use mqcontainer::proxy::api::Code;
 use tempfile::TempDir;
+use tokio::time::Instant;
 
 use super::proxy_cluster::{CLOSED, Proxy};
 use super::proxy_grpc::send_to;
@@ -174,7 +175,7 @@ fn files_containing(dir: &Path, text: &str) -> Vec<String> {
     found
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_sync_master_needs_its_slave_and_recovers_its_users_after_losing_its_disk() -> TestResult<()> {
     const KEYS: &str = "totalReplicas = 2\ninSyncReplicas = 2\n\
                         initAuthenticationUser = '{\"username\":\"root\",\"password\":\"initial\"}'\n";
@@ -202,7 +203,7 @@ async fn a_sync_master_needs_its_slave_and_recovers_its_users_after_losing_its_d
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn changes_made_while_the_other_replica_was_down_are_merged() -> TestResult<()> {
     let mut group = Group::start(2, "", |number, _| configured_role(number, "ASYNC_MASTER")).await?;
     group.create_users().await;
@@ -221,7 +222,7 @@ async fn changes_made_while_the_other_replica_was_down_are_merged() -> TestResul
 }
 
 /// The broker is open, so only the Proxies check clients. The slave stays down, so the master gives up on it.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn no_proxy_uses_the_users_of_a_master_that_still_waits_for_its_slave() -> TestResult<()> {
     const WAIT_FOR_SLAVES: Duration = Duration::from_secs(5);
     let mut group = Group::start(2, "", |number, _| configured_role(number, "ASYNC_MASTER")).await?;
@@ -254,7 +255,7 @@ async fn no_proxy_uses_the_users_of_a_master_that_still_waits_for_its_slave() ->
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn an_acting_master_replicates_revocations_and_the_returning_master_adopts_them() -> TestResult<()> {
     const KEYS: &str = "totalReplicas = 3\nenableSlaveActingMaster = true\ncompatibleWithOldNameSrv = false\n\
                         brokerHeartbeatInterval = 200\nsyncBrokerMemberGroupPeriod = 100\n";
@@ -271,7 +272,7 @@ async fn an_acting_master_replicates_revocations_and_the_returning_master_adopts
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_revocation_survives_a_failover_in_controller_mode() -> TestResult<()> {
     let (dir, port) = (TempDir::new()?, free_port());
     let controller = format!(
@@ -309,7 +310,7 @@ async fn a_revocation_survives_a_failover_in_controller_mode() -> TestResult<()>
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_dledger_leader_that_missed_a_revocation_never_honours_the_revoked_user() -> TestResult<()> {
     let keys = |number, ports: &[u16]| {
         let peers: Vec<_> =

@@ -57,7 +57,7 @@ fn update_user(name: &str, field: &str, value: &str) -> Command {
     request_with_body(request::AUTH_UPDATE_USER, &[("username", name)], &json!({"username": name, field: value}))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_revoked_right_ends_every_kind_of_poll_and_spares_other_users() -> TestResult<()> {
     let fixture = AccessFixture::start(ACL_V2, "").await?;
     fixture.operator.call(create_topic_command("T", "NORMAL", 1)).await?;
@@ -86,7 +86,7 @@ async fn a_revoked_right_ends_every_kind_of_poll_and_spares_other_users() -> Tes
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn changing_a_user_ends_its_polls_and_registrations_without_further_traffic() -> TestResult<()> {
     let fixture = AccessFixture::start(ACL_V2, "").await?;
     fixture.operator.call(create_topic_command("T", "NORMAL", 1)).await?;
@@ -148,7 +148,7 @@ async fn register_producer(fixture: &AccessFixture, name: &str) -> TestResult<(U
     Ok((user, pushes))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn transaction_checks_go_only_to_users_who_may_publish_the_message() -> TestResult<()> {
     let checks = "transactionTimeOut = 0\ntransactionCheckInterval = 50\ntransactionCheckMax = 100000";
     let fixture = AccessFixture::start(&format!("{ACL_V2}{checks}"), "").await?;
@@ -171,7 +171,7 @@ async fn transaction_checks_go_only_to_users_who_may_publish_the_message() -> Te
     fixture.stop().await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn producers_without_the_right_do_not_use_up_transaction_checks() -> TestResult<()> {
     let checks = "transactionTimeOut = 0\ntransactionCheckInterval = 50\ntransactionCheckMax = 3";
     let fixture = AccessFixture::start(&format!("{ACL_V2}{checks}"), "").await?;
@@ -184,7 +184,7 @@ async fn producers_without_the_right_do_not_use_up_transaction_checks() -> TestR
     fixture.stop().await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_requester_gets_no_reply_after_losing_its_right() -> TestResult<()> {
     let fixture = AccessFixture::start(ACL_V2, "").await?;
     fixture.add_user("ann", &[("Topic:T", "Pub")]).await?;
@@ -202,7 +202,7 @@ async fn a_requester_gets_no_reply_after_losing_its_right() -> TestResult<()> {
     fixture.stop().await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_user_gets_no_replies_by_registering_the_client_id_of_another() -> TestResult<()> {
     let fixture = AccessFixture::start(ACL_V2, "").await?;
     fixture.add_user("ann", &[("Topic:T", "Pub")]).await?;

@@ -91,7 +91,7 @@ impl Cluster {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_cluster_serves_and_replicates_at_every_step_from_open_to_closed() -> TestResult<()> {
     let (mut cluster, anonymous) = (Cluster::start_open().await?, TestClient::new());
     cluster.check_new_topic(TOPIC, &anonymous).await;

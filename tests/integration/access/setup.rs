@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mqcontainer::Credentials;
-use mqcontainer::env::{SystemClock, Tasks};
+use mqcontainer::env::Tasks;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::remoting::{CallError, Client, Connection, Limits, Service, Transport};
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::shell::{Exited, Shell};
-use crate::support::{DEADLINE, TestContainer, TestResult, broker_table, free_port, send_command, until};
+use crate::support::{DEADLINE, TestContainer, TestResult, broker_table, clock, free_port, send_command, until};
 
 /// The broker settings that switch ACL 2.0 on.
 pub const ACL_V2: &str = "authenticationEnabled = true\nauthorizationEnabled = true\n";
@@ -122,7 +122,7 @@ impl User {
     /// Creates a client that signs with `credentials`, if any. `service` receives the requests that the server sends.
     pub fn with(credentials: Option<Credentials>, server: &str, service: Option<Arc<dyn Service>>) -> User {
         let transport = Transport::new(Limits::default());
-        let client = Client::new(&"user".into(), &transport, Arc::new(SystemClock::new()), &Tasks::new(), service);
+        let client = Client::new(&"user".into(), &transport, clock::current(), &Tasks::new(), service);
         User { client: client.with_credentials(credentials), server: server.to_owned() }
     }
 

@@ -144,7 +144,7 @@ fn bodies(response: &Command) -> Vec<String> {
     records(&body, BodyCrc::Check).map(|record| String::from_utf8_lossy(record.unwrap().body).into_owned()).collect()
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn ending_a_transaction_needs_pub_on_the_topic_of_its_half_message() {
     let tenancy = Tenancy::start().await;
     tenancy.allow(&format!("Topic:{FOREIGN_TOPIC}")).await;
@@ -163,7 +163,7 @@ async fn ending_a_transaction_needs_pub_on_the_topic_of_its_half_message() {
     assert_eq!(tenancy.as_admin(commit(&begun, "id")).await.code, response::SUCCESS, "the transaction stays open");
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_send_back_without_a_topic_needs_sub_on_the_topic_of_its_message() {
     let tenancy = Tenancy::start().await;
     let own = offset_of(&tenancy.store(TOPIC, "own", &[]).await);
@@ -179,7 +179,7 @@ async fn a_send_back_without_a_topic_needs_sub_on_the_topic_of_its_message() {
     assert_eq!(bodies(&retries), ["own"; 3]);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_group_cannot_read_the_retries_of_another_in_a_shared_retry_topic() {
     let tenancy = Tenancy::start().await;
     tenancy.store(FOREIGN_TOPIC, "foreign", &[("KEYS", "k")]).await;
@@ -206,7 +206,7 @@ async fn a_group_cannot_read_the_retries_of_another_in_a_shared_retry_topic() {
     assert_eq!(bodies(&tenancy.as_tenant(broker, pop(SHARED_RETRIES, GROUP)).await), ["own"]);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_group_cannot_add_retries_for_another_to_a_shared_retry_topic() {
     let tenancy = Tenancy::start().await;
     let claim = [("ORIGIN_GROUP", FOREIGN_GROUP), ("1ST_POP_TIME", "1")];
@@ -232,7 +232,7 @@ async fn a_group_cannot_add_retries_for_another_to_a_shared_retry_topic() {
     assert_eq!(bodies(&tenancy.as_admin(pop(FOREIGN_TOPIC, FOREIGN_GROUP)).await), ["resent"]);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_retry_of_a_forbidden_topic_is_withheld_and_not_skipped() {
     let tenancy = Tenancy::start().await;
     for topic in [TOPIC, FOREIGN_TOPIC, TOPIC] {
@@ -251,7 +251,7 @@ async fn a_retry_of_a_forbidden_topic_is_withheld_and_not_skipped() {
     assert_eq!(bodies(&tenancy.as_tenant(broker, pop(OWN_RETRIES, GROUP)).await), [FOREIGN_TOPIC, TOPIC]);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn consumers_of_dead_letters_and_light_queues_need_no_right_on_the_original_topic() {
     const QUEUE: &str = "%LMQ%room";
     let tenancy = Tenancy::start().await;
@@ -269,7 +269,7 @@ async fn consumers_of_dead_letters_and_light_queues_need_no_right_on_the_origina
     assert_eq!(bodies(&tenancy.as_tenant(broker, light_queues::pull(OWN_RETRIES, GROUP, 0)).await), ["dead", "listed"]);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_grpc_consumer_forwards_its_pop_retry_but_not_a_retry_of_the_namesake_group() {
     const POP_RETRIES: &str = "%RETRY%billing_orders";
     let tenancy = Tenancy::start().await;
@@ -286,7 +286,7 @@ async fn a_grpc_consumer_forwards_its_pop_retry_but_not_a_retry_of_the_namesake_
     assert_eq!(dead_letters, ["own"; 2]);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_deny_entry_also_holds_for_messages_that_wait_in_system_topics() {
     let tenancy = Tenancy::start().await;
     tenancy.allow("Topic:*").await;
@@ -309,7 +309,7 @@ async fn a_deny_entry_also_holds_for_messages_that_wait_in_system_topics() {
     assert_eq!(bodies(&tenancy.as_tenant(broker, pull_delayed()).await), [FOREIGN_TOPIC, TOPIC]);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn an_acl_v1_account_reaches_only_the_messages_of_its_topics() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("plain_acl.yml");
@@ -333,7 +333,7 @@ async fn an_acl_v1_account_reaches_only_the_messages_of_its_topics() -> TestResu
     fixture.stop().await.map(drop)
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn refusals_of_stored_messages_are_audited_and_look_like_missing_messages() -> TestResult<()> {
     let fixture = AccessFixture::start(ACL_V2, "").await?;
     let tenant = fixture.add_user("tenant", &[(&*format!("Topic:{TOPIC}"), "All"), ("Group:*", "All")]).await?;
@@ -360,7 +360,7 @@ async fn refusals_of_stored_messages_are_audited_and_look_like_missing_messages(
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_refusal_of_a_stored_message_behind_a_proxy_is_counted_once() {
     let tenancy = Tenancy::start().await;
     let foreign = offset_of(&tenancy.store(FOREIGN_TOPIC, "foreign", &[]).await);
@@ -378,7 +378,7 @@ async fn a_refusal_of_a_stored_message_behind_a_proxy_is_counted_once() {
     assert_eq!(refusals().await, 2.0);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_waiting_poll_of_a_retry_topic_delivers_no_retry_of_a_topic_that_was_revoked() {
     let tenancy = Tenancy::start().await;
     tenancy.store(OWN_RETRIES, "first", &[("RETRY_TOPIC", TOPIC)]).await;
@@ -414,7 +414,7 @@ async fn a_waiting_poll_of_a_retry_topic_delivers_no_retry_of_a_topic_that_was_r
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn changing_or_deleting_a_shared_retry_topic_needs_the_right_on_its_pop_group() {
     let tenancy = Tenancy::start().await;
     tenancy.store(FOREIGN_TOPIC, "foreign", &[]).await;

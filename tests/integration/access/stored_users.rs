@@ -28,7 +28,7 @@ async fn start(dir: TempDir, extra: &str) -> TestResult<(TestContainer, String)>
     Ok((running, format!("127.0.0.1:{port}")))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn changes_are_idempotent_and_saved_in_files_that_only_the_owner_can_read() -> TestResult<()> {
     let (running, broker) = start(TempDir::new()?, SECURITY).await?;
     let admin = UserAdmin::container();
@@ -79,7 +79,7 @@ async fn changes_are_idempotent_and_saved_in_files_that_only_the_owner_can_read(
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn only_a_super_users_signature_reveals_passwords_even_with_checks_off() -> TestResult<()> {
     let (running, broker) = start(TempDir::new()?, "").await?;
     let anonymous = UserAdmin::anonymous();
@@ -114,7 +114,7 @@ async fn only_a_super_users_signature_reveals_passwords_even_with_checks_off() -
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_corrupt_file_is_restored_from_its_copy_or_stops_the_start() -> TestResult<()> {
     let (running, broker) = start(TempDir::new()?, SECURITY).await?;
     let admin = UserAdmin::container();
@@ -143,7 +143,7 @@ async fn a_corrupt_file_is_restored_from_its_copy_or_stops_the_start() -> TestRe
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_change_that_cannot_be_saved_takes_effect_but_is_not_acknowledged() -> TestResult<()> {
     let (dir, faults, port) = (TempDir::new()?, Arc::new(Faults::default()), free_port());
     let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
@@ -166,7 +166,7 @@ async fn a_change_that_cannot_be_saved_takes_effect_but_is_not_acknowledged() ->
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn users_of_the_configuration_are_created_once() -> TestResult<()> {
     let dir = TempDir::new()?;
     let (file, no_dir) = (dir.path().join("plain_acl.yml"), dir.path().join("acl"));

@@ -38,7 +38,7 @@ fn check_errors(files: &Certificates, keys: &str) -> Option<String> {
     (!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn every_remoting_port_follows_the_tls_mode_and_accepts_tls_and_plaintext_by_default() -> TestResult<()> {
     let any_server = TlsClientOptions::default();
     for (keys, accepts_plaintext, accepts_tls) in
@@ -63,7 +63,7 @@ async fn every_remoting_port_follows_the_tls_mode_and_accepts_tls_and_plaintext_
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn the_http_endpoint_can_require_tls() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let certificate = TestCertificate::new(dir.path())?;
@@ -80,7 +80,7 @@ async fn the_http_endpoint_can_require_tls() -> TestResult<()> {
 }
 
 /// The messages are larger than the socket buffers, so both sides hold data inside the TLS layer.
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn large_and_small_frames_pass_in_both_directions() -> TestResult<()> {
     let port = free_port();
     let _running = TestContainer::start(&broker_table("a", port)).await?;
@@ -94,7 +94,7 @@ async fn large_and_small_frames_pass_in_both_directions() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn common_forms_of_certificates_and_keys_are_served() -> TestResult<()> {
     let files = Certificates::new();
     files.issue_version_1("old", "ca", RSA);
@@ -125,7 +125,7 @@ async fn common_forms_of_certificates_and_keys_are_served() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn clients_and_servers_verify_each_other() -> TestResult<()> {
     let files = Certificates::new();
     files.authority("impostor");
@@ -161,7 +161,7 @@ async fn clients_and_servers_verify_each_other() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_broker_with_use_tls_registers_with_a_name_server_that_requires_certificates() -> TestResult<()> {
     let files = Certificates::new();
     files.issue("node", "ca", P256);
@@ -190,7 +190,7 @@ async fn a_broker_with_use_tls_registers_with_a_name_server_that_requires_certif
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_certificate_is_reloaded_only_when_its_files_are_complete_and_match() -> TestResult<()> {
     const FAILED: &str = "mqcontainer_tls_reload_failed";
     const EXPIRY: &str = "mqcontainer_tls_certificate_expiry_timestamp_seconds";

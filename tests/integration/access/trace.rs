@@ -19,7 +19,7 @@ async fn grant_get(cluster: &Cluster, resource: &str) {
     cluster.put_policy_entry(0, "nobody", json!({ "resource": resource, "actions": ["Get"] })).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn a_state_that_the_user_may_not_see_is_unknown() {
     let cluster = Cluster::with_users(&format!("{CLOSED}traceTopicEnable = true\n"), CLOSED).await;
     let client = cluster.proxy.client("admin").await;
@@ -39,7 +39,7 @@ async fn a_state_that_the_user_may_not_see_is_unknown() {
     assert_eq!(state(trace().expect(0, "trace records were not read")), "dead_letter");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn a_user_finds_the_timers_of_its_own_topics_only() {
     let cluster = Cluster::with_users(CLOSED, CLOSED).await;
     for topic in [FOREIGN_TOPIC, TOPIC] {
@@ -58,7 +58,7 @@ async fn a_user_finds_the_timers_of_its_own_topics_only() {
     assert!(body.contains(TOPIC) && !body.contains(FOREIGN_TOPIC) && !body.contains("private-body"), "{body}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn the_proxy_records_only_allowed_calls_and_its_clients_need_no_further_right() {
     let proxy_keys = format!("{CLOSED}trace.enabled = true\n");
     let cluster = Cluster::with_users(&format!("{CLOSED}traceTopicEnable = true\n"), &proxy_keys).await;

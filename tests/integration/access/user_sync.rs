@@ -53,7 +53,7 @@ fn response_credentials(nonce: &str) -> Credentials {
     Credentials::new(CONTAINER, format!("{}\0response {nonce}", password(CONTAINER)))
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_master_gives_its_users_only_to_a_broker_of_its_own_group() -> TestResult<()> {
     let fixture = AccessFixture::start(ACL_V2, "").await?;
     fixture.add_user("ann", &[]).await?;
@@ -66,7 +66,7 @@ async fn a_master_gives_its_users_only_to_a_broker_of_its_own_group() -> TestRes
     fixture.stop().await.map(drop)
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_slave_takes_users_only_from_a_response_that_is_signed_for_its_request() -> TestResult<()> {
     let fixture = AccessFixture::start(ACL_V2, "").await?;
     fixture.add_user("ann", &[]).await?;

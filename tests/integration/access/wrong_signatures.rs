@@ -10,7 +10,7 @@ use super::setup::{ACL_V2, AccessFixture, CONTAINER, password};
 use crate::support::raw_connection::RawConnection;
 use crate::support::{TestResult, create_topic_command};
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_valid_signature_that_follows_too_many_wrong_ones_is_not_accepted() -> TestResult<()> {
     let fixture = AccessFixture::start(ACL_V2, "").await?;
     let signed_with = |secret: &str| {

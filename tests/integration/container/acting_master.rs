@@ -40,7 +40,7 @@ async fn route(fleet: &Fleet, topic: &str) -> TestResult<TopicRouteData> {
 
 /// Covers Java's `BrokerFailoverIT`, `BrokerMemberGroupIT`, `SlaveBrokerIT`, `GetMaxOffsetFromSlaveIT`,
 /// `PullMultipleReplicasIT`, `PushMultipleReplicasIT`, `SyncConsumerOffsetIT` and `GetMetadataReverseIT`.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_slave_acts_as_master_and_the_returning_master_adopts_its_consumer_offsets() -> TestResult<()> {
     let mut fleet = Fleet::start(AUTO_IN_SYNC).await?;
     fleet.create_topic("T").await?;
@@ -121,7 +121,7 @@ async fn delivered_bodies(fleet: &Fleet) -> Vec<String> {
 
 /// Covers Java's `ScheduledMessageIT` and `ScheduleSlaveActingMasterIT`, both with and without another group's master
 /// in the acting master's container.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn delayed_messages_are_delivered_once_while_their_master_is_down() -> TestResult<()> {
     for has_local_master in [true, false] {
         let mut fleet = Fleet::start(AUTO_IN_SYNC).await?;
@@ -164,7 +164,7 @@ async fn delayed_messages_are_delivered_once_while_their_master_is_down() -> Tes
 }
 
 /// Covers Java's `ScheduleSlaveActingMasterIT` and `GetMetadataReverseIT` for timer messages.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn timers_continue_on_an_acting_master_and_then_on_the_returning_master() -> TestResult<()> {
     let timer = |seconds: u32, body: &'static str| {
         send_command("T", Some(&format!("TIMER_DELAY_SEC\u{1}{seconds}")), body.into())
@@ -204,7 +204,7 @@ async fn timers_continue_on_an_acting_master_and_then_on_the_returning_master() 
 
 /// Covers Java's `PullMultipleReplicasIT`: a message that a consumer sends back to a slave is stored by a master in the
 /// same container.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_message_sent_back_to_a_slave_is_redelivered() -> TestResult<()> {
     let fleet = Fleet::start(AUTO_IN_SYNC).await?;
     fleet.create_topic("T").await?;
@@ -247,7 +247,7 @@ async fn try_lock_queue(fleet: &Fleet) -> TestResult<usize> {
 /// With `ASYNC_FLUSH`, a message that two replicas have acknowledged survives a power failure of the master alone. The
 /// test simulates the failure with a commit log that ends in zeros, as a file system would leave it, and with the
 /// `abort` file of an unclean shutdown.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_master_recovers_lost_messages_from_its_slaves() -> TestResult<()> {
     let mut fleet = Fleet::start(AUTO_IN_SYNC).await?;
     fleet.create_topic("T").await?;
@@ -283,7 +283,7 @@ async fn a_master_recovers_lost_messages_from_its_slaves() -> TestResult<()> {
 
 /// Covers Java's `AddAndRemoveBrokerIT` and `SlaveBrokerIT`: a slave is removed with `REMOVE_BROKER` (903) and added
 /// again with `ADD_BROKER` (902).
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_slave_is_removed_and_added_again() -> TestResult<()> {
     let fleet = Fleet::start(AUTO_IN_SYNC).await?;
     fleet.create_topic("T").await?;
@@ -313,7 +313,7 @@ async fn a_slave_is_removed_and_added_again() -> TestResult<()> {
 }
 
 /// Covers Java's `RebalanceLockOnSlaveIT` and `SendMultipleReplicasIT`.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn locks_need_a_majority_and_sends_need_enough_in_sync_replicas() -> TestResult<()> {
     let mut fleet = Fleet::start(FIXED_IN_SYNC).await?;
     fleet.create_topic("T").await?;
@@ -358,7 +358,7 @@ async fn locks_need_a_majority_and_sends_need_enough_in_sync_replicas() -> TestR
     fleet.stop().await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_new_topic_does_not_wait_for_a_slave_that_messages_no_longer_need() -> TestResult<()> {
     let slave_dir = tempfile::tempdir()?;
     let port = free_port();

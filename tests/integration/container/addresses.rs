@@ -40,7 +40,7 @@ fn proxy_table(remoting_port: u16) -> String {
     format!("[proxy]\ngrpcServerPort = {}\nremotingListenPort = {remoting_port}\n", free_port())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn clients_get_the_addresses_of_their_network_and_servers_the_internal_ones() -> TestResult<()> {
     let [admin, namesrv, outside, master, slave, other, proxy] = std::array::from_fn(|_| free_port());
     let tables = [
@@ -105,7 +105,7 @@ fn malformed_networks_are_reported() {
     );
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_broker_in_a_container_advertises_a_mapped_port_and_keeps_its_sockets() -> TestResult<()> {
     let (dir, port, mapped, proxy) = (tempfile::tempdir()?, free_port(), free_port(), free_port());
     let (conf, broker) = (dir.path().join("a.conf"), format!("127.0.0.1:{port}"));
@@ -128,7 +128,7 @@ async fn a_broker_in_a_container_advertises_a_mapped_port_and_keeps_its_sockets(
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn only_the_sole_broker_of_a_container_may_change_the_name_servers() -> TestResult<()> {
     let (ports, peer) = ([free_port(), free_port(), free_port()], TestClient::new());
     let [alone, with_neighbour, _] = ports.map(|port| format!("127.0.0.1:{port}"));
@@ -172,7 +172,7 @@ async fn a_standalone_broker_applies_new_addresses_at_once_and_keeps_them_after_
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn only_a_super_user_changes_addresses() -> TestResult<()> {
     let (port, mapped) = (free_port(), free_port());
     let keys = "authenticationEnabled = true\ninitAuthenticationUser = '{\"username\":\"root\",\"password\":\"root-secret\"}'\n";

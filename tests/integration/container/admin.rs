@@ -29,7 +29,7 @@ fn write_conf(running: &TestContainer, name: &str, port: u16) -> TestResult<Path
     Ok(file)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_broker_is_added_used_removed_and_added_again() -> TestResult<()> {
     let running = TestContainer::start(&broker_table("a", free_port())).await?;
     let peer = TestClient::new();
@@ -59,7 +59,7 @@ async fn a_broker_is_added_used_removed_and_added_again() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_failed_add_broker_releases_its_resources() -> TestResult<()> {
     let neighbour = free_port();
     let running = TestContainer::start(&broker_table("a", neighbour)).await?;
@@ -93,7 +93,7 @@ async fn a_failed_add_broker_releases_its_resources() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn invalid_add_broker_requests_are_rejected_with_java_remarks() -> TestResult<()> {
     let port = free_port();
     let running = TestContainer::start(&broker_table("a", port)).await?;
@@ -123,7 +123,7 @@ async fn invalid_add_broker_requests_are_rejected_with_java_remarks() -> TestRes
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn the_configuration_is_shown_and_changed() -> TestResult<()> {
     let running = TestContainer::start(&broker_table("a", free_port())).await?;
     let peer = TestClient::new();
@@ -160,7 +160,7 @@ async fn the_configuration_is_shown_and_changed() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn config_updates_are_written_to_the_broker_file_or_report_an_error() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let faults = Arc::new(Faults::default());
@@ -227,7 +227,7 @@ async fn config_updates_are_written_to_the_broker_file_or_report_an_error() -> T
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn an_unsupported_request_code_is_rejected_on_both_ports() -> TestResult<()> {
     let running = TestContainer::start(&broker_table("a", free_port())).await?;
     let peer = TestClient::new();

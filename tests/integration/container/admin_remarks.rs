@@ -8,7 +8,7 @@ use crate::support::{
     TestClient, TestContainer, TestResult, broker_table, configuration, free_port, java_conf, member_tables, until,
 };
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn the_remark_names_the_config_line_that_makes_a_change_permanent() -> TestResult<()> {
     let running = TestContainer::start(&broker_table("a", free_port())).await?;
     let (peer, conf) = (TestClient::new(), running.file("b.conf"));
@@ -45,7 +45,7 @@ async fn the_remark_names_the_config_line_that_makes_a_change_permanent() -> Tes
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn the_remark_reflects_the_current_config_file() -> TestResult<()> {
     let running = TestContainer::start("").await?;
     let (peer, conf) = (TestClient::new(), running.file("b.conf"));
@@ -79,7 +79,7 @@ async fn members(running: &TestContainer) -> TestResult<Vec<(String, i64, i64)>>
     Ok(body["brokers"].as_array().ok_or("/brokers has no list of brokers")?.iter().filter_map(member).collect())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_sole_dledger_member_is_removed_by_member_number_or_client_visible_id() -> TestResult<()> {
     let (peer, namesrv_container) = (TestClient::new(), TestContainer::start("").await?);
     let ports = [free_port(), free_port(), free_port()];

@@ -18,7 +18,7 @@ use crate::support::consumer::Consumer;
 use crate::support::faulty_disk::{Faults, FaultyDisk};
 use crate::support::shell::Shell;
 use crate::support::{
-    DEADLINE, TestClient, TestContainer, TestResult, broker_table, free_port, java_conf, slave_table, until,
+    DEADLINE, Pauses, TestClient, TestContainer, TestResult, broker_table, free_port, java_conf, slave_table, until,
 };
 
 // The inputs of rules that only Prometheus can evaluate.
@@ -57,12 +57,13 @@ impl<'a> AlertWatcher<'a> {
         label: &str,
     ) -> TestResult<()> {
         let polling = async {
+            let mut pauses = Pauses::start();
             loop {
                 self.history.record_scrape(self.running.http_get("/metrics").await.ok().map(|(_, metrics)| metrics));
                 if evaluate(&self.history, alert).iter().any(|labels| labels.contains(label)) == fires {
                     return;
                 }
-                tokio::time::sleep(Duration::from_millis(20)).await;
+                pauses.wait().await;
             }
         };
         let timeout_message = || format!("timed out waiting for {alert} with {label} to reach firing = {fires}");
@@ -70,7 +71,7 @@ impl<'a> AlertWatcher<'a> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn metrics_show_down_missing_and_unreplicated_brokers() -> TestResult<()> {
     let (port_a, port_b, slave_port) = (free_port(), free_port(), free_port());
     let occupied_port = TcpListener::bind(("127.0.0.1", port_b))?;
@@ -104,7 +105,7 @@ async fn metrics_show_down_missing_and_unreplicated_brokers() -> TestResult<()> 
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn metrics_show_a_full_disk_failing_sends_and_growing_lag() -> TestResult<()> {
     let (port, dir, faults) = (free_port(), tempfile::tempdir()?, Arc::new(Faults::default()));
     let disk = FaultyDisk { dir: dir.path().join("a"), faults: Arc::clone(&faults) };
@@ -143,7 +144,7 @@ async fn metrics_show_a_full_disk_failing_sends_and_growing_lag() -> TestResult<
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn alerts_fire_for_differing_definitions_and_a_drain_that_only_the_name_servers_record() -> TestResult<()> {
     const BEYOND_CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
     let masters = TestContainer::start(&(broker_table("a", free_port()) + &broker_table("b", free_port()))).await?;
@@ -181,7 +182,7 @@ fn every_alert_has_a_severity_and_says_where_it_is() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_name_server_without_brokers_is_not_reported_as_unreachable() -> TestResult<()> {
     let running = TestContainer::start("").await?;
     let (_, metrics) = running.http_get("/metrics").await?;
@@ -191,7 +192,7 @@ async fn a_name_server_without_brokers_is_not_reported_as_unreachable() -> TestR
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn doctor_and_the_page_warn_of_a_group_whose_messages_keep_becoming_dead_letters() -> TestResult<()> {
     const DOCTOR: &str = "doctor --skip file-limit,disk,inodes,warnings";
     const WARNING: &str = "messages of the group billing keep becoming dead letters: 10 in the last hour";
@@ -222,7 +223,7 @@ async fn doctor_and_the_page_warn_of_a_group_whose_messages_keep_becoming_dead_l
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn status_doctor_the_page_and_the_metrics_agree_on_a_disk() -> TestResult<()> {
     let (dir, faults) = (tempfile::tempdir()?, Arc::new(Faults::default()));
     faults.is_full.store(true, Ordering::SeqCst);

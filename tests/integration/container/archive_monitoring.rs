@@ -87,7 +87,7 @@ async fn assert_lag_is_known(running: &TestContainer, shell: &Shell) -> TestResu
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn an_archive_appears_in_the_metrics_and_with_its_topic() -> TestResult<()> {
     let port = free_port();
     let broker = format!("127.0.0.1:{port}");
@@ -124,7 +124,7 @@ async fn an_archive_appears_in_the_metrics_and_with_its_topic() -> TestResult<()
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn missing_and_unknown_objects_are_reported_until_they_are_repaired() -> TestResult<()> {
     let port = free_port();
     let broker = format!("127.0.0.1:{port}");

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
 
 use mqcontainer::env::Env;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::status_api::{api, assert_fields_are_documented, until_value};
 use crate::support::consumer::Consumer;
@@ -24,7 +24,7 @@ fn descriptions(overview: &Value) -> Value {
     overview["problems"].as_array().into_iter().flatten().map(|problem| problem["description"].clone()).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_slave_reports_the_cluster_as_status_and_top_do() -> TestResult<()> {
     let port = free_port();
     let masters = TestContainer::start(&[broker_table("a", port), broker_table("b", free_port())].concat()).await?;
@@ -84,7 +84,7 @@ async fn a_slave_reports_the_cluster_as_status_and_top_do() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn viewers_share_the_queries_and_nothing_else_starts_them() -> TestResult<()> {
     let running = TestContainer::start(&broker_table("a", free_port())).await?;
     let inventories = async || {
@@ -105,7 +105,7 @@ async fn viewers_share_the_queries_and_nothing_else_starts_them() -> TestResult<
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_page_that_is_opened_without_name_servers_finds_the_master() -> TestResult<()> {
     let port = free_port();
     let namesrv = TestContainer::start("").await?;
@@ -153,7 +153,7 @@ async fn a_hung_broker_is_reported_and_the_others_are_still_listed() -> TestResu
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_dead_machine_is_one_problem_and_its_brokers_keep_their_rows() -> TestResult<()> {
     let viewer = TestContainer::start(&(broker_table("a", free_port()) + "totalReplicas = 2\n")).await?;
     let tables =
@@ -192,7 +192,7 @@ fn secured(certificate_dir: &Path, brokers: &str, security: &str) -> String {
     )
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_secured_cluster_is_shown_only_behind_a_closed_port_and_without_its_users() -> TestResult<()> {
     const ADMITTED: &str = "http.unsigned_addresses = ['127.0.0.1']";
     let dir = tempfile::tempdir()?;

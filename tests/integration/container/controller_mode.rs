@@ -166,7 +166,7 @@ async fn elect_without_waiting(running: &TestContainer, number: i64) -> TestResu
     Ok(find_replica(running, |(found, _, status)| *found == number && status.role == ReplicaRole::Master).await)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_stopped_master_hands_over_topics_groups_offsets_and_scheduled_messages() -> TestResult<()> {
     let extra_config = format!("{LONG_HEARTBEAT_TIMEOUT}{SLOW_SLAVES}");
     let running =
@@ -215,7 +215,7 @@ async fn a_stopped_master_hands_over_topics_groups_offsets_and_scheduled_message
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn an_open_transaction_and_a_popped_message_survive_a_failover() -> TestResult<()> {
     let extra_config = format!("{LONG_HEARTBEAT_TIMEOUT}{SLOW_SLAVES}");
     let running = start(tempfile::tempdir()?, |dir| group_tables(dir, 2, &extra_config)).await?;
@@ -258,7 +258,7 @@ async fn an_open_transaction_and_a_popped_message_survive_a_failover() -> TestRe
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn elections_without_writes_keep_their_epochs_and_http_endpoints_show_them() -> TestResult<()> {
     let running = start(tempfile::tempdir()?, |dir| group_tables(dir, 2, LONG_HEARTBEAT_TIMEOUT)).await?;
     let (first, ..) = find_in_role(&running, ReplicaRole::Master).await;
@@ -292,7 +292,7 @@ async fn elections_without_writes_keep_their_epochs_and_http_endpoints_show_them
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_corrupt_epoch_file_is_restored_from_its_backup_whatever_its_name() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let tables =
@@ -495,7 +495,7 @@ fn the_startup_banner_shows_role_epoch_sync_state_set_and_controller() -> TestRe
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_master_without_a_controller_accepts_sends_until_it_loses_its_slave() -> TestResult<()> {
     let port = free_port();
     let peer = TestClient::new();
@@ -529,7 +529,7 @@ async fn a_master_without_a_controller_accepts_sends_until_it_loses_its_slave() 
 }
 
 /// The copy has the replica's last start and all data that the Controller knows of, so only its inodes reveal it.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_replica_in_a_copied_directory_waits_for_the_other_member() -> TestResult<()> {
     let (dir, port) = (tempfile::tempdir()?, free_port());
     let [first, second] = [0, 1].map(|number| {
@@ -636,7 +636,7 @@ fn pair_tables(dir: &Path) -> String {
     replica_table(dir, 0, "") + &replica_table(dir, 1, "brokerRole = \"SLAVE\"\n")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_master_and_its_slave_are_converted_in_place_and_back() -> TestResult<()> {
     // The second run deletes the epoch files, because Java's masters and slaves have none.
     tokio::try_join!(
@@ -646,7 +646,7 @@ async fn a_master_and_its_slave_are_converted_in_place_and_back() -> TestResult<
     .map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_dledger_group_is_converted_in_place_and_back() -> TestResult<()> {
     let ports = [(); 3].map(|()| free_port());
     convert_to_controller_mode_and_back(
@@ -657,7 +657,7 @@ async fn a_dledger_group_is_converted_in_place_and_back() -> TestResult<()> {
     .await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn replicas_with_negative_ids_elect_a_master_and_fail_over() -> TestResult<()> {
     let running = start(tempfile::tempdir()?, |dir| {
         let tables = group_tables(dir, 3, &format!("{LONG_HEARTBEAT_TIMEOUT}{SLOW_SLAVES}"));

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mqcontainer::config::{Config, summary};
 use mqcontainer::container::{environment, host_env};
 use mqcontainer::controller;
-use mqcontainer::env::{Clock, Env, SystemClock};
+use mqcontainer::env::{Clock, Env};
 use mqcontainer::ports::{OpenPort, PortTable};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use tokio::io::AsyncReadExt;
 
 use crate::container::replica_divergence::copy_dir;
-use crate::support::{TestClient, TestContainer, TestResult, free_port, until};
+use crate::support::{TestClient, TestContainer, TestResult, clock, free_port, until};
 
 /// Starts a container that runs only Controller `number` of the group at `addresses`.
 pub async fn start(dir: TempDir, addresses: &[String], number: usize) -> TestResult<TestContainer> {
@@ -58,7 +58,7 @@ async fn apply_broker_id(addresses: &[String], name: &str) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_controller_distrusts_a_copy_of_its_directory() -> TestResult<()> {
     let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let mut controllers = Vec::new();
@@ -84,7 +84,7 @@ async fn a_controller_distrusts_a_copy_of_its_directory() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn three_controllers_stay_available_during_a_rolling_restart() -> TestResult<()> {
     let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let mut controllers = vec![start(TempDir::new()?, &addresses, 0).await?];
@@ -123,7 +123,7 @@ async fn three_controllers_stay_available_during_a_rolling_restart() -> TestResu
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_refused_connection_marks_a_broker_dead_only_if_its_port_was_reachable_before() -> TestResult<()> {
     // The Controller can never connect to the first broker's address, as if it were mapped by NAT. The second broker's
     // port is open at first, and then closes as if its process had been killed.
@@ -160,7 +160,7 @@ async fn a_refused_connection_marks_a_broker_dead_only_if_its_port_was_reachable
 }
 
 /// A clock that panics on the next monotonic reading after its flag is set, and then clears the flag.
-struct FaultyClock(SystemClock, Arc<AtomicBool>);
+struct FaultyClock(Arc<dyn Clock>, Arc<AtomicBool>);
 
 impl Clock for FaultyClock {
     fn now_millis(&self) -> i64 {
@@ -181,7 +181,7 @@ async fn start_without_container(
 ) -> TestResult<(controller::Handle, OpenPort)> {
     // `host_env()` gives the configuration loader the host's files, environment variables and IP address.
     let (config, _) = Config::load(conf, &std::fs::read(conf)?, &host_env())?;
-    let clock = Arc::new(FaultyClock(SystemClock::new(), Arc::clone(should_panic)));
+    let clock = Arc::new(FaultyClock(clock::current(), Arc::clone(should_panic)));
     let (env, transport) = (Env { clock, ..environment(&config.container)? }, Transport::new(Limits::default()));
     let config = config.controller.ok_or("no Controller")?;
     let handle = controller::start(&config, &mqcontainer::config::Security::default(), &env, &transport).await?;
@@ -198,7 +198,7 @@ fn write_conf(conf: &Path) -> TestResult<[String; 1]> {
     Ok([address])
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_controller_restarts_after_a_panic_with_its_acknowledged_state() -> TestResult<()> {
     let (dir, should_panic) = (TempDir::new()?, Arc::default());
     let conf = dir.path().join("controller.conf");
@@ -216,7 +216,7 @@ async fn a_controller_restarts_after_a_panic_with_its_acknowledged_state() -> Te
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_changed_key_is_written_to_config_store_path() -> TestResult<()> {
     let dir = TempDir::new()?;
     let conf = dir.path().join("controller.conf");
@@ -269,7 +269,7 @@ fn java_controller_config_files_load_unchanged() {
     check("controllerDLegerPeers = n0-a:1;n0-b:1", "x.conf:1: controllerDLegerPeers has the number 0");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn controllers_say_how_to_go_on_after_one_is_lost_and_another_is_moved() -> TestResult<()> {
     let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let mut controllers = Vec::new();
@@ -303,7 +303,7 @@ async fn controllers_say_how_to_go_on_after_one_is_lost_and_another_is_moved() -
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn new_controllers_form_no_second_group_beside_a_running_one() -> TestResult<()> {
     let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let old = start(TempDir::new()?, &addresses[..1], 0).await?;

@@ -21,7 +21,7 @@ fn has_open_file_under(dir: &Path) -> bool {
     descriptors.filter_map(|descriptor| fs::read_link(descriptor.path()).ok()).any(|file| file.starts_with(dir))
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn the_queue_files_of_a_deleted_topic_are_closed() -> TestResult<()> {
     let port = free_port();
     let (tables, broker) = (broker_table("a", port), format!("127.0.0.1:{port}"));
@@ -104,7 +104,7 @@ async fn check_lookups(dir: tempfile::TempDir, tables: &str, ports: &[u16]) -> T
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn no_lookup_on_a_master_or_its_slave_finds_a_message_of_a_deleted_topic() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let ports = [free_port(), free_port()];
@@ -112,7 +112,7 @@ async fn no_lookup_on_a_master_or_its_slave_finds_a_message_of_a_deleted_topic()
     check_lookups(dir, &[broker_table("a", ports[0]), broker_table("a", ports[1]), slave].concat(), &ports).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn no_lookup_in_a_dledger_group_finds_a_message_of_a_deleted_topic() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let ports = [free_port(), free_port(), free_port()];
@@ -120,7 +120,7 @@ async fn no_lookup_in_a_dledger_group_finds_a_message_of_a_deleted_topic() -> Te
     check_lookups(dir, &tables, &ports).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn the_retry_topics_that_a_broker_deletes_by_itself_lose_their_routes() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let tables = broker_table("a", free_port()) + &member_tables("d", &[free_port()], dir.path()).concat();

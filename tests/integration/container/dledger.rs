@@ -102,7 +102,7 @@ async fn agreed_leader(containers: &[&TestContainer], member_count: usize) -> i6
     leader
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_group_in_one_container_survives_removing_and_adding_its_leader() -> TestResult<()> {
     let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
     let tables = member_tables("g", &ports, dir.path());
@@ -175,7 +175,7 @@ fn container_config(dir: &Path, ports: (u16, u16), table: &str, namesrv: Option<
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_group_in_three_containers_survives_a_restart_of_the_leaders_container() -> TestResult<()> {
     let dirs: [TempDir; 3] = [tempfile::tempdir()?, tempfile::tempdir()?, tempfile::tempdir()?];
     let broker_ports = [free_port(), free_port(), free_port()];
@@ -231,7 +231,7 @@ async fn a_group_in_three_containers_survives_a_restart_of_the_leaders_container
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_group_is_restored_from_the_backup_of_one_member() -> TestResult<()> {
     let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
     let tables = member_tables("g", &ports, dir.path()).concat();

@@ -128,17 +128,17 @@ async fn check_restored_member_waits_for_all(is_snapshot: bool) -> TestResult<()
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_member_restored_from_a_snapshot_does_not_elect_a_lagging_member() -> TestResult<()> {
     check_restored_member_waits_for_all(true).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_member_restored_from_a_backup_does_not_elect_a_lagging_member() -> TestResult<()> {
     check_restored_member_waits_for_all(false).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_second_process_with_the_id_of_a_member_is_refused_with_the_remedy() -> TestResult<()> {
     let ports = [(); 3].map(|()| free_port());
     let mut members = start_group(&ports).await?;
@@ -157,7 +157,7 @@ async fn a_second_process_with_the_id_of_a_member_is_refused_with_the_remedy() -
 
 /// The group prefers member 0, then member 1. The others have a wrong address for member 0, as with a stale DNS cache,
 /// but it reaches them. Member 1 joins last and is nevertheless the first to get the leadership.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn leadership_skips_a_preferred_member_that_the_others_cannot_connect_to() -> TestResult<()> {
     let ports = [(); 5].map(|()| free_port());
     let mut stale_ports = ports;
@@ -184,7 +184,7 @@ async fn leadership_skips_a_preferred_member_that_the_others_cannot_connect_to()
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn members_say_how_to_go_on_after_one_is_lost_and_another_is_moved() -> TestResult<()> {
     let ports = [(); 3].map(|()| free_port());
     let mut members = start_group(&ports).await?;

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer::container::State;
-use mqcontainer::env::{Clock, Env, SystemClock};
+use mqcontainer::env::{Clock, Env};
 use mqcontainer::protocol::ids::QueueOffset;
 use tempfile::TempDir;
 
 use crate::support::clock::SkippingClock;
-use crate::support::{TestClient, TestContainer, TestResult, broker_table, configuration, free_port, until};
+use crate::support::{TestClient, TestContainer, TestResult, broker_table, clock, configuration, free_port, until};
 
 /// Starts a container with broker `a` on `port`. The broker registers with another container's NameServer.
 async fn start_master(port: u16, namesrv: &str) -> TestResult<TestContainer> {
@@ -20,7 +20,7 @@ async fn start_master(port: u16, namesrv: &str) -> TestResult<TestContainer> {
 }
 
 async fn start_master_in(dir: TempDir, port: u16, namesrv: &str) -> TestResult<TestContainer> {
-    start_master_with_clock(dir, port, namesrv, Arc::new(SystemClock::new())).await
+    start_master_with_clock(dir, port, namesrv, clock::current()).await
 }
 
 async fn start_master_with_clock(
@@ -68,7 +68,7 @@ async fn is_routed_to(peer: &TestClient, namesrv: &str, address: &str) -> bool {
     peer.route(namesrv, "TBW102").await.is_ok_and(|masters| masters == [("a".to_owned(), address.to_owned())])
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_duplicate_master_is_rejected_until_the_live_master_stops() -> TestResult<()> {
     let (peer, namesrv_container) = (TestClient::new(), TestContainer::start("").await?);
     let [first_port, second_port] = ascending_ports();
@@ -97,7 +97,7 @@ async fn a_duplicate_master_is_rejected_until_the_live_master_stops() -> TestRes
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_duplicate_master_on_a_restarted_name_server_yields_to_the_live_master() -> TestResult<()> {
     let (peer, namesrv_container) = (TestClient::new(), TestContainer::start("").await?);
     let [first_port, second_port] = ascending_ports();
@@ -126,7 +126,7 @@ async fn a_duplicate_master_on_a_restarted_name_server_yields_to_the_live_master
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_stale_master_that_registers_first_yields_to_the_one_with_the_longer_log() -> TestResult<()> {
     let (peer, namesrv_container) = (TestClient::new(), TestContainer::start("").await?);
     let (first_port, second_port) = (free_port(), free_port());
@@ -162,7 +162,7 @@ async fn a_stale_master_that_registers_first_yields_to_the_one_with_the_longer_l
 
 /// This test covers two cases: a stale copy starts hours after the broker was moved, or an operator starts a copy of
 /// the store elsewhere while the original keeps running.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_long_running_master_is_never_replaced_by_a_stale_duplicate() -> TestResult<()> {
     let (peer, namesrv_container) = (TestClient::new(), TestContainer::start("").await?);
     let (first_port, second_port) = (free_port(), free_port());

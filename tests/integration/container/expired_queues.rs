@@ -74,7 +74,7 @@ impl StoppedPair {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_promoted_late_slave_continues_the_offsets_of_an_expired_queue() -> TestResult<()> {
     let pair = StoppedPair::new().await?;
     // The master and its disk are lost.
@@ -85,7 +85,7 @@ async fn a_promoted_late_slave_continues_the_offsets_of_an_expired_queue() -> Te
     pair.assert_offsets_continue(&promoted).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_resynced_master_continues_the_offsets_of_an_expired_queue() -> TestResult<()> {
     let pair = StoppedPair::new().await?;
     // A file named `give-way` makes the master discard its commit log and copy that of its slave (a resync).

@@ -36,7 +36,7 @@ async fn until_serving(running: &TestContainer, name: &str) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_port_in_use_or_a_locked_store_does_not_affect_other_brokers() -> TestResult<()> {
     let (a, b, c) = (free_port(), free_port(), free_port());
     // Broker b finds its VIP channel port (`listenPort` - 2) in use, and broker c finds its store locked.
@@ -66,7 +66,7 @@ async fn a_port_in_use_or_a_locked_store_does_not_affect_other_brokers() -> Test
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_failed_fsync_restarts_only_the_affected_broker() -> TestResult<()> {
     let (a, b) = (free_port(), free_port());
     let sync_flush_settings = "flushDiskType = \"SYNC_FLUSH\"\nsyncFlushTimeout = 60000\n";
@@ -155,14 +155,14 @@ async fn assert_broker_restarts_after(fault: fn(&Faults) -> &AtomicBool, expecte
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_panic_restarts_only_the_affected_broker() -> TestResult<()> {
     assert_broker_restarts_after(|faults| &faults.writes_panic, "injected panic").await
 }
 
 /// Here the failing write happens in the broker's own task (its actor), whereas a failed fsync is reported by a
 /// background job.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_failed_write_restarts_only_the_affected_broker() -> TestResult<()> {
     assert_broker_restarts_after(|faults| &faults.writes_fail, "injected by the test").await
 }

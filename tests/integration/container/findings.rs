@@ -106,7 +106,7 @@ fn pair_tables(dir: &Path) -> String {
     format!("{}{SMALL_FILES}{slave}{SMALL_FILES}", broker_table("a", free_port()))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn damage_without_a_copy_fails_verify_and_status_across_restarts_until_it_is_cleared() -> TestResult<()> {
     let tables = |_: &Path| broker_table("a", free_port()) + SMALL_FILES;
     let running = start(tempfile::tempdir()?, tables).await?;
@@ -132,7 +132,7 @@ async fn damage_without_a_copy_fails_verify_and_status_across_restarts_until_it_
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn verify_repairs_a_slave_which_leaves_a_warning() -> TestResult<()> {
     let running = start(tempfile::tempdir()?, pair_tables).await?;
     let shell = send_messages(&running).await;
@@ -150,7 +150,7 @@ async fn verify_repairs_a_slave_which_leaves_a_warning() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn verify_is_incomplete_if_a_replica_is_absent_or_does_not_know_the_request() -> TestResult<()> {
     let running = start(tempfile::tempdir()?, pair_tables).await?;
     let shell = send_messages(&running).await;
@@ -207,7 +207,7 @@ async fn ctrl_c_stops_the_verification_on_all_replicas() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn forced_cleaning_leaves_a_warning_when_the_disk_has_room_again() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let faults = Arc::new(Faults::default());

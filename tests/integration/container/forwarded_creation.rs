@@ -63,28 +63,28 @@ async fn check_creation_at_every_replica(running: TestContainer, count: usize) -
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_slave_forwards_a_creation_to_its_master() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let tables = broker_table("a", free_port()) + &slave_table("a", 1, free_port(), dir.path());
     check_creation_at_every_replica(TestContainer::start_in(dir, &tables, |env| env).await?, 2).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_dledger_follower_forwards_a_creation_to_its_leader() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let tables = member_tables("d", &[free_port(), free_port(), free_port()], dir.path()).concat();
     check_creation_at_every_replica(TestContainer::start_in(dir, &tables, |env| env).await?, 3).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_slave_in_controller_mode_forwards_a_creation_to_its_master() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let tables = group_tables(dir.path(), 2, "");
     check_creation_at_every_replica(TestContainer::start_in(dir, &tables, |env| env).await?, 2).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_slave_without_a_master_refuses_a_creation() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let port = free_port();

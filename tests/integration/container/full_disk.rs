@@ -88,17 +88,17 @@ fn dledger_tables(dir: &Path) -> String {
     format!("raft.election_timeout_millis = [2500, 3500]\n{members}")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_dledger_group_serves_consumers() -> TestResult<()> {
     assert_consumers_are_served(dledger_tables).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_group_in_controller_mode_serves_consumers() -> TestResult<()> {
     assert_consumers_are_served(|dir| group_tables(dir, 2, "slaveTimeout = 20000\n")).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_master_that_waits_for_its_slave_serves_consumers() -> TestResult<()> {
     assert_consumers_are_served(|dir| {
         let [master, slave] = [free_port(), free_port()].map(|port| broker_table("a", port));
@@ -111,7 +111,7 @@ async fn a_master_that_waits_for_its_slave_serves_consumers() -> TestResult<()> 
     .await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_new_dledger_group_elects_a_leader() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let tables = dledger_tables(dir.path());

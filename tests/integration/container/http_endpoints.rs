@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn endpoints_report_a_healthy_container() -> TestResult<()> {
     let running = TestContainer::start(&(broker_table("a", free_port()) + &broker_table("b", free_port()))).await?;
     assert_eq!(running.http_get("/livez").await?, (200, "alive\n".to_owned()));
@@ -28,7 +28,7 @@ async fn endpoints_report_a_healthy_container() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn metrics_of_brokers_of_one_process_do_not_collide() -> TestResult<()> {
     let (a, b) = (free_port(), free_port());
     let running = TestContainer::start(&(broker_table("a", a) + &broker_table("b", b))).await?;

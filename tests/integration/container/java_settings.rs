@@ -101,7 +101,7 @@ async fn brokers_and_commands_follow_an_address_server() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_client_in_zone_mode_gets_the_brokers_of_its_zone() -> TestResult<()> {
     let table = |name: &str, zone: &str| format!("{}networks.zone = '{zone}'\n", broker_table(name, free_port()));
     let running = TestContainer::start(&(table("in-east", "east") + &table("in-west", "west"))).await?;
@@ -118,7 +118,7 @@ async fn a_client_in_zone_mode_gets_the_brokers_of_its_zone() -> TestResult<()> 
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_store_that_began_with_the_keys_for_rocksdb_starts_again_with_them() -> TestResult<()> {
     let port = free_port();
     let broker = format!("127.0.0.1:{port}");
@@ -133,7 +133,7 @@ async fn a_store_that_began_with_the_keys_for_rocksdb_starts_again_with_them() -
 }
 
 /// With `enableConsumeQueueExt`, Java replaces the last field of every entry with a position in an extension file.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn entries_that_point_into_extension_files_keep_their_tags_and_delays() -> TestResult<()> {
     let port = free_port();
     let broker = format!("127.0.0.1:{port}");

@@ -46,7 +46,7 @@ async fn offset_count(client: &TestClient, broker: &str) -> usize {
     stats.offset_table.values().filter(|offsets| offsets.consumer_offset == 7).count()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn large_tables_are_saved_registered_and_replicated() -> TestResult<()> {
     let (dir, ports, client) = (tempfile::tempdir()?, [free_port(), free_port()], TestClient::new());
     let [master, slave] = ports.map(|port| format!("127.0.0.1:{port}"));
@@ -79,7 +79,7 @@ async fn large_tables_are_saved_registered_and_replicated() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn a_registration_beyond_a_size_limit_fails_readiness_and_keeps_the_routes() -> TestResult<()> {
     // The first container only provides the environment for a NameServer with a low limit.
     let host = TestContainer::start(&broker_table("unused", free_port())).await?;

@@ -52,7 +52,7 @@ impl Fixture {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn every_kind_of_send_reaches_a_light_queue_exactly_once() -> TestResult<()> {
     let broker = Fixture::start(CONFIG_LINES).await?;
     let half = broker.call(lmq::send("home", QUEUE, "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}examples", "committed")).await?;
@@ -91,7 +91,7 @@ async fn every_kind_of_send_reaches_a_light_queue_exactly_once() -> TestResult<(
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn a_send_that_cannot_reach_all_its_queues_is_rejected() -> TestResult<()> {
     let broker = Fixture::start(&format!("{CONFIG_LINES}enableLmqQuota = true\nmaxLmqConsumeQueueNum = 1\n")).await?;
     let (too_long, too_many) = (format!("%LMQ%{}", "x".repeat(251)), ["%LMQ%a"; 2_000].join(","));
@@ -114,7 +114,7 @@ async fn a_send_that_cannot_reach_all_its_queues_is_rejected() -> TestResult<()>
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn the_multi_dispatch_property_has_no_effect_while_lmq_is_disabled() -> TestResult<()> {
     let broker = Fixture::start("").await?;
     broker.call(lmq::send("home", "%LMQ%a,%LMQ%/", "", "m")).await?;
@@ -125,7 +125,7 @@ async fn the_multi_dispatch_property_has_no_effect_while_lmq_is_disabled() -> Te
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn offsets_survive_a_restart_without_entries_in_the_topic_and_group_tables() -> TestResult<()> {
     let broker = Fixture::start(&format!("{CONFIG_LINES}autoCreateSubscriptionGroup = false\n")).await?;
     let (polled, sent) =
@@ -149,7 +149,7 @@ async fn offsets_survive_a_restart_without_entries_in_the_topic_and_group_tables
 }
 
 /// rocketmq-mqtt sends such a pop for the shared subscription `$share/workers/home/door`.
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn a_held_pop_from_the_max_offset_gets_the_message_that_creates_its_queue() -> TestResult<()> {
     let (broker, queue) = (Fixture::start(CONFIG_LINES).await?, "%LMQ%$share%workers%home%door%");
     let fields = [("initMode", "1"), ("expType", "TAG"), ("exp", "*")];
@@ -170,7 +170,7 @@ async fn a_held_pop_from_the_max_offset_gets_the_message_that_creates_its_queue(
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn a_pop_uses_the_offsets_of_the_light_queue_and_redelivers_what_is_not_acknowledged() -> TestResult<()> {
     let broker = Fixture::start(CONFIG_LINES).await?;
     for (list, body) in [("%LMQ%other", "shifts the topic's offsets"), (QUEUE, "acknowledged"), (QUEUE, "redelivered")]
@@ -229,7 +229,7 @@ async fn check_replication(replicas: &[u16]) -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn a_slave_builds_and_deletes_the_light_queues_of_its_master() -> TestResult<()> {
     let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port()]);
     let slave = format!("brokerRole = \"SLAVE\"\nbrokerId = 1\nstorePathRootDir = {:?}\n", dir.path().join("slave"));
@@ -240,7 +240,7 @@ async fn a_slave_builds_and_deletes_the_light_queues_of_its_master() -> TestResu
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn a_slave_with_lmq_disabled_builds_and_deletes_the_light_queues_of_its_master() -> TestResult<()> {
     let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port()]);
     let slave = format!("brokerRole = \"SLAVE\"\nbrokerId = 1\nstorePathRootDir = {:?}\n", dir.path().join("slave"));
@@ -251,7 +251,7 @@ async fn a_slave_with_lmq_disabled_builds_and_deletes_the_light_queues_of_its_ma
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn dledger_members_build_and_delete_the_light_queues_of_their_leader() -> TestResult<()> {
     let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
     let tables = member_tables("a", &ports, dir.path()).into_iter().map(|table| table + CONFIG_LINES);

@@ -83,7 +83,7 @@ async fn check_polls_leave_room(fixture: &Fixture, server: &str, code: i32, topi
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn long_polls_do_not_block_their_connection() -> TestResult<()> {
     let (fixture, peer) = (Fixture::start("").await?, TestClient::new());
     peer.call(&fixture.broker, create_topic_command("Parent", "LITE", 1)).await?;
@@ -98,7 +98,7 @@ async fn long_polls_do_not_block_their_connection() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn long_polls_do_not_block_their_connection_to_the_proxy() -> TestResult<()> {
     let fixture = Fixture::start("").await?;
     check_polls_leave_room(&fixture, &fixture.proxy, request::PULL_MESSAGE, "T").await?;
@@ -106,7 +106,7 @@ async fn long_polls_do_not_block_their_connection_to_the_proxy() -> TestResult<(
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn two_thousand_consumers_of_one_group_can_wait_for_a_topic() -> TestResult<()> {
     let fixture = Fixture::start("").await?;
     let mut consumers = RawConnection::connect(&fixture.broker).await?;
@@ -162,7 +162,7 @@ async fn use_up_connections(broker: &str) -> TestResult<Vec<RawConnection>> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn clients_at_the_connection_limit_do_not_cut_off_servers() -> TestResult<()> {
     let [master_port, slave_port, grpc, proxy] = [(); 4].map(|()| free_port());
     let [master, slave, proxy_address] = [master_port, slave_port, proxy].map(|port| format!("127.0.0.1:{port}"));
@@ -206,7 +206,7 @@ async fn clients_at_the_connection_limit_do_not_cut_off_servers() -> TestResult<
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn admin_tools_connect_at_the_connection_limit() -> TestResult<()> {
     let port = free_port();
     let full = start_with("limits.connections = 20", |_| broker_table("a", port)).await?;
@@ -226,7 +226,7 @@ async fn admin_tools_connect_at_the_connection_limit() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_broker_at_the_connection_limit_reaches_a_restarted_name_server() -> TestResult<()> {
     let (port, ports) = (free_port(), (free_port(), free_port()));
     let start_namesrv = async || {

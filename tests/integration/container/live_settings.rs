@@ -21,7 +21,7 @@ async fn send_code(peer: &TestClient, broker: &str) -> TestResult<i32> {
     Ok(peer.call_any_code(broker, send_command("t", None, "text".into())).await?.code)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn sends_wait_for_the_fsync_as_soon_as_sync_flush_is_set() -> TestResult<()> {
     let (dir, port, faults) = (tempfile::tempdir()?, free_port(), Arc::new(Faults::default()));
     let disk = FaultyDisk { dir: dir.path().join("a/commitlog"), faults: Arc::clone(&faults) };
@@ -40,7 +40,7 @@ async fn sends_wait_for_the_fsync_as_soon_as_sync_flush_is_set() -> TestResult<(
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn a_master_without_its_slave_accepts_sends_after_in_sync_replicas_is_lowered() -> TestResult<()> {
     let port = free_port();
     let keys = "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2\nslaveTimeout = 10\n";
@@ -53,7 +53,7 @@ async fn a_master_without_its_slave_accepts_sends_after_in_sync_replicas_is_lowe
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn a_key_that_needs_a_restart_is_saved_and_takes_effect_then() -> TestResult<()> {
     const TABLE: &str = "[[broker]]\ninclude = \"a.conf\"\n";
     let (dir, port) = (tempfile::tempdir()?, free_port());

@@ -121,7 +121,7 @@ impl CorruptionFixture {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn corrupt_metadata_is_recovered_or_startup_names_the_file() -> TestResult<()> {
     const WITH_BACKUP: bool = true;
     const WITHOUT_BACKUP: bool = false;
@@ -164,7 +164,7 @@ async fn corrupt_metadata_is_recovered_or_startup_names_the_file() -> TestResult
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn consumer_offsets_use_the_java_file_name_when_lmq_is_enabled() -> TestResult<()> {
     let (port, peer) = (free_port(), TestClient::new());
     let (table, broker) = (broker_table("a", port) + "enableLmq = true\n", format!("127.0.0.1:{port}"));

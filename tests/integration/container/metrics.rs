@@ -57,7 +57,7 @@ fn heartbeat(client: &str, version: i32) -> Command {
     Command { code: request::HEART_BEAT, version, body: json::to_java(&heartbeat_data).into(), ..Command::default() }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn brokers_register_with_the_in_process_name_server_without_a_socket() -> TestResult<()> {
     let running = TestContainer::start(&broker_table("a", free_port())).await?;
     until_metric_is(&running, "mqcontainer_nameserver_registered_brokers", "", &[1.0]).await;
@@ -68,7 +68,7 @@ async fn brokers_register_with_the_in_process_name_server_without_a_socket() -> 
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn lag_is_reported_once_even_without_consumers_or_a_master() -> TestResult<()> {
     let (master, slave, dir) = (free_port(), free_port(), tempfile::tempdir()?);
     let tables = broker_table("a", master) + &slave_table("a", 1, slave, dir.path());
@@ -108,7 +108,7 @@ async fn lag_is_reported_once_even_without_consumers_or_a_master() -> TestResult
 
 /// The test restarts the broker on a disk that simulates a cold page cache, so the broker must get message ages with
 /// blocking reads.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn lag_latency_is_reported_after_a_restart_with_a_cold_cache() -> TestResult<()> {
     let (port, faults) = (free_port(), Arc::new(Faults::default()));
     let disk = |dir: &std::path::Path| -> Arc<FaultyDisk> {
@@ -179,7 +179,7 @@ async fn a_broker_with_a_hung_disk_reports_its_last_known_metrics() -> TestResul
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn dledger_members_have_consistent_labels_and_are_up_while_there_is_a_leader() -> TestResult<()> {
     let (ports, dir) = ([(); 3].map(|()| free_port()), tempfile::tempdir()?);
     let tables = member_tables("d", &ports, dir.path()).concat();
@@ -220,7 +220,7 @@ async fn get_metrics(running: &TestContainer, request_headers: &str) -> TestResu
     Ok((String::from_utf8(response)?.to_lowercase(), body))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn metrics_honour_the_accept_and_accept_encoding_headers() -> TestResult<()> {
     let port = free_port();
     let running = TestContainer::start(&broker_table("a", port)).await?;
@@ -257,7 +257,7 @@ async fn metrics_honour_the_accept_and_accept_encoding_headers() -> TestResult<(
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn timers_are_counted() -> TestResult<()> {
     let (port, peer) = (free_port(), TestClient::new());
     let (running, broker) = (TestContainer::start(&broker_table("a", port)).await?, format!("127.0.0.1:{port}"));
@@ -282,7 +282,7 @@ async fn timers_are_counted() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn admin_queries_share_a_histogram_unless_the_scrape_asks_for_detail() -> TestResult<()> {
     const COUNT: &str = "rocketmq_rpc_latency_milliseconds_count";
     let running = TestContainer::start(&broker_table("a", free_port())).await?;

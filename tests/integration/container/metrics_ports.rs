@@ -27,7 +27,7 @@ async fn until_serves(port: u16, brokers: &[&str]) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn each_port_serves_its_own_brokers_while_they_are_in_the_container() -> TestResult<()> {
     let [shared, blocked, added] = [(); 3].map(|()| free_port());
     let obstacle = TcpListener::bind(local(blocked))?;
@@ -53,7 +53,7 @@ async fn each_port_serves_its_own_brokers_while_they_are_in_the_container() -> T
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_metrics_port_requires_the_credentials_of_the_http_port() -> TestResult<()> {
     let port = free_port();
     let security =

@@ -59,7 +59,7 @@ fn copy_dir(from: &Path, to: &Path) -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn no_message_is_lost_when_brokers_are_added_moved_and_restarted() -> TestResult<()> {
     let (peer, namesrv) = (TestClient::new(), TestContainer::start("").await?);
     let mut source_host = Host::new(&namesrv.namesrv, &broker_table("moves", free_port()))?;
@@ -105,7 +105,7 @@ const MASTER: &str = "brokerRole = \"ASYNC_MASTER\"\nbrokerId = 0\n";
 const SLAVE: &str = "brokerRole = \"SLAVE\"\nbrokerId = 1\nslaveReadEnable = true\n";
 
 /// The roles are swapped twice, so that each broker has replicated from the other.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_master_and_its_slave_swap_roles_by_configuration() -> TestResult<()> {
     let namesrv = TestContainer::start("").await?;
     let port = free_port();
@@ -136,7 +136,7 @@ async fn a_master_and_its_slave_swap_roles_by_configuration() -> TestResult<()> 
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_broker_that_every_name_server_refuses_is_not_ready() -> TestResult<()> {
     let security = "[security]\naccess_key = \"node\"\nsecret_key = \"s3cr3t\"\nnamesrv.require_credentials = true\n";
     let namesrv = TestContainer::start(security).await?;

@@ -10,7 +10,6 @@ use mqcontainer::cluster::registration::{ActingMasterOptions, Registrar, Registr
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::ids::{BrokerId, BrokerIdentity};
 use mqcontainer::proxy::api::QueryRouteResponse;
-use mqcontainer::{Configuration, Container};
 use serde_json::json;
 
 use crate::container::fleet::commit_offset;
@@ -20,7 +19,7 @@ use crate::support::proxy_cluster::proxy_table;
 use crate::support::requests::{command, command_with_body};
 use crate::support::shell::Shell;
 use crate::support::{
-    TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command, free_port, until,
+    TestClient, TestContainer, TestResult, broker_table, configuration, create_topic_command, free_port, launch, until,
 };
 
 const INCOMPLETE: i32 = 4;
@@ -63,7 +62,7 @@ async fn start(namesrv: u16, container_settings: &str, brokers: &str) -> TestRes
     Ok(running)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn an_added_broker_finds_the_groups_of_a_broker_that_its_first_name_server_lacks() -> TestResult<()> {
     let ports = [free_port(), free_port()];
     let [old, added] = ports.map(|port| format!("127.0.0.1:{port}"));
@@ -84,7 +83,7 @@ async fn an_added_broker_finds_the_groups_of_a_broker_that_its_first_name_server
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_slave_forwards_a_message_to_a_master_that_its_first_name_server_lacks() -> TestResult<()> {
     let ports = [free_port(), free_port(), free_port()];
     let [master, other_master, slave] = ports.map(|port| format!("127.0.0.1:{port}"));
@@ -104,7 +103,7 @@ async fn a_slave_forwards_a_message_to_a_master_that_its_first_name_server_lacks
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn the_admin_client_finds_the_master_that_one_name_server_lacks() -> TestResult<()> {
     let namesrvs = NameServers::new();
     let complete = namesrvs.start_complete(&broker_table("a", free_port())).await?;
@@ -142,7 +141,7 @@ impl Halves {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn an_assignment_has_the_queues_of_all_brokers() -> TestResult<()> {
     let (halves, port, client) = (Halves::start().await?, free_port(), TestClient::new());
     let _third =
@@ -157,12 +156,12 @@ async fn an_assignment_has_the_queues_of_all_brokers() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_proxy_routes_both_protocols_to_all_brokers() -> TestResult<()> {
     let (halves, port, client) = (Halves::start().await?, free_port(), TestClient::new());
     let table = proxy_table(&format!("namesrvAddr = {:?}", halves.namesrvs))
         .replace("remotingListenPort = 0", &format!("remotingListenPort = {port}"));
-    let proxy = Container::launch(Configuration::from_text(&table)?).await?;
+    let proxy = launch(&table).await?;
     let grpc_client = grpc::Client::connect(&proxy, "c").await;
     until("both routes have both brokers", || async {
         let route: QueryRouteResponse = grpc_client.call("QueryRoute", &grpc::route_request("T")).await;
@@ -172,7 +171,7 @@ async fn a_proxy_routes_both_protocols_to_all_brokers() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_change_reaches_all_brokers_and_names_the_name_servers_that_it_missed() -> TestResult<()> {
     let halves = Halves::start().await?;
     let down = format!("127.0.0.1:{}", free_port());
@@ -186,7 +185,7 @@ async fn a_change_reaches_all_brokers_and_names_the_name_servers_that_it_missed(
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_master_repairs_a_record_from_a_slave_that_its_first_name_server_lacks() -> TestResult<()> {
     let ports = [free_port(), free_port()];
     let [master, slave] = ports.map(|port| format!("127.0.0.1:{port}"));
@@ -208,7 +207,7 @@ async fn a_master_repairs_a_record_from_a_slave_that_its_first_name_server_lacks
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_broker_sees_a_member_of_its_group_that_its_first_name_server_lacks() -> TestResult<()> {
     let namesrvs = NameServers::new();
     let complete = namesrvs.start_complete(&broker_table("a", free_port())).await?;

@@ -213,27 +213,27 @@ async fn check_slaves_keep_pending_work(mode: Mode) -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_slave_keeps_pending_work() -> TestResult<()> {
     check_slaves_keep_pending_work(Mode::MasterSlave).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_slave_that_may_act_as_master_keeps_pending_work() -> TestResult<()> {
     check_slaves_keep_pending_work(Mode::ActingMaster).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_replica_in_controller_mode_keeps_pending_work() -> TestResult<()> {
     check_slaves_keep_pending_work(Mode::Controller).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_dledger_follower_keeps_pending_work() -> TestResult<()> {
     check_slaves_keep_pending_work(Mode::DLedger).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_purged_message_in_flight_pins_no_file() -> TestResult<()> {
     let group = Group::start(Mode::MasterSlave).await?;
     group.fill_file().await;

@@ -73,7 +73,7 @@ fn pop(topic: &str, consumer_group: &str) -> Command {
 
 /// A Proxy uses one broker connection for all its consumers, so the number of its long polls can exceed the
 /// connection's limit on in-flight requests.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn an_ack_is_served_when_polls_exceed_the_connection_limit() -> TestResult<()> {
     let (running, peer, broker) = start().await?;
     peer.send(&broker, "T", "m").await?;
@@ -146,7 +146,7 @@ async fn a_consumer_that_stops_reading_leaves_messages_to_other_consumers() -> T
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn revived_messages_are_counted() -> TestResult<()> {
     let (running, peer, broker) = start().await?;
     for invisible in ["600000", "600000", "1"] {

@@ -7,7 +7,7 @@ use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_p
 
 /// The master and the slave depend on each other to complete the pre-online phase. The container starts them
 /// concurrently, so either may be first. Both must complete the phase and then register.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_group_in_one_container_completes_pre_online_and_registers() -> TestResult<()> {
     let (master, slave) = (free_port(), free_port());
     let dir = tempfile::tempdir()?;

@@ -109,7 +109,7 @@ async fn speaks_http2(address: &str, tls: Option<&TestCertificate>) -> bool {
         && frame_header[3] == SETTINGS
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn both_ports_accept_tls_and_plaintext_according_to_the_mode() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let certificate = TestCertificate::new(dir.path())?;
@@ -129,7 +129,7 @@ async fn both_ports_accept_tls_and_plaintext_according_to_the_mode() -> TestResu
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_renewed_certificate_is_served_and_open_connections_survive() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let old_certificate = TestCertificate::new(dir.path())?;
@@ -142,7 +142,7 @@ async fn a_renewed_certificate_is_served_and_open_connections_survive() -> TestR
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn an_unusable_private_key_fails_startup_and_is_named_in_the_error() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let key = dir.path().join("proxy.key");
@@ -165,7 +165,7 @@ async fn an_unusable_private_key_fails_startup_and_is_named_in_the_error() -> Te
 }
 
 /// The frames are larger than the buffers of both sockets, so the TLS layer has to buffer data in both directions.
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn long_frames_pass_tls_behind_a_load_balancer() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let certificate = TestCertificate::new(dir.path())?;
@@ -214,7 +214,7 @@ async fn a_consumer_that_pipelines_large_requests_keeps_its_connection() -> Test
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn routes_name_the_proxy_for_every_broker() -> TestResult<()> {
     for (access_address, advertised) in
         [("", "127.0.0.1:PORT"), ("localhost", "localhost:PORT"), ("localhost:443", "localhost:443")]
@@ -227,7 +227,7 @@ async fn routes_name_the_proxy_for_every_broker() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn sends_reach_their_broker_in_order_also_when_the_client_has_left() -> TestResult<()> {
     let proxy = ProxyFixture::start("").await?;
     let bodies: Vec<String> = (0..1500).map(|number| number.to_string()).collect();
@@ -238,7 +238,7 @@ async fn sends_reach_their_broker_in_order_also_when_the_client_has_left() -> Te
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn pop_and_ack_are_forwarded_to_their_broker() -> TestResult<()> {
     let ProxyFixture { running: _running, peer, remoting, .. } = &ProxyFixture::start("").await?;
     peer.call(remoting, send_to("b", "popped")).await?;
@@ -260,7 +260,7 @@ async fn pop_and_ack_are_forwarded_to_their_broker() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn repeated_queries_by_key_reach_every_broker() -> TestResult<()> {
     let ProxyFixture { running: _running, peer, remoting, .. } = &ProxyFixture::start("").await?;
     for broker in ["a", "b"] {
@@ -281,7 +281,7 @@ async fn repeated_queries_by_key_reach_every_broker() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn brokers_list_a_consumer_until_it_unregisters_or_disconnects() -> TestResult<()> {
     let proxy = ProxyFixture::start("").await?;
     let [unregistering, disconnecting] = [TestClient::new(), TestClient::new()];
@@ -313,7 +313,7 @@ fn large_heartbeat(client: &str) -> Command {
     command_with_body(request::HEART_BEAT, &[], &format!(r#"{{"clientID":"{client}","consumerDataSet":[{group}]}}"#))
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn later_requests_do_not_overtake_a_large_heartbeat() -> TestResult<()> {
     let proxy = ProxyFixture::start("").await?;
     let mut socket = connect(&proxy.remoting, None).await?;
@@ -326,7 +326,7 @@ async fn later_requests_do_not_overtake_a_large_heartbeat() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn stored_heartbeats_count_against_a_memory_budget() -> TestResult<()> {
     let proxy = ProxyFixture::start("limits.request_bytes = \"1MiB\"").await?;
     let [first, second] = [TestClient::new(), TestClient::new()];
@@ -347,7 +347,7 @@ async fn stored_heartbeats_count_against_a_memory_budget() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn requests_that_cannot_be_forwarded_get_an_explanation() -> TestResult<()> {
     let proxy = ProxyFixture::start("").await?;
     proxy.peer.call(&proxy.remoting, send_to("a", "before it goes")).await?;
@@ -389,7 +389,7 @@ fn grpc_with_client_certificates_is_served_on_the_remoting_port_only_if_that_por
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn the_last_of_a_clients_heartbeats_and_unregistrations_decides() -> TestResult<()> {
     let proxy = ProxyFixture::start("").await?;
     let subscription = r#"{"topic":"wide","subString":"*"}"#;

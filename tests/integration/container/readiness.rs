@@ -74,7 +74,7 @@ fn slave_conf(port: u16, dir: &Path) -> String {
     format!("{}brokerRole = SLAVE\nbrokerId = 1\nstorePathRootDir = {}\n", broker_table("a", port), store.display())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_slave_is_ready_when_caught_up_or_when_its_master_is_offline() -> TestResult<()> {
     let (master, other) = (free_port(), free_port());
     let running =
@@ -111,7 +111,7 @@ async fn a_slave_is_ready_when_caught_up_or_when_its_master_is_offline() -> Test
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_dledger_member_with_a_new_disk_is_ready_once_caught_up() -> TestResult<()> {
     let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
     let tables: Vec<String> =

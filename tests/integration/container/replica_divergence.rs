@@ -182,7 +182,7 @@ pub fn copy_dir(from: &Path, to: &Path) -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_slave_of_an_empty_master_keeps_its_data_until_an_operator_requests_a_resync() -> TestResult<()> {
     let pair = ColocatedPair::start().await?;
     pair.send_and_replicate(0..20).await?;
@@ -223,7 +223,7 @@ async fn a_slave_of_an_empty_master_keeps_its_data_until_an_operator_requests_a_
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_slave_in_the_same_process_does_not_continue_another_log_with_equal_epochs() -> TestResult<()> {
     let (pair, other) = (ColocatedPair::start().await?, ColocatedPair::start().await?);
     pair.send_and_replicate(0..3).await?;
@@ -241,7 +241,7 @@ async fn a_slave_in_the_same_process_does_not_continue_another_log_with_equal_ep
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_resync_requested_on_both_replicas_reports_how_to_restore_one() -> TestResult<()> {
     let pair = ColocatedPair::start().await?;
     pair.send_and_replicate(0..10).await?;
@@ -272,7 +272,7 @@ async fn a_resync_requested_on_both_replicas_reports_how_to_restore_one() -> Tes
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_master_that_lost_power_fetches_the_missing_messages_from_its_slave() -> TestResult<()> {
     // With the older store and an `abort` file, the master looks as if a power failure had lost its last ten messages.
     // Without the ownership marker, the store is not recognized as a copy.
@@ -280,7 +280,7 @@ async fn a_master_that_lost_power_fetches_the_missing_messages_from_its_slave() 
     check_older_master_catches_up(change).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_master_restored_from_a_backup_fetches_the_missing_messages_from_its_slave() -> TestResult<()> {
     check_older_master_catches_up(|_| Ok(())).await
 }
@@ -310,12 +310,12 @@ async fn check_older_master_catches_up(change: impl FnOnce(&Path) -> std::io::Re
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_late_slave_keeps_the_messages_that_a_restored_master_lacks() -> TestResult<()> {
     check_late_slave_keeps_its_log(async |_| Ok(())).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_late_slave_keeps_its_log_after_a_restored_master_accepted_a_message_and_restarted() -> TestResult<()> {
     check_late_slave_keeps_its_log(async |pair| {
         pair.peer.send(&pair.master, "T", "only on the restored master").await?;
@@ -365,7 +365,7 @@ async fn check_late_slave_keeps_its_log(
 
 /// Readiness matters here because an operator replaces the slave's disk next, as soon as the master reports that it is
 /// ready.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_master_whose_disk_was_replaced_is_not_ready_while_its_slave_has_the_only_copy() -> TestResult<()> {
     let mut pair = SeparatePair::start("").await?;
     for number in 0..5 {
@@ -401,7 +401,7 @@ async fn a_master_whose_disk_was_replaced_is_not_ready_while_its_slave_has_the_o
 
 /// While the master is down, the slave acts as master and takes an offset commit. The master restarts with only the
 /// NameServer of its own container, which restarts too and therefore has no registrations.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_master_adopts_its_slaves_consumer_offsets_after_a_graceful_restart() -> TestResult<()> {
     let settings = "totalReplicas = 2\nenableSlaveActingMaster = true\ncompatibleWithOldNameSrv = false\n\
         brokerHeartbeatInterval = 200\nbrokerNotActiveTimeoutMillis = 5000\nsyncBrokerMemberGroupPeriod = 100\n";
@@ -445,7 +445,7 @@ async fn a_master_adopts_its_slaves_consumer_offsets_after_a_graceful_restart() 
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_second_slave_with_the_same_id_is_refused() -> TestResult<()> {
     let (master_port, first_port, second_port) = (free_port(), free_port(), free_port());
     // Without heartbeats, a slave reports only when it has received a message.

@@ -9,7 +9,7 @@ use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_p
 /// An upper bound for all request codes, including mqcontainer's own.
 const CODE_MAX: i32 = 1_000_000;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn each_port_serves_exactly_the_codes_in_the_request_table() -> TestResult<()> {
     let port = free_port();
     let running = TestContainer::start(&broker_table("a", port)).await?;

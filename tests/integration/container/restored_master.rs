@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
@@ -12,6 +12,7 @@ use mqcontainer::protocol::ids::{BrokerId, PhysicalOffset, QueueOffset};
 use mqcontainer::proxy::api::{Code, SendMessageRequest};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::Instant;
 
 use super::proxy::client::{Client, HOUR, message, simple_poll};
 use super::proxy::{GROUP, TOPIC};
@@ -194,7 +195,7 @@ impl Group {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn the_master_refuses_clients_until_it_gives_way_to_its_slave() -> TestResult<()> {
     let mut group = Group::master_and_slave("").await?;
     group.shell.ok(&format!("group create {GROUP}"));
@@ -217,7 +218,7 @@ async fn the_master_refuses_clients_until_it_gives_way_to_its_slave() -> TestRes
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn the_master_refuses_clients_across_a_restart_until_its_slave_gives_way() -> TestResult<()> {
     let mut group = Group::master_and_slave("").await?;
     group.restore_old_backup().await?;
@@ -258,12 +259,12 @@ async fn check_late_slave_stops_the_master_until_it_is_gone(settings: &str) -> T
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_late_slave_stops_the_master_until_it_is_gone() -> TestResult<()> {
     check_late_slave_stops_the_master_until_it_is_gone("").await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_late_slave_that_may_act_as_master_stops_the_master_until_it_is_gone() -> TestResult<()> {
     check_late_slave_stops_the_master_until_it_is_gone(ACTING_MASTER).await
 }
@@ -293,17 +294,17 @@ async fn check_slave_behind_retention_never_stops_the_master(settings: &str) -> 
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_slave_behind_retention_never_stops_the_master() -> TestResult<()> {
     check_slave_behind_retention_never_stops_the_master("").await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_slave_behind_retention_that_may_act_as_master_never_stops_the_master() -> TestResult<()> {
     check_slave_behind_retention_never_stops_the_master(ACTING_MASTER).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn in_controller_mode_the_restored_replica_is_not_elected() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let address = format!("127.0.0.1:{}", free_port());
@@ -341,7 +342,7 @@ async fn in_controller_mode_the_restored_replica_is_not_elected() -> TestResult<
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn in_a_dledger_group_the_restored_member_takes_the_log_of_the_others() -> TestResult<()> {
     let settings = |number: usize, ports: &[u16]| {
         let peers: Vec<_> = ports.iter().zip(0..).map(|(port, id)| format!("n{id}-127.0.0.1:{}", port + 1)).collect();

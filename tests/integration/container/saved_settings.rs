@@ -78,7 +78,7 @@ async fn the_admin_port_says_that_it_does_not_write_its_properties_file() -> Tes
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn a_change_is_not_saved_where_it_could_affect_another_broker() -> TestResult<()> {
     let (dir, [a, b, c]) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
     fs::write(dir.path().join("common.conf"), "regionId=x\n")?;

@@ -32,7 +32,7 @@ async fn the_number_of_threads_does_not_depend_on_the_number_of_brokers() -> Tes
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn acknowledged_messages_survive_a_graceful_shutdown() -> TestResult<()> {
     let (a, b) = (free_port(), free_port());
     let tables = broker_table("a", a) + &broker_table("b", b);

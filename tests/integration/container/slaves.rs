@@ -34,7 +34,7 @@ async fn until_master_is(running: &TestContainer, id: i64, port: u16) -> TestRes
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_slave_finds_its_master_in_the_process_or_at_a_name_server() -> TestResult<()> {
     let (master, local_slave, remote_slave) = (free_port(), free_port(), free_port());
     let dir = tempfile::tempdir()?;
@@ -85,7 +85,7 @@ pub async fn until_metadata_synced(peer: &TestClient, master: &str, slave: &str)
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_slave_syncs_metadata_and_keeps_it_when_the_master_is_removed() -> TestResult<()> {
     let (master, slave) = (free_port(), free_port());
     let dir = tempfile::tempdir()?;
@@ -122,7 +122,7 @@ async fn a_slave_syncs_metadata_and_keeps_it_when_the_master_is_removed() -> Tes
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn offsets_committed_at_a_slave_survive_a_graceful_restart_of_the_master() -> TestResult<()> {
     let (master_port, slave) = (free_port(), free_port());
     let dir = tempfile::tempdir()?;
@@ -167,7 +167,7 @@ async fn pull_summary(peer: &TestClient, broker: &str, topic: &str, from: i64) -
     Ok((response.code, suggested_broker_id, records(&body, BodyCrc::Check).count()))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn consumers_read_from_a_slave_and_are_redirected_to_its_master() -> TestResult<()> {
     let (master, readable_slave, backup_slave) = (free_port(), free_port(), free_port());
     let dir = tempfile::tempdir()?;

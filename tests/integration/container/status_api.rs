@@ -111,7 +111,7 @@ pub(super) fn assert_fields_are_documented(name: &str, response: &Value) {
     assert_eq!(fields, documented_fields(&format!("### `/api/v1/{name}`")), "{name}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn api_reports_the_cluster_with_the_documented_fields() -> TestResult<()> {
     let (dir, a, members) = (tempfile::tempdir()?, free_port(), [(); 3].map(|()| free_port()));
     let tables = broker_table("a", a) + "totalReplicas = 2\n" + &member_tables("d", &members, dir.path()).concat();
@@ -159,7 +159,7 @@ async fn api_reports_the_cluster_with_the_documented_fields() -> TestResult<()> 
 }
 
 /// The API collects a broker's clients in several batches (chunks) if there are many.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn client_list_spans_chunks_and_truncates_long_ids() -> TestResult<()> {
     let port = free_port();
     let running = TestContainer::start(&broker_table("a", port)).await?;
@@ -177,7 +177,7 @@ async fn client_list_spans_chunks_and_truncates_long_ids() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn configuration_includes_changes_made_at_run_time() -> TestResult<()> {
     let port = free_port();
     let (running, peer) = (TestContainer::start(&broker_table("a", port)).await?, TestClient::new());
@@ -226,7 +226,7 @@ async fn a_hung_broker_is_reported_and_does_not_block_the_list_endpoints() -> Te
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn the_overview_reports_a_full_disk_as_an_error() -> TestResult<()> {
     let (dir, faults) = (tempfile::tempdir()?, Arc::new(Faults::default()));
     faults.is_full.store(true, Ordering::SeqCst);
@@ -241,7 +241,7 @@ async fn the_overview_reports_a_full_disk_as_an_error() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn only_browsers_are_redirected_and_bad_requests_are_explained() -> TestResult<()> {
     let running = TestContainer::start("").await?;
     let browser = raw_response(&running, "/", "Accept: text/html,application/xml;q=0.9,*/*;q=0.8\r\n").await?;
@@ -262,7 +262,7 @@ async fn only_browsers_are_redirected_and_bad_requests_are_explained() -> TestRe
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn controller_mode_reports_the_elected_master() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let tables = group_tables(dir.path(), 2, "");
@@ -283,7 +283,7 @@ async fn controller_mode_reports_the_elected_master() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn page_and_api_need_credentials_and_show_no_secret() -> TestResult<()> {
     let inner_credentials =
         r#"innerClientAuthenticationCredentials = '{"accessKey":"inner","secretKey":"hush-hush-hush-1"}'"#;

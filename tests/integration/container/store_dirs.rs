@@ -50,7 +50,7 @@ fn address(port: u16) -> String {
     format!("127.0.0.1:{port}")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn swapped_store_directories_are_rejected_without_data_loss() -> TestResult<()> {
     let (a, b, peer) = (free_port(), free_port(), TestClient::new());
     let running = TestContainer::start(&(broker_table("a", a) + &broker_table("b", b))).await?;
@@ -100,7 +100,7 @@ async fn swapped_store_directories_are_rejected_without_data_loss() -> TestResul
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_copy_of_a_masters_store_can_seed_a_slave() -> TestResult<()> {
     let (a, slave, peer) = (free_port(), free_port(), TestClient::new());
     let running = TestContainer::start(&broker_table("a", a)).await?;
@@ -172,7 +172,7 @@ fn run_check(dir: &Path, tables: &str) -> Exited {
     check_config(&dir.join("container.toml"), &configuration(dir, free_port(), free_port(), tables))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_promoted_slave_refuses_to_start_empty_next_to_its_old_store() -> TestResult<()> {
     let (port, slave, peer) = (free_port(), free_port(), TestClient::new());
     let table_with_id_in_path = |id: i64, port: u16, dir: &TempDir, role: &str| {
@@ -223,7 +223,7 @@ async fn a_promoted_slave_refuses_to_start_empty_next_to_its_old_store() -> Test
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_commit_log_on_an_unmounted_disk_is_reported_missing() -> TestResult<()> {
     let (port, peer) = (free_port(), TestClient::new());
     let dir = tempfile::tempdir()?;
@@ -257,7 +257,7 @@ async fn a_commit_log_on_an_unmounted_disk_is_reported_missing() -> TestResult<(
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn check_detects_directories_owned_by_other_brokers() -> TestResult<()> {
     let (a, b) = (free_port(), free_port());
     let running = TestContainer::start(&(broker_table("a", a) + &broker_table("b", b))).await?;
@@ -282,7 +282,7 @@ async fn check_detects_directories_owned_by_other_brokers() -> TestResult<()> {
 
 /// Each directory of a store may be a mount point with its own `lost+found`. That directory is not a topic, and only
 /// root may read, move or delete it.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn lost_and_found_directories_are_left_untouched() -> TestResult<()> {
     let (dir, port) = (tempfile::tempdir()?, free_port());
     let root = dir.path().join("a");

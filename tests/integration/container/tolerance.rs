@@ -64,7 +64,7 @@ impl Fixture {
 }
 
 /// On every kind of port, a header that cannot be parsed gets an error response, and the connection stays open.
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn every_port_keeps_the_connection_open_after_an_unreadable_header() -> TestResult<()> {
     let fixture = Fixture::start("").await?;
     let controller_address = [format!("127.0.0.1:{}", free_port())];
@@ -83,7 +83,7 @@ async fn every_port_keeps_the_connection_open_after_an_unreadable_header() -> Te
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn half_a_surrogate_pair_is_stored_as_a_question_mark() -> TestResult<()> {
     let fixture = Fixture::start("").await?;
     let send = send_command("t", Some("KEYS\u{1}cut-######\u{2}"), "body".into());
@@ -109,7 +109,7 @@ fn a_signature_covers_half_a_surrogate_pair_as_a_question_mark() -> TestResult<(
     Ok(Signature::from_command(&received)?.verify(Some(&Secret::new("secret")))?)
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_heartbeat_with_capitalized_names_registers_its_consumer() -> TestResult<()> {
     let fixture = Fixture::start("").await?;
     for (address, group) in fixture.client_ports().into_iter().zip(["g0", "g1"]) {
@@ -127,7 +127,7 @@ async fn a_heartbeat_with_capitalized_names_registers_its_consumer() -> TestResu
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn requests_without_optional_fields_are_served() -> TestResult<()> {
     let Fixture { running, peer, broker, .. } = Fixture::start("").await?;
     // These `SEND_MESSAGE_V2` fields are the topic, queue id, system flag, born timestamp and message flag.
@@ -148,7 +148,7 @@ async fn requests_without_optional_fields_are_served() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn the_namesrv_finds_a_broker_by_address_if_a_request_has_no_broker_name() -> TestResult<()> {
     let Fixture { running, peer, broker, .. } = Fixture::start("").await?;
     let query = command_with_body(
@@ -161,7 +161,7 @@ async fn the_namesrv_finds_a_broker_by_address_if_a_request_has_no_broker_name()
     Ok(())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_query_creates_an_unknown_group_if_automatic_creation_is_allowed() -> TestResult<()> {
     for auto_create in [true, false] {
         let Fixture { running, peer, broker, .. } =

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use mqcontainer::broker::ReplicaRole;
 use mqcontainer::broker::features::transactions::CHECKPOINT_GROUP;
-use mqcontainer::env::{SystemClock, Tasks};
+use mqcontainer::env::Tasks;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::send::SendResponse;
@@ -17,7 +17,9 @@ use mqcontainer::remoting::{Client, Connection, Limits, Request, Service, Transp
 use crate::container::controller_mode::{LONG_HEARTBEAT_TIMEOUT, find_in_role, group_tables, start};
 use crate::container::fleet::{Fleet, FleetSettings, SIZE, query_offset};
 use crate::container::metrics::until_metric_is;
-use crate::support::{DEADLINE, TestClient, TestContainer, TestResult, broker_table, free_port, send_command, until};
+use crate::support::{
+    DEADLINE, TestClient, TestContainer, TestResult, broker_table, clock, free_port, send_command, until,
+};
 
 /// Settings under which a broker checks back open transactions every 200 ms and does not give up during a test.
 const FREQUENT_CHECKS: &str = "transactionTimeOut = 0\ntransactionCheckInterval = 200\ntransactionCheckMax = 100000\n";
@@ -40,13 +42,7 @@ impl Service for Committer {
 /// transaction.
 async fn commit_on_check_back(broker: &str) -> TestResult<()> {
     let (producer, transport) = (Arc::new(Committer::default()), Transport::new(Limits::default()));
-    let client = Client::new(
-        &"producer".into(),
-        &transport,
-        Arc::new(SystemClock::new()),
-        &Tasks::new(),
-        Some(producer.clone()),
-    );
+    let client = Client::new(&"producer".into(), &transport, clock::current(), &Tasks::new(), Some(producer.clone()));
     let body = br#"{"clientID":"c","producerDataSet":[{"groupName":"examples"}]}"#.to_vec().into();
     client.call(broker, Command { code: request::HEART_BEAT, body, ..Command::default() }, DEADLINE).await?;
     let peer = TestClient::new();
@@ -99,7 +95,7 @@ async fn until_half_offset_advances(peer: &TestClient, broker: &str) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_promoted_slave_checks_back_open_transactions() -> TestResult<()> {
     let long_timeouts = "syncFlushTimeout = 60000\nslaveTimeout = 60000\n";
     let settings = format!("{LONG_HEARTBEAT_TIMEOUT}{FREQUENT_CHECKS}{long_timeouts}flushDiskType = \"SYNC_FLUSH\"\n");
@@ -125,7 +121,7 @@ async fn a_promoted_slave_checks_back_open_transactions() -> TestResult<()> {
 
 /// While the master of group 0 is down, its slave acts as master and forwards ("escapes") the open transaction to the
 /// master of group 1, which runs in the same container.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_returning_master_skips_transactions_escaped_by_the_acting_master() -> TestResult<()> {
     let mut fleet = Fleet::start(FleetSettings { auto_in_sync: true, remote_escape: false }).await?;
     fleet.create_topic("T").await?;
@@ -153,7 +149,7 @@ async fn a_returning_master_skips_transactions_escaped_by_the_acting_master() ->
     fleet.stop().await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn every_transaction_outcome_is_counted() -> TestResult<()> {
     let (port, peer) = (free_port(), TestClient::new());
     let table = broker_table("a", port)

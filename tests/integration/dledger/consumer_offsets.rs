@@ -62,7 +62,7 @@ async fn offset_at_leader(peer: &TestClient, group: &Group, candidates: &[u32]) 
 /// until it is stopped, even on a busy machine.
 const SETTINGS: &str = "flushConsumerOffsetInterval = 3600000\nraft.election_timeout_millis = [2500, 3500]";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn offsets_survive_killing_all_members() -> TestResult<()> {
     let mut producer = Producer { peer: TestClient::new(), sent: 0, acknowledged: Vec::new() };
     let mut group = Group::new(3, SETTINGS)?;
@@ -121,7 +121,7 @@ async fn commit_then_stop_leader(
     tokio::time::timeout(DEADLINE, stopping).await?
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn graceful_shutdown_replicates_the_newest_offsets() -> TestResult<()> {
     let mut producer = Producer { peer: TestClient::new(), sent: 0, acknowledged: Vec::new() };
     let mut group = Group::new(3, SETTINGS)?;

@@ -11,7 +11,7 @@ use crate::support::{TestClient, TestResult, until};
 
 /// Of the two members that restart, the corrupt one has the longer log and therefore wins the election. It gets the
 /// message from the other member, and consumers receive every message whichever of them leads.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn member_with_corrupt_message_is_repaired_by_a_member_with_a_shorter_log() -> TestResult<()> {
     const BODY: &str = "a message that one disk will lose";
     let mut group = Group::new(3, LONG_ELECTION_TIMEOUT)?;
@@ -55,7 +55,7 @@ async fn member_with_corrupt_message_is_repaired_by_a_member_with_a_shorter_log(
 /// A member that finds commit log files missing suspects log loss: it may lack messages that it has acknowledged. Here
 /// the first start after the loss fails on an unreadable `topics.json`, before the suspicion is saved. The next start
 /// must still detect the loss, because the member would otherwise vote as if its log were complete.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn suspected_log_loss_survives_a_failed_start() -> TestResult<()> {
     let mut group = Group::new(3, LONG_ELECTION_TIMEOUT)?;
     group.start_all().await?;

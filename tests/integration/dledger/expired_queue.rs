@@ -14,7 +14,7 @@ const WIPED_MEMBER: u32 = 2;
 
 /// The wiped member becomes leader without ever having stored a message of the queue. It must continue at queue offset
 /// 40, so that a consumer group that has read 40 messages receives the next one.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn wiped_member_as_leader_continues_offsets_of_an_expired_queue() -> TestResult<()> {
     let peer = TestClient::new();
     let settings = "fileReservedTime = \"0h\"\npreferredLeaderId = \"n2\"\nraft.election_timeout_millis = [2500, 3500]";

@@ -21,7 +21,7 @@ const LEASE: Duration = Duration::from_secs(108);
 /// More than one turn handles.
 const HELD_SENDS: i64 = 200;
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn sends_wait_until_the_lease_is_renewed_or_the_leader_steps_down() -> TestResult<()> {
     let (client, clock) = (TestClient::new(), Arc::new(SkippingClock::default()));
     let mut group = Group::new(2, SETTINGS)?.with_clock(Arc::<SkippingClock>::clone(&clock));

@@ -18,7 +18,7 @@ fn oldest_log_file(root: &Path) -> String {
 
 /// The member discards its log and resyncs automatically. It reports that it is catching up until it has the whole log,
 /// so that an operator knows not to stop another member before then.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn member_offline_longer_than_retention_resyncs() -> TestResult<()> {
     let peer = TestClient::new();
     let mut group = Group::new(3, "fileReservedTime = \"0h\"\nraft.election_timeout_millis = [2500, 3500]")?;

@@ -28,7 +28,7 @@ async fn max_offset(peer: &TestClient, address: &str) -> TestResult<i64> {
     tokio::time::timeout(DEADLINE, retrying).await?
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn restarted_member_reports_max_offset_only_once_known() -> TestResult<()> {
     let mut producer = Producer { peer: TestClient::new(), sent: 0, acknowledged: Vec::new() };
     let mut group = Group::new(3, "")?;

@@ -90,7 +90,7 @@ fn raft_state_file(running: &TestContainer, member: usize) -> std::path::PathBuf
     running.file(&format!("g-{member}/raftState"))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn group_grows_to_five_and_shrinks_to_three_despite_stale_config() -> TestResult<()> {
     let (dir, container_ports) = (tempfile::tempdir()?, (free_port(), free_port()));
     let ports: Vec<u16> = (0..5).map(|_| free_port()).collect();
@@ -154,7 +154,7 @@ async fn group_grows_to_five_and_shrinks_to_three_despite_stale_config() -> Test
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn member_rejoins_from_another_host_with_an_empty_disk() -> TestResult<()> {
     let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();
     let dir = tempfile::tempdir()?;
@@ -188,7 +188,7 @@ async fn member_rejoins_from_another_host_with_an_empty_disk() -> TestResult<()>
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_leader_no_longer_expects_a_member_that_was_removed() -> TestResult<()> {
     let (dir, container_ports) = (tempfile::tempdir()?, (free_port(), free_port()));
     let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();

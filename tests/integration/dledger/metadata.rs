@@ -90,7 +90,7 @@ impl AdminClient<'_> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn metadata_survives_failover_and_deleted_topic_restarts_at_zero() -> TestResult<()> {
     let peer = TestClient::new();
     // The long election timeout keeps the leader in its role until it is killed, even on a busy machine.
@@ -133,7 +133,7 @@ async fn metadata_survives_failover_and_deleted_topic_restarts_at_zero() -> Test
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn message_request_mode_is_replicated_and_survives_failover() -> TestResult<()> {
     let (peer, mut group) = (TestClient::new(), Group::new(3, LONG_ELECTION_TIMEOUT)?);
     group.start_all().await?;

@@ -153,12 +153,12 @@ async fn assert_survives_leader_loss(flush_disk_type: &str) -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn async_flush_group_survives_leader_loss() -> TestResult<()> {
     assert_survives_leader_loss("ASYNC_FLUSH").await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn sync_flush_group_survives_leader_loss() -> TestResult<()> {
     assert_survives_leader_loss("SYNC_FLUSH").await
 }
@@ -188,7 +188,7 @@ async fn run_as_master(group: &Group, member: u32, sends: std::ops::Range<usize>
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn store_converts_from_master_to_dledger_and_back() -> TestResult<()> {
     // The new members start as learners. As voters with empty logs, the two could elect one of themselves.
     let mut group = Group::new(3, "raft.learners = [\"n1\", \"n2\"]")?;

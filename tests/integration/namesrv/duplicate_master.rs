@@ -123,7 +123,7 @@ async fn register_both(
     (members.contains(&format!("\"0\":\"{second}\"")), response)
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn master_with_longer_uptime_wins() {
     let harness = Harness::new();
     let old = FakeBroker::start(&harness, (HOUR, 100), AS_MASTER);
@@ -141,7 +141,7 @@ async fn master_with_longer_uptime_wins() {
     assert_eq!(push.code, code::NOTIFY_MIN_BROKER_ID_CHANGE);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn longer_log_wins_when_uptimes_are_similar() {
     let harness = Harness::new();
     // Both hosts lost power, and the host with the stale replica came back first.
@@ -156,7 +156,7 @@ async fn longer_log_wins_when_uptimes_are_similar() {
     assert!(!stale_wins && remark.contains("has a longer commit log than this one"), "{remark}");
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn unresponsive_master_stays_registered_and_the_other_retries() {
     let (home, harness) = (tempfile::tempdir().unwrap(), Harness::new());
     let master = FakeBroker::start(&harness, (HOUR, 500), AS_MASTER);
@@ -180,7 +180,7 @@ async fn unresponsive_master_stays_registered_and_the_other_retries() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn moved_or_promoted_master_is_accepted_at_once() {
     let harness = Harness::new();
     let old = FakeBroker::start(&harness, (HOUR, 500), AS_MASTER);

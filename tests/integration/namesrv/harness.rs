@@ -12,6 +12,8 @@ use mqcontainer::protocol::body::topic::TopicConfig;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::remoting::{self, Client, Limits, Transport};
 
+use crate::support::simulation;
+
 /// Upper bound on any wait for something that must happen. It detects hangs and does not measure speed.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -29,14 +31,14 @@ pub struct NameServer {
 
 impl Harness {
     pub fn new() -> Harness {
-        let env = Env {
+        let env = simulation::join(Env {
             clock: Arc::new(SystemClock::new()),
             disk: Arc::new(SystemDisk),
             entropy: Arc::new(SystemEntropy),
             memory: Arc::default(),
             pool: IoPool::start(1, 16).unwrap(),
             tasks: Tasks::new(),
-        };
+        });
         let transport = Transport::new(Limits::default());
         let client = Client::new(&"test".into(), &transport, Arc::clone(&env.clock), &env.tasks, None);
         Harness { env, transport, client }

@@ -14,7 +14,7 @@ async fn respond(server: &Server) {
     server.service.release(1);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn only_the_first_quick_lookup_waits_for_a_hung_name_server() {
     let (harness, query) = (Harness::new(), request(HOLD, &[]));
     let [hung, healthy] = [(); 2].map(|()| Server::start(Limits::default()));
@@ -41,7 +41,7 @@ async fn only_the_first_quick_lookup_waits_for_a_hung_name_server() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_complete_lookup_waits_for_a_slow_name_server() {
     let (harness, query) = (Harness::new(), request(HOLD, &[]));
     let [slow, healthy] = [(); 2].map(|()| Server::start(Limits::default()));

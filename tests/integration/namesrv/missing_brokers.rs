@@ -5,17 +5,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use mqcontainer::admin::AdminClient;
-use mqcontainer::env::{Clock, SystemClock};
+use mqcontainer::env::Clock;
 use mqcontainer::namesrv::Settings;
 use mqcontainer::protocol::codes::request as code;
 use mqcontainer::protocol::command::Command;
 
 use super::harness::{Harness, registration_body, request};
+use crate::support::clock;
 use crate::support::until;
 
 /// A clock whose monotonic time can skip hours.
 struct SkippingClock {
-    clock: SystemClock,
+    clock: Arc<dyn Clock>,
     skipped_hours: AtomicU64,
 }
 
@@ -49,9 +50,9 @@ async fn first_missing(admin: &AdminClient) -> Option<String> {
     error.split_once(" is missing").map(|(name, _)| name.to_owned())
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_broker_that_times_out_is_missing_for_a_week_even_if_it_was_drained_or_another_name_server_is_new() {
-    let clock = Arc::new(SkippingClock { clock: SystemClock::new(), skipped_hours: AtomicU64::new(0) });
+    let clock = Arc::new(SkippingClock { clock: clock::current(), skipped_hours: AtomicU64::new(0) });
     let mut harness = Harness::new();
     harness.env.clock = clock.clone();
     let homes = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
@@ -79,7 +80,7 @@ async fn a_broker_that_times_out_is_missing_for_a_week_even_if_it_was_drained_or
     until_first_missing(&admin, "b").await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn only_the_complete_registration_of_a_master_removes_routes() {
     const COMPLETE: [(&str, &str); 2] = [("listsAllTopics", "true"), ("enableActingMaster", "false")];
     let harness = Harness::new();
@@ -97,7 +98,7 @@ async fn only_the_complete_registration_of_a_master_removes_routes() {
     assert_eq!(topics_after(registration("a", "0", 4, &["T", "X"], &COMPLETE)).await, "TUWX");
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_lack_of_brokers_is_retryable_but_an_invalid_name_is_not() {
     let harness = Harness::new();
     let home = tempfile::tempdir().unwrap();

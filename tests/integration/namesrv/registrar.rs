@@ -52,7 +52,7 @@ async fn topic_list(harness: &Harness, server: &NameServer) -> String {
     harness.call_formatted(server, request(code::GET_ALL_TOPIC_LIST_FROM_NAMESERVER, &[])).await
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn brokers_register_everywhere_despite_an_unreachable_name_server() {
     let home = tempfile::tempdir().unwrap();
     let harness = Harness::new();
@@ -88,7 +88,7 @@ async fn brokers_register_everywhere_despite_an_unreachable_name_server() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn brokers_register_with_a_restarted_or_added_name_server() {
     let home = tempfile::tempdir().unwrap();
     let harness = Harness::new();
@@ -114,7 +114,7 @@ async fn brokers_register_with_a_restarted_or_added_name_server() {
     added.stop().await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn process_exit_removes_its_brokers_from_routes() {
     let home = tempfile::tempdir().unwrap();
     let harness = Harness::new();
@@ -176,7 +176,7 @@ async fn wait_for_members(registrar: &Registrar, requester: &Registration, ids: 
     assert!(waited.is_ok(), "expected members {ids:?}, found {:?}", registrar.members().borrow());
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn members_discover_each_other_with_old_and_new_name_servers() {
     for old_name_servers in [false, true] {
         let home = tempfile::tempdir().unwrap();
@@ -225,7 +225,7 @@ async fn members_discover_each_other_with_old_and_new_name_servers() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_registration_that_exceeds_a_frame_is_compressed() {
     let home = tempfile::tempdir().unwrap();
     let harness = Harness::new();

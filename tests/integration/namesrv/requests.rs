@@ -36,7 +36,7 @@ const ROUTE: &str = "0 | \
      {\"brokerDatas\":[{\"brokerAddrs\":{\"0\":\"h:1\"},\"brokerName\":\"a\",\"cluster\":\"c\",\"enableActingMaster\":false}],\"filterServerTable\":{},\"queueDatas\":[{\"brokerName\":\"a\",\"perm\":6,\"readQueueNums\":4,\"topicSysFlag\":0,\"writeQueueNums\":4}]}";
 const NO_ROUTE: &str = "17 | No topic route info in name server for the topic: T";
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn brokers_register_query_heartbeat_and_unregister() {
     let route = || request(code::GET_ROUTEINFO_BY_TOPIC, &[("topic", "T")]);
     let query_data_version = |counter| Command {
@@ -84,7 +84,7 @@ async fn brokers_register_query_heartbeat_and_unregister() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn tools_list_and_change_topics() {
     let topic_list_response = |list: &str| format!("0 | {{\"topicList\":[{list}]}}");
     let (both, none, one) = (topic_list_response("\"T\",\"U\""), topic_list_response(""), topic_list_response("\"U\""));
@@ -123,7 +123,7 @@ async fn tools_list_and_change_topics() {
     .await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_new_topic_does_not_inherit_the_order_configuration_of_a_deleted_one() {
     let put = request(code::PUT_KV_CONFIG, &[("namespace", "ORDER_TOPIC_CONFIG"), ("key", "T"), ("value", "a:4")]);
     let delete = request(code::DELETE_TOPIC_IN_NAMESRV, &[("topic", "T")]);
@@ -131,7 +131,7 @@ async fn a_new_topic_does_not_inherit_the_order_configuration_of_a_deleted_one()
     check(Settings::default(), &[(register(), "0"), (put, "0"), (delete, "0"), (list, "0 | {\"table\":{}}")]).await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn settings_are_read_and_changed() {
     let update = |text: &'static str| Command {
         body: text.as_bytes().to_vec().into(),
@@ -168,7 +168,7 @@ async fn settings_are_read_and_changed() {
     .await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn kv_config_survives_restart_and_corruption_is_reported() {
     let home = tempfile::tempdir().unwrap();
     let harness = Harness::new();
@@ -214,7 +214,7 @@ async fn kv_config_survives_restart_and_corruption_is_reported() {
     assert!(error.contains("kvConfig.json") && error.contains("repair the file"), "{error}");
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn kv_change_that_cannot_be_saved_returns_an_error() {
     let home = tempfile::tempdir().unwrap();
     let harness = Harness::new();
@@ -227,7 +227,7 @@ async fn kv_change_that_cannot_be_saved_returns_an_error() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn name_servers_sharing_a_file_do_not_overwrite_each_other() {
     let home = tempfile::tempdir().unwrap();
     let harness = Harness::new();
@@ -257,7 +257,7 @@ async fn name_servers_sharing_a_file_do_not_overwrite_each_other() {
     second.stop().await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn name_servers_with_different_files_in_one_directory_both_save() {
     let (home, harness) = (tempfile::tempdir().unwrap(), Harness::new());
     let mut servers = Vec::new();
@@ -274,7 +274,7 @@ async fn name_servers_with_different_files_in_one_directory_both_save() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn wiped_write_permission_survives_restart() {
     let (home, harness) = (tempfile::tempdir().unwrap(), Harness::new());
     let wipe = || request(code::WIPE_WRITE_PERM_OF_BROKER, &[("brokerName", "a")]);
@@ -312,7 +312,7 @@ async fn wiped_write_permission_survives_restart() {
     server.stop().await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn members_are_notified_of_min_broker_id_change() {
     let home = tempfile::tempdir().unwrap();
     let harness = Harness::new();

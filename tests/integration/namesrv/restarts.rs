@@ -89,7 +89,7 @@ impl Restarted {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn answers_that_would_lack_a_broker_wait_for_its_registration() {
     for (query, expected) in [
         (route_query("T"), "\"b\""),
@@ -108,7 +108,7 @@ async fn answers_that_would_lack_a_broker_wait_for_its_registration() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_broker_that_does_not_return_is_asked_to_register_and_then_missing() {
     let restarted = Restarted::start().await;
     restarted.advance_to(1).await;
@@ -118,7 +118,7 @@ async fn a_broker_that_does_not_return_is_asked_to_register_and_then_missing() {
     assert!(admin.brokers_to_query().await.unwrap().errors[0].to_string().starts_with("b is missing"));
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn what_brokers_need_to_start_is_answered_meanwhile() {
     let Restarted { harness, server, broker, .. } = &Restarted::start().await;
     let servers = [server.address.to_string()];
@@ -130,7 +130,7 @@ async fn what_brokers_need_to_start_is_answered_meanwhile() {
     assert_eq!(lookup.broker_record("b").await.value.unwrap().data_holder, None);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_name_server_serves_although_it_cannot_load_or_save_its_brokers() {
     let (harness, broker) = (Harness::new(), Server::start(Limits::default()));
     for is_directory in [false, true] {

@@ -6,7 +6,7 @@ use crate::support::archive::{EXPIRING_LOG, fill_file, until_log_starts_at};
 use crate::support::shell::Shell;
 use crate::support::{TestResult, until};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_queue_waits_for_an_absent_replica_then_skips_and_is_repaired_later() -> TestResult<()> {
     let mut group = Group::start(Mode::MasterSlave, 2, "").await?;
     let positions = group.replicas[0].send_numbered("damaged", None, 3).await?;
@@ -34,7 +34,7 @@ async fn a_queue_waits_for_an_absent_replica_then_skips_and_is_repaired_later() 
     group.stop().await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_crashed_master_waits_for_a_slave_that_has_missed_its_pre_online_phase() -> TestResult<()> {
     let mut group = Group::start(Mode::MasterSlave, 2, "").await?;
     let positions = group.replicas[0].send_numbered("damaged", None, 3).await?;
@@ -52,7 +52,7 @@ async fn a_crashed_master_waits_for_a_slave_that_has_missed_its_pre_online_phase
 }
 
 /// The erased message has no queue entry, so only the list of damage shows that the file is still needed.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn the_archive_gets_a_message_that_awaited_repair_when_its_file_expired() -> TestResult<()> {
     let mut group = Group::start(Mode::MasterSlave, 2, EXPIRING_LOG).await?;
     let shell = Shell::new(group.namesrv());

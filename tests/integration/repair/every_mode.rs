@@ -71,22 +71,22 @@ async fn check_mode(mode: Mode) -> TestResult<()> {
     group.stop().await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_master_and_its_slaves_repair_each_other() -> TestResult<()> {
     check_mode(Mode::MasterSlave).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn replicas_in_controller_mode_repair_each_other() -> TestResult<()> {
     check_mode(Mode::Controller).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn dledger_members_repair_each_other() -> TestResult<()> {
     check_mode(Mode::DLedger).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn repair_works_with_access_control() -> TestResult<()> {
     let mut group = Group::start(Mode::MasterSlave, 2, ACCESS_CONTROL).await?;
     check_master_serves_a_damaged_message(&mut group).await?;
@@ -94,7 +94,7 @@ async fn repair_works_with_access_control() -> TestResult<()> {
 }
 
 /// Member 0 has the longest log, so it wins the election and gets no tables from another leader.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_dledger_member_replays_a_damaged_metadata_record_after_its_repair() -> TestResult<()> {
     let mut group = Group::start(Mode::DLedger, 3, "").await?;
     let leader = &group.replicas[0];

@@ -129,18 +129,18 @@ async fn check_services_wait_for_the_repair(is_found_by_recovery: bool) -> TestR
     group.stop().await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn services_wait_for_the_repair_of_damage_that_they_find() -> TestResult<()> {
     check_services_wait_for_the_repair(false).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn services_wait_for_the_repair_of_damage_that_recovery_finds() -> TestResult<()> {
     check_services_wait_for_the_repair(true).await
 }
 
 /// The only half message and the only POP checkpoint are erased, so their queues do not show that anything is missing.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn replays_wait_for_records_that_are_missing_from_the_end_of_their_queues() -> TestResult<()> {
     let mut group = Group::start(Mode::MasterSlave, 2, "").await?;
     let master = &group.replicas[0];
@@ -169,7 +169,7 @@ async fn replays_wait_for_records_that_are_missing_from_the_end_of_their_queues(
 
 /// The last message of the topic `timers` is erased, so the master cannot append to that queue. It can append to the
 /// queue of the timers' progress records, which has a later record.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_timer_is_kept_while_its_destination_awaits_repair() -> TestResult<()> {
     let mut group = Group::start(Mode::MasterSlave, 2, "").await?;
     let master = &group.replicas[0];
@@ -195,7 +195,7 @@ async fn a_timer_is_kept_while_its_destination_awaits_repair() -> TestResult<()>
     group.stop().await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_skipped_timer_is_delivered_if_it_is_repaired_before_it_is_due() -> TestResult<()> {
     let mut group = Group::start(Mode::MasterSlave, 2, "").await?;
     let timer = group.replicas[0].send_numbered("timers", TIMER, 2).await?[0];
@@ -250,7 +250,7 @@ async fn check_pending_work_completes(master: &Replica, commit: &Command) -> Tes
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn services_wait_until_an_io_error_passes() -> TestResult<()> {
     let mut group = Group::start(Mode::MasterSlave, 1, "").await?;
     let commit = restart_with_pending_work(&mut group).await?;
@@ -265,7 +265,7 @@ async fn services_wait_until_an_io_error_passes() -> TestResult<()> {
     group.stop().await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn services_continue_after_their_queues_are_rebuilt() -> TestResult<()> {
     let mut group = Group::start(Mode::MasterSlave, 1, "").await?;
     let commit = restart_with_pending_work(&mut group).await?;

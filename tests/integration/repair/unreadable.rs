@@ -16,7 +16,7 @@ async fn fill(group: &Group) -> TestResult<u64> {
     Ok(positions[5])
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn an_unreadable_block_is_repaired_and_reported_in_every_mode() -> TestResult<()> {
     for mode in [Mode::MasterSlave, Mode::Controller, Mode::DLedger] {
         let group = Group::start(mode, 2, "").await?;
@@ -32,7 +32,7 @@ async fn an_unreadable_block_is_repaired_and_reported_in_every_mode() -> TestRes
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_lone_broker_skips_nothing_at_an_unreadable_block() -> TestResult<()> {
     let group = Group::start(Mode::MasterSlave, 1, "").await?;
     let position = fill(&group).await?;
@@ -47,7 +47,7 @@ async fn a_lone_broker_skips_nothing_at_an_unreadable_block() -> TestResult<()> 
     group.stop().await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_verification_repairs_the_log_and_a_queue_of_a_slave() -> TestResult<()> {
     let mut group = Group::start(Mode::MasterSlave, 2, "").await?;
     let position = fill(&group).await?;
@@ -68,7 +68,7 @@ async fn a_verification_repairs_the_log_and_a_queue_of_a_slave() -> TestResult<(
     group.stop().await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_master_that_cannot_repair_a_block_hands_over() -> TestResult<()> {
     let check = async |mode| {
         let group = Group::start(mode, 2, "").await?;

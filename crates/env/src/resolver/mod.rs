@@ -20,6 +20,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::tasks::ThreadWait;
 use crate::{Clock, SystemClock};
 use name::{Name, Transition};
 
@@ -162,6 +163,7 @@ impl Resolver {
         if !wait.is_zero() {
             let (mut changes, completed) = (name.subscribe(), name.borrow().completed_lookups());
             let answer = changes.wait_for(|name| !name.is_looking_up() || name.completed_lookups() != completed);
+            let _wait = ThreadWait::begin();
             drop(tokio::time::timeout(wait, answer).await);
         }
         let name = name.borrow();

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use tokio::sync::{Mutex, Semaphore, oneshot};
 
+use super::ThreadWait;
+
 /// The maximum number of items that a computation may visit on a thread of the runtime. At up to 4 microseconds per
 /// item, it blocks that thread for about a millisecond at most.
 pub const INLINE_ITEMS_MAX: usize = 256;
@@ -92,6 +94,7 @@ impl ComputePool {
         if computation.is_short() {
             return computation.run();
         }
+        let _wait = ThreadWait::begin();
         let permit = Arc::clone(&self.thread_permits).acquire_owned().await;
         #[expect(clippy::disallowed_methods, reason = "the permit bounds the number of threads")]
         let thread = tokio::task::spawn_blocking(move || {

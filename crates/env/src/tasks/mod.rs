@@ -24,11 +24,11 @@ mod cpu_usage;
 mod fair_task;
 mod hung_disk;
 mod idle_priority;
-mod poll_count;
 mod saturated_runtime;
 mod saturation;
 mod spare_worker;
 mod starvation;
+mod thread_activity;
 mod waiting_threads;
 mod yielding;
 
@@ -50,6 +50,7 @@ pub use cpu_usage::CpuUsage;
 use fair_task::{Class, FairTask};
 use hung_disk::DiskWatchdog;
 use saturated_runtime::SaturatedRuntime;
+pub(crate) use thread_activity::ThreadWait;
 pub use waiting_threads::WaitingThreads;
 pub use yielding::let_others_run;
 pub use yielding::let_sockets_be_polled;
@@ -313,7 +314,7 @@ impl<T> Future for CatchPanic<T> {
     type Output = Result<T, String>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        poll_count::record_poll();
+        thread_activity::record_poll();
         let polled = std::panic::catch_unwind(AssertUnwindSafe(|| self.0.as_mut().poll(context)));
         match polled {
             Ok(poll) => poll.map(Ok),

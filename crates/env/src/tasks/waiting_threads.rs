@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
+use super::ThreadWait;
+
 /// The nice value of background threads. The kernel then gives them a tenth of a core that others also want.
 const BACKGROUND_NICE: i32 = 10;
 
@@ -58,6 +60,7 @@ impl ReservedThread {
             }
             let _caller_may_be_gone = sender.send(work());
         })?;
+        let _wait = ThreadWait::begin();
         receiver.await.map_err(|_| io::Error::other("the thread has panicked; see the log"))
     }
 }

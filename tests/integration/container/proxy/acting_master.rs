@@ -8,7 +8,7 @@ use super::*;
 use crate::support::configuration;
 use crate::support::slave_table;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn an_acting_master_serves_the_consumers_of_both_ports() {
     let dir = tempfile::tempdir().unwrap();
     let [admin, namesrv, master, slave, remoting] = [(); 5].map(|()| free_port());

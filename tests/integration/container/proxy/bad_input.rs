@@ -13,7 +13,7 @@ fn message_to(topic: &str) -> Message {
     Message { topic: Some(topic.into()), ..message("m") }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn invalid_messages_are_rejected_and_not_stored() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     cluster.create_topic("read-only", "NORMAL", 1, READ_ONLY).await;
@@ -81,7 +81,7 @@ async fn invalid_messages_are_rejected_and_not_stored() {
     assert_eq!(client.send(Message { body: vec![0; 4 << 20].into(), ..message("longest") }).await.offset, 0);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn invalid_receive_requests_are_rejected() {
     let cluster = Cluster::start(1, "autoCreateSubscriptionGroup = false", "").await;
     cluster.create_topic(TOPIC, "NORMAL", 1, READ_WRITE).await;
@@ -115,7 +115,7 @@ async fn invalid_receive_requests_are_rejected() {
     assert_eq!(client.receive(&push_poll()).await.0, Code::IllegalPollingTime);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn invalid_receipt_handles_and_ids_are_rejected() {
     let cluster = Cluster::with_topic("DELAY", "").await;
     let client = cluster.client("c").await;
@@ -156,7 +156,7 @@ async fn invalid_receipt_handles_and_ids_are_rejected() {
     assert_eq!(anonymous.receive(&push_poll()).await.0, Code::ClientIdRequired);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_malformed_request_fails_only_its_own_call() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let client = cluster.client("c").await;
@@ -187,7 +187,7 @@ async fn a_malformed_request_fails_only_its_own_call() {
     client.send(message("m")).await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn unknown_fields_and_enum_values_are_ignored() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let client = cluster.client("c").await;

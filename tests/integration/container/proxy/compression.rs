@@ -34,7 +34,7 @@ fn send_request(body_bytes: usize) -> Vec<u8> {
         .encode_to_vec()
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn gzip_calls_are_served() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let mut client = cluster.client("c").await;
@@ -55,7 +55,7 @@ async fn gzip_calls_are_served() {
     assert!(telemetry.next_command().await.is_some() && telemetry.next_command().await.is_some());
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn an_invalid_compressed_request_fails_only_its_own_call() {
     let cluster = Cluster::with_topic("NORMAL", "grpcMaxInboundMessageSize = \"1MiB\"").await;
     let client = cluster.client("c").await;
@@ -69,7 +69,7 @@ async fn an_invalid_compressed_request_fails_only_its_own_call() {
     client.send(message("next")).await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn decompressed_bytes_count_against_the_memory_budget() {
     let cluster = Cluster::with_topic("NORMAL", "limits.request_bytes = \"1MiB\"").await;
     let client = cluster.client("c").await;
@@ -77,7 +77,7 @@ async fn decompressed_bytes_count_against_the_memory_budget() {
     assert_eq!(send_compressed(&client, &gzip(&send_request(2 << 20))).await.status().await, "8");
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_body_is_not_decompressed_beyond_what_the_client_accepts() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let body = vec![b'x'; 4 << 20];

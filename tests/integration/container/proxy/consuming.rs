@@ -10,7 +10,7 @@ use super::*;
 use crate::support::clock::SkippingClock;
 use crate::support::send_command;
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_message_arrives_unchanged_through_an_in_process_broker() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     // The Proxy reaches this broker without a socket, so the bytes that the broker reads from sockets must not
@@ -49,7 +49,7 @@ async fn a_message_arrives_unchanged_through_an_in_process_broker() {
     assert!(before > 0.0 && broker_socket_bytes().await == before);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn the_acks_of_one_call_share_a_record_and_keep_their_own_status() {
     const MESSAGES: usize = 8;
     let cluster = Cluster::with_topic("NORMAL", "").await;
@@ -81,7 +81,7 @@ async fn the_acks_of_one_call_share_a_record_and_keep_their_own_status() {
     assert!(records.len() == 2 && records[1].contains(r#""aol":[0,1,2,3,4,5,6,7]"#), "{records:?}");
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_body_compressed_by_a_remoting_producer_arrives_decompressed() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let mut zlib = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::default());
@@ -97,7 +97,7 @@ async fn a_body_compressed_by_a_remoting_producer_arrives_decompressed() {
     );
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn tag_and_sql_filters_deliver_only_matching_messages() {
     let cluster = Cluster::start(1, "enablePropertyFilter = true", "").await;
     cluster.create_topic(TOPIC, "NORMAL", 1, READ_WRITE).await;
@@ -120,7 +120,7 @@ async fn dead_letters(cluster: &Cluster) -> Vec<String> {
     cluster.admin.pull_all(&cluster.brokers[0], &topic, 1).await.unwrap()
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_message_that_keeps_failing_becomes_a_dead_letter() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     cluster.create_group(serde_json::json!({ "retryMaxTimes": 1 })).await;
@@ -143,7 +143,7 @@ async fn a_message_that_keeps_failing_becomes_a_dead_letter() {
     assert_eq!(dead_letters(&cluster).await, ["poison"]);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn any_group_can_read_a_dead_letter_and_no_second_dead_letter_is_created() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     cluster.create_group(serde_json::json!({ "retryMaxTimes": 0 })).await;
@@ -169,7 +169,7 @@ async fn any_group_can_read_a_dead_letter_and_no_second_dead_letter_is_created()
     assert_eq!(cluster.metric(&["rocketmq_send_to_dlq_messages_total"]).await, 1.0);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn an_ordered_group_gets_the_next_message_only_after_finishing_the_previous() {
     let cluster = Cluster::with_topic("FIFO", "").await;
     cluster.create_group(serde_json::json!({ "consumeMessageOrderly": true })).await;
@@ -199,7 +199,7 @@ async fn an_ordered_group_gets_the_next_message_only_after_finishing_the_previou
 
 /// The broker is being drained, which means that it is read-only (`brokerPermission=4`). The message's properties have
 /// nearly the maximum size.
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_drained_broker_stores_the_dead_letter_of_a_message_with_full_properties() {
     for is_ordered in [true, false] {
         let cluster = Cluster::with_topic("NORMAL", "").await;
@@ -218,7 +218,7 @@ async fn a_drained_broker_stores_the_dead_letter_of_a_message_with_full_properti
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_poll_ends_by_its_deadline() {
     let cluster = Cluster::with_topic("NORMAL", "grpcClientConsumerMaxLongPollingTimeoutMillis = \"1h\"").await;
     let mut client = cluster.client("c").await;
@@ -227,7 +227,7 @@ async fn a_poll_ends_by_its_deadline() {
     assert!(client.finds_nothing(HOUR).await);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_long_polling_timeout_below_the_configured_minimum_is_honoured() {
     let proxy_settings = "grpcClientConsumerMinLongPollingTimeoutMillis = \"1h\"\ngrpcClientConsumerMaxLongPollingTimeoutMillis = \
          \"1h\"";
@@ -246,7 +246,7 @@ async fn a_long_polling_timeout_below_the_configured_minimum_is_honoured() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_simple_consumer_gets_a_waiting_message_whichever_master_it_names() {
     let cluster = Cluster::start(3, "", NO_MINIMUM_TIMEOUTS).await;
     cluster.create_topic(TOPIC, "NORMAL", 8, READ_WRITE).await;
@@ -264,7 +264,7 @@ async fn a_simple_consumer_gets_a_waiting_message_whichever_master_it_names() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_proxy_whose_clock_is_behind_the_brokers_delivers_messages() {
     let (port, clock) = (free_port(), Arc::new(SkippingClock::default()));
     clock.advance(std::time::Duration::from_secs(3_600));

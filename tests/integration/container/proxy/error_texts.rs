@@ -34,7 +34,7 @@ fn poll_request(group: &str, topic: &str) -> ReceiveMessageRequest {
     ReceiveMessageRequest { group: Some(group.into()), message_queue: Some(queue), ..push_poll() }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn send_errors_match_java() {
     let cluster = Cluster::with_topic("NORMAL", "maxMessageSize = 100").await;
     cluster.create_topic("read-only", "NORMAL", 1, READ_ONLY).await;
@@ -91,7 +91,7 @@ async fn send_errors_match_java() {
     );
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn receive_errors_match_java() {
     let cluster = Cluster::start(1, "autoCreateSubscriptionGroup = false", "").await;
     cluster.create_topic(TOPIC, "NORMAL", 1, READ_WRITE).await;
@@ -131,7 +131,7 @@ async fn receive_errors_match_java() {
     assert_text(&status_message(&client, "ReceiveMessage", &push_poll()).await, text);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn receipt_handle_and_id_errors_match_java() {
     let cluster = Cluster::with_topic("DELAY", "").await;
     let client = cluster.client("c").await;
@@ -187,7 +187,7 @@ async fn receipt_handle_and_id_errors_match_java() {
     );
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn settings_and_lite_group_errors_match_java() {
     let cluster = Cluster::with_topic("LITE", "maxLiteRenewNumPerChannel = 0").await;
     cluster.create_topic("other", "LITE", 1, READ_WRITE).await;

@@ -42,7 +42,7 @@ async fn respond_to_send(server: &Server, code: i32) {
     server.service.held.lock().unwrap().remove(0).reply.respond(Command { code, ..Command::default() });
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn the_retries_of_a_refused_send_go_to_another_broker() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let refusing = Server::start(Default::default());
@@ -58,7 +58,7 @@ async fn the_retries_of_a_refused_send_go_to_another_broker() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_remoting_client_works_around_a_hung_master_and_reaches_its_successor() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let hung = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -66,7 +66,7 @@ async fn a_remoting_client_works_around_a_hung_master_and_reaches_its_successor(
     let port = free_port();
     let table = proxy_table(&format!("namesrvAddr = \"{}\"", cluster.running.namesrv))
         .replace("remotingListenPort = 0", &format!("remotingListenPort = {port}"));
-    let _proxy = Container::launch(Configuration::from_text(&table).unwrap()).await.unwrap();
+    let _proxy = launch(&table).await.unwrap();
     let mut client = RawConnection::connect(&format!("127.0.0.1:{port}")).await.unwrap();
     let consumer = json!({ "groupName": GROUP, "subscriptionDataSet": [{ "topic": TOPIC, "subString": "*" }] });
     let heartbeat = json!({ "clientID": "app@1", "consumerDataSet": [consumer] });

@@ -13,7 +13,7 @@ const HELD_BYTES_METRIC: &str = "mqcontainer_proxy_held_bytes";
 /// The gRPC status of a call that exceeds a limit.
 const RESOURCE_EXHAUSTED: &str = "8";
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn consecutive_pings_are_all_acknowledged() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let socket = tokio::net::TcpStream::connect(cluster.client("c").await.address).await.unwrap();
@@ -27,7 +27,7 @@ async fn consecutive_pings_are_all_acknowledged() {
 
 /// The frame after the pings is never completed, as in a slow upload. A Proxy that postponed the pings until the end of
 /// that frame would never acknowledge them.
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn pings_are_acknowledged_during_an_upload() {
     const SETTINGS: u8 = 4;
     const PING: u8 = 6;
@@ -53,7 +53,7 @@ async fn pings_are_acknowledged_during_an_upload() {
     assert_eq!(tokio::time::timeout(crate::support::DEADLINE, read_pongs).await.unwrap(), [[1; 8], [2; 8]]);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn long_polls_are_limited_and_do_not_block_acks() {
     let cluster = Cluster::with_topic(
         "NORMAL",
@@ -79,7 +79,7 @@ async fn long_polls_are_limited_and_do_not_block_acks() {
 }
 
 /// A session is the state that the Proxy keeps for one client id.
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn sessions_are_bounded() {
     let cluster = Cluster::with_topic("NORMAL", "limits.sessions = 1").await;
     let (first, second) = (cluster.client("first").await, cluster.client("second").await);
@@ -115,7 +115,7 @@ async fn a_client_that_stops_reading_neither_blocks_others_nor_keeps_messages() 
     cluster.until_metric(HELD_BYTES_METRIC, 0.0).await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn unfinished_requests_use_only_their_connections_share_of_memory() {
     let cluster = Cluster::with_topic("NORMAL", "limits.request_bytes = \"1MiB\"").await;
     let (stuck, request) = (cluster.client("stuck").await, SendMessageRequest { messages: vec![large_message("m")] });
@@ -129,7 +129,7 @@ async fn unfinished_requests_use_only_their_connections_share_of_memory() {
     cluster.until_metric(HELD_BYTES_METRIC, 0.0).await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn an_idle_connection_is_closed_unless_it_has_a_stream() {
     let cluster = Cluster::with_topic("NORMAL", "grpcClientIdleTimeMills = 1000").await;
     let listening = cluster.client("listening").await;

@@ -30,7 +30,7 @@ pub(super) fn lite_message(lite_topic: &str, body: &str) -> Message {
     message_with(body, |system| system.lite_topic = Some(lite_topic.into()))
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_lite_topic_is_delivered_to_its_subscriber_until_another_client_subscribes() {
     let cluster = lite_cluster(1, "").await;
     let remote_proxy = cluster.start_proxy("").await;
@@ -70,7 +70,7 @@ async fn a_lite_topic_is_delivered_to_its_subscriber_until_another_client_subscr
     assert_eq!(cluster.client("second").await.next_message(&simple_poll(HOUR)).await.body, "bye");
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn lite_consumers_are_validated_against_their_group() {
     let cluster = lite_cluster(1, "maxLiteRenewNumPerChannel = 0").await;
     cluster.create_topic("other", "LITE", 1, READ_WRITE).await;
@@ -92,7 +92,7 @@ async fn lite_consumers_are_validated_against_their_group() {
     assert_eq!(client.receive(&push_poll()).await.0, Code::Forbidden);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn messages_acknowledged_at_another_proxy_no_longer_count_as_unacknowledged() {
     let cluster = lite_cluster(1, "maxLiteRenewNumPerChannel = 0").await;
     let other_proxy = cluster.start_proxy("").await;
@@ -105,7 +105,7 @@ async fn messages_acknowledged_at_another_proxy_no_longer_count_as_unacknowledge
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_lite_simple_consumer_reads_all_brokers_whichever_it_names() {
     let cluster = lite_cluster(2, "grpcClientConsumerMaxLongPollingTimeoutMillis = 200").await;
     let (client, mut poll) = (cluster.client("c").await, simple_poll(HOUR));
@@ -115,7 +115,7 @@ async fn a_lite_simple_consumer_reads_all_brokers_whichever_it_names() {
     assert_eq!(system_properties(&client.next_message(&poll).await).store_host, cluster.brokers[0]);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn the_lag_of_a_group_is_that_of_its_lite_topics() {
     let cluster = lite_cluster(1, "").await;
     let client = cluster.client("c").await;
@@ -137,7 +137,7 @@ async fn the_lag_of_a_group_is_that_of_its_lite_topics() {
     assert_eq!((lags.count(), metrics.contains("%LMQ%")), (1, false));
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn exceeded_broker_quotas_map_to_their_status_codes() {
     let broker_settings = "enableLmqQuota = true\nmaxLmqConsumeQueueNum = 1\nmaxLiteSubscriptionCount = 1";
     let cluster = Cluster::start(1, broker_settings, "").await;

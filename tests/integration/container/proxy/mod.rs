@@ -20,10 +20,9 @@ mod trace_records;
 
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
-use mqcontainer::{Configuration, Container};
 use serde_json::Value;
 
 pub use crate::support::grpc::{self as client, GROUP, TOPIC};
 pub use crate::support::proxy_cluster::*;
-use crate::support::{TestClient, TestContainer, broker_table, free_port, until};
+use crate::support::{TestClient, TestContainer, broker_table, free_port, launch, until};
 use client::Client;

@@ -72,7 +72,7 @@ async fn until_one_broker(cluster: &Cluster, client: &Client) {
     assert_eq!(client.call_for_code("QueryRoute", &route_request(TOPIC)).await, Code::Ok);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn every_proxy_rejects_the_keys_of_an_offline_master() {
     for message_type in ["FIFO", "LITE"] {
         let (cluster, client) = cluster_with_layout(message_type, "").await;
@@ -102,7 +102,7 @@ async fn every_proxy_rejects_the_keys_of_an_offline_master() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_master_offline_past_the_timeout_counts_as_removed() {
     let (cluster, client) = cluster_with_layout("FIFO", "topics.broker_absence_timeout = 500").await;
     cluster.admin.remove_broker(&cluster.running.admin, "b0").await.unwrap();
@@ -113,7 +113,7 @@ async fn a_master_offline_past_the_timeout_counts_as_removed() {
     .await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_broker_that_is_closed_for_writes_keeps_its_keys_until_the_topic_is_deleted_there() {
     let (cluster, client) = cluster_with_layout("FIFO", "").await;
     cluster.admin.call(&cluster.brokers[0], update_topic(TOPIC, "FIFO", 2, READ_ONLY)).await.unwrap();
@@ -130,7 +130,7 @@ async fn a_broker_that_is_closed_for_writes_keeps_its_keys_until_the_topic_is_de
     .await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_layout_is_deleted_with_its_topic() {
     let (cluster, _client) = cluster_with_layout("FIFO", "").await;
     let other_cluster_deletion =
@@ -141,7 +141,7 @@ async fn a_layout_is_deleted_with_its_topic() {
     assert_eq!(stored_layout(&cluster).await, None);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_topic_that_is_created_again_does_not_wait_for_its_former_brokers() {
     let (cluster, client) = cluster_with_layout("FIFO", "").await;
     let layout = stored_layout(&cluster).await.unwrap();

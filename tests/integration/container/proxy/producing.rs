@@ -6,7 +6,7 @@ use mqcontainer::proxy::api::*;
 use super::client::*;
 use super::*;
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_message_group_maps_to_the_same_queue_as_in_the_java_proxy() {
     let cluster = Cluster::start(2, "", "").await;
     cluster.create_topic(TOPIC, "FIFO", 4, READ_WRITE).await;
@@ -26,7 +26,7 @@ async fn a_message_group_maps_to_the_same_queue_as_in_the_java_proxy() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_batch_has_an_entry_for_each_message() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let request = SendMessageRequest { messages: ["a", "b", "c"].map(message).into() };
@@ -36,7 +36,7 @@ async fn a_batch_has_an_entry_for_each_message() {
     assert_eq!(cluster.admin.pull_all(&cluster.brokers[0], TOPIC, 3).await.unwrap(), ["a", "b", "c"]);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_removed_broker_fails_at_most_one_send() {
     let cluster = Cluster::start(2, "", "").await;
     cluster.create_topic(TOPIC, "NORMAL", 1, READ_WRITE).await;
@@ -50,7 +50,7 @@ async fn a_removed_broker_fails_at_most_one_send() {
     assert!(failed <= 1, "{failed}");
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_delayed_message_is_delivered_unless_it_is_recalled() {
     let cluster = Cluster::start(1, "recallMessageEnable = true", "").await;
     cluster.create_topic(TOPIC, "DELAY", 1, READ_WRITE).await;
@@ -70,7 +70,7 @@ async fn a_delayed_message_is_delivered_unless_it_is_recalled() {
     );
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_broker_without_timers_delays_by_levels() {
     let levels = "messageDelayLevel = \"1h 1s 2h\"";
     let cluster =
@@ -89,7 +89,7 @@ fn half_message(body: &str) -> Message {
     message_with(body, |system| system.set_message_type(MessageType::Transaction))
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_transaction_is_ended_through_any_proxy() {
     let cluster = Cluster::with_topic("TRANSACTION", "").await;
     let other_proxy = cluster.start_proxy("").await;
@@ -109,7 +109,7 @@ async fn a_transaction_is_ended_through_any_proxy() {
     assert_eq!(finisher.next_message(&push_poll()).await.body, "done");
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn an_orphaned_transaction_is_checked_with_another_producer() {
     let cluster =
         Cluster::start(1, "transactionTimeOut = 100\ntransactionCheckInterval = 200\ntransactionCheckMax = 1000", "")
@@ -130,7 +130,7 @@ async fn an_orphaned_transaction_is_checked_with_another_producer() {
     assert_eq!(other_producer.next_message(&push_poll()).await.body, "orphan");
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_mixed_topic_takes_several_types_where_brokers_allow_it() {
     let default_cluster = Cluster::start(1, "", "").await;
     assert_eq!(

@@ -8,7 +8,7 @@ use super::*;
 /// A Proxy setting that keeps a push consumer's messages invisible for an hour, even without renewal.
 const LONG_INVISIBLE_TIME: &str = "defaultInvisibleTimeMills = \"1h\"\n";
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_consumer_continues_through_another_proxy_without_resending_settings() {
     let cluster = Cluster::with_topic("FIFO", "").await;
     cluster.create_group(serde_json::json!({ "consumeMessageOrderly": true })).await;
@@ -37,7 +37,7 @@ async fn a_consumer_continues_through_another_proxy_without_resending_settings()
 
 /// A Proxy renews the invisible time of a push consumer's message once a later call shows that the consumer has
 /// received it.
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_renewed_receipt_is_valid_at_another_proxy_and_unrenewed_messages_are_redelivered() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let first_proxy = cluster.start_proxy("defaultInvisibleTimeMills = \"6s\"").await;
@@ -56,7 +56,7 @@ async fn a_renewed_receipt_is_valid_at_another_proxy_and_unrenewed_messages_are_
     assert!(via_other_proxy.finds_nothing(200).await);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_stopping_proxy_extends_invisibility_to_the_groups_consume_timeout() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let first_proxy = cluster.start_proxy("defaultInvisibleTimeMills = \"6s\"").await;
@@ -77,7 +77,7 @@ async fn a_stopping_proxy_extends_invisibility_to_the_groups_consume_timeout() {
     assert_eq!(via_other_proxy.next_message(&push_poll()).await.body, "slow");
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn messages_of_a_departed_consumer_are_redelivered_to_another() {
     let cluster = Cluster::with_topic("NORMAL", LONG_INVISIBLE_TIME).await;
     let short_expiry_proxy = cluster.start_proxy(&format!("{LONG_INVISIBLE_TIME}channelExpiredTimeout = 1000")).await;
@@ -90,7 +90,7 @@ async fn messages_of_a_departed_consumer_are_redelivered_to_another() {
     assert_eq!(system_properties(&cluster.client("heir").await.next_message(&push_poll()).await).delivery_attempt(), 2);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_cancelled_poll_leaves_no_message_invisible() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let client = cluster.client("c").await;
@@ -104,7 +104,7 @@ async fn a_cancelled_poll_leaves_no_message_invisible() {
     assert_eq!(system_properties(&client.next_message(&simple_poll(HOUR)).await).delivery_attempt(), 1);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn settings_wait_for_a_broker_that_starts_later() {
     let cluster = Cluster::start(0, "", "").await;
     let (client, conf) = (cluster.client("c").await, cluster.running.file("late.conf"));
@@ -118,7 +118,7 @@ async fn settings_wait_for_a_broker_that_starts_later() {
     assert!(settings.is_some(), "{}", telemetry.error_message().await);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_receipt_is_not_reported_invalid_while_its_broker_is_offline() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let (client, admin, conf) = (cluster.client("c").await, &cluster.running.admin, cluster.running.file("b0.conf"));
@@ -131,7 +131,7 @@ async fn a_receipt_is_not_reported_invalid_while_its_broker_is_offline() {
     until("the ack succeeds", || async { client.ack(&received).await == Code::Ok }).await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_topic_is_found_although_other_name_servers_hang_or_have_just_started() {
     let (cluster, empty_namesrv) = (Cluster::with_topic("NORMAL", "").await, TestContainer::start("").await.unwrap());
     let hung_namesrv = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -141,11 +141,11 @@ async fn a_topic_is_found_although_other_name_servers_hang_or_have_just_started(
         empty_namesrv.namesrv,
         cluster.running.namesrv
     );
-    let proxy = Container::launch(Configuration::from_text(&proxy_table(&namesrv_setting)).unwrap()).await.unwrap();
+    let proxy = launch(&proxy_table(&namesrv_setting)).await.unwrap();
     assert_eq!(Client::connect(&proxy, "c").await.call_for_code("QueryRoute", &route_request(TOPIC)).await, Code::Ok);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_master_is_found_although_the_first_name_server_knows_only_its_slave() {
     let complete = TestContainer::start(&broker_table("b0", free_port())).await.unwrap();
     let slave = broker_table("b0", free_port()) + "brokerRole = \"SLAVE\"\nbrokerId = 1\n";
@@ -153,7 +153,7 @@ async fn a_master_is_found_although_the_first_name_server_knows_only_its_slave()
     let both = format!("{};{}", restarted.namesrv, complete.namesrv);
     for (namesrvs, expected) in [(&restarted.namesrv, Code::Forbidden), (&both, Code::Ok)] {
         let table = proxy_table(&format!("namesrvAddr = \"{namesrvs}\""));
-        let proxy = Container::launch(Configuration::from_text(&table).unwrap()).await.unwrap();
+        let proxy = launch(&table).await.unwrap();
         let client = Client::connect(&proxy, "c").await;
         // Every replica has a topic with its broker's name.
         until("the route has the expected status", || async {

@@ -17,7 +17,7 @@ async fn queues(client: &Client, endpoints: Option<Endpoints>) -> Vec<MessageQue
         .message_queues
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_route_names_the_proxy_as_the_client_reaches_it() {
     let cluster = Cluster::start(2, "", "").await;
     cluster.create_topic(TOPIC, "UNSPECIFIED", 2, READ_WRITE).await;
@@ -52,7 +52,7 @@ async fn a_route_names_the_proxy_as_the_client_reaches_it() {
     );
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_topic_is_auto_created_only_when_enabled() {
     let cluster = Cluster::start(1, "", "").await;
     cluster.until_routed("TBW102").await;
@@ -65,7 +65,7 @@ async fn a_topic_is_auto_created_only_when_enabled() {
     client.send(message("m")).await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn settings_and_assignments_come_from_the_group() {
     let cluster = Cluster::start(1, "", "").await;
     cluster.create_topic(TOPIC, "FIFO", 2, READ_WRITE).await;
@@ -104,7 +104,7 @@ async fn settings_and_assignments_come_from_the_group() {
     .await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn admin_tools_can_list_and_query_a_grpc_consumer() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let client = cluster.client("worker-7").await;

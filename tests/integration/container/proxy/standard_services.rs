@@ -5,7 +5,7 @@ use mqcontainer::proxy::api::*;
 use super::client::*;
 use super::*;
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn the_health_service_reports_serving_only_while_a_broker_serves() {
     use health::{HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus};
     let cluster = Cluster::with_topic("NORMAL", "").await;
@@ -23,7 +23,7 @@ async fn the_health_service_reports_serving_only_while_a_broker_serves() {
     assert_eq!(watch.next::<HealthCheckResponse>().await.unwrap().status(), ServingStatus::NotServing);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn reflection_has_every_service_with_its_imports() {
     use mqcontainer::proxy::grpc::frames::{encode_frame, length_delimited_fields};
     use reflection::{
@@ -66,7 +66,7 @@ async fn reflection_has_every_service_with_its_imports() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn calls_are_counted_by_method_and_code() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let client = cluster.client("c").await;

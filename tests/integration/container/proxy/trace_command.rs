@@ -29,7 +29,7 @@ pub(super) async fn end(client: &Client, sent: &SendResultEntry, resolution: Tra
     assert_eq!(client.call_for_code("EndTransaction", &request).await, Code::Ok);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn popped_messages_are_in_flight_acknowledged_retried_or_dead_letters() {
     for settings in ["", "enableRetryTopicV2 = true"] {
         let cluster = Cluster::start(1, settings, NO_MINIMUM_TIMEOUTS).await;
@@ -54,7 +54,7 @@ async fn popped_messages_are_in_flight_acknowledged_retried_or_dead_letters() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn the_filter_of_a_grpc_consumer_is_applied() {
     let cluster = Cluster::with_topic("NORMAL", "").await;
     let client = cluster.client("c").await;
@@ -65,7 +65,7 @@ async fn the_filter_of_a_grpc_consumer_is_applied() {
     assert_eq!(group_state(&cluster, "tagged"), "in_flight");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn a_lite_group_is_traced_in_the_queue_of_its_lite_topic() {
     let cluster = lite::lite_cluster(1, "").await;
     let client = cluster.client("c").await;
@@ -84,7 +84,7 @@ async fn a_lite_group_is_traced_in_the_queue_of_its_lite_topic() {
     assert_eq!(trace["lite_topic"], "chat");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn a_timer_is_scheduled_until_it_is_recalled() {
     let cluster = Cluster::start(1, "recallMessageEnable = true", "").await;
     cluster.create_topic(TOPIC, "DELAY", 1, READ_WRITE).await;
@@ -98,7 +98,7 @@ async fn a_timer_is_scheduled_until_it_is_recalled() {
     assert_eq!(trace_of(&cluster, "m")["state"], "recalled");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn open_and_abandoned_transactions_are_committed_or_rolled_back() {
     let impatient = "transactionTimeOut = 100\ntransactionCheckInterval = 100\ntransactionCheckMax = 2";
     for (settings, undecided) in [("", "uncommitted"), (impatient, "abandoned")] {

@@ -22,7 +22,7 @@ fn await_records(cluster: &Cluster, id: &str, types: &[&str]) -> Value {
     trace_when(cluster, id, has_types)["records"].clone()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn each_call_about_a_message_is_recorded() {
     let cluster = start("trace.enabled = true").await;
     let client = cluster.client("c").await;
@@ -55,7 +55,7 @@ async fn each_call_about_a_message_is_recorded() {
     cluster.until_metric(r#"mqcontainer_proxy_trace_records_total{result="written"}"#, 11.0).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[apply(simulated_test!)]
 async fn tracing_is_off_by_default_and_a_stopping_proxy_writes_its_records() {
     let cluster = start("").await;
     cluster.client("c").await.send(message("untraced")).await;
@@ -66,7 +66,7 @@ async fn tracing_is_off_by_default_and_a_stopping_proxy_writes_its_records() {
     await_records(&cluster, "untraced", &[]);
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_missing_trace_topic_costs_only_the_records() {
     let cluster = Cluster::with_topic("NORMAL", "trace.enabled = true\ntrace.topic = \"missing\"").await;
     let client = cluster.client("c").await;
