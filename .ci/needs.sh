@@ -81,6 +81,10 @@ cargo_deny_version=0.19.0
 has_cargo_deny() { [ "$(cargo-deny --version 2>/dev/null)" = "cargo-deny $cargo_deny_version" ]; }
 need_cargo_deny() { version_from_conda_forge has_cargo_deny "cargo-deny=$cargo_deny_version" cargo-deny; }
 
+# .config/nextest.toml needs this version.
+has_nextest() { has_version 0.9.132 cargo-nextest --version; }
+need_nextest() { version_from_conda_forge has_nextest cargo-nextest=0.9.132 cargo-nextest; }
+
 need_actionlint() { from_conda_forge actionlint actionlint; }
 need_chromium() { from_debian chromium; }
 need_curl() { from_debian curl; }

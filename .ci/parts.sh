@@ -1,14 +1,32 @@
 # shellcheck shell=bash
-# Runs the parts of .ci/release and .ci/nightly. The caller defines a function part_NAME for each part, the array
-# `parts` with their names, and the associative array `needs` with the arguments of `prepare` for each.
+# Runs the parts of .ci/run, .ci/release and .ci/nightly. The caller defines a function part_NAME for each part, the
+# array `parts` with their names, and the associative array `needs` with the arguments of `prepare` for each.
 
 source .ci/prepare.sh
+
+# Runs tests that start servers. .config/nextest.toml says how many of the slots each takes.
+nextest() {
+  cargo nextest run --test-threads $((2 * $(nproc))) "$@"
+}
+
+# Prints the names of the failed tests in the file $1, which has the output of `cargo test` or `cargo nextest run`.
+failed_tests() {
+  sed -nE -e 's/\x1b\[[0-9;]*m//g' \
+    -e 's/^test (.+) \.\.\. FAILED$/\1/p' \
+    -e 's/^---- (.+) stdout ----$/\1/p' \
+    -e 's/^ *(FAIL|TIMEOUT|SIG[A-Z]+) \[[^]]*\] .* ([^ ]+)$/\2/p' "$1" | sort -u
+}
+
+print_row() {
+  printf '%-14s %-6s %8s\n' "$@"
+}
 
 # Runs the named parts, or else all, and fails if one of them does. Do not call it in a condition or before && or ||,
 # where bash ignores `set -e` in all the functions that it calls.
 # shellcheck disable=SC2154 # The caller defines `parts` and `needs`.
 run_parts() {
-  local part all_needs=() start status result rows=() failures=0
+  local part all_needs=() start seconds status result rows=() failures=0 test
+  local logs
   [ $# -gt 0 ] || set -- "${parts[@]}"
   for part; do
     if ! declare -F "part_$part" >/dev/null; then
@@ -18,6 +36,8 @@ run_parts() {
     read -ra all_needs <<<"${all_needs[*]} ${needs[$part]}"
   done
   prepare "${all_needs[@]}"
+  logs=$(realpath -m "${CARGO_TARGET_DIR:-target}/ci/$(basename "$0")")
+  mkdir -p "$logs"
 
   # Without this trap, Ctrl-C could end only the current part.
   trap 'exit 130' INT
@@ -28,18 +48,23 @@ run_parts() {
     (
       set -e
       "part_$part"
-    )
-    status=$?
+    ) 2>&1 | tee "$logs/$part.log"
+    status=${PIPESTATUS[0]}
     set -e
+    seconds=$((SECONDS - start))
     result=passed
+    [ "$status" -eq 0 ] || result=FAILED
+    echo "== $part $result after $seconds s"
+    rows+=("$(print_row "$part" "$result" "$seconds")")
     if [ "$status" -ne 0 ]; then
-      result=FAILED
       failures=$((failures + 1))
+      while read -r test; do rows+=("  $test"); done < <(failed_tests "$logs/$part.log")
     fi
-    echo "== $part $result after $((SECONDS - start)) s"
-    rows+=("$part" "$result" "$((SECONDS - start))")
   done
   echo
-  printf '%-14s %-6s %8s\n' Part Result Seconds "${rows[@]}"
+  print_row Part Result Seconds
+  printf '%s\n' "${rows[@]}"
+  print_row total '' "$SECONDS"
+  echo "The output of each part is in $logs."
   [ "$failures" -eq 0 ]
 }
