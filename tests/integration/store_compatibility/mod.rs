@@ -5,6 +5,7 @@
 
 mod contents;
 mod damage;
+mod hosts;
 mod light_queues;
 mod pending;
 mod server;
@@ -15,6 +16,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use mqcontainer::store::file_names::RECENT_MASTER;
 use pending::Handles;
 use server::{Server, StoreDirs, Writer};
 
@@ -265,6 +267,8 @@ async fn this_release_writes_the_same() -> TestResult<()> {
     for name in ["master", "slave", "n0", "n1", "n2", "replica"] {
         assert_files_are_classified(&dir.path().join(name));
     }
+    // The marker is empty, so `assert_files_are_classified` checks all there is to it when the stores are opened.
+    assert!(dir.path().join("replica").join(RECENT_MASTER).exists());
     if let Some(target) = std::env::var_os("WRITE_STORES").map(PathBuf::from) {
         server::save_fixtures(dir.path(), &target)?;
         fs::write(target.join(HANDLES_FILE), serde_json::to_string_pretty(&handles)? + "\n")?;
