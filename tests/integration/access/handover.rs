@@ -365,13 +365,13 @@ async fn check_handovers(group: Group) -> TestResult<()> {
     Ok(())
 }
 
-#[apply(simulated_test!)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_request_fails_while_a_dledger_leader_moves_twice_and_back() -> TestResult<()> {
     let has_controller = false;
     check_handovers(Group::start(has_controller).await?).await
 }
 
-#[apply(simulated_test!)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_request_fails_while_a_master_in_controller_mode_moves_twice_and_back() -> TestResult<()> {
     let has_controller = true;
     check_handovers(Group::start(has_controller).await?).await
