@@ -178,7 +178,7 @@ pub mod runtime_key {
     pub const IS_CATCHING_UP: &str = "catchingUp";
     /// In Controller mode, whether the Controllers' leader responds to the broker.
     pub const REACHES_CONTROLLER: &str = "reachesController";
-    /// What a replica waits for and how an operator can end the wait. It is absent unless an operator has to act.
+    /// What a replica waits for and how an operator can end the wait. It is absent unless an operator may have to act.
     pub const WAITS_FOR: &str = "waitsFor";
     /// The size of the broker's files on the disk of its commit log.
     pub const STORE_USED_BYTES: &str = "storeUsedBytes";
