@@ -117,7 +117,7 @@ fn command(code: i32, field: &str, extreme: i64) -> Command {
 
 #[tokio::test]
 async fn no_extreme_number_makes_a_broker_panic() -> TestResult<()> {
-    let program = Program::start()?;
+    let program = Program::start();
     let client = TestClient::new();
     for (field, _) in NUMBERS {
         for extreme in [i64::MIN, i32::MIN.into(), i32::MAX.into(), i64::MAX] {
@@ -130,5 +130,6 @@ async fn no_extreme_number_makes_a_broker_panic() -> TestResult<()> {
             }
         }
     }
-    program.stop()
+    program.stop();
+    Ok(())
 }

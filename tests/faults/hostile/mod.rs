@@ -29,7 +29,7 @@ use crate::support::{TestResult, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hostile_peers_do_not_affect_healthy_clients() -> TestResult<()> {
-    let program = Program::start()?;
+    let program = Program::start();
     let limits = Limits::default();
     let mut memory = MemoryBudget::at_start(&program)?;
     let healthy = HealthyClient::start(&program.default_broker);
@@ -75,7 +75,8 @@ async fn hostile_peers_do_not_affect_healthy_clients() -> TestResult<()> {
         "{request_count} requests checked, {closed} connections closed for malformed input, {rounds} rounds of the \
          healthy client"
     );
-    program.stop()
+    program.stop();
+    Ok(())
 }
 
 /// Waits until the server's log contains `text`.

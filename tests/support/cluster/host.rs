@@ -12,6 +12,7 @@ use rustix::process::Signal;
 use super::{ConfigFile, command};
 use crate::process::Process;
 use crate::shell::Exited;
+use crate::simulation::require_real_time;
 use crate::{DEADLINE, LONG_DEADLINE, TestResult, paths};
 
 pub struct Host {
@@ -60,6 +61,7 @@ impl Host {
 
     fn start_command(&self) -> Command {
         assert!(!self.is_running(), "the host {} is already running", self.name);
+        require_real_time("a host in another process");
         let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
         let mut command = command(&self.program, &self.file);
         command.env("MQCONTAINER_HOST", &self.name).stderr(log);
@@ -130,7 +132,7 @@ impl Host {
         fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
-    fn log_path(&self) -> PathBuf {
+    pub fn log_path(&self) -> PathBuf {
         self.file.path().with_extension("log")
     }
 
