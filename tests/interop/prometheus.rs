@@ -26,9 +26,9 @@ use mqcontainer::protocol::message_id;
 use serde_json::Value;
 
 use crate::server::{free_ports, skip_with_java_peer};
+use crate::support::cluster::{Cluster, Host};
 use crate::support::consumer::Consumer;
-use crate::support::shell::Shell;
-use crate::support::{DEADLINE, TestClient, TestResult, get, send_command, until};
+use crate::support::{DEADLINE, TestClient, TestResult, get, paths, send_command, until};
 use crate::toolchain;
 
 const CONTAINERS: usize = 3;
@@ -259,69 +259,31 @@ impl Prometheus {
     }
 }
 
-/// The ports and processes of the three containers, each of which may be running or stopped.
-struct Fleet {
-    dir: PathBuf,
-    namesrv: u16,
-    /// The containers' admin ports, which serve requests such as `addBroker`.
-    admin: [u16; CONTAINERS],
-    http: [u16; CONTAINERS],
-    running: [Option<ChildProcess>; CONTAINERS],
+/// Starts the containers with these brokers. The HTTP address of each is its `instance` label in Prometheus.
+fn start_containers(brokers: [&[&Broker]; CONTAINERS]) -> Cluster {
+    let mut fleet = Cluster::empty();
+    for (number, brokers) in brokers.into_iter().enumerate() {
+        set_brokers(fleet.add_container(&format!("container-{number}"), "127.0.0.1"), brokers);
+    }
+    fleet.hosts[1..].iter().for_each(|host| host.file.remove("namesrv"));
+    fleet.edit(&format!("container.namesrvAddr = {:?}", fleet.hosts[0].namesrv()));
+    // The brokers have all their settings in their own files.
+    fleet.remove("defaults");
+    fleet.start();
+    fleet
 }
 
-impl Fleet {
-    fn new(dir: &Path) -> Fleet {
-        let ports = |port_offsets: &[i32]| std::array::from_fn(|_| free_ports(port_offsets));
-        // An admin port also needs the port two below it, for the VIP channel.
-        let (admin, http) = (ports(&[-2, 0]), ports(&[0]));
-        Fleet { dir: dir.to_owned(), namesrv: free_ports(&[0]), admin, http, running: [const { None }; CONTAINERS] }
-    }
-
-    /// Starts container `number` with the given brokers.
-    fn start(&mut self, number: usize, brokers: &[&Broker]) -> TestResult<()> {
-        let (dir, namesrv) = (self.dir.display(), self.namesrv);
-        let namesrv_table = format!("[namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{dir}/kvConfig.json\"\n");
-        let mut text = format!(
-            "[container]\nlistenPort = {}\nbindAddress = \"127.0.0.1\"\nnamesrvAddr = \"127.0.0.1:{namesrv}\"\n\
-             [http]\nlisten = \"127.0.0.1:{}\"\n{}",
-            self.admin[number],
-            self.http[number],
-            if number == 0 { &namesrv_table } else { "" }
-        );
-        for broker in brokers {
-            text += &format!("[[broker]]\ninclude = \"{}\"\n", broker.conf.display());
-        }
-        let file = self.dir.join(format!("container-{number}.toml"));
-        fs::write(&file, text)?;
-        let mut command = mqcontainer();
-        command.args(["run", "-c"]).arg(&file);
-        let log = self.dir.join(format!("container-{number}.log"));
-        self.running[number] = Some(ChildProcess::start(&mut command, &log)?);
-        Ok(())
-    }
-
-    /// Returns a container's HTTP address, which is its `instance` label in Prometheus.
-    fn instance(&self, number: usize) -> String {
-        format!("127.0.0.1:{}", self.http[number])
-    }
-
-    fn admin(&self, number: usize) -> String {
-        format!("127.0.0.1:{}", self.admin[number])
-    }
-
-    /// Runs `mqcontainer bench` against the cluster until the returned process is dropped.
-    fn bench(&self, subcommand: &str, topic: &str, extra_args: &[&str]) -> TestResult<ChildProcess> {
-        let mut command = mqcontainer();
-        command
-            .args(["bench", subcommand, "--namesrv", &format!("127.0.0.1:{}", self.namesrv), "--topic", topic])
-            .args(extra_args);
-        command.args(["--warmup", "0s", "--duration", "1h"]).current_dir(&self.dir);
-        Ok(ChildProcess::start(&mut command, &self.dir.join(format!("{subcommand}.log")))?)
-    }
+fn set_brokers(host: &Host, brokers: &[&Broker]) {
+    let table = |broker: &&Broker| format!("[[broker]]\ninclude = {:?}\n", broker.conf);
+    host.file.edit(&String::from_iter(brokers.iter().map(table)));
 }
 
-fn mqcontainer() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_mqcontainer"))
+/// Runs `mqcontainer bench` on the topic `orders` until the returned process is dropped.
+fn bench(fleet: &Cluster, subcommand: &str, options: &str) -> TestResult<ChildProcess> {
+    let mut command = Command::new(paths::program());
+    command.args(["bench", subcommand, "--namesrv", &fleet.namesrvs(), "--topic", "orders"]).args(options.split(' '));
+    command.args(["--warmup", "0s", "--duration", "1h"]).current_dir(fleet.dir());
+    Ok(ChildProcess::start(&mut command, &fleet.dir().join(format!("{subcommand}.log")))?)
 }
 
 /// A broker's port and configuration file. Containers include the file, or receive its path in `addBroker`.
@@ -359,33 +321,30 @@ async fn prometheus_drops_no_samples_while_brokers_are_added_and_removed() -> Te
     let broker = |name, id| Broker::new(dir.path(), name, id);
     let (a, slave, b, c, d) = (broker("a", 0)?, broker("a", 1)?, broker("b", 0)?, broker("c", 0)?, broker("d", 0)?);
     let e = broker("e", 0)?;
-    let (client, mut fleet) = (TestClient::new(), Fleet::new(dir.path()));
-    fleet.start(0, &[&a])?;
-    fleet.start(1, &[&b, &e])?;
-    fleet.start(2, &[&c, &slave])?;
-    let (killed_instance, admin) = (fleet.instance(1), fleet.admin(2));
-    let prometheus = Prometheus::start(dir.path(), &[0, 1, 2].map(|number| fleet.instance(number))).await?;
+    let client = TestClient::new();
+    let mut fleet = start_containers([&[&a], &[&b, &e], &[&c, &slave]]);
+    let (killed_instance, admin) = (fleet.hosts[1].http(), fleet.hosts[2].container());
+    let prometheus = Prometheus::start(dir.path(), &[0, 1, 2].map(|number| fleet.hosts[number].http())).await?;
     prometheus.until("sum(mqcontainer_broker_up)", 5.0).await;
     prometheus.until("sum(mqcontainer_replicas_in_sync)", 1.0).await;
     let all_up_at = Instant::now();
     until_routed(&client, &fleet, "TBW102").await;
     // Broker a needs an archive, or the dashboard's row for it would be empty.
-    Shell::new(&format!("127.0.0.1:{}", fleet.namesrv)).ok("topic create history --retention 30d --broker a");
-    let sends = fleet.bench("send", "orders", &["--rate", "900", "--connections", "2"])?;
+    fleet.shell().ok("topic create history --retention 30d --broker a");
+    let sends = bench(&fleet, "send", "--rate 900 --connections 2")?;
     prometheus.until("count(rate(rocketmq_messages_in_total{topic=\"orders\"}[10s]) > 0)", 4.0).await;
     until_routed(&client, &fleet, "orders").await;
-    let billing = fleet.bench("consume", "orders", &["--group", "billing"])?;
-    let _shipping = fleet.bench("consume", "orders", &["--group", "shipping"])?;
+    let billing = bench(&fleet, "consume", "--group billing")?;
+    let _shipping = bench(&fleet, "consume", "--group shipping")?;
     // Expect one series for each of the two consumer groups on each of the four masters.
     prometheus.until("count(rate(rocketmq_messages_out_total{topic=\"orders\"}[10s]) > 0)", 8.0).await;
 
-    // Dropping the process kills it.
-    fleet.running[1] = None;
+    fleet.hosts[1].kill();
     let cluster = ("cluster", "DefaultCluster");
     prometheus.until("count(mqcontainer:broker_unavailable)", 2.0).await;
     prometheus.until_alert("BrokerDown", FIRING, cluster).await;
     let occupied_port = TcpListener::bind(b.address())?;
-    fleet.start(1, &[&b, &e])?;
+    fleet.hosts[1].start();
     prometheus.until("count(mqcontainer:broker_unavailable)", 1.0).await;
     prometheus.until_alert("BrokerDown", FIRING, cluster).await;
 
@@ -398,14 +357,14 @@ async fn prometheus_drops_no_samples_while_brokers_are_added_and_removed() -> Te
     prometheus.until_alert("SendsFailing", FIRING, ("reason", "illegal")).await;
     prometheus.until_alert("LagGrowing", FIRING, ("consumer_group", "billing")).await;
     prometheus.assert_documented_queries().await?;
-    prometheus.assert_dashboard_queries(&fleet.instance(0)).await?;
+    prometheus.assert_dashboard_queries(&fleet.hosts[0].http()).await?;
 
     // Free the port of b, so that b can start. Also replace the send load with a much lighter one, so that even a slow
     // consumer catches up with the backlog.
     drop((occupied_port, sends));
     until_routed(&client, &fleet, "orders").await;
-    let _sends = fleet.bench("send", "orders", &["--rate", "40", "--connections", "2"])?;
-    let _billing = fleet.bench("consume", "orders", &["--group", "billing"])?;
+    let _sends = bench(&fleet, "send", "--rate 40 --connections 2")?;
+    let _billing = bench(&fleet, "consume", "--group billing")?;
     assert_eq!(client.add_broker(&admin, &slave.conf).await?.code, 0);
     assert_eq!(client.remove_broker(&admin, "d").await?.code, 0);
     prometheus.until_alert("BrokerGone", FIRING, ("node_id", "d")).await;
@@ -428,12 +387,8 @@ async fn slow_outages_fire_their_alerts_and_a_healthy_cluster_fires_none() -> Te
     let dir = tempfile::tempdir()?;
     let master = Broker::new(dir.path(), "a", 0)?;
     let slave = Broker::new(dir.path(), "a", 1)?;
-    let mut fleet = Fleet::new(dir.path());
-    fleet.start(0, &[])?;
-    fleet.start(1, &[&master])?;
-    fleet.start(2, &[&slave])?;
-    let namesrv = format!("127.0.0.1:{}", fleet.namesrv);
-    let shell = Shell::new(&namesrv);
+    let mut fleet = start_containers([&[], &[&master], &[&slave]]);
+    let shell = fleet.shell();
     shell.ok("status --wait 60s --brokers 2");
     shell.ok("topic create orders --queues 1");
     shell.ok("group create billing");
@@ -444,7 +399,7 @@ async fn slow_outages_fire_their_alerts_and_a_healthy_cluster_fires_none() -> Te
     send_to_dead_letter_queue(&client, &address).await?;
     consumer.commit("orders", 2).await;
 
-    let prometheus = Prometheus::start(dir.path(), &[0, 1, 2].map(|number| fleet.instance(number))).await?;
+    let prometheus = Prometheus::start(dir.path(), &[0, 1, 2].map(|number| fleet.hosts[number].http())).await?;
     prometheus.until("count(count_over_time(up[1h]) >= 20 and up == 1)", 3.0).await;
     // Pending alerts count too. The test has no control over how full the machine's disk is.
     prometheus.until(r#"absent_over_time(ALERTS{alertname!~".*Disk.*"}[5s])"#, 1.0).await;
@@ -460,33 +415,33 @@ async fn slow_outages_fire_their_alerts_and_a_healthy_cluster_fires_none() -> Te
     }
     prometheus.until_alert("DeadLettersGrowing", FIRING, group).await;
 
-    let crashing = fleet.instance(2);
+    let crashing = fleet.hosts[2].http();
     let restarts = format!("changes(process_start_time_seconds{{instance=\"{crashing}\"}}[1h])");
     for count in [1.0, 2.0, 3.0] {
-        fleet.running[2] = None;
-        fleet.start(2, &[&slave])?;
+        fleet.hosts[2].kill_and_restart();
         prometheus.until(&restarts, count).await;
     }
     prometheus.until_alert("ContainerRestarting", FIRING, ("instance", &crashing)).await;
 
-    fleet.running[0] = None;
+    fleet.hosts[0].kill();
     prometheus.until_alert("NoNameServer", FIRING, ("job", "mqcontainer")).await;
-    prometheus.until_alert("ContainerGone", FIRING, ("instance", &fleet.instance(0))).await;
-    fleet.start(0, &[])?;
+    prometheus.until_alert("ContainerGone", FIRING, ("instance", &fleet.hosts[0].http())).await;
+    fleet.hosts[0].start();
     prometheus.until_alert("NoNameServer", RESOLVED, ("job", "mqcontainer")).await;
 
-    fleet.running[2] = None;
+    fleet.hosts[2].kill();
     let _occupied_port = TcpListener::bind(slave.address())?;
     // A process exits if none of its brokers starts.
-    fleet.start(2, &[&slave, &Broker::new(dir.path(), "b", 0)?])?;
+    set_brokers(&fleet.hosts[2], &[&slave, &Broker::new(dir.path(), "b", 0)?]);
+    fleet.hosts[2].start();
     prometheus.until_alert("BrokerRestarting", FIRING, ("instance", &crashing)).await;
     Ok(())
 }
 
 /// Waits until the route of `topic` has all four initial masters. `mqcontainer bench` reads the route only once, so it
 /// would never send to or consume from a broker that registers after its start.
-async fn until_routed(client: &TestClient, fleet: &Fleet, topic: &str) {
-    let namesrv = format!("127.0.0.1:{}", fleet.namesrv);
+async fn until_routed(client: &TestClient, fleet: &Cluster, topic: &str) {
+    let namesrv = fleet.namesrvs();
     // A broker that has failed to start several times waits up to a minute before it tries again.
     let deadline = Instant::now() + Duration::from_secs(60) + DEADLINE;
     loop {
