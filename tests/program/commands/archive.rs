@@ -9,11 +9,11 @@ use mqcontainer::env::ObjectStore;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{FAILED, INCOMPLETE, UNHEALTHY, column};
+use super::{FAILED, INCOMPLETE, UNHEALTHY, column, dledger_tables};
 use crate::support::minio::Minio;
 use crate::support::process::Process;
 use crate::support::shell::{Exited, Shell, run_with_config};
-use crate::support::{DEADLINE, TestResult, broker_table, configuration, free_port, member_tables};
+use crate::support::{DEADLINE, TestResult, broker_table, configuration, free_port};
 
 /// The directory of broker `a` in the bucket.
 pub(super) const BUCKET_DIR: &str = "DefaultCluster/a";
@@ -44,7 +44,7 @@ impl Layout {
         match self {
             Layout::Lone => replica(0, ""),
             Layout::MasterAndSlave => replica(0, "") + &replica(1, "brokerRole = \"SLAVE\"\n"),
-            Layout::Dledger => member_tables("a", &[(); 3].map(|()| free_port()), disk).concat(),
+            Layout::Dledger => dledger_tables("a", &[(); 3].map(|()| free_port()), disk).concat(),
             Layout::ControllerMode => {
                 let address = format!("127.0.0.1:{}", free_port());
                 let settings =

@@ -16,10 +16,10 @@ use mqcontainer::protocol::headers::namesrv::RegisterBrokerRequest;
 use mqcontainer::protocol::headers::send::SendResponse;
 use serde_json::{Value, json};
 
-use super::{FAILED, INCOMPLETE, UNHEALTHY, column, numbers, one_master, start};
+use super::{FAILED, INCOMPLETE, UNHEALTHY, column, dledger_tables, numbers, one_master, start};
 use crate::support::remoting::Server;
 use crate::support::shell::Shell;
-use crate::support::{TestClient, TestResult, broker_table, free_port, member_tables, until};
+use crate::support::{TestClient, TestResult, broker_table, free_port, until};
 
 /// Registers a master `b` with the topics `t` and `u` at an address on which nothing listens, like a broker whose
 /// machine has failed.
@@ -104,7 +104,7 @@ async fn a_slave_without_its_master_serves_reads_with_a_warning_and_accepts_no_c
 #[tokio::test(flavor = "multi_thread")]
 async fn follow_continues_across_a_failover_without_gaps_or_repeats() -> TestResult<()> {
     let (dir, ports) = (tempfile::tempdir()?, [free_port(), free_port(), free_port()]);
-    let (running, shell) = start(&member_tables("d", &ports, dir.path()).concat(), 3).await?;
+    let (running, shell) = start(&dledger_tables("d", &ports, dir.path()).concat(), 3).await?;
     shell.ok("topic create t --queues 1");
     let reader = shell.start("read t --follow --count 6");
     let next_three = || (0..3).map(|_| reader.next_line() + "\n").collect::<String>();

@@ -5,12 +5,10 @@ use std::time::Instant;
 use mqcontainer::protocol::ids::QueueOffset;
 use serde_json::{Value, json};
 
-use super::{FAILED, INCOMPLETE, one_master, start};
+use super::{FAILED, INCOMPLETE, dledger_tables, one_master, start};
 use crate::support::consumer::Consumer;
 use crate::support::shell::Shell;
-use crate::support::{
-    TestClient, TestContainer, TestResult, broker_table, free_port, member_tables, pull_command, until,
-};
+use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_port, pull_command, until};
 
 fn limit(shell: &Shell) -> Value {
     let group = shell.json("group show g");
@@ -218,6 +216,6 @@ async fn all_replicas_in_controller_mode_enforce_a_limit() -> TestResult<()> {
 async fn all_members_of_a_dledger_group_enforce_a_limit() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let ports = [free_port(), free_port(), free_port()];
-    let tables = member_tables("a", &ports, dir.path()).join(READS_FROM_SLAVES) + READS_FROM_SLAVES;
+    let tables = dledger_tables("a", &ports, dir.path()).join(READS_FROM_SLAVES) + READS_FROM_SLAVES;
     check_replicas(&tables, &ports).await
 }

@@ -6,10 +6,10 @@
 use mqcontainer::admin::{AdminClient, Broker};
 use serde_json::json;
 
-use super::{FAILED, column, numbers, one_master, start};
+use super::{FAILED, column, dledger_tables, numbers, one_master, start};
 use crate::support::consumer::Consumer;
 use crate::support::shell::Shell;
-use crate::support::{DEADLINE, TestResult, broker_table, free_port, member_tables};
+use crate::support::{DEADLINE, TestResult, broker_table, free_port};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_update_keeps_the_other_settings_of_a_group() -> TestResult<()> {
@@ -142,7 +142,7 @@ fn check_resets(shell: &Shell) {
 async fn offsets_are_reset_in_a_dledger_group() -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     let (running, shell) =
-        start(&member_tables("d", &[free_port(), free_port(), free_port()], dir.path()).concat(), 3).await?;
+        start(&dledger_tables("d", &[free_port(), free_port(), free_port()], dir.path()).concat(), 3).await?;
     check_resets(&shell);
     running.stop().await;
     Ok(())

@@ -27,10 +27,13 @@ mod topics;
 mod trace;
 mod users;
 
+use std::path::Path;
+
 use serde_json::Value;
 
+use crate::support::cluster::LONG_ELECTION_TIMEOUT;
 use crate::support::shell::Shell;
-use crate::support::{TestContainer, TestResult, broker_table, free_port};
+use crate::support::{TestContainer, TestResult, broker_table, free_port, member_tables};
 
 /// Exit codes (docs/reference/command-line.md).
 const FAILED: i32 = 2;
@@ -55,6 +58,11 @@ async fn one_master(settings: &str) -> TestResult<(TestContainer, Shell, String)
 /// Starts the masters `a` and `b`.
 async fn two_masters() -> TestResult<(TestContainer, Shell)> {
     start(&(broker_table("a", free_port()) + &broker_table("b", free_port())), 2).await
+}
+
+/// Returns the tables of a DLedger group that keeps its leader on a busy machine.
+fn dledger_tables(name: &str, ports: &[u16], dir: &Path) -> Vec<String> {
+    member_tables(name, ports, dir).into_iter().map(|table| table + LONG_ELECTION_TIMEOUT).collect()
 }
 
 /// Returns one field of each object in an array.

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use super::{FAILED, Site, address};
-use crate::support::{TestClient, TestResult, broker_table, free_port, java_conf, member_tables, until};
+use crate::program::commands::dledger_tables;
+use crate::support::{TestClient, TestResult, broker_table, free_port, java_conf, until};
 
 /// Writes the file of a master, and returns the command that adds it.
 fn add_master(site: &Site, name: &str) -> TestResult<String> {
@@ -48,7 +49,7 @@ async fn a_change_that_harms_a_replica_in_another_container_is_refused_or_named(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_is_listed_before_it_runs_costs_no_majority() -> TestResult<()> {
     let ports = [free_port(), free_port()];
-    let members = |count: usize| member_tables("d", &ports[..count], Path::new("DIR"));
+    let members = |count: usize| dledger_tables("d", &ports[..count], Path::new("DIR"));
     let site = Site::start(&members(1)[0]).await?;
     site.await_healthy(1);
     let has_line =
@@ -78,7 +79,7 @@ async fn a_member_that_is_listed_before_it_runs_costs_no_majority() -> TestResul
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_members_that_start_too_early_form_no_second_group() -> TestResult<()> {
     let ports = [free_port(), free_port(), free_port()];
-    let members = |count: usize| member_tables("d", &ports[..count], Path::new("DIR"));
+    let members = |count: usize| dledger_tables("d", &ports[..count], Path::new("DIR"));
     let old = Site::start(&members(1)[0]).await?;
     old.await_healthy(1);
     TestClient::new().send(&address(ports[0]), "t", "before").await?;

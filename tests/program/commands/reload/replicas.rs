@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 use super::safety::start_request;
 use super::{FAILED, Probe, Site, column};
-use crate::support::{TestClient, TestResult, broker_table, free_port, member_tables, until};
+use crate::program::commands::dledger_tables;
+use crate::support::{TestClient, TestResult, broker_table, free_port, until};
 
 /// Restarts all replicas of one name without a confirmation, and asserts that their message survives.
 async fn assert_rolls(site: &Site, tables: &str, ports: &[u16]) -> TestResult<()> {
@@ -54,7 +55,7 @@ async fn a_slave_restarts_freely_and_its_master_only_after_a_confirmation() -> T
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dledger_members_restart_in_turn_and_join_and_leave_without_a_restart() -> TestResult<()> {
     let ports = [(); 4].map(|()| free_port());
-    let members = |count: usize| member_tables("d", &ports[..count], Path::new("DIR")).concat();
+    let members = |count: usize| dledger_tables("d", &ports[..count], Path::new("DIR")).concat();
     let site = Site::start(&format!("preferredLeaderId = \"n0\"\n{}", members(3))).await?;
     let file = |count| format!("preferredLeaderId = \"n0\"\n{}", members(count));
     let await_preferred_leader = async || {
@@ -80,7 +81,7 @@ async fn dledger_members_restart_in_turn_and_join_and_leave_without_a_restart() 
     assert_nothing_is_missing(&site, 3);
     assert!(!probe.setting("dLegerPeers").await?.contains("n3"));
 
-    let two_of_three = member_tables("d", &ports[..3], Path::new("DIR"))[..2].concat();
+    let two_of_three = dledger_tables("d", &ports[..3], Path::new("DIR"))[..2].concat();
     let file = format!("enableLmq = true\npreferredLeaderId = \"n0\"\n{two_of_three}");
     site.reload(&file, "--yes").expect(4, "the DLedger group still expects n2");
     site.reload(&(file + "enableMultiDispatch = true\n"), "").expect(FAILED, "so sends fail until");
