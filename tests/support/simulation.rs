@@ -33,7 +33,9 @@ const PASSES_MAX: usize = 100_000;
 const POLLS_PER_TICK: u64 = 4;
 /// How much faster than real time a test may run. TCP's timers stay real, so a delayed ACK of 40 ms must remain shorter than
 /// the product's timeouts on any machine.
-const SPEED_UP_MAX: u128 = 20;
+const SPEED_UP_MAX: u32 = 20;
+/// The time that passes at once while a simulated test is idle. Single ticks would cost more CPU than the containers do.
+const IDLE_STEP: Duration = Duration::from_millis(5);
 
 tokio::task_local! {
     static CURRENT: Rc<Simulation>;
@@ -213,8 +215,12 @@ impl Simulation {
         if self.has_slow_disk.get() {
             self.pool.run_next_job();
         }
-        self.clock.elapsed_millis.fetch_add(1, Ordering::Relaxed);
-        self.runtime.block_on(tokio::time::advance(TICK));
+        self.advance(TICK);
+    }
+
+    fn advance(&self, duration: Duration) {
+        self.clock.elapsed_millis.fetch_add(duration.as_millis() as u64, Ordering::Relaxed);
+        self.runtime.block_on(tokio::time::advance(duration));
     }
 
     /// Runs tasks and I/O jobs until none is ready, and returns whether any was.
@@ -227,8 +233,8 @@ impl Simulation {
         panic!("the tasks do not become idle");
     }
 
-    /// Runs one pass of a simulated test, and lets the time pass that its polls have taken. If neither the containers nor
-    /// the test have anything to do, a tick passes instead.
+    /// Runs one pass of a simulated test, and lets the time pass that its polls have taken. Time also passes if
+    /// neither the containers nor the test have anything to do.
     fn step(&self, needs_real_time: bool, is_test_ready: impl Fn() -> bool) {
         assert!(self.now() < LONG_DEADLINE, "the test has not ended in {LONG_DEADLINE:?} of simulated time");
         let polls_before = Tasks::polls_on_this_thread();
@@ -239,12 +245,12 @@ impl Simulation {
             let polls = self.untimed_polls.get() + Tasks::polls_on_this_thread() - polls_before + 1;
             self.untimed_polls.set(polls % POLLS_PER_TICK);
             (0..polls / POLLS_PER_TICK).for_each(|_| self.tick());
-        } else {
-            let is_too_fast = self.now().as_millis().is_multiple_of(SPEED_UP_MAX);
-            if needs_real_time || is_too_fast || Tasks::waits_for_another_thread() {
-                std::thread::sleep(TICK);
-            }
+        } else if needs_real_time || Tasks::waits_for_another_thread() {
+            std::thread::sleep(TICK);
             self.tick();
+        } else {
+            std::thread::sleep(IDLE_STEP / SPEED_UP_MAX);
+            self.advance(IDLE_STEP);
         }
     }
 

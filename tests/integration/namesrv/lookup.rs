@@ -14,7 +14,7 @@ async fn respond(server: &Server) {
     server.service.release(1);
 }
 
-#[apply(simulated_test!)]
+#[tokio::test]
 async fn only_the_first_quick_lookup_waits_for_a_hung_name_server() {
     let (harness, query) = (Harness::new(), request(HOLD, &[]));
     let [hung, healthy] = [(); 2].map(|()| Server::start(Limits::default()));

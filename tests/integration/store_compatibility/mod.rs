@@ -34,7 +34,7 @@ const MEMBERS: [&str; 3] = ["n0", "n1", "n2"];
 /// The file that holds the clients' handles, by broker name.
 const HANDLES_FILE: &str = "handles.json";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn master_store_opens_intact() -> TestResult<()> {
     for version in versions(1) {
         let server = Server::open(StoreDirs::unpack(&version)?, &["master"], AGE_NOTHING_DUE).await?;
@@ -46,7 +46,7 @@ async fn master_store_opens_intact() -> TestResult<()> {
 }
 
 /// The slave runs without its master, so replication cannot hide any lost data.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn slave_store_opens_intact() -> TestResult<()> {
     for version in versions(1) {
         let server = Server::open(StoreDirs::unpack(&version)?, &["slave"], AGE_NOTHING_DUE).await?;
@@ -57,7 +57,7 @@ async fn slave_store_opens_intact() -> TestResult<()> {
 }
 
 /// Master and slave run together, and neither may discard data that the other lacks.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn master_and_slave_stores_open_intact() -> TestResult<()> {
     for version in versions(1) {
         let server = Server::open(StoreDirs::unpack(&version)?, &["master", "slave"], AGE_NOTHING_DUE).await?;
@@ -70,7 +70,7 @@ async fn master_and_slave_stores_open_intact() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn dledger_stores_open_intact() -> TestResult<()> {
     for version in versions(1) {
         let server = Server::open(StoreDirs::unpack(&version)?, &MEMBERS, AGE_NOTHING_DUE).await?;
@@ -86,7 +86,7 @@ async fn dledger_stores_open_intact() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn broker_and_controller_stores_open_intact() -> TestResult<()> {
     for version in versions(2) {
         // The Controller runs alone at first, so its state can only come from its own store.
@@ -107,7 +107,7 @@ async fn broker_and_controller_stores_open_intact() -> TestResult<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn users_and_light_queues_are_intact() -> TestResult<()> {
     let groups: [(&str, &[&str]); 3] =
         [("pair", &["master"]), ("group", &MEMBERS), ("controlled", &["controller", "replica"])];
@@ -128,7 +128,7 @@ async fn users_and_light_queues_are_intact() -> TestResult<()> {
 }
 
 /// A master that stops gracefully writes a snapshot of its term state to the commit log.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_stopped_master_keeps_its_queue_locks() -> TestResult<()> {
     for version in versions(6) {
         let server = Server::open(StoreDirs::unpack(&version)?, &["controller", "replica"], Duration::ZERO).await?;
@@ -171,32 +171,32 @@ async fn assert_pending_work_is_kept(broker_name: &str, stores: &[&'static str])
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_master_delivers_overdue_work() -> TestResult<()> {
     assert_overdue_work_is_delivered("pair", &["master", "slave"]).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_dledger_group_delivers_overdue_work() -> TestResult<()> {
     assert_overdue_work_is_delivered("group", &MEMBERS).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_broker_under_a_controller_delivers_overdue_work() -> TestResult<()> {
     assert_overdue_work_is_delivered("controlled", &["controller", "replica"]).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_master_keeps_pending_work_and_accepts_old_handles() -> TestResult<()> {
     assert_pending_work_is_kept("pair", &["master"]).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_dledger_group_keeps_pending_work_and_accepts_old_handles() -> TestResult<()> {
     assert_pending_work_is_kept("group", &MEMBERS).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_broker_under_a_controller_keeps_pending_work_and_accepts_old_handles() -> TestResult<()> {
     assert_pending_work_is_kept("controlled", &["controller", "replica"]).await
 }
@@ -224,17 +224,17 @@ async fn assert_backup_keeps_everything(broker_name: &str, stores: &[&'static st
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_backup_of_a_master_keeps_pending_work() -> TestResult<()> {
     assert_backup_keeps_everything("pair", &["master", "slave"]).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_backup_of_a_dledger_group_keeps_pending_work() -> TestResult<()> {
     assert_backup_keeps_everything("group", &MEMBERS).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[apply(simulated_test!)]
 async fn a_backup_of_a_broker_under_a_controller_keeps_pending_work() -> TestResult<()> {
     assert_backup_keeps_everything("controlled", &["controller", "replica"]).await
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::env::{Clock, Env, SystemClock};
+use mqcontainer::env::{Clock, Env};
 use mqcontainer::observe::build_info::STORE_FORMAT;
 use mqcontainer::protocol::record::{BodyCrc, records};
 use tempfile::TempDir;
@@ -17,7 +17,7 @@ use super::users;
 use crate::support::process::Process;
 use crate::support::shell::run_with_config;
 use crate::support::store_fixtures::{Version, assert_files_are_classified, copy_dir, writer_program};
-use crate::support::{TestClient, TestContainer, TestResult, configuration, free_port, light_queues, until};
+use crate::support::{TestClient, TestContainer, TestResult, clock, configuration, free_port, light_queues, until};
 
 /// The store directories of one format version.
 const STORES: [&str; 7] = ["master", "slave", "n0", "n1", "n2", "controller", "replica"];
@@ -130,16 +130,26 @@ fn config_tables(dir: &Path, version: u32, names: &[&'static str]) -> (String, A
     (names.iter().map(table).collect(), addresses)
 }
 
-/// A wall clock that starts at the time in its first field, in milliseconds since 1970.
-struct OffsetClock(i64, SystemClock);
+/// A clock whose wall time differs from the test's by `offset_millis`.
+struct OffsetClock {
+    base: Arc<dyn Clock>,
+    offset_millis: i64,
+}
+
+impl OffsetClock {
+    fn starting_at(millis: i64) -> OffsetClock {
+        let base = clock::current();
+        OffsetClock { offset_millis: millis - base.now_millis(), base }
+    }
+}
 
 impl Clock for OffsetClock {
     fn now_millis(&self) -> i64 {
-        self.0 + i64::try_from(self.monotonic().as_millis()).unwrap()
+        self.base.now_millis() + self.offset_millis
     }
 
     fn monotonic(&self) -> Duration {
-        self.1.monotonic()
+        self.base.monotonic()
     }
 }
 
@@ -159,7 +169,7 @@ impl Server {
         age: Duration,
     ) -> TestResult<Server> {
         let (config_tables, addresses) = config_tables(dir.path(), version, names);
-        let clock = Arc::new(OffsetClock(written_at + i64::try_from(age.as_millis())?, SystemClock::new()));
+        let clock = Arc::new(OffsetClock::starting_at(written_at + i64::try_from(age.as_millis())?));
         let running = TestContainer::start_in(dir, &config_tables, |env| Env { clock, ..env }).await?;
         if !matches!(names, ["slave" | "controller"]) {
             let is_writable = |line: &str| line.starts_with("mqcontainer_broker_writable{") && line.ends_with(" 1");

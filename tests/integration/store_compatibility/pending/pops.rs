@@ -2,8 +2,6 @@
 //!
 //! `write` creates these messages in a fixture store. The checks run after a later release has opened that store.
 
-use std::time::{Duration, Instant};
-
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, PopRequest, PopResponse, init_mode};
@@ -12,9 +10,10 @@ use mqcontainer::protocol::pop::{Handle, Receipts};
 use mqcontainer::protocol::properties::key;
 use mqcontainer::protocol::record::{BodyCrc, records};
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::{DAY_MILLIS, HandlesUsed, create_group};
-use crate::support::{DEADLINE, TestClient, TestResult, create_topic_command, until};
+use crate::support::{DEADLINE, Pauses, TestClient, TestResult, create_topic_command, until};
 
 const GROUP: &str = "workers";
 const TOPIC: &str = "jobs";
@@ -72,13 +71,14 @@ impl Consumer<'_> {
     /// Pops until `count` messages have been received.
     async fn pop_exactly(&self, count: usize, invisible_time: i64) -> TestResult<Vec<PoppedMessage>> {
         let (mut popped, deadline) = (Vec::new(), Instant::now() + DEADLINE);
+        let mut pauses = Pauses::start();
         loop {
             popped.extend(self.pop(count - popped.len(), invisible_time).await?);
             if popped.len() >= count {
                 return Ok(popped);
             }
             assert!(Instant::now() < deadline, "{} has only {:?} of {count}", self.topic, bodies(&popped));
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            pauses.wait().await;
         }
     }
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use mqcontainer::env::{SystemClock, Tasks};
+use mqcontainer::env::Tasks;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::send::SendResponse;
@@ -17,7 +17,7 @@ use mqcontainer::remoting::{Client, Connection, Limits, Request, Service, Transp
 use serde::{Deserialize, Serialize};
 
 use super::{HandlesUsed, wait_for_bodies};
-use crate::support::{DEADLINE, TestClient, TestResult, create_topic_command, send_command};
+use crate::support::{DEADLINE, TestClient, TestResult, clock, create_topic_command, send_command};
 
 const TOPIC: &str = "payments";
 
@@ -98,7 +98,7 @@ pub async fn check_waiting_and_commit(client: &TestClient, broker: &str, half_me
 /// `handles_used` says whether `check_waiting_and_commit` has run on the store.
 pub async fn check_delivered(client: &TestClient, broker: &str, handles_used: HandlesUsed) -> TestResult<()> {
     let (committer, transport) = (Arc::new(Committer::default()), Transport::new(Limits::default()));
-    let clock = Arc::new(SystemClock::new());
+    let clock = clock::current();
     let producer = Client::new(&"producer".into(), &transport, clock, &Tasks::new(), Some(committer.clone()));
     let body = br#"{"clientID":"producer","producerDataSet":[{"groupName":"examples"}]}"#.to_vec().into();
     producer.call(broker, Command { code: request::HEART_BEAT, body, ..Command::default() }, DEADLINE).await?;
