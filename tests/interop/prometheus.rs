@@ -331,7 +331,8 @@ async fn prometheus_drops_no_samples_while_brokers_are_added_and_removed() -> Te
     until_routed(&client, &fleet, "TBW102").await;
     // Broker a needs an archive, or the dashboard's row for it would be empty.
     fleet.shell().ok("topic create history --retention 30d --broker a");
-    let sends = bench(&fleet, "send", "--rate 900 --connections 2")?;
+    // This builds up the lag that an alert needs within seconds. A higher rate would leave no CPU for the scrapes.
+    let sends = bench(&fleet, "send", "--rate 400 --connections 2")?;
     prometheus.until("count(rate(rocketmq_messages_in_total{topic=\"orders\"}[10s]) > 0)", 4.0).await;
     until_routed(&client, &fleet, "orders").await;
     let billing = bench(&fleet, "consume", "--group billing")?;
