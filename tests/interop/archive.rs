@@ -185,7 +185,7 @@ fn assert_receives_nothing(consumer: &Client<'_>) {
 
 /// With `RELEASE_0_1_0=/path/to/mqcontainer`, that release takes Java's place.
 #[test]
-fn the_archive_and_purges_survive_a_broker_that_does_not_know_them() {
+fn slow_the_archive_and_purges_survive_a_broker_that_does_not_know_them() {
     if skip_with_java_peer() {
         return;
     }

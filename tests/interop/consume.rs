@@ -13,7 +13,7 @@ fn consumers_read() {
 /// The clients keep their default rebalance interval of 20 s, so they rebalance before the checks time out only if the
 /// broker notifies them that the group has changed.
 #[test]
-fn consumers_share_queues() {
+fn slow_consumers_share_queues() {
     let Some(java) = toolchain::java() else { return };
     run::scenarios_with_default_rebalance(java, &server::shared(java), &["rebalance"]);
 }

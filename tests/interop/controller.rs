@@ -42,7 +42,7 @@ fn slow_a_native_master_and_a_java_slave_under_a_java_controller() {
 }
 
 #[test]
-fn mqadmin_queries_and_manages_native_controllers() {
+fn slow_mqadmin_queries_and_manages_native_controllers() {
     let Some(java) = toolchain::java() else { return };
     let directory = tempfile::tempdir().unwrap();
     let (namesrv, addresses) = start_controllers(java, Implementation::Native, 3, directory.path());

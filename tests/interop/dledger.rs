@@ -74,7 +74,7 @@ fn java_clients_continue_when_the_leader_is_killed_during_sends() {
 }
 
 #[test]
-fn mqadmin_adds_queries_and_removes_members() {
+fn slow_mqadmin_adds_queries_and_removes_members() {
     if skip_with_java_peer() {
         return;
     }

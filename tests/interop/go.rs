@@ -17,7 +17,7 @@ fn go_client_sends_and_consumes() {
 }
 
 #[test]
-fn go_client_supports_filters_request_reply_and_traces() {
+fn slow_go_client_supports_filters_request_reply_and_traces() {
     let (Some(java), Some(go)) = (toolchain::java(), toolchain::go()) else { return };
     let directory = tempfile::tempdir().unwrap();
     let broker = Broker::replica("broker-a", 0, "traceTopicEnable=true", directory.path());

@@ -38,7 +38,7 @@ fn slow_messages_are_traced_on_a_java_broker_as_far_as_it_shows_them() {
 }
 
 #[test]
-fn java_s_mqadmin_reads_the_records_that_the_proxy_writes_for_a_grpc_client() {
+fn slow_java_s_mqadmin_reads_the_records_that_the_proxy_writes_for_a_grpc_client() {
     let (Some(java), Some(command)) = (toolchain::java(), Language::Java.command()) else { return };
     let settings = AccessSettings {
         broker_config: "traceTopicEnable=true".to_owned(),

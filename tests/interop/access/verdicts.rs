@@ -330,7 +330,7 @@ fn random_account(rng: &mut SeededRng, name: &str) -> String {
 }
 
 #[test]
-fn acl_1_verdicts_are_those_of_java_4_9_8() {
+fn slow_acl_1_verdicts_are_those_of_java_4_9_8() {
     let Some(java) = toolchain::java() else { return };
     let (rng, codes, home) = (&mut SeededRng::new(1), served_codes(), tempfile::tempdir().unwrap());
     let users: Vec<_> = (0..80).map(|number| format!("account{number}")).collect();
