@@ -44,9 +44,8 @@ tokio::task_local! {
 /// Turns an async function into a test that runs in simulated time: `#[apply(simulated_test!)]`.
 ///
 /// The containers and clients of this crate join the simulation, and tokio's timers follow it. Other code must pass its
-/// environment to [`join`], get its time from [`clock::current`](crate::clock::current), and
-/// may block only within [`blocking`]. `Container::launch` creates an environment of its own, so call
-/// [`launch`](crate::launch) instead.
+/// environment to [`join`], get its time from [`clock::current`](crate::clock::current), and block only within
+/// [`blocking`]. `Container::launch` creates an environment of its own, so call [`launch`](crate::launch) instead.
 #[macro_export]
 macro_rules! simulated_test {
     ($(#[$attribute:meta])* async fn $name:ident() $(-> $result:ty)? $body:block) => {
