@@ -255,16 +255,16 @@ impl AdminClient {
         let started = self.clock.monotonic();
         loop {
             let response = self.call_once(broker, command.clone(), extra_time).await?;
-            if response.code != response::SYSTEM_BUSY || self.has_timed_out(started) {
+            if response.code != response::SYSTEM_BUSY || self.time_left(started).is_zero() {
                 return Ok(response);
             }
             tokio::time::sleep(BUSY_RETRY_INTERVAL).await;
         }
     }
 
-    /// Returns whether the time limit has passed since `started`, a monotonic time.
-    pub(super) fn has_timed_out(&self, started: Duration) -> bool {
-        self.clock.monotonic().saturating_sub(started) >= self.timeout
+    /// Returns what remains of a time limit that began at `started`, a monotonic time.
+    pub(super) fn time_left(&self, started: Duration) -> Duration {
+        self.timeout.saturating_sub(self.clock.monotonic().saturating_sub(started))
     }
 
     async fn call_once(&self, broker: &Broker, command: Command, extra_time: Duration) -> Result<Command, Error> {

@@ -124,11 +124,12 @@ impl Cursor {
                     started = self.context.admin.clock.monotonic();
                 }
                 Err(Error::Rejected { code: response::SYSTEM_BUSY, .. })
-                    if !self.context.admin.has_timed_out(started) =>
+                    if !self.context.admin.time_left(started).is_zero() =>
                 {
                     tokio::time::sleep(RETRY_INTERVAL).await;
+                    let time_left = self.context.admin.time_left(started);
                     // Boxed, because it is rare and would enlarge the future of every read.
-                    Box::pin(self.switch_to_new_master()).await;
+                    let _timeout_result = tokio::time::timeout(time_left, Box::pin(self.switch_to_new_master())).await;
                 }
                 result => return result,
             }
