@@ -48,7 +48,7 @@ use bytes::Bytes;
 use mqcontainer::Credentials;
 use mqcontainer::config::{Config, HostEnv};
 use mqcontainer::container::{self, Container};
-use mqcontainer::env::{Env, Tasks};
+use mqcontainer::env::{Clock, Env, SystemClock, Tasks};
 use mqcontainer::protocol::body::route::TopicRouteData;
 use mqcontainer::protocol::body::stats::HaRuntimeInfo;
 use mqcontainer::protocol::body::topic::{TopicOffset, TopicStatsTable};
@@ -522,7 +522,10 @@ pub async fn until<F: Future<Output = bool>>(what: &str, mut condition: impl FnM
             pauses.wait().await;
         }
     };
-    assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "timed out waiting until {what}");
+    // Files have real dates, so one expires later by as much as simulated time has fallen behind on a busy machine.
+    let lag_millis = SystemClock::new().now_millis() - clock::current().now_millis();
+    let deadline = DEADLINE + Duration::from_millis(u64::try_from(lag_millis).unwrap_or(0));
+    assert!(tokio::time::timeout(deadline, waiting).await.is_ok(), "timed out waiting until {what}");
 }
 
 /// The pauses between the checks of a condition. A costly check, such as a scrape or a shell command, must leave the CPU to

@@ -239,14 +239,20 @@ impl Simulation {
         let polls_before = Tasks::polls_on_this_thread();
         let has_run_tasks = self.run_tasks();
         let has_run_jobs = self.run_jobs();
+        let needs_real_time = needs_real_time || Tasks::waits_for_another_thread();
+        let tick = || {
+            if needs_real_time {
+                std::thread::sleep(TICK);
+            }
+            self.tick();
+        };
         if has_run_tasks || has_run_jobs || is_test_ready() {
             // The test itself counts as one poll.
             let polls = self.untimed_polls.get() + Tasks::polls_on_this_thread() - polls_before + 1;
             self.untimed_polls.set(polls % POLLS_PER_TICK);
-            (0..polls / POLLS_PER_TICK).for_each(|_| self.tick());
-        } else if needs_real_time || Tasks::waits_for_another_thread() {
-            std::thread::sleep(TICK);
-            self.tick();
+            (0..polls / POLLS_PER_TICK).for_each(|_| tick());
+        } else if needs_real_time {
+            tick();
         } else {
             std::thread::sleep(IDLE_STEP / SPEED_UP_MAX);
             self.advance(IDLE_STEP);

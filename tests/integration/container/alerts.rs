@@ -194,7 +194,7 @@ async fn a_name_server_without_brokers_is_not_reported_as_unreachable() -> TestR
 
 #[apply(simulated_test!)]
 async fn doctor_and_the_page_warn_of_a_group_whose_messages_keep_becoming_dead_letters() -> TestResult<()> {
-    const DOCTOR: &str = "doctor --skip file-limit,disk,inodes,warnings";
+    const DOCTOR: &str = "doctor --skip clock,file-limit,disk,inodes,warnings";
     const WARNING: &str = "messages of the group billing keep becoming dead letters: 10 in the last hour";
     let port = free_port();
     let running = TestContainer::start(&broker_table("a", port)).await?;

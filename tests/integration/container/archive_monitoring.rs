@@ -62,7 +62,7 @@ fn files_below(dir: &Path) -> TestResult<Vec<PathBuf>> {
 
 /// Asserts that `status`, `doctor`, `top` and both views of the status page report a problem that contains `text`.
 async fn assert_reported_everywhere(running: &TestContainer, shell: &Shell, text: &str) -> TestResult<()> {
-    for command in ["status", "doctor"] {
+    for command in ["status", "doctor --skip clock"] {
         let report = shell.run(command).expect(UNHEALTHY, "");
         assert!(report.contains(text), "{command}: {report}");
     }

@@ -48,7 +48,7 @@ async fn assert_reported_until_cleared(
     watcher.until_alert(alert, true, "").await?;
     let status = if is_problem { shell.run("status").expect(UNHEALTHY, "") } else { shell.ok("status --wait 60s") };
     assert!(is_reported(&status), "{status}");
-    let doctor = shell.run("doctor").expect(UNHEALTHY, "");
+    let doctor = shell.run("doctor --skip clock").expect(UNHEALTHY, "");
     assert!(is_reported(&doctor), "{doctor}");
     assert!(doctor.lines().filter(|line| line.contains(&clear)).all(|line| line.contains("Next step:")), "{doctor}");
     for path in ["cluster/overview", "overview"] {

@@ -288,7 +288,7 @@ async fn admin_queries_share_a_histogram_unless_the_scrape_asks_for_detail() -> 
     let running = TestContainer::start(&broker_table("a", free_port())).await?;
     let shell = Shell::new(&running.namesrv);
     shell.ok("status --wait 60s --brokers 1");
-    shell.ok("doctor --skip file-limit,disk,inodes,warnings");
+    shell.ok("doctor --skip clock,file-limit,disk,inodes,warnings");
     let (_, full) = running.http_get("/metrics?detail=full").await?;
     assert_eq!(series_values(&full, COUNT, "GET_BROKER_RUNTIME_INFO").len(), 1);
     let requests: f64 = series_values(&full, COUNT, "").iter().sum();

@@ -244,7 +244,7 @@ async fn pop_and_ack_are_forwarded_to_their_broker() -> TestResult<()> {
     peer.call(remoting, send_to("b", "popped")).await?;
     let queue = [("bname", "b"), ("consumerGroup", "g"), ("topic", "wide"), ("queueId", "0")];
     let make_request = |code, fields: &[(&str, &str)]| peer.call(remoting, command(code, &[&queue, fields].concat()));
-    let now = std::time::UNIX_EPOCH.elapsed()?.as_millis().to_string();
+    let now = crate::support::clock::current().now_millis().to_string();
     let times = [("invisibleTime", "600000"), ("pollTime", "50000"), ("bornTime", &now)];
     let popped =
         make_request(request::POP_MESSAGE, &[&times[..], &[("maxMsgNums", "1"), ("initMode", "0")]].concat()).await?;
