@@ -14,7 +14,7 @@ failed_tests() {
   sed -nE -e 's/\x1b\[[0-9;]*m//g' \
     -e 's/^test (.+) \.\.\. FAILED$/\1/p' \
     -e 's/^---- (.+) stdout ----$/\1/p' \
-    -e 's/^ *(FAIL|TIMEOUT|SIG[A-Z]+) \[[^]]*\] .* ([^ ]+)$/\2/p' "$1" | sort -u
+    -e 's/^ *(FAIL|FAIL \+ LEAK|TIMEOUT|SIG[A-Z]+) \[[^]]*\] .* ([^ ]+)$/\2/p' "$1" | sort -u
 }
 
 print_row() {
