@@ -206,7 +206,7 @@ async fn a_server_calls_its_client_over_the_clients_connection() {
     until("the notification arrives", || client_service.oneways.load(Ordering::SeqCst) == 1).await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn idle_outgoing_connections_are_closed() {
     let server = Server::start(Limits::default());
     let (client, _tasks, transport) = client(Limits { idle: Duration::from_millis(100), ..Limits::default() }, None);

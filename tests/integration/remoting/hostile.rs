@@ -136,7 +136,7 @@ async fn partial_frames_do_not_starve_other_connections() {
     until("the buffer memory is released", || server.transport.partial_bytes() == 0).await;
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn a_frame_that_never_completes_closes_after_the_idle_time() {
     let server = Server::start(Limits { idle: Duration::from_millis(200), ..Limits::default() });
     let bytes = encode_frames(&[request(ECHO, 1, &[0; 100_000])]);

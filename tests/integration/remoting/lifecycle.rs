@@ -16,7 +16,7 @@ use mqcontainer::remoting::{CloseReason, Limits, ReplySlot, Service};
 
 use crate::support::remoting::*;
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn idle_connections_are_closed() {
     let server = Server::start(Limits { idle: Duration::from_millis(100), ..Limits::default() });
     let mut silent = server.peer().await;

@@ -222,7 +222,7 @@ async fn each_side_is_notified_when_the_other_closes() {
     }
 }
 
-#[tokio::test]
+#[apply(simulated_test!)]
 async fn closing_port_drains_then_refuses_connections() {
     for mode in BOTH_MODES {
         let fixture = Fixture::new(mode, Limits { drain: Duration::from_millis(200), ..Limits::default() }, None);
