@@ -240,8 +240,10 @@ impl Disk for SystemDisk {
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn volume(&self, path: &Path) -> io::Result<Arc<dyn Volume>> {
         let dir = fs::File::open(path)?;
-        let can_replace_file_syncs = is_ext4(dir.metadata()?.dev()) && syncfs_reports_all_errors();
-        Ok(Arc::new(SystemVolume { dir, can_replace_file_syncs }))
+        let device = dir.metadata()?.dev();
+        let can_replace_file_syncs = is_ext4(device) && syncfs_reports_all_errors();
+        let needs_cache_flush = can_replace_file_syncs && !has_journal(Path::new("/sys"), device);
+        Ok(Arc::new(SystemVolume { dir, can_replace_file_syncs, needs_cache_flush }))
     }
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
@@ -411,6 +413,9 @@ struct SystemVolume {
     dir: fs::File,
     /// Whether one `syncfs` is as safe as an fsync of each file.
     can_replace_file_syncs: bool,
+    /// Without a journal, the `syncfs` of ext4 flushes the device's cache before it writes the last metadata, such as the
+    /// extent of a new block.
+    needs_cache_flush: bool,
 }
 
 /// Returns whether the device is mounted as ext4, whose `syncfs` flushes the device's cache. Elsewhere, `syncfs` cannot
@@ -424,6 +429,16 @@ fn is_ext4(device: u64) -> bool {
     mounts.lines().any(|mount| mount.split(' ').nth(2) == Some(&number) && mount.contains(" - ext4 "))
 }
 
+/// Returns whether sysfs shows that the ext4 file system on the device has a journal.
+#[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
+fn has_journal(sysfs: &Path, device: u64) -> bool {
+    let number = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
+    let Ok(block_device) = fs::read_link(sysfs.join("dev/block").join(number)) else { return false };
+    let dir = sysfs.join("fs/ext4").join(block_device.file_name().unwrap_or_default());
+    // The file has the process id of the journal's thread, or "<none>".
+    fs::read_to_string(dir.join("journal_task")).is_ok_and(|task| task.trim().parse::<u32>().is_ok())
+}
+
 /// Returns whether the kernel is Linux 5.18 or later. Before that version, `syncfs` may report success although the
 /// journal was not written.
 fn syncfs_reports_all_errors() -> bool {
@@ -435,7 +450,8 @@ fn syncfs_reports_all_errors() -> bool {
 
 impl Volume for SystemVolume {
     fn sync(&self) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(&self.dir)?)
+        rustix::fs::syncfs(&self.dir)?;
+        if self.needs_cache_flush { self.dir.sync_data() } else { Ok(()) }
     }
 
     fn can_replace_file_syncs(&self) -> bool {
@@ -536,6 +552,20 @@ impl Drop for InProcessLock {
 #[expect(clippy::disallowed_methods, reason = "the tests create their files directly")]
 mod tests {
     use super::*;
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "the test builds a sysfs")]
+    fn ext4_counts_as_journaled_only_if_sysfs_names_the_journal_thread() {
+        let sysfs = tempfile::tempdir().unwrap();
+        let has_journal = || has_journal(sysfs.path(), rustix::fs::makedev(254, 1));
+        assert!(!has_journal(), "sysfs is not mounted");
+        ["dev/block", "fs/ext4/vda1"].iter().for_each(|dir| fs::create_dir_all(sysfs.path().join(dir)).unwrap());
+        std::os::unix::fs::symlink("../../devices/block/vda/vda1", sysfs.path().join("dev/block/254:1")).unwrap();
+        for (task, expected) in [("<none>\n", false), ("312\n", true)] {
+            fs::write(sysfs.path().join("fs/ext4/vda1/journal_task"), task).unwrap();
+            assert_eq!(has_journal(), expected, "{task}");
+        }
+    }
 
     #[test]
     fn parallel_read_visits_each_index_once() {
