@@ -46,6 +46,7 @@ pub struct SimDisk {
     state: Arc<Mutex<State>>,
 }
 
+#[derive(Clone)]
 struct State {
     rng: SeededRng,
     /// The number of crashes so far. File handles that were opened before the latest crash no longer work.
@@ -94,6 +95,12 @@ struct State {
     error_count: u64,
     /// The number of changes that still succeed before `crash_after_changes` interrupts its work.
     changes_left: Option<u64>,
+    /// The number of changes after which another program takes all free space and inodes.
+    changes_until_full: Option<u64>,
+    /// The number of changes so far.
+    change_count: u64,
+    /// The inode number that every path reports.
+    reported_inode: u64,
 }
 
 #[derive(Clone, Default)]
@@ -155,6 +162,9 @@ impl SimDisk {
             volume_syncs_to_fail: 0,
             error_count: 0,
             changes_left: None,
+            changes_until_full: None,
+            change_count: 0,
+            reported_inode: 0,
         };
         SimDisk { state: Arc::new(Mutex::new(state)) }
     }
@@ -194,6 +204,29 @@ impl SimDisk {
         self.lock_state().changes_left = Some(changes);
         work(self);
         self.lock_state().changes_left = None;
+    }
+
+    /// Runs `work` on a disk that has no free space or inode after the first `changes`.
+    pub fn fill_after_changes(&self, changes: u64, work: impl FnOnce(&SimDisk)) {
+        self.lock_state().changes_until_full = Some(changes);
+        work(self);
+        let mut state = self.lock_state();
+        (state.changes_until_full, state.capacity_sectors, state.inodes_max) = (None, usize::MAX, None);
+    }
+
+    /// Returns the number of changes so far, as `crash_after_changes` counts them.
+    pub fn change_count(&self) -> u64 {
+        self.lock_state().change_count
+    }
+
+    /// Returns an independent disk in the same state.
+    pub fn fork(&self) -> SimDisk {
+        SimDisk { state: Arc::new(Mutex::new(self.lock_state().clone())) }
+    }
+
+    /// Gives all files other inode numbers, as copying them does.
+    pub fn change_inodes(&self) {
+        self.lock_state().reported_inode += 1;
     }
 
     /// Makes the next `count` fsyncs fail.
@@ -455,6 +488,11 @@ impl State {
             Some(left) => *left -= 1,
             None => {}
         }
+        if self.changes_until_full == Some(0) {
+            (self.capacity_sectors, self.inodes_max) = (self.used_sectors, Some(self.used_inodes()));
+        }
+        self.changes_until_full = self.changes_until_full.and_then(|left| left.checked_sub(1));
+        self.change_count += 1;
         Ok(())
     }
 
@@ -745,6 +783,10 @@ impl Disk for SimDisk {
         let state = self.lock_state();
         let id = state.pools.iter().find(|(dir, _)| path.starts_with(dir)).map_or(whole, |(_, id)| *id);
         Ok(SpacePool { id, freeing: state.freeing })
+    }
+
+    fn inode(&self, _path: &Path) -> io::Result<u64> {
+        Ok(self.lock_state().reported_inode)
     }
 
     fn boot_id(&self) -> Option<String> {

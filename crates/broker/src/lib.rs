@@ -62,6 +62,7 @@ pub use runtime::actor::LocalLinks;
 pub use runtime::archive::ArchiveResources;
 pub use runtime::handle::{Exit, Handle, StartedBroker};
 pub use runtime::live_settings::{Duty, LiveState};
+pub use runtime::open::{open, open_with_archive};
 pub use runtime::replication_tasks::link_options;
-pub use runtime::startup::{NameServers, PeerChannels, StartError, open, open_with_archive, start};
+pub use runtime::startup::{NameServers, PeerChannels, StartError, start};
 pub use tables::metrics::snapshot::Snapshot;

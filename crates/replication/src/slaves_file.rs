@@ -12,6 +12,8 @@
 //! The line `slave-ahead` means that a slave has messages which the restore has lost. Earlier releases ignore it.
 //!
 //! The line `slave-reads` means that consumers can use a slave (`slaveReadEnable`). Earlier releases ignore it too.
+//!
+//! The line `lost-data`, which they also ignore, means that the master has lost power or a table, and has not led since.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -30,6 +32,8 @@ const RESTORE_MARKER: &str = "restored";
 const SLAVE_AHEAD_MARKER: &str = "slave-ahead";
 /// The line of the `slaves` file for [`SlavesFile::has_readable_slave`].
 const SLAVE_READS_MARKER: &str = "slave-reads";
+/// The line of the `slaves` file for [`SlavesFile::has_lost_data`].
+const LOST_DATA_MARKER: &str = "lost-data";
 
 /// The last time that a master started from a copy of a store, such as a backup. A copy can lack any number of
 /// acknowledged messages, so slaves must not truncate their logs to match it.
@@ -57,6 +61,8 @@ pub struct SlavesFile {
     pub has_slave_ahead: bool,
     /// Whether consumers may continue on a slave while the master is down, and commit their offsets there.
     pub has_readable_slave: bool,
+    /// Whether the master has lost power or a table, and has yet to fetch from its slaves what it may lack.
+    pub has_lost_data: bool,
 }
 
 impl SlavesFile {
@@ -79,6 +85,7 @@ impl SlavesFile {
             restore,
             has_slave_ahead,
             has_readable_slave,
+            has_lost_data: text.lines().any(|line| line == LOST_DATA_MARKER),
         }
     }
 
@@ -107,6 +114,9 @@ impl SlavesFile {
         if self.has_readable_slave && !self.ids.is_empty() {
             text += &format!("{SLAVE_READS_MARKER}\n");
         }
+        if self.has_lost_data {
+            text += &format!("{LOST_DATA_MARKER}\n");
+        }
         for id in &self.ids {
             // Writing to a string does not fail.
             let _write_result = writeln!(text, "{id}");
@@ -134,6 +144,7 @@ mod tests {
         check(restored(Restore::At(PhysicalOffset(70))), "restored 70\n1\n");
         let refusing = SlavesFile { has_slave_ahead: true, ..restored(Restore::At(PhysicalOffset(70))) };
         check(refusing, "restored 70\nslave-ahead\n1\n");
+        check(SlavesFile { ids: ids(&[1]), has_lost_data: true, ..SlavesFile::default() }, "lost-data\n1\n");
         assert_eq!(SlavesFile::from_file(b"x\n 2 \n\n"), SlavesFile { ids: ids(&[2]), ..SlavesFile::default() });
     }
 

@@ -133,6 +133,7 @@ pub use consume_queue::queue::{ConsumeQueueEntry, QueueRange};
 pub use disk_space::DiskShare;
 pub use disk_space::limits::Priority;
 pub use disk_space::neighbors::DiskShares;
+pub use disk_space::reserve::replace_using_reserve;
 pub use disk_space::shares::Standing;
 pub use dispatch::dispatcher::Arrival;
 pub use error::{AppendError, Error, ReadError, TopicError};
@@ -160,5 +161,5 @@ pub use replica::quarantine::{quarantine_entries, quarantine_on_own_disk, whole_
 pub use retention::disk_usage::OldestPendingMessages;
 pub use retention::disk_usage::PinSearch;
 pub use retention::floor_search::{FloorLimits, FoundFloor};
-pub use store::{Event, Store};
+pub use store::{Event, StartingStore, Store};
 pub use view::{FileFaults, Usage, View};

@@ -1,8 +1,8 @@
 //! The messages that the store has given up although they were intact: by quarantine, and by forced cleaning. The file
 //! `losses` keeps the counts until an operator clears them.
 //!
-//! A loss is saved before the data is removed, so a crash can count it twice but does not hide it. A failed save holds
-//! nothing up, because only the removal may free the space for it. Every disk usage check retries it.
+//! A loss is saved before the data is removed, so a crash can count it twice but does not hide it. In a running store, a
+//! failed save holds nothing up, because only the removal may free the space for it. Every disk usage check retries it.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -91,20 +91,24 @@ impl Losses {
     }
 
     /// Writes the file if the counts have changed. Blocks on I/O.
-    pub(super) fn save_if_changed(&self, disk: &dyn Disk) {
+    pub(super) fn save(&self, disk: &dyn Disk) -> Result<(), Error> {
         let mut saved = self.saved.lock();
         let counts = self.counts();
-        if counts == *saved {
-            return;
+        if counts != *saved {
+            let json = serde_json::to_vec(&counts).map_err(io::Error::from);
+            json.and_then(|json| disk.replace(&self.path, &json, None)).map_err(Error::io("write", &self.path))?;
+            *saved = counts;
         }
-        let json = serde_json::to_vec(&counts).map_err(io::Error::from);
-        match json.and_then(|json| disk.replace(&self.path, &json, None)).map_err(Error::io("write", &self.path)) {
-            Ok(()) => *saved = counts,
-            // The store reports a full disk elsewhere.
-            Err(error) if error.is_disk_full() => {}
-            Err(error) => {
-                tracing::warn!(%error, "cannot save the list of losses; the next disk usage check will retry")
-            }
+        Ok(())
+    }
+
+    /// Like [`Losses::save`], but leaves a failure to the next disk usage check.
+    pub(super) fn save_if_changed(&self, disk: &dyn Disk) {
+        // The store reports a full disk elsewhere.
+        if let Err(error) = self.save(disk)
+            && !error.is_disk_full()
+        {
+            tracing::warn!(%error, "cannot save the list of losses; the next disk usage check will retry");
         }
     }
 }

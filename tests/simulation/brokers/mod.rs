@@ -33,6 +33,7 @@ mod controlled;
 mod damage;
 mod dledger;
 mod full_disk;
+mod interrupted_start;
 mod invariants;
 mod lite;
 mod load;

@@ -270,29 +270,34 @@ pub(crate) fn lacks_replicated_file(store: &StoreOptions, unusable: &[UnusableFi
     unusable.iter().any(|it| replicated_files(store).contains(&it.file) && !it.is_from_other_offsets_file())
 }
 
-/// Adds the tables that a slave or an elected replica has lost, now or before its last start, to its condition.
-pub(crate) fn report_lost_tables(core: &mut Core, disk: &dyn Disk, unusable: &[UnusableFile]) {
+/// Adds the tables that a slave or an elected replica has lost, now or before its last start, to its condition, and
+/// saves that list.
+///
+/// A replica writes all of these files at its first start. One that is missing beside a commit log is therefore lost,
+/// whatever the other tables suggest about its content.
+pub(crate) fn report_lost_tables(
+    core: &mut Core,
+    disk: &dyn Disk,
+    unusable: &[UnusableFile],
+) -> Result<(), StartError> {
     let Core { context, metadata, ha, responses, .. } = core;
     let still_lost = context.view.lost_tables();
-    let lost = &mut ha.condition.lost_tables;
+    let has_log = context.view.log_range().1.0 > 0;
     for file in replicated_files(&context.config.store).into_iter().filter(|_| context.is_slave()) {
         let unusable = unusable.iter().find(|it| it.file == file && !it.is_from_other_offsets_file());
-        // Without the groups, nothing shows whether there were consumer offsets.
-        let may_have_existed = file.holds_offsets() && lost.contains(&MetadataFile::Groups);
-        let is_lost = unusable.is_some_and(|it| may_have_existed || it.has_existed(metadata, context))
-            && (file == MetadataFile::DelayOffsets || !has_all_changes_in_log(context));
+        let is_lost = unusable.is_some_and(|it| match file {
+            // Delay offsets refer only to a queue of this store.
+            MetadataFile::DelayOffsets => it.has_existed(metadata, context),
+            _ => (has_log || it.has_existed(metadata, context)) && !has_all_changes_in_log(context),
+        });
         if is_lost || still_lost.iter().any(|name| name == file.file_name()) {
-            lost.insert(file);
-        } else if unusable.is_some()
-            && context.config.uses_elections()
-            && !matches!(file, MetadataFile::Topics | MetadataFile::Groups)
-        {
-            // An empty table that was never written would look like a loss after a crash.
+            ha.condition.lost_tables.insert(file);
+        } else if unusable.is_some() {
             responses.metadata_writes.request_write(file);
         }
     }
     core.record_lost_tables();
-    core.context.view.save_losses(disk);
+    Ok(core.context.view.save_losses(disk)?)
 }
 
 /// Returns whether a DLedger member's log begins with its group's first election, so that a replay restores all topics,
@@ -302,8 +307,7 @@ fn has_all_changes_in_log(context: &BrokerContext) -> bool {
     context.config.dledger.is_some() && matches!(first_marker(), Ok(Some(entry)) if entry.physical_offset.0 == 0)
 }
 
-/// Returns whether the store's content implies that the file was written before. An offsets file is only created once
-/// there is an offset to save.
+/// Returns whether the store's content implies that the file was written before. A `false` proves nothing.
 fn should_exist(metadata: &Metadata, context: &BrokerContext, file: MetadataFile) -> bool {
     let stored_topics = context.view.topics_with_queues();
     match file {

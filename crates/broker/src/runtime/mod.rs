@@ -1,7 +1,7 @@
 //! The runtime of a broker: the tasks and I/O around its engine (Java: the thread pools and services of
 //! `BrokerController`).
 //!
-//! `startup.rs` opens the store and starts the actor (`actor/`), the task that owns the broker's state. `handle.rs`
+//! `startup.rs` opens the store (`open.rs`) and starts the actor (`actor/`), the task that owns the broker's state. `handle.rs`
 //! passes requests and control messages to the actor. `readers.rs` reads the store outside the actor, and
 //! `replication_tasks.rs` runs the connections to other replicas. `inventory.rs` lists topics and clients for the
 //! status page. `metadata_files.rs` loads the tables. `access/`, `slave_sync.rs`, `master_offset_poller.rs` and
@@ -21,6 +21,7 @@ pub(crate) mod live_settings;
 pub(crate) mod master_offset_poller;
 pub(crate) mod metadata_files;
 pub(crate) mod metrics_collector;
+pub(crate) mod open;
 pub(crate) mod readers;
 mod replicas;
 pub(crate) mod replication_tasks;

@@ -28,7 +28,7 @@ use mqcontainer_store::{Append, GetStatus, Job, NewMessage, Options, Progress, R
 
 use super::engine::core::{Core, LoadedMetadata};
 use super::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
-use super::runtime::{readers, startup};
+use super::runtime::readers;
 use crate::basics::request::{Client, RequestId};
 use crate::handlers::metrics::topic_group_count;
 use crate::handlers::pull;
@@ -188,7 +188,7 @@ impl TestBroker {
         let TestBroker { machine: Machine { core, store, .. }, .. } = self;
         let config = broker_config(&core.context.config.store.root, config_lines);
         drop((core, store));
-        let (store, core) = startup::open(&config, &self.disk, self.now, 7, &Progress::default()).unwrap();
+        let (store, core) = crate::open(&config, &self.disk, self.now, 7, &Progress::default()).unwrap();
         let machine = Machine::new(store, core);
         let mut broker = TestBroker { machine, inputs: Inputs::default(), jobs: Vec::new(), ..self };
         broker.run_until_idle();

@@ -6,6 +6,7 @@
 use std::io;
 use std::path::Path;
 
+use mqcontainer_config::StoreOptions;
 use mqcontainer_env::{Disk, DiskSpace, OpenMode};
 
 use crate::error::Error;
@@ -38,6 +39,14 @@ pub(crate) fn remove_abort_file(disk: &dyn Disk, abort_path: &Path, reserve_path
     } else {
         disk.remove(abort_path)
     }
+}
+
+/// Replaces a small file that a start must write, and gives up the store's reserve for it if the disk is full.
+///
+/// # Errors
+/// The file cannot be written even then.
+pub fn replace_using_reserve(disk: &dyn Disk, store: &StoreOptions, path: &Path, content: &[u8]) -> Result<(), Error> {
+    retry_with_reserve(disk, &store.reserve(), || disk.replace(path, content, None).map_err(Error::io("write", path)))
 }
 
 /// Runs `operation`. If it fails because the disk is full, deletes the reserve and runs it again.

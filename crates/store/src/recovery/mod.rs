@@ -15,6 +15,7 @@
 //! - Data after the end of the log is durably erased before anything is appended, so that no later crash can bring it
 //!   back.
 //! - The checkpoint is lowered before any data is removed, so that after a crash it does not claim removed data.
+//! - Evidence of a loss is erased only after the loss is saved elsewhere. If that fails, the store does not open.
 
 mod damaged_queues;
 pub(super) mod execute;
@@ -33,10 +34,14 @@ use mqcontainer_env::{Disk, LockGuard};
 use super::commit_log::checksummed_tail;
 use super::error::Error;
 use super::options::Options;
+use crate::disk_space::reserve::replace_using_reserve;
 use crate::files::faults::read_if_exists;
 
 pub use missing_log::check_log_not_missing;
 pub use short_log::ShortLog;
+
+/// A second line for the `abort` file, with a boot id that no machine has.
+const UNKNOWN_BOOT: &[u8] = b"\nunknown";
 
 /// Progress of opening a store. Other threads can read it while recovery runs.
 #[derive(Debug, Default)]
@@ -126,7 +131,6 @@ pub(super) fn lock_store(options: &Options, disk: &dyn Disk) -> Result<Box<dyn L
 /// Writes the `abort` file, which marks a running broker and holds the process id, as in Java. mqcontainer adds the
 /// machine's boot id on a second line. With `uses_checksums`, it also adds an empty note (`checksummed_tail.rs`).
 pub(super) fn write_abort_file(options: &Options, disk: &dyn Disk, uses_checksums: bool) -> Result<(), Error> {
-    let path = options.store.abort();
     let mut content = std::process::id().to_string();
     if uses_checksums {
         content += &checksummed_tail::encode(&Default::default());
@@ -134,15 +138,20 @@ pub(super) fn write_abort_file(options: &Options, disk: &dyn Disk, uses_checksum
     if let Some(boot_id) = disk.boot_id() {
         content = format!("{content}\n{boot_id}");
     }
-    disk.replace(&path, content.as_bytes(), None).map_err(Error::io("write", &path))
+    replace_using_reserve(disk, &options.store, &options.store.abort(), content.as_bytes())
 }
 
-/// Makes `has_lost_power` true until a recovery has finished, with a boot id that no machine has.
+/// Makes `has_lost_power` true until a start has finished.
 fn record_power_loss(store: &StoreOptions, disk: &dyn Disk) -> Result<(), Error> {
     let path = store.abort();
     let content = if disk.exists(&path) { disk.read(&path).map_err(Error::io("read", &path))? } else { Vec::new() };
     let first_line = content.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    disk.replace(&path, &[first_line, b"\nunknown"].concat(), None).map_err(Error::io("write", &path))
+    replace_using_reserve(disk, store, &path, &[first_line, UNKNOWN_BOOT].concat())
+}
+
+/// Returns whether no start has finished since `record_power_loss`.
+fn has_recorded_power_loss(store: &StoreOptions, disk: &dyn Disk) -> Result<bool, Error> {
+    Ok(read_if_exists(disk, &store.abort())?.is_some_and(|content| content.ends_with(UNKNOWN_BOOT)))
 }
 
 /// Returns whether the machine has rebooted since the `abort` file was written, so that data that was not fsynced may

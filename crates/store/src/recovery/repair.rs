@@ -175,6 +175,8 @@ impl Recovery<'_> {
         } else {
             self.log.damage.add(DamagedRange::new(DamageKind::Suspect, range_of(record)));
             self.log.damage.count_repaired(1);
+            // The rewritten record looks intact, so only the list can cause its comparison with another replica's.
+            self.log.damage.save(self.disk, &self.options.store.lost_messages())?;
             corruption::set_queue_offset(&mut bytes, gap.expected);
         }
         self.log.overwrite(position, &bytes)?;
@@ -272,11 +274,7 @@ impl Recovery<'_> {
         }
         tracing::warn!(dir = %self.options.store.commit_log.display(), position = %end, "the end of the commit log is torn or damaged; this replica may lack acknowledged messages until it has caught up");
         let path = self.options.store.root.join(file_names::BOOT_MARKER);
-        match self.disk.replace(&path, file_names::BOOT_MARKER_TRUNCATED, None).map_err(Error::io("write", &path)) {
-            // The store must open on a full disk.
-            Err(error) if error.is_disk_full() => Ok(()),
-            result => result,
-        }
+        self.disk.replace(&path, file_names::BOOT_MARKER_TRUNCATED, None).map_err(Error::io("write", &path))
     }
 
     /// Quarantines the valid records after the new end of the log. If the hole before them is a lost block rather than
@@ -300,16 +298,9 @@ impl Recovery<'_> {
         self.log.set_written(records_end);
         let result = quarantine_tail(self.log, self.losses, &store.root, self.disk, from, &quarantine);
         self.log.set_written(files_end);
-        match result {
-            Ok(()) => {
-                tracing::warn!(dir = %quarantine.dir.display(), "quarantined the records after a hole in the commit log; they were acknowledged only if the disk has lost a block")
-            }
-            // A torn write is far more likely, so this must not prevent the start.
-            Err(error) => {
-                tracing::error!(%error, "cannot quarantine the records after a hole in the commit log; they are erased")
-            }
-        }
-        Ok(())
+        result?;
+        tracing::warn!(dir = %quarantine.dir.display(), "quarantined the records after a hole in the commit log; they were acknowledged only if the disk has lost a block");
+        self.losses.save(self.disk)
     }
 
     /// Keeps the next power loss from truncating the log at a lost block. The log must be fsynced to `end`.

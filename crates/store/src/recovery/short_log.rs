@@ -80,13 +80,17 @@ impl ShortLog {
     /// [`Error::ShortCommitLog`], or a file cannot be read.
     pub fn check(disk: &dyn Disk, broker: &Broker) -> Result<Option<ShortLog>, Error> {
         let is_slave = broker.role == Role::Slave && !broker.uses_elections();
-        match ShortLog::find(disk, &broker.store)? {
-            Some(ShortLog { path, durable_end, .. }) if !is_slave && !owner::is_restored(disk, &broker.store) => {
-                let broker = format!("{}/{}", broker.identity.name, broker.identity.id);
-                Err(Error::ShortCommitLog { path, durable_end, broker })
-            }
-            found => Ok(found),
+        let Some(short_log) = ShortLog::find(disk, &broker.store)? else { return Ok(None) };
+        // A start that has accepted the log may have erased the mark of the restore before it was interrupted.
+        if is_slave || owner::is_restored(disk, &broker.store) || super::has_recorded_power_loss(&broker.store, disk)? {
+            return Ok(Some(short_log));
         }
+        let ShortLog { path, durable_end, .. } = short_log;
+        Err(Error::ShortCommitLog {
+            path,
+            durable_end,
+            broker: format!("{}/{}", broker.identity.name, broker.identity.id),
+        })
     }
 
     /// Prepares the store to recover as after a power failure, which also removes whatever points beyond the log.
@@ -99,10 +103,13 @@ impl ShortLog {
             "the end of the commit log is missing; its messages are lost unless another replica supplies them");
         super::record_power_loss(store, disk)?;
         let mut replay_start = PhysicalOffset(0);
+        let mut walks = Vec::new();
         for file in self.files.iter().rev() {
-            let records_end = file.restore_length(disk, store.commit_log_file_bytes);
+            let walk = disk.open_to_read(&file.path).and_then(|opened| walk_headers(opened.as_ref(), file.len));
+            let walk = walk.map_err(Error::io("read", &file.path))?;
             replay_start = PhysicalOffset(file.start.cast_signed());
-            if records_end.map_err(Error::io("extend", &file.path))? > 0 {
+            walks.push((file, walk));
+            if walk.records_end > 0 {
                 break;
             }
         }
@@ -112,7 +119,11 @@ impl ShortLog {
         let lowered = Checkpoint { extension, confirm_offset: old.confirm_offset, ..old.lowered_to(replay_start) };
         // Without this, recovery would take a message with a sector of zeros for a torn write.
         durable_offset::save(disk, &durable_offset::path(store), self.durable_end)?;
-        lowered.save(disk, &store.checkpoint())
+        lowered.save(disk, &store.checkpoint())?;
+        // This comes last, because a file of the full length may hide the loss.
+        walks.into_iter().try_for_each(|(file, walk)| {
+            file.restore_length(disk, walk, store.commit_log_file_bytes).map_err(Error::io("extend", &file.path))
+        })
     }
 }
 
@@ -131,22 +142,22 @@ impl LogFile {
         end > BLOCK_BYTES && inspect().unwrap_or(false)
     }
 
-    /// Extends a file that was cut short, and returns where its records end.
-    fn restore_length(&self, disk: &dyn Disk, len: u64) -> io::Result<u64> {
-        let file = disk.open(&self.path, OpenMode::Existing)?;
-        let Walk { records_end, has_partial_record } = walk_headers(file.as_ref(), self.len)?;
-        if self.len < len {
-            // No CRC covers the properties, so a record that was cut there would look intact.
-            if has_partial_record {
-                file.zero(records_end, self.len - records_end)?;
-                file.sync()?;
-            }
-            disk.open(&self.path, OpenMode::Create { len })?.sync()?;
+    /// Extends the file to `len` if it was cut short.
+    fn restore_length(&self, disk: &dyn Disk, walk: Walk, len: u64) -> io::Result<()> {
+        if self.len == len {
+            return Ok(());
         }
-        Ok(records_end)
+        // No CRC covers the properties, so a record that was cut there would look intact.
+        if walk.has_partial_record {
+            let file = disk.open(&self.path, OpenMode::Existing)?;
+            file.zero(walk.records_end, self.len - walk.records_end)?;
+            file.sync()?;
+        }
+        disk.open(&self.path, OpenMode::Create { len })?.sync()
     }
 }
 
+#[derive(Clone, Copy)]
 struct Walk {
     records_end: u64,
     /// Whether the file ends within the next record.

@@ -60,8 +60,7 @@ impl Store {
             if !replicates || self.written().0 > 0 || has_discarded_log {
                 return Ok(());
             }
-            let create = || disk.replace(&marker, &[], None).map_err(Error::io("create", &marker));
-            reserve::retry_with_reserve(disk, &options.store.reserve(), create)?;
+            reserve::replace_using_reserve(disk, &options.store, &marker, &[])?;
         }
         let limit = CopyLimit::LogBytes(small_log_bytes(self.shared.disk_status.disks().log));
         self.first_copy = if replicates { FirstCopy::Running { limit, master_end: None } } else { FirstCopy::Ending };

@@ -51,6 +51,7 @@ use super::view::View;
 use disk_shares::ShareState;
 use first_copy::FirstCopy;
 use maintenance::Maintenance;
+pub use open::StartingStore;
 use repair::RepairState;
 use retention::RetentionState;
 use role::Role;

@@ -36,6 +36,41 @@ use crate::replica::quarantine::{
 use crate::shared::Shared;
 use crate::timers::{TimerScheduler, invalidate_timer_log_if_stale};
 
+/// A recovered store whose `abort` file still shows how the previous run ended. Until [`StartingStore::finish`] replaces
+/// that file, another start reaches the same conclusions, so the owner can first save what follows from them.
+#[must_use = "the store accepts no appends before `finish`"]
+pub struct StartingStore {
+    store: Store,
+    has_crashed: bool,
+    uses_checksums: bool,
+}
+
+impl StartingStore {
+    /// Gives access to the store, to which nothing may be appended yet.
+    pub fn store(&mut self) -> &mut Store {
+        &mut self.store
+    }
+
+    /// Replaces the evidence of the previous run. Blocks on I/O.
+    ///
+    /// # Errors
+    /// The `abort` file cannot be written for another reason than a full disk.
+    pub fn finish(self, disk: &dyn Disk) -> Result<Store, Error> {
+        let Shared { options, log, .. } = &*self.store.shared;
+        if self.has_crashed {
+            match write_abort_file(options, disk, self.uses_checksums) {
+                // The old file still marks the store as running.
+                Err(error) if error.is_disk_full() => {}
+                result => result?,
+            }
+        }
+        if self.uses_checksums {
+            log.checksummed.tail.open(disk, options.store.abort())?;
+        }
+        Ok(self.store)
+    }
+}
+
 impl Store {
     /// Opens a store: locks its directory, checks which broker owns it, loads it and recovers from a crash if needed.
     /// The call blocks, possibly for a long time after a crash.
@@ -44,14 +79,32 @@ impl Store {
     /// The directory is locked or belongs to another broker, a file has a wrong length or is missing, or a file system
     /// call failed.
     pub fn open(options: Options, disk: Arc<dyn Disk>, now: Now, progress: &Progress) -> Result<Store, Error> {
+        Store::recover(options, &disk, now, progress)?.finish(disk.as_ref())
+    }
+
+    /// Like [`Store::open`], for an owner that has files of its own to correct after a loss.
+    ///
+    /// # Errors
+    /// As [`Store::open`].
+    pub fn recover(
+        options: Options,
+        disk: &Arc<dyn Disk>,
+        now: Now,
+        progress: &Progress,
+    ) -> Result<StartingStore, Error> {
         // If the disk is full, delete the reserve file, which holds back a little space for this case, and retry. The
         // retry is safe, because opening a store can be repeated after any failure.
         reserve::retry_with_reserve(disk.as_ref(), &options.store.reserve(), || {
-            Store::try_open(&options, &disk, now, progress)
+            Store::try_recover(&options, disk, now, progress)
         })
     }
 
-    fn try_open(options: &Options, disk: &Arc<dyn Disk>, now: Now, progress: &Progress) -> Result<Store, Error> {
+    fn try_recover(
+        options: &Options,
+        disk: &Arc<dyn Disk>,
+        now: Now,
+        progress: &Progress,
+    ) -> Result<StartingStore, Error> {
         progress.enter(Phase::Loading);
         let store_options = &options.store;
         // An operator can request a resync, in which the store starts empty and replicates from another broker.
@@ -81,29 +134,12 @@ impl Store {
         shared.checksummed_file.load(log, disk.as_ref(), &disk_state.checkpoint, disk_state.crashed)?;
         let uses_checksums = options.writes_checksums || !log.checksummed.is_empty();
         // The `abort` file exists while the broker runs, so that the next start can detect a crash.
-        let write_abort = || {
-            reserve::retry_with_reserve(disk.as_ref(), &store_options.reserve(), || {
-                write_abort_file(options, disk.as_ref(), uses_checksums)
-            })
-        };
         if !disk_state.crashed {
-            write_abort()?;
+            write_abort_file(options, disk.as_ref(), uses_checksums)?;
         }
         let target = RecoveryTarget { options, log, queues, index, deleted_topics, losses: &shared.losses };
         let recovered = execute(target, disk.as_ref(), &disk_state, progress, now.wall)?;
         shared.checksummed_file.truncate(log, disk.as_ref(), recovered.end, &recovered.checkpoint)?;
-        // A power loss is detected by comparing the boot id in the old `abort` file with the current one. Replace the
-        // file only after recovery, so that the next start still detects the power loss if this recovery fails.
-        if disk_state.crashed {
-            match write_abort() {
-                // Tolerate a full disk, because the old abort file still marks the store as running.
-                Err(error) if error.is_disk_full() => {}
-                result => result?,
-            }
-        }
-        if uses_checksums {
-            log.checksummed.tail.open(disk.as_ref(), store_options.abort())?;
-        }
         invalidate_timer_log_if_stale(store_options, queues, disk.as_ref(), recovered.end)?;
         report_earlier_quarantines(disk, &store_options.root, &shared.losses);
         let index_gaps = recovered.index_gaps.clone();
@@ -124,7 +160,7 @@ impl Store {
             let log_disk = store.commit_log_disk(space, store.written(), unshared);
             store.set_disk_space_limits(log_disk.limits(PendingWorkPolicy::Waits));
         }
-        Ok(store)
+        Ok(StartingStore { store, has_crashed: disk_state.crashed, uses_checksums })
     }
 
     fn new(

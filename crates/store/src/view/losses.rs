@@ -5,6 +5,7 @@ use mqcontainer_protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer_protocol::topic_name;
 
 use super::View;
+use crate::disk_space::reserve;
 use crate::error::{Error, ReadError};
 use crate::read_mode::ReadMode;
 
@@ -76,7 +77,10 @@ impl View {
     }
 
     /// Saves such a change now. Blocks on I/O.
-    pub fn save_losses(&self, disk: &dyn Disk) {
-        self.shared.losses.save_if_changed(disk);
+    ///
+    /// # Errors
+    /// The file cannot be written, even with the space of the store's reserve.
+    pub fn save_losses(&self, disk: &dyn Disk) -> Result<(), Error> {
+        reserve::retry_with_reserve(disk, &self.shared.options.store.reserve(), || self.shared.losses.save(disk))
     }
 }

@@ -46,7 +46,7 @@ pub struct Broker {
     requests: u64,
 }
 
-fn config(config_lines: &str) -> Arc<config::Broker> {
+pub fn config(config_lines: &str) -> Arc<config::Broker> {
     let index = if config_lines.contains("messageIndexEnable") { "" } else { "messageIndexEnable = false" };
     let text = format!(
         "[[broker]]\nbrokerName = \"b\"\nstorePathRootDir = \"/b\"\nmaxMessageSize = 4096\n{index}\n{config_lines}\n"

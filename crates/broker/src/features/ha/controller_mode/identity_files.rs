@@ -4,12 +4,12 @@
 
 use std::path::{Path, PathBuf};
 
-use mqcontainer_config::{Broker, ControllerMode};
+use mqcontainer_config::{Broker, ControllerMode, StoreOptions};
 use mqcontainer_env::Disk;
 use mqcontainer_protocol::headers::FieldValue;
 use mqcontainer_protocol::headers::incarnation::IdList;
 use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity, PhysicalOffset};
-use mqcontainer_store::{file_names, owner};
+use mqcontainer_store::{file_names, owner, replace_using_reserve};
 
 use crate::features::ha::state_error::StateFileError;
 
@@ -148,8 +148,7 @@ pub(crate) fn forget_starts_if_copied(
     tracing::warn!(broker = %config.log_label(), "this store was copied or restored; if the group has other replicas, \
          this one is not elected until it has caught up with a master or they are back");
     let content = History { incarnations: IdList::default(), ..history }.to_file_content();
-    disk.replace(&path, content.as_bytes(), None)
-        .map_err(|error| StateFileError::Io { path, reason: error.to_string() })
+    Ok(replace_using_reserve(disk, &config.store, &path, content.as_bytes())?)
 }
 
 /// Loads a replica's files and records this start, which `seed` distinguishes from others. Blocks on disk I/O.
@@ -173,7 +172,7 @@ pub(crate) fn load_state(
     if (may_have_lost_log || log_end.0 == 0) && disk.exists(&identity_path) {
         tracing::warn!(broker = %config.log_label(), "this replica may have lost acknowledged messages; its log is compared with those of the other replicas \
              before it can be elected");
-        disk.replace(&log_loss_path, b"", None).map_err(|error| io_error(&log_loss_path, error.to_string()))?;
+        replace_using_reserve(disk, &config.store, &log_loss_path, b"")?;
     }
     if let Some(dir) = identity_path.parent() {
         disk.create_dir(dir).map_err(|error| io_error(dir, error.to_string()))?;
@@ -185,19 +184,26 @@ pub(crate) fn load_state(
     };
     let identity = [identity_path, temp_identity_path].iter().find(|path| disk.exists(path)).map(read).transpose()?;
     let incarnation = seed.cast_signed();
-    let history = record_start(disk, &ReplicaFile::History.path(&config.store.root, mode), incarnation, log_end);
+    let history_path = ReplicaFile::History.path(&config.store.root, mode);
+    let history = record_start(disk, &config.store, &history_path, incarnation, log_end);
     Ok(SavedState { identity, suspects_log_loss: disk.exists(&log_loss_path), incarnation, history })
 }
 
 /// Adds a start to the history file, and returns the new history. A failure does not prevent the start, because a
 /// broker with a full disk must still serve its consumers.
-fn record_start(disk: &dyn Disk, path: &Path, incarnation: i64, log_end: PhysicalOffset) -> History {
+fn record_start(
+    disk: &dyn Disk,
+    store: &StoreOptions,
+    path: &Path,
+    incarnation: i64,
+    log_end: PhysicalOffset,
+) -> History {
     let mut history = History::read(disk, path);
     history.add_start(incarnation);
     // An empty log can continue with any group's messages.
     history.log_origin.take_if(|_| log_end.0 == 0);
-    if let Err(error) = disk.replace(path, history.to_file_content().as_bytes(), None) {
-        tracing::warn!(path = %path.display(), %error, "cannot record this start; after the next one, the replica must \
+    if let Err(error) = replace_using_reserve(disk, store, path, history.to_file_content().as_bytes()) {
+        tracing::warn!(%error, "cannot record this start; after the next one, the replica must \
              catch up with a master before it can be elected");
     }
     history

@@ -5,13 +5,13 @@
 
 use std::path::{Path, PathBuf};
 
-use mqcontainer_config::{Broker, Dledger, FlushDiskType};
+use mqcontainer_config::{Broker, Dledger, FlushDiskType, StoreOptions};
 use mqcontainer_env::Disk;
 use mqcontainer_protocol::raft::{MemberId, Membership, Term};
 use mqcontainer_raft::{HardState, SuspectedLogLoss};
 use mqcontainer_replication::epochs::Epochs;
-use mqcontainer_replication::resync::{is_log_discard_pending, read_raft_state};
-use mqcontainer_store::{file_names, owner};
+use mqcontainer_replication::resync::{is_log_discard_pending, raft_state_file, read_raft_state};
+use mqcontainer_store::{file_names, owner, replace_using_reserve};
 
 use crate::features::ha::state_error::StateFileError;
 
@@ -70,11 +70,12 @@ impl BootMarker {
     /// on disk first, because the new marker erases the evidence.
     ///
     /// # Errors
-    /// Returns [`StateFileError::Io`] if the file cannot be written.
-    pub fn save(self, disk: &dyn Disk) -> Result<(), StateFileError> {
-        let is_same = disk.read(&self.path).is_ok_and(|content| content == self.content);
-        let written = if is_same { Ok(()) } else { disk.replace(&self.path, &self.content, None) };
-        written.map_err(|error| StateFileError::Io { path: self.path, reason: error.to_string() })
+    /// Returns [`StateFileError::Write`] if the file cannot be written.
+    pub fn save(self, disk: &dyn Disk, store: &StoreOptions) -> Result<(), StateFileError> {
+        if !disk.read(&self.path).is_ok_and(|content| content == self.content) {
+            replace_using_reserve(disk, store, &self.path, &self.content)?;
+        }
+        Ok(())
     }
 }
 
@@ -82,7 +83,7 @@ impl BootMarker {
 /// before the store is opened, which removes the evidence.
 ///
 /// # Errors
-/// Returns [`StateFileError::Io`] if the file cannot be written.
+/// Returns [`StateFileError::Write`] if the file cannot be written.
 pub fn suspect_loss_if_copied(disk: &dyn Disk, path: &Path, config: &Broker) -> Result<(), StateFileError> {
     let Some(mut hard_state) = read_raft_state(disk, path).filter(|_| owner::is_copy(disk, &config.store)) else {
         return Ok(());
@@ -90,8 +91,7 @@ pub fn suspect_loss_if_copied(disk: &dyn Disk, path: &Path, config: &Broker) -> 
     tracing::warn!(path = %config.store.root.display(), "this store was copied or restored, and may lack acknowledged messages; until the member has caught up, its vote \
          counts only in a unanimous election");
     hard_state.suspect_loss_of_any_data();
-    let written = disk.replace(path, hard_state.to_file().as_bytes(), None);
-    written.map_err(|error| StateFileError::Io { path: path.to_owned(), reason: error.to_string() })
+    Ok(replace_using_reserve(disk, &config.store, path, hard_state.to_file().as_bytes())?)
 }
 
 /// Discards the log of a member that cannot catch up, because its group has deleted the records that it needs next.
@@ -118,7 +118,7 @@ pub fn discard_log_if_pending(disk: &dyn Disk, path: &Path, config: &Broker) -> 
     disk.remove(&epochs.with_added_extension("bak")).and_then(|()| disk.remove(&epochs)).map_err(io_error)
 }
 
-/// Loads the member's Raft state (term, vote and membership) from `path`. `epochs` are the epochs of its log, and
+/// Loads the member's Raft state (term, vote and membership). `epochs` are the epochs of its log, and
 /// `suspected_loss` describes acknowledged data that it may have lost.
 ///
 /// If the store has no such file, its epochs are assumed to come from master-slave mode, and the member starts with a
@@ -129,11 +129,11 @@ pub fn discard_log_if_pending(disk: &dyn Disk, path: &Path, config: &Broker) -> 
 /// Returns a [`StateFileError`] if the file is corrupt or cannot be read or written.
 pub fn open_raft_state(
     disk: &dyn Disk,
-    path: &Path,
-    config: &Dledger,
+    (broker, config): (&Broker, &Dledger),
     epochs: &Epochs,
     suspected_loss: Option<SuspectedLogLoss>,
 ) -> Result<HardState, StateFileError> {
+    let path = &raft_state_file(broker);
     let io_error = |error: std::io::Error| StateFileError::Io { path: path.to_owned(), reason: error.to_string() };
     let saved = match disk.exists(path) {
         false => None,
@@ -160,7 +160,7 @@ pub fn open_raft_state(
         hard_state.suspected_log_loss = suspected_loss;
     }
     if saved.as_ref() != Some(&hard_state) {
-        disk.replace(path, hard_state.to_file().as_bytes(), None).map_err(io_error)?;
+        replace_using_reserve(disk, &broker.store, path, hard_state.to_file().as_bytes())?;
     }
     Ok(hard_state)
 }
