@@ -61,6 +61,16 @@ impl Application<'_> {
         until("the offset is committed", async || commit().await.is_ok()).await;
     }
 
+    /// Waits until the replica at `address` has the group's offset.
+    pub async fn await_commit(&self, address: &str) {
+        let entry = format!(r#""t@g":{{"0":{COMMITTED_OFFSET}}}"#);
+        until("the replica has the offset", async || {
+            let table = self.client.call(address, command(request::GET_ALL_CONSUMER_OFFSET, &[])).await;
+            table.is_ok_and(|table| String::from_utf8_lossy(&table.body.to_bytes()).contains(&entry))
+        })
+        .await;
+    }
+
     /// Sends a message with a timer and one with a delay level, which are both due in ten seconds.
     pub async fn schedule(&self) {
         self.call_until_success(|| message("timer", "TIMER_DELAY_SEC\u{1}10\u{2}")).await;
@@ -73,6 +83,12 @@ impl Application<'_> {
         let mut offset = committed_offset(self.client, &master).await?;
         if offset > COMMITTED_OFFSET {
             return Err(Failure::Skips(format!("it starts at {offset}")));
+        }
+        // A group without an offset is told 0 only while its queue still has the first message.
+        if offset == 0 {
+            return Err(Failure::Skips(
+                "it has lost its offset, and would start at the end of an older queue".to_owned(),
+            ));
         }
         let mut missing = BTreeSet::from(["timer".to_owned(), "delayed".to_owned()]);
         missing.extend((COMMITTED_OFFSET..MESSAGE_COUNT).map(|number| number.to_string()));

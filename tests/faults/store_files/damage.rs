@@ -10,6 +10,8 @@ use crate::support::paths;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Damage {
     Deleted,
+    /// A table is deleted together with its `.bak` file, as the error for an unreadable one permits.
+    DeletedWithBackup,
     Truncated,
     Unreadable,
 }
@@ -26,7 +28,10 @@ impl Case {
     /// Returns each kind of damage for each path of `docs/reference/files.md`.
     pub fn all() -> Vec<Case> {
         let kinds = [Damage::Deleted, Damage::Truncated, Damage::Unreadable];
-        documented_paths().iter().flat_map(|path| kinds.map(|damage| Case { path: path.clone(), damage })).collect()
+        let paths = documented_paths();
+        let tables = paths.iter().filter(|path| path.starts_with("config/") && path.ends_with(".json"));
+        let of_tables = tables.map(|path| Case { path: path.clone(), damage: Damage::DeletedWithBackup });
+        paths.iter().flat_map(|path| kinds.map(|damage| Case { path: path.clone(), damage })).chain(of_tables).collect()
     }
 
     /// Whether the case can affect the other brokers of its container.
@@ -46,6 +51,10 @@ impl Case {
         match self.damage {
             Damage::Deleted if path.is_dir() => fs::remove_dir_all(&path).unwrap(),
             Damage::Deleted => fs::remove_file(&path).unwrap(),
+            Damage::DeletedWithBackup => {
+                fs::remove_file(&path).unwrap();
+                let _had_none = fs::remove_file(path.with_added_extension("bak"));
+            }
             Damage::Truncated => truncate(&path),
             Damage::Unreadable => fs::set_permissions(&path, Permissions::from_mode(0o300)).unwrap(),
         }
