@@ -36,6 +36,7 @@ use crate::features::ha::replication::divergence::DivergenceDetector;
 use crate::features::ha::replication::links::ReplicationLinks;
 use crate::features::ha::replication::queue_ends::QueueEndsFetcher;
 use crate::features::ha::replication::slaves_ahead::SlavesAhead;
+use crate::features::ha::slave_sync::Refusals;
 use crate::features::ha::term_state::TermStateTransfer;
 use crate::features::lite::Lite;
 use crate::features::pop::PopState;
@@ -191,6 +192,7 @@ impl Core {
             catch_up: CatchUp::default(),
             queue_ends_fetcher: QueueEndsFetcher::default(),
             condition: ConditionState::default(),
+            refused_tables: Refusals::default(),
             repair: Repair::new(loaded.slaves.ids.len()),
             next_offsets_record_at: time.steady,
             metadata_replay: None,
@@ -286,7 +288,7 @@ impl Core {
             Event::TermStateRead(read) => self.on_term_state_read(read, actions),
             Event::MetadataReplayRead(chunk) => self.on_metadata_replay_read(*chunk),
             Event::MetadataRecordsDispatched(records) => self.on_metadata_records_dispatched(&records, actions),
-            Event::MetadataFileSaved { file, result } => self.metadata_files().on_persisted(file, result, actions),
+            Event::MetadataFileSaved { file, result } => self.on_table_saved(file, result, actions),
             Event::ConfigWritten { result } => responses.config_file.on_written(result, actions),
             Event::Replication(link_event) => self.on_replication(now, link_event, actions),
             Event::EpochsSaved { result } => self.on_epochs_saved(result),

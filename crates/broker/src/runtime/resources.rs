@@ -22,6 +22,7 @@ use crate::features::ha::controller_mode::{Replica, ReplicaStatus};
 use crate::features::ha::dledger::RaftStatus;
 use crate::features::ha::member_group::{Members, OnlineStatus};
 use crate::features::ha::replication::catch_up::CatchUpStatus;
+use crate::features::ha::slave_sync::Refusals;
 use crate::features::ha::upstream::MasterAddresses;
 use crate::messages::action::RegistrationInfo;
 use crate::runtime::actor::{LocalLinks, TaskResult};
@@ -127,6 +128,7 @@ pub(crate) struct StatusSenders {
     pub(crate) is_diverged: watch::Sender<bool>,
     /// Whether this slave is the acting master, or is still finishing deliveries that it began in that role.
     pub(crate) is_acting_master: watch::Sender<bool>,
+    pub(crate) refused_tables: watch::Sender<Refusals>,
     /// Whether the broker is online or pre-online (still catching up with its group).
     pub(crate) online: watch::Sender<OnlineStatus>,
     pub(crate) raft: watch::Sender<Option<RaftStatus>>,
@@ -143,6 +145,7 @@ impl StatusSenders {
             is_following: watch::Sender::new(false),
             is_diverged: watch::Sender::new(false),
             is_acting_master: watch::Sender::new(false),
+            refused_tables: watch::Sender::new(core.ha.refused_tables),
             online: watch::Sender::new(core.ha.online_status()),
             raft: watch::Sender::new(core.ha.raft_status()),
             controller_mode: watch::Sender::new(core.ha.controller_replica().map(Replica::status)),

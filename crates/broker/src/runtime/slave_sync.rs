@@ -21,7 +21,7 @@ use mqcontainer_replication::sender::LogState;
 use tokio::sync::watch;
 
 use crate::MasterAddresses;
-use crate::features::ha::slave_sync::plan::{FetchedTable, Outcome, SyncPlan};
+use crate::features::ha::slave_sync::plan::{FetchedTable, Outcome, Refusals, SyncPlan};
 use crate::features::ha::slave_sync::watch::{LONG_POLL_TIMEOUT, SLAVE_READS_FIELD, sends_modes_with_groups};
 use crate::messages::event::Event;
 use crate::runtime::actor::{ActorResources, TaskResult};
@@ -51,6 +51,7 @@ pub(crate) struct SlaveSyncTask {
     log: watch::Receiver<LogState>,
     /// Whether the slave is the acting master.
     is_acting_master: watch::Receiver<bool>,
+    refused_tables: watch::Receiver<Refusals>,
     /// The address of the master whose ACL users and policies this slave has replicated. The field is `None` if the
     /// slave need not wait for them before it sends a watch.
     users_synced_with: Option<watch::Receiver<Option<String>>>,
@@ -81,6 +82,7 @@ impl SlaveSyncTask {
             master_addresses: resources.replication.upstream.subscribe(),
             log: resources.replication.log_state.subscribe(),
             is_acting_master: resources.status.is_acting_master.subscribe(),
+            refused_tables: resources.status.refused_tables.subscribe(),
             users_synced_with,
             polls_request_modes: watch::Sender::new(true),
             actor_mailbox: resources.task_result_sender.clone(),
@@ -203,11 +205,13 @@ impl SlaveSyncTask {
         let (mut is_acting_master, mut has_unsaved_tables, mut has_awaited_users) =
             (self.is_acting_master.clone(), false, false);
         is_acting_master.mark_unchanged();
+        let mut refused_tables = self.refused_tables.clone();
         loop {
             if log.wait_for(|log| is_log_replicating(log, contacts_at_failure)).await.is_err() {
                 return;
             }
             let now = self.clock.monotonic();
+            plan.on_refusals(now, *refused_tables.borrow_and_update());
             let Some((table, request)) = plan.next_request(now) else {
                 if watch.is_none() {
                     // Save the tables first. The watch request tells the master that the slave has them, and the master
@@ -237,6 +241,7 @@ impl SlaveSyncTask {
                     Ok(()) = is_acting_master.changed() => if !*is_acting_master.borrow() {
                         plan.on_stopped_acting(self.clock.monotonic());
                     },
+                    Ok(()) = refused_tables.changed() => {}
                     () = tokio::time::sleep(next_due.saturating_sub(now)) => {}
                 }
                 continue;

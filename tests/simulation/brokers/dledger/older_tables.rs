@@ -18,8 +18,6 @@ use crate::disk::Crash;
 
 /// Number of seeds that run by default.
 const SEEDS: u64 = 8;
-/// A member refuses a fetched table that a change in the log has overtaken, and fetches the next one after this time.
-const TABLE_POLL_MILLIS: i64 = 60_000;
 
 impl ReplicaGroup for World {
     fn now(&self) -> i64 {
@@ -82,8 +80,7 @@ fn run(seed: u64) -> Result<u64, String> {
     let mut workload = OlderTables::new(seed);
     workload.winner = Winner::FirstOffer;
     let mut outcome = Err("the logs did not converge".to_owned());
-    let deadline = FAULTS_MILLIS + HEAL_MILLIS + TABLE_POLL_MILLIS;
-    for step_at in (1..=deadline / STEP_MILLIS).map(|step| step * STEP_MILLIS) {
+    for step_at in (1..=(FAULTS_MILLIS + HEAL_MILLIS) / STEP_MILLIS).map(|step| step * STEP_MILLIS) {
         while let Some(next) = world.event_queue.first_entry().filter(|next| next.key().0 <= step_at) {
             world.now = next.key().0;
             let event = next.remove();

@@ -37,11 +37,12 @@ impl TableSync {
             self.0 = None;
             return Ok(());
         };
-        let is_saving = machine.core.is_persisting_tables();
+        let (is_saving, refusals) = (machine.core.is_persisting_tables(), machine.core.ha.refused_tables);
         let id = machine.log_state().controller_mode.map_or(machine.core.context.identity.id, |state| state.id);
         self.0.take_if(|session| (session.incarnation, session.master) != (incarnation, master));
         let session =
             self.0.get_or_insert_with(|| Session { incarnation, master, plan: SyncPlan::new(id, now), request: None });
+        session.plan.on_refusals(now, refusals);
         let is_over = |request: &mut Request| request.slot.borrow().is_some() || group.now() >= request.deadline;
         if let Some(Request { table, slot, .. }) = session.request.take_if(is_over) {
             let Some(table) = table else {

@@ -12,7 +12,6 @@ use mqcontainer_protocol::ids::millis;
 use mqcontainer_protocol::topic_name;
 
 use crate::engine::core::Core;
-use crate::features::ha::slave_sync::FetchedTable;
 use crate::handlers::ha::acting_master::{clamp_offsets_after_power_loss, resume_delays};
 use crate::messages::action::{Action, AfterCall};
 use crate::tables::metadata::persistence::MetadataFile;
@@ -105,37 +104,32 @@ impl Core {
         Ok(())
     }
 
-    /// Notes that this slave is about to adopt a table of its master.
-    pub(super) fn note_fetched_table(&mut self, fetched: &FetchedTable) {
-        let file = match fetched {
-            FetchedTable::Topics(_) => MetadataFile::Topics,
-            FetchedTable::Groups(_) => MetadataFile::Groups,
-            _ if self.ha.group.is_acting_master() => return,
-            FetchedTable::ConsumerOffsets(offsets) if self.consumer_state.offsets.is_ahead_in_log_of(offsets) => return,
-            FetchedTable::ConsumerOffsets(_) => MetadataFile::offsets(&self.context.config.store),
-            FetchedTable::DelayOffsets(_) => MetadataFile::DelayOffsets,
-            FetchedTable::RequestModes(_) => return,
-        };
+    /// Notes that this replica has adopted or merged another replica's table.
+    pub(super) fn on_table_recovered(&mut self, file: MetadataFile) {
         if self.ha.condition.lost_tables.contains(&file) {
-            self.on_table_recovered(file);
+            tracing::info!(broker = %self.context.label, file = file.file_name(), "fetched a lost file from another replica");
+            self.end_table_loss(file);
         }
-    }
-
-    fn on_table_recovered(&mut self, file: MetadataFile) {
-        tracing::info!(broker = %self.context.label, file = file.file_name(), "fetched a lost file from another replica");
-        self.end_table_loss(file);
     }
 
     fn end_table_loss(&mut self, file: MetadataFile) {
         self.ha.condition.lost_tables.remove(&file);
+        self.ha.condition.unsaved_tables.insert(file);
         self.responses.metadata_writes.request_write(file);
-        self.record_lost_tables();
+    }
+
+    /// Handles the result of writing a metadata file.
+    pub(crate) fn on_table_saved(&mut self, file: MetadataFile, result: Result<(), String>, actions: &mut Vec<Action>) {
+        self.metadata_files().on_persisted(file, result, actions);
+        if !self.responses.metadata_writes.has_requested_write(file) && self.ha.condition.unsaved_tables.remove(&file) {
+            self.record_lost_tables();
+        }
     }
 
     /// Makes the store remember the lost tables, because their files are soon rewritten and then look intact.
     pub(crate) fn record_lost_tables(&self) {
-        let names = self.ha.condition.lost_tables.iter().map(|file| file.file_name().to_owned());
-        self.context.view.set_lost_tables(names.collect());
+        let files = self.ha.condition.lost_tables.union(&self.ha.condition.unsaved_tables);
+        self.context.view.set_lost_tables(files.map(|file| file.file_name().to_owned()).collect());
     }
 }
 

@@ -7,7 +7,7 @@ use mqcontainer_protocol::ids::Millis;
 
 use crate::engine::core::Core;
 use crate::features::ha::HaState;
-use crate::features::ha::slave_sync::FetchedTable;
+use crate::features::ha::slave_sync::{FetchedTable, Table};
 use crate::messages::action::Action;
 use crate::tables::metadata::Metadata;
 use crate::tables::metadata::groups::GroupsFile;
@@ -30,50 +30,70 @@ impl Core {
         if !self.context.is_slave() {
             return;
         }
-        self.note_fetched_table(&fetched);
-        match fetched {
+        let offsets_file = MetadataFile::offsets(&self.context.config.store);
+        let (table, file, is_adopted) = match fetched {
             FetchedTable::Topics(mut table) => {
-                self.adopt_topics(now, &mut table, differences, actions);
+                let is_adopted = self.adopt_topics(now, &mut table, differences, actions);
                 run_or_offload_drop(Computation::new(table.topic_config_table.len(), move || drop(table)), actions);
+                (Table::Topics, MetadataFile::Topics, is_adopted)
             }
             FetchedTable::Groups(mut table) => {
-                self.adopt_groups(&mut table, differences);
+                let is_adopted = self.adopt_groups(&mut table, differences);
                 run_or_offload_drop(
                     Computation::new(table.subscription_group_table.len(), move || drop(table)),
                     actions,
                 );
+                (Table::Groups, MetadataFile::Groups, is_adopted)
             }
             FetchedTable::RequestModes(table) => {
-                run_or_offload_drop(self.metadata.groups.adopt_request_modes(table), actions)
+                return run_or_offload_drop(self.metadata.groups.adopt_request_modes(table), actions);
             }
             // The consumer and delay offsets of a slave that acts as master are ahead of the master's. The master
             // fetches them when it returns, before it goes online.
-            FetchedTable::ConsumerOffsets(_) | FetchedTable::DelayOffsets(_) if self.ha.group.is_acting_master() => {}
+            FetchedTable::ConsumerOffsets(_) | FetchedTable::DelayOffsets(_) if self.ha.group.is_acting_master() => {
+                return;
+            }
             FetchedTable::ConsumerOffsets(offsets) => {
                 // If the master has reset or rewound an offset since the last sync, save the offsets at once. Otherwise
                 // a crash would restore the old file, and undo the reset if this broker then became the master.
                 if self.consumer_state.offsets.is_missing_rewinds_from(&offsets) {
-                    self.responses.metadata_writes.request_write(MetadataFile::offsets(&self.context.config.store));
+                    self.responses.metadata_writes.request_write(offsets_file);
                 }
+                let is_adopted = !self.consumer_state.offsets.is_ahead_in_log_of(&offsets);
                 run_or_offload_drop(self.consumer_state.offsets.sync_from_master(*offsets), actions);
+                (Table::ConsumerOffsets, offsets_file, is_adopted)
             }
-            // This broker is still delivering delayed messages itself, so it keeps its own delay offsets.
-            FetchedTable::DelayOffsets(_) if !self.schedule.delays.is_idle() => {}
             FetchedTable::DelayOffsets(content) => {
-                if let Err(error) = self.schedule.delays.adopt_offsets(&content) {
-                    tracing::warn!(broker = %self.context.label, %error, "cannot parse the master's delay offsets; keeping the local ones");
-                }
+                (Table::DelayOffsets, MetadataFile::DelayOffsets, self.adopt_delay_offsets(&content))
             }
+        };
+        if is_adopted {
+            self.on_table_recovered(file);
+        } else if matches!(table, Table::Topics | Table::Groups) || self.ha.condition.lost_tables.contains(&file) {
+            self.ha.refused_tables.add(table);
         }
     }
 
+    /// Returns whether the offsets were adopted.
+    fn adopt_delay_offsets(&mut self, content: &[u8]) -> bool {
+        // While this broker is still delivering delayed messages itself, it keeps its own offsets.
+        if !self.schedule.delays.is_idle() {
+            return false;
+        }
+        let adopted = self.schedule.delays.adopt_offsets(content).inspect_err(|error| {
+            tracing::warn!(broker = %self.context.label, %error, "cannot parse the master's delay offsets; keeping the local ones");
+        });
+        adopted.is_ok()
+    }
+
+    /// Returns whether the table was adopted.
     fn adopt_topics(
         &mut self,
         now: Millis,
         table: &mut TopicsFile,
         differences: Option<Differences>,
         actions: &mut Vec<Action>,
-    ) {
+    ) -> bool {
         // A table's state version is a commit log offset in DLedger mode, and the master epoch in Controller mode.
         let state_version = table.data_version.state_version;
         let has_records = table.change_records.is_some();
@@ -83,7 +103,7 @@ impl Core {
             if has_records {
                 self.metadata.topics.find_entries_ahead_of(table, differences);
             }
-            return;
+            return false;
         }
         let may_be_missed = master_may_have_missed_topics(&self.metadata, &self.ha, state_version);
         let position_limit = self.ha.adopted_position_limit(&self.context, self.metadata.topics.committed_position());
@@ -94,7 +114,8 @@ impl Core {
         self.warn_about_lost_entries(MetadataFile::Topics, &adoption.kept);
         // In DLedger mode, a deleted topic's queues are removed when its tombstone is dispatched, not here.
         if self.ha.dledger_member().is_some() {
-            return self.metadata.uncommitted.record_copied_from_leader(MetadataFile::Topics);
+            self.metadata.uncommitted.record_copied_from_leader(MetadataFile::Topics);
+            return true;
         }
         for topic in adoption.deleted {
             if has_records {
@@ -112,16 +133,18 @@ impl Core {
                 self.purge_topic(now, topic, actions);
             }
         }
+        true
     }
 
-    fn adopt_groups(&mut self, table: &mut GroupsFile, differences: Option<Differences>) {
+    /// Returns whether the table was adopted.
+    fn adopt_groups(&mut self, table: &mut GroupsFile, differences: Option<Differences>) -> bool {
         let has_records = table.change_records.is_some();
         self.metadata.next_offer_at = has_records.then_some(self.context.time.steady);
         if !self.ha.may_adopt_table(table.data_version.state_version, self.metadata.groups.committed_position()) {
             if has_records {
                 self.metadata.groups.find_entries_ahead_of(table, differences);
             }
-            return;
+            return false;
         }
         self.metadata.uncommitted.record_copied_from_leader(MetadataFile::Groups);
         // Older releases put no epoch into the group table's version, so it does not order the tables of elected masters.
@@ -136,6 +159,7 @@ impl Core {
             tracing::info!(broker = %self.context.label, %group, "group deleted, as on the master");
             self.clear_group_state(&group);
         }
+        true
     }
 
     fn warn_about_lost_entries(&self, file: MetadataFile, kept: &[Arc<str>]) {

@@ -25,6 +25,8 @@ pub(crate) struct ConditionState {
     pub(crate) lost_tables: BTreeSet<MetadataFile>,
     /// Those that this master is fetching.
     pub(crate) requested_tables: BTreeSet<MetadataFile>,
+    /// The files whose content has arrived, but is not on disk yet. The next start would still have to fetch it.
+    pub(crate) unsaved_tables: BTreeSet<MetadataFile>,
     /// The start of the log when this replica was last a slave.
     pub(crate) log_start_as_slave: PhysicalOffset,
     /// Since when this master has lacked files that it has deleted itself.

@@ -69,6 +69,8 @@ pub struct HaState {
     pub(crate) term_state: term_state::TermStateTransfer,
     /// What this replica has lost, and what the others have.
     pub(crate) condition: condition::ConditionState,
+    /// The fetched tables that this replica has refused, which the slave sync fetches again.
+    pub refused_tables: slave_sync::Refusals,
     /// Repairs and verifies the commit log.
     pub(crate) repair: Repair,
     /// When the leader of a DLedger group may append the next consumer offset record.

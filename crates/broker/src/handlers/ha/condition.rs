@@ -158,14 +158,17 @@ impl HaState {
         self.condition.lost_tables.iter().any(|file| !matches!(file, MetadataFile::Topics | MetadataFile::Groups))
     }
 
-    /// Rejects the requests to which an incomplete master would give a wrong answer.
+    /// Rejects the requests to which an incomplete replica would give a wrong answer.
     pub(crate) fn check_complete(&self, context: &BrokerContext, code: i32, needs: Requirement) -> Result<(), Error> {
         let needs_tables = || match code {
             request::GET_ALL_CONSUMER_OFFSET | request::GET_ALL_DELAY_OFFSET => self.has_lost_offsets(),
             _ => matches!(needs, Requirement::Read | Requirement::Lock | Requirement::Position | Requirement::Rewind),
         };
         let needs_old_messages = needs == Requirement::Rewind || code == request::SEARCH_OFFSET_BY_TIMESTAMP;
-        if self.awaits_tables(context) && needs_tables() {
+        // A slave would tell a consumer that its group has no offset, and the consumer would skip its backlog.
+        let lacks_position = matches!(needs, Requirement::Lock | Requirement::Position)
+            && self.condition.lost_tables.iter().any(|file| file.holds_offsets());
+        if lacks_position || self.awaits_tables(context) && needs_tables() {
             Err(incomplete_error(Lack::Tables))
         } else if needs_old_messages && context.view.awaits_old_messages() {
             Err(incomplete_error(Lack::OldMessages))

@@ -53,6 +53,10 @@ impl ActorHost {
         let is_acting_master = ha.group.is_acting_master()
             || *self.resources.status.is_acting_master.borrow() && !schedule.delays.is_idle();
         publish_flag(&self.resources.status.is_acting_master, is_acting_master);
+        let refused_tables = &self.resources.status.refused_tables;
+        if *refused_tables.borrow() != ha.refused_tables {
+            refused_tables.send_replace(ha.refused_tables);
+        }
         let state = machine.log_state();
         if state != self.published_log_state {
             self.published_log_state = state.clone();

@@ -13,8 +13,10 @@ use smallvec::smallvec;
 use super::metadata_record::MetadataChange;
 use crate::FetchedTable;
 use crate::basics::internal_messages::system_message;
+use crate::features::ha::slave_sync::{Refusals, Table};
 use crate::messages::event::Event;
 use crate::tables::metadata::groups::GroupEntry;
+use crate::tables::metadata::persistence::MetadataFile;
 use crate::tables::metadata::table::Table as _;
 use crate::testing::TestBroker;
 use crate::testing::messages::{bodies, send, update_topic};
@@ -197,4 +199,20 @@ fn a_follower_keeps_nothing_of_a_deleted_group() {
     follower.commit();
     assert_eq!(follower.broker.remembers_of("a"), [false; 3]);
     assert_eq!(follower.broker.remembers_of("b"), [true; 3]);
+}
+
+#[test]
+fn a_refused_table_is_still_lost_and_is_fetched_again() {
+    let (leader, mut follower) = (Member::new(), Member::new());
+    follower.receive("b", 1);
+    follower.commit();
+    let lost = [MetadataFile::Topics, MetadataFile::Groups];
+    follower.broker.machine.core.ha.condition.lost_tables.extend(lost);
+
+    follower.fetch_tables_from(&leader);
+    let ha = &follower.broker.machine.core.ha;
+    assert_eq!(ha.condition.lost_tables, lost.into());
+    let mut expected = Refusals::default();
+    [Table::Topics, Table::Groups].into_iter().for_each(|table| expected.add(table));
+    assert_eq!(ha.refused_tables, expected);
 }

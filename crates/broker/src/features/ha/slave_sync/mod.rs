@@ -22,7 +22,7 @@
 //! In a DLedger group, a change of a topic or group is a record in the log (`handlers/ha/dledger/metadata.rs`). A
 //! member that has found its leader fetches the tables once, to get the entries that have no record in its log. The
 //! member adopts a fetched table only if that table is at least as new as its own, judged by the log offset of each
-//! table's last committed change.
+//! table's last committed change. Otherwise it fetches the table again.
 //!
 //! Invariants:
 //! - A slave creates no topic or group itself, so each of its entries is a copy of a master's entry.
@@ -38,4 +38,4 @@ pub(crate) mod plan;
 mod tests;
 pub(crate) mod watch;
 
-pub use plan::{FetchedTable, Outcome, SyncPlan, Table};
+pub use plan::{FetchedTable, Outcome, Refusals, SyncPlan, Table};

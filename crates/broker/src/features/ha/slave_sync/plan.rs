@@ -59,6 +59,16 @@ impl Table {
     pub(super) const ALL: [Table; 4] = [Table::Topics, Table::Groups, Table::ConsumerOffsets, Table::DelayOffsets];
 }
 
+/// How often a replica has refused each fetched table, as a DLedger member does if a record in its log has overtaken it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Refusals([u64; Table::ALL.len()]);
+
+impl Refusals {
+    pub(crate) fn add(&mut self, table: Table) {
+        self.0[table as usize] += 1;
+    }
+}
+
 /// A complete table fetched from the master.
 #[derive(Debug)]
 pub enum FetchedTable {
@@ -101,6 +111,8 @@ pub struct SyncPlan {
     /// The consumer offsets that came with the last response to a watch, until any table is fetched.
     attached_offsets: Option<Command>,
     attached_at: Duration,
+    /// The refusals that the schedule already takes into account.
+    refusals: Refusals,
 }
 
 #[derive(Debug, Default)]
@@ -110,6 +122,8 @@ struct TableProgress {
     /// When the table was last fetched.
     fetched_at: Duration,
     last_fetch_bytes: usize,
+    /// The earliest time at which a refused table is fetched again.
+    refetch_at: Duration,
     /// The number of consecutive failed fetches.
     failures: u32,
     /// The version that was fetched last, for tables that are fetched in pages.
@@ -158,6 +172,7 @@ impl SyncPlan {
             is_watch_latest: false,
             attached_offsets: None,
             attached_at: now,
+            refusals: Refusals::default(),
         }
     }
 
@@ -227,6 +242,19 @@ impl SyncPlan {
         for table in [Table::ConsumerOffsets, Table::DelayOffsets] {
             if let Some(progress) = self.progress.get_mut(&table) {
                 progress.due = now;
+            }
+        }
+    }
+
+    /// Makes each table due that the replica has refused since the last call. A table that is refused again and again is
+    /// only polled.
+    pub fn on_refusals(&mut self, now: Duration, refusals: Refusals) {
+        let known = std::mem::replace(&mut self.refusals, refusals);
+        for (table, progress) in &mut self.progress {
+            if refusals.0[*table as usize] != known.0[*table as usize] {
+                progress.version = None;
+                progress.due = progress.due.min(now.max(progress.refetch_at));
+                progress.refetch_at = now.max(progress.due) + poll_interval(progress.last_fetch_bytes);
             }
         }
     }

@@ -7,6 +7,7 @@
 mod admin_changes;
 mod attached_offsets;
 mod incomplete_tables;
+mod lost_tables;
 mod older_tables;
 
 use std::time::Duration;
