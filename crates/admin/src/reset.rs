@@ -18,6 +18,7 @@ use serde::Serialize;
 
 use super::client::{command, concurrently, decode_body, try_concurrently};
 use super::error::{none_if_rejected_with, split_off_errors};
+use super::lag::LITE_BIND_TOPIC;
 use super::{AdminClient, Broker, Error, Java5Feature, Partial, Position, ReadRange, Scope};
 
 /// The change of a group's consumer offset in one queue.
@@ -39,7 +40,8 @@ pub struct OffsetChange {
 #[derive(Clone, Copy, Debug)]
 enum Target {
     AllQueues(Position),
-    OneQueue { queue: i32, offset: i64 },
+    /// Each step moves one queue to its planned offset.
+    Planned,
 }
 
 /// A reset that has not been executed yet.
@@ -193,6 +195,38 @@ impl AdminClient {
         Ok(Partial { value: ResetPlan { group: group.to_owned(), target, broadcast_consumers, steps }, errors })
     }
 
+    /// Like [`AdminClient::plan_reset`], but omits every queue in which the group has not passed `position`. The plan
+    /// therefore skips no message, and may be empty.
+    #[doc(hidden)]
+    pub async fn plan_rewind(
+        &self,
+        group: &str,
+        topic: Option<&str>,
+        position: Position,
+    ) -> Result<Partial<ResetPlan>, Error> {
+        let Partial { value: plan, errors } = self.plan_reset(group, topic, position).await?;
+        let refuse = |reason: &str| {
+            Err(Error::Invalid(format!(
+                "group {group} {reason}, so a reset cannot be limited to a rewind. An ordinary reset skips nothing if \
+                 its time is before the oldest message that the group has not consumed"
+            )))
+        };
+        if plan.is_broadcasting() {
+            return refuse("broadcasts, and its consumers keep their own offsets");
+        }
+        for broker in BTreeSet::from_iter(plan.steps.iter().map(|(broker, _, _)| broker)) {
+            if self.group_config(broker, group).await?.is_some_and(|it| it.attributes.contains_key(LITE_BIND_TOPIC)) {
+                return refuse("consumes lite topics, which can only be reset together");
+            }
+        }
+        let mut steps = Vec::new();
+        for (broker, topic, changes) in plan.steps {
+            let rewinds = changes.into_iter().filter(|change| change.to < change.from);
+            steps.extend(rewinds.map(|change| (broker.clone(), topic.clone(), vec![change])));
+        }
+        Ok(Partial { value: ResetPlan { target: Target::Planned, steps, ..plan }, errors })
+    }
+
     /// Plans to move a group to `offset` in one queue. `broker` may be omitted if only one has the topic.
     #[doc(hidden)]
     pub async fn plan_queue_reset(
@@ -223,7 +257,7 @@ impl AdminClient {
         }
         Ok(ResetPlan {
             group: group.to_owned(),
-            target: Target::OneQueue { queue, offset },
+            target: Target::Planned,
             broadcast_consumers: master
                 .broadcast_consumers()
                 .map(|count| (broker.clone(), count))
@@ -305,11 +339,12 @@ impl AdminClient {
             timestamp: Millis(-1),
             is_force: true,
         };
+        let (queue, offset) = planned.first().map_or((0, 0), |change| (change.queue, change.to));
         match plan.target {
             Target::AllQueues(Position::First) => header.timestamp = Millis(0),
             Target::AllQueues(Position::Last) => {}
             Target::AllQueues(Position::Time(time)) => header.timestamp = time.max(Millis(0)),
-            Target::OneQueue { queue, offset } => {
+            Target::Planned => {
                 header.queue_id = Some(QueueId(queue));
                 header.offset = Some(QueueOffset(offset));
                 // Without `useServerSideResetOffset`, a Java broker ignores both fields. A forced reset would then skip
@@ -327,7 +362,7 @@ impl AdminClient {
             return Ok(Partial { value: changes, errors: Vec::from_iter(plan.missed_consumers(broker, None)) });
         };
         let ResetOffsetBody { offset_table } = decode_body(broker, &response)?;
-        if let Target::OneQueue { queue, offset } = plan.target
+        if matches!(plan.target, Target::Planned)
             && !offset_table.iter().any(|(moved, to)| moved.queue_id == queue && *to == offset)
         {
             return Err(Error::Invalid(format!(

@@ -134,8 +134,12 @@ fn check_resets(shell: &Shell) {
     assert_eq!((column(&planned, "to"), lag()), (json!([3]), json!(5)));
     assert_eq!(shell.json(&format!("group reset g --to {fourth_stored_at} --yes")), planned);
     assert_eq!(lag(), 2);
+    assert_eq!(shell.json("group reset g --rewind-only --to last"), json!([]));
+    assert_eq!(lag(), 2);
     shell.ok("group reset g --to last --yes");
     assert_eq!(lag(), 0);
+    shell.ok(&format!("group reset g --rewind-only --to {fourth_stored_at} --yes"));
+    assert_eq!(lag(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

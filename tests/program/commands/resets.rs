@@ -8,7 +8,7 @@ use mqcontainer::protocol::{json, sys_flag};
 use serde_json::json;
 
 use super::failures::register_dead_broker;
-use super::{INCOMPLETE, column, start};
+use super::{FAILED, INCOMPLETE, column, start};
 use crate::support::consumer::Consumer;
 use crate::support::raw_connection::RawConnection;
 use crate::support::{DEADLINE, TestClient, TestResult, broker_table, free_port, pull_command, until};
@@ -61,6 +61,7 @@ async fn every_broadcasting_consumer_receives_a_reset_once() -> TestResult<()> {
         consumer.call(&pull(0)).await?;
     }
 
+    shell.run("group reset g --rewind-only --to first --yes").expect(FAILED, "keep their own offsets");
     shell.ok("group reset g --to first --yes");
     for consumer in busy {
         consumer.write(&pull(3), 1).await?;

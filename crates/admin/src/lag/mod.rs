@@ -30,7 +30,7 @@ pub(super) use other_brokers::BrokerTopics;
 use queues::reported_lag;
 
 /// The group attribute that names the topic whose lite topics the group consumes.
-const LITE_BIND_TOPIC: &str = "lite.bind.topic";
+pub(crate) const LITE_BIND_TOPIC: &str = "lite.bind.topic";
 
 /// A consumer group with its progress on all brokers.
 #[derive(Clone, Debug, Default, Serialize)]

@@ -112,6 +112,9 @@ struct Reset {
     /// The offset of the next message to consume in --queue
     #[arg(long, value_parser = value_parser!(i64).range(0..), conflicts_with = "to")]
     offset: Option<i64>,
+    /// Move no queue forward, so that the group skips no message
+    #[arg(long, conflicts_with = "offset")]
+    rewind_only: bool,
     /// Print the new offsets without setting them
     #[arg(long)]
     dry_run: bool,
@@ -225,8 +228,11 @@ fn print_limit_change(group: &str, result: Partial<Vec<Applied>>, out: &mut Outp
 }
 
 async fn reset(arguments: Reset, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
-    let Reset { group, to, topic, broker, queue, offset, dry_run, yes } = arguments;
+    let Reset { group, to, topic, broker, queue, offset, rewind_only, dry_run, yes } = arguments;
     let plan = match (to, topic.as_deref(), queue.zip(offset)) {
+        (Some(to), topic, _) if rewind_only => {
+            out.warn_and_take_value(admin.plan_rewind(&group, topic, to.resolve(admin.now())?).await?)
+        }
         (Some(to), topic, _) => {
             out.warn_and_take_value(admin.plan_reset(&group, topic, to.resolve(admin.now())?).await?)
         }
@@ -236,6 +242,10 @@ async fn reset(arguments: Reset, admin: &AdminClient, out: &mut Output) -> Resul
         _ => return Err(Error::Failed("--offset needs --topic and --queue".to_owned())),
     };
     let mut changes: Vec<OffsetChange> = plan.changes().cloned().collect();
+    if changes.is_empty() {
+        out.note(format_args!("Group {group} has not passed that position in any queue. Nothing was changed."));
+        return out.show(&changes, |_| Ok(()));
+    }
     let mut action = describe_reset(&group, &plan);
     if let Some(change) = changes.first().filter(|_| offset.is_some()) {
         action += &format!(" in queue {} of {}", change.queue, change.broker);
