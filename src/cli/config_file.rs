@@ -54,6 +54,9 @@ pub(super) fn load_config(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<(C
         let what = "--host needs a cluster file, which has a table [hosts]; name one with -c".to_owned();
         return Err(Errors(vec![mqcontainer_config::Error::Contradiction { place, what }]));
     }
+    if let Some(host) = config.cluster_host.as_ref().filter(|_| !matches!(file.host, HostChoice::Any)) {
+        mqcontainer_config::advice::set_host(&host.name);
+    }
     Ok((config, warnings))
 }
 

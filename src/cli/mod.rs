@@ -7,6 +7,7 @@
 mod check;
 mod config_file;
 mod help;
+mod invocation;
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
+use mqcontainer_config::advice::Advice;
 use mqcontainer_config::{Errors, HostChoice};
 use mqcontainer_env::{Clock, Program, SystemClock, SystemDisk};
 use mqcontainer_observe::{build_info, catalogue, logs};
@@ -148,7 +150,13 @@ pub fn main() -> ExitCode {
     if arguments.config.is_some() && matches!(arguments.command, Some(Command::Mqadmin(_))) {
         logs::print_warning(&"mqadmin ignores the file of -c; name its cluster with -n or NAMESRV_ADDR");
     }
-    match arguments.command.unwrap_or(Command::Run) {
+    let command = arguments.command.unwrap_or(Command::Run);
+    match command {
+        Command::Run => invocation::of_server(file.path(), &std::env::current_dir().unwrap_or_default()).install(),
+        Command::Dev(_) | Command::Java(_) => {}
+        _ => invocation::of_command(&matches, arguments.config.as_deref()).install(),
+    }
+    match command {
         Command::Run => run(file, log_filter),
         Command::Dev(arguments) => run_dev(&arguments, file, log_filter),
         Command::Check { keys: true, .. } => print(&mqcontainer_config::document()),
@@ -182,7 +190,7 @@ pub fn main() -> ExitCode {
 fn add_config_hint(error: clap::Error) -> clap::Error {
     match error.get(ContextKind::InvalidSubcommand) {
         Some(ContextValue::String(argument)) if Path::new(argument).exists() => {
-            let reason = format!("{argument} is a file, not a command; use: mqcontainer -c {argument}");
+            let reason = format!("{argument} is a file, not a command; use {}", Advice::run(argument));
             Arguments::command().error(ErrorKind::InvalidSubcommand, reason)
         }
         _ => error,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mqcontainer_admin::AdminClient;
 use mqcontainer_config::Broker;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_env::Tasks;
 use mqcontainer_protocol::body::epochs::EpochEntryCache;
 use mqcontainer_protocol::codes::{request, response};
@@ -191,7 +192,7 @@ pub(super) fn explain(config: &Broker, obstacle: &Obstacle) -> String {
             config.store.root.display()
         )
     };
-    let afresh = format!("If that data is lost for good, run mqcontainer broker start-afresh {name}");
+    let afresh = format!("If that data is lost for good, run {}", Advice::start_afresh(name));
     let cause = match obstacle {
         Obstacle::RunningMaster(address) => format!("{name} has a master at {address}. {remedy}"),
         Obstacle::BetterReplica(address) => format!("the replica at {address} has newer data. {remedy}"),

@@ -110,3 +110,55 @@ fn every_crate_is_a_default_member() {
     let missing: Vec<&str> = crates.filter(|dir| !members.contains(&(*dir).into())).collect();
     assert_eq!(missing, ["crates/workspace-hack"]);
 }
+
+/// The first words of the program's commands, and the option with which it runs a file.
+const COMMAND_WORDS: [&str; 24] = [
+    "-c",
+    "acl",
+    "archive",
+    "backup",
+    "bench",
+    "broker",
+    "check",
+    "definitions",
+    "dev",
+    "dlq",
+    "doctor",
+    "group",
+    "import",
+    "maintenance",
+    "read",
+    "reload",
+    "restore",
+    "secure",
+    "send",
+    "status",
+    "top",
+    "topic",
+    "trace",
+    "user",
+];
+
+/// Returns whether the file holds help texts, the reference of the keys and routes, or a report's title.
+fn only_describes_commands(path: &Path) -> bool {
+    let parts = ["advice.rs", "config/src/keys/", "reference_docs.rs", "http/reference.rs", "tools/src/bench/"];
+    parts.iter().any(|part| path.to_string_lossy().contains(part))
+}
+
+/// Only what `config/advice.rs` builds is parsed by a test, and names its cluster and host.
+#[test]
+fn no_message_spells_a_command_itself() {
+    let mut violations = Vec::new();
+    for source in product_sources().iter().filter(|it| !it.is_test() && !only_describes_commands(&it.path)) {
+        let is_message = |statement: &&str| !statement.contains("Examples:") && !statement.contains("override_usage");
+        let lines = source.code.lines().map(str::trim).filter(|line| !line.starts_with("//"));
+        let code = Vec::from_iter(lines).join("\n").replace("\\\n", "");
+        for statement in code.split(";\n").filter(is_message) {
+            let next_words = statement.split("mqcontainer ").skip(1);
+            let next_words = next_words.filter_map(|rest| rest.split(|c: char| c != '-' && !c.is_alphabetic()).next());
+            let commands = next_words.filter(|word| COMMAND_WORDS.contains(word));
+            violations.extend(commands.map(|word| format!("{}: mqcontainer {word}", source.path.display())));
+        }
+    }
+    assert!(violations.is_empty(), "use an Advice for these: {violations:#?}");
+}

@@ -51,6 +51,18 @@ impl Exited {
         self.expect(0, "")
     }
 
+    /// Returns the advised command that starts with `words`, as a shell would run it, but without any variable that names
+    /// a cluster or a host. `edit` fills in the operator's choices.
+    #[track_caller]
+    pub fn advice(&self, words: &str, edit: impl FnOnce(&str) -> String) -> Command {
+        let text = format!("{}{}", self.stdout, self.stderr);
+        let start = text.find(&format!("\"mqcontainer {words}")).unwrap_or_else(|| panic!("no advice {words}: {text}"));
+        let arguments = text[start..].split('"').nth(1).unwrap().strip_prefix("mqcontainer ").unwrap();
+        let mut command = isolated("sh");
+        command.arg("-c").arg(format!("exec \"$0\" {}", edit(arguments))).arg(paths::program());
+        command
+    }
+
     /// Asserts the exit code and that stderr contains `text`, and returns stdout.
     #[track_caller]
     pub fn expect(self, code: i32, text: &str) -> String {

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::topic_name;
 use serde::Serialize;
 
@@ -169,7 +170,7 @@ impl AdminClient {
         if let Some(found) = self.search_indexes(&brokers, topic, filter, range.before).await {
             let found = found.collect_errors_into(&mut errors);
             if found.may_be_truncated {
-                errors.push(Error::invalid("there may be more matches; \"mqcontainer read\" finds all"));
+                errors.push(Error::Invalid(format!("there may be more matches; {} finds all", Advice::read(topic))));
             }
             let mut matches = found.messages.iter().rev().filter(|message| range.contains(message));
             let items: Vec<_> =

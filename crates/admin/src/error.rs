@@ -1,5 +1,6 @@
 //! Errors of admin operations, and results to which only some brokers contributed.
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::codes::{NOT_ENOUGH_REPLICAS, request_name, response, response_name};
 use mqcontainer_protocol::topic_name;
 use mqcontainer_remoting::{CallError, PushError};
@@ -79,7 +80,8 @@ pub enum Error {
     /// No replica of this broker is registered any more. Only an mqcontainer NameServer remembers such a broker.
     #[error(
         "{broker} is missing: none of its replicas is registered; start it or, if it runs, see what its /readyz waits \
-         for; run \"mqcontainer broker forget {broker}\" only if it will not return"
+         for; run {} only if it will not return",
+        Advice::forget_broker(broker)
     )]
     BrokerMissing {
         /// The broker name.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::time::Duration;
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::MessageQueue;
 use mqcontainer_protocol::body::group::SubscriptionGroupConfig;
 use mqcontainer_protocol::body::progress::{ConsumeStats, ConsumerOffsetTable, OffsetWrapper};
@@ -108,9 +109,9 @@ pub(super) fn is_from_java_4(response: &Command) -> bool {
 pub(super) fn explain_unsupported(code: i32, response: &Command) -> Option<String> {
     let lack = match code {
         request::AUTH_CREATE_USER..=request::AUTH_LIST_ACL => {
-            "users and policies; \"mqcontainer acl migrate\" converts the accounts in its plain_acl.yml"
+            format!("users and policies; {} converts the accounts in its plain_acl.yml", Advice::migrate_acl())
         }
-        _ => "this operation",
+        _ => "this operation".to_owned(),
     };
     let is_unsupported = response.code == response::REQUEST_CODE_NOT_SUPPORTED && is_from_java_4(response);
     is_unsupported.then(|| format!("it runs RocketMQ 4, which lacks {lack}"))

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chrono::{Datelike, Local, NaiveTime, TimeZone};
+use mqcontainer_config::advice::Advice;
 use mqcontainer_env::{Entropy, SystemEntropy};
 use mqcontainer_protocol::body::route::TopicRouteData;
 use mqcontainer_protocol::codes::{request, response, response_name};
@@ -200,7 +201,8 @@ impl AdminClient {
         let Some((creator, _)) = candidates.iter().find(|(broker, _)| broker.is_master()) else {
             let reason = format!(
                 "no registered broker has topic {topic}, and no master has autoCreateTopicEnable; check with \
-                 `mqcontainer status` that the brokers are ready, and create the topic if it is new"
+                 {} that the brokers are ready, and create the topic if it is new",
+                Advice::status()
             );
             return Err(Error::Invalid(reason));
         };

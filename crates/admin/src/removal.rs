@@ -35,8 +35,8 @@ impl Removal {
             Some(seconds) => {
                 let time = if seconds % 3_600 == 0 { format!("{}h", seconds / 3_600) } else { format!("{seconds}s") };
                 format!(
-                    " (the archived bytes leave after {time}; until then, \"mqcontainer archive restore \
-                     --include-removed\" can recover the archived messages)"
+                    " (the archived bytes leave after {time}; until then, they can be recovered as \
+                     docs/operations/archive-recovery.md describes)"
                 )
             }
         }

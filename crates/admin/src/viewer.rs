@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mqcontainer_auth::refuses_credentials;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::codes::{own, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::forwarded;
@@ -81,7 +82,8 @@ impl Viewer {
         self.was_refused.store(true, Ordering::Relaxed);
         Err(Error::Invalid(format!(
             "{broker} cannot confirm your credentials, because it has no access control, whitelists this container or \
-             runs Java; use \"mqcontainer read\""
+             runs Java; use {}",
+            Advice::read("TOPIC")
         )))
     }
 

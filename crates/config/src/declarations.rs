@@ -13,13 +13,15 @@ use super::java_server::JavaOptions;
 use super::raw::{Document, RawTable};
 use super::rules::normalize_path;
 use super::{BUILT_IN_NAME, Config, HostChoice};
+use crate::advice::Advice;
 
 /// The key that lists the broker files in a Java container's configuration.
 const CONFIG_PATHS_KEY: &str = "brokerConfigPaths";
 /// A hint for a process that runs the built-in configuration: the operator must first export it to a file. Starting
 /// from an empty file would lose the built-in brokers.
-const CREATE_FILE_HINT: &str =
-    " (this file does not exist yet: create it with `mqcontainer check --built-in > container.toml`)";
+fn create_file_hint() -> String {
+    format!(" (this file does not exist yet: create it from the output of {})", Advice::print_built_in())
+}
 
 /// The locations at which the configuration declares its brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,7 +75,7 @@ impl BrokerDeclarations {
     /// Returns the name of the file that the operator must edit, for use in messages.
     fn file_to_edit(&self) -> String {
         match self.is_built_in() {
-            true => format!("container.toml{CREATE_FILE_HINT}"),
+            true => format!("container.toml{}", create_file_hint()),
             false => self.file.display().to_string(),
         }
     }
@@ -195,7 +197,7 @@ impl Config {
         format!(
             "only until the container's next start, which brings it back with the messages {messages_location}; to \
              make it permanent, remove {removal} at {location}{}",
-            if declarations.is_built_in() { CREATE_FILE_HINT } else { "" }
+            if declarations.is_built_in() { create_file_hint() } else { String::new() }
         )
     }
 

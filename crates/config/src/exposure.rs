@@ -2,18 +2,28 @@
 //! printed as `KEY: TEXT`, where the key is the one to set, so each text below starts in mid-sentence.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::LazyLock;
 
 use super::checked::{Broker, Config};
 use super::error::{SourceLocation, Warnings};
+use crate::advice::Advice;
 
-const OPEN_CLIENT_PORT_WARNING: &str = "not set although the port listens beyond loopback, so anyone who reaches it can read, \
-    send and delete messages; run `mqcontainer secure`, or set bindAddress to 127.0.0.1";
+static OPEN_CLIENT_PORT_WARNING: LazyLock<String> = LazyLock::new(|| {
+    with_remedy(
+        "not set although the port listens beyond loopback, so anyone who reaches it can read, send and delete messages",
+    )
+});
 
-const OPEN_INFRASTRUCTURE_PORTS_WARNING: &str = "not set although these ports listen beyond loopback, so anyone who reaches them can use \
-    them; run `mqcontainer secure`, or set bindAddress to 127.0.0.1";
+static OPEN_INFRASTRUCTURE_PORTS_WARNING: LazyLock<String> = LazyLock::new(|| {
+    with_remedy("not set although these ports listen beyond loopback, so anyone who reaches them can use them")
+});
 
 const OPEN_NAMESRV_WARNING: &str = "not set although access control is on, so anyone who reaches the NameServer can register a \
     false broker, collect the signed requests of clients and tools, and replay them with their rights; set it";
+
+fn with_remedy(warning: &str) -> String {
+    format!("{warning}; run {}, or set bindAddress to 127.0.0.1", Advice::secure())
+}
 
 impl Config {
     /// Adds warnings for the ports that listen beyond loopback without authentication.
@@ -22,7 +32,7 @@ impl Config {
             self.warn_if_broker_unprotected(broker, warnings);
         }
         if let Some(proxy) = self.proxy.as_ref().filter(|proxy| is_exposed(proxy.bind) && !proxy.access.is_enabled()) {
-            warnings.push(&proxy.values.location, "authenticationEnabled", OPEN_CLIENT_PORT_WARNING);
+            warnings.push(&proxy.values.location, "authenticationEnabled", &OPEN_CLIENT_PORT_WARNING);
         }
         let open_ports = self.open_infrastructure_ports();
         let has_access_control = self.brokers.iter().any(|broker| broker.access.is_enabled())
@@ -35,14 +45,14 @@ impl Config {
             warnings.push(
                 location,
                 &format!("require_credentials of [security] ({})", names.join(", ")),
-                OPEN_INFRASTRUCTURE_PORTS_WARNING,
+                &OPEN_INFRASTRUCTURE_PORTS_WARNING,
             );
         }
     }
 
     pub(super) fn warn_if_broker_unprotected(&self, broker: &Broker, warnings: &mut Warnings) {
         if is_exposed(self.container.bind) && !broker.access.is_enabled() {
-            warnings.push(&broker.values.location("brokerName"), "authenticationEnabled", OPEN_CLIENT_PORT_WARNING);
+            warnings.push(&broker.values.location("brokerName"), "authenticationEnabled", &OPEN_CLIENT_PORT_WARNING);
         }
     }
 

@@ -20,6 +20,7 @@ use super::raw::{Document, RawEntry, RawTable, RawValue};
 use super::resolve::Diagnostics;
 use super::tls::properties_entry;
 use super::{controller, proxy, tls, variables};
+use crate::advice::Advice;
 
 /// Shown in place of the file name in errors and warnings if the command was given no file.
 pub(super) const NO_FILE: &str = "command line";
@@ -150,7 +151,7 @@ fn read_table(file: Option<&Path>, is_json: bool, host_env: &HostEnv, errors: &m
     // Reject TOML and JSON. Read as properties, they would yield only unknown keys, and the server would start with its
     // defaults.
     if is_toml(file, &text) || proxy::is_json(file, &text) {
-        let message = format!("this is not a properties file; start it with: mqcontainer -c {}", file.display());
+        let message = format!("this is not a properties file; start it with {}", Advice::run(file.display()));
         errors.push(Error::Syntax { place: location, message });
         return None;
     }

@@ -31,6 +31,8 @@ mod access;
 mod acl_files;
 mod address_server;
 mod address_updates;
+#[doc(hidden)]
+pub mod advice;
 mod archive;
 mod checked;
 mod cluster_file;

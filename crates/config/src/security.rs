@@ -9,6 +9,7 @@ use super::raw::RawTable;
 use super::resolve::{Diagnostics, resolve};
 use super::secrets;
 use super::values::{Value, Values};
+use crate::advice::Advice;
 
 /// The prefix of the keys of `[security]` in a file that has no tables.
 pub(super) const PREFIX: &str = "security.";
@@ -79,7 +80,7 @@ fn check_credentials(values: &Values, errors: &mut Errors) {
         report("http.alternate_password", "http.alternate_password without http.user: set both".to_owned());
     }
     if values.is_set("stage") && !values.is_set("directory") {
-        report("stage", "stage without directory: name the directory that `mqcontainer secure` wrote".to_owned());
+        report("stage", format!("stage without directory: name the directory that {} wrote", Advice::secure()));
     }
     if values.text("access_key").is_empty() && !values.text("alternate_access_key").is_empty() {
         report("alternate_access_key", "alternate_access_key without access_key: set the main pair first".to_owned());
@@ -95,7 +96,7 @@ fn check_ports(values: &Values, errors: &mut Errors) {
     for port_key in REQUIRE_CREDENTIALS_KEYS {
         if values.bool(port_key) && !has_credentials(port_key) {
             let key = if values.is_set(port_key) { port_key } else { "require_credentials" };
-            let message = format!("{key} without access_key and secret_key: create them with `mqcontainer secure`");
+            let message = format!("{key} without access_key and secret_key: create them with {}", Advice::secure());
             errors.push(Error::Contradiction { place: values.location(key), what: message });
         }
     }

@@ -106,7 +106,7 @@ impl Election<'_> {
         let shares_address = self.liveness.newcomers.get(&id).is_none_or(|newcomer| newcomer.address == address);
         let holder_report = self.liveness.heartbeats.get(&id).and_then(|holder| holder.incarnation_report.as_ref());
         if shares_address || holder_report.is_none_or(|holder| holder.rival != Some(incarnation)) {
-            return Err(Error::IdInUse { id, address });
+            return Err(Error::IdInUse { name: self.group.name.clone(), id, address });
         }
         self.liveness.newcomers.remove(&id);
         Err(Error::DuplicateId { id, address })

@@ -17,6 +17,7 @@
 //! Java's `DefaultElectPolicy` ranks candidates the same way, but has no leases and treats every closed connection as a
 //! dead broker.
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::incarnation::IncarnationResponse;
 use mqcontainer_protocol::headers::lease::LeaseResponse;
@@ -278,8 +279,8 @@ impl Election<'_> {
             && self.successors().any(|(_, other)| other.fitness() > chosen.fitness())
         {
             return Err(Error::Invalid(format!(
-                "replica {id} would hand over at once, because its store is full, damaged or incomplete; see \
-                 \"mqcontainer status\""
+                "replica {id} would hand over at once, because its store is full, damaged or incomplete; see {}",
+                Advice::status()
             )));
         }
         self.member_that_cannot_reach(id).map_or(Ok(()), |from| Err(Error::Unreachable { from, to: id }))

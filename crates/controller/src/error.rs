@@ -4,6 +4,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::resync::UNRELATED_LOG_FIELD;
 use mqcontainer_protocol::codes::response;
 use mqcontainer_protocol::command::Command;
@@ -93,19 +94,23 @@ pub(super) enum Error {
         "replica {id} may still be running at {address}, or has newer messages there, so this process gets no role \
          yet. Once that replica responds, a copy at another address receives a new id. If this state lasts, start that \
          replica, or give this copy an address of its own and delete its file brokerIdentity. If the other store is \
-         gone for good, give up its messages with mqcontainer broker forget NAME --id {id} --controller ADDRESS"
+         gone for good, give up its messages with {}",
+        Advice::forget_replica_at(name, id, "ADDRESS")
     )]
-    IdInUse { id: i64, address: String },
+    IdInUse { name: String, id: i64, address: String },
     #[error("replica {id} is running at {address}, so this process is a copy and needs an id of its own")]
     DuplicateId { id: i64, address: String },
     #[error(
         "the commit log of this replica is unrelated to the one that {0} has now, so the replica keeps it and gets no \
-         role. Choose a log with \"mqcontainer broker resync {0} --keep ADDRESS\", where the address is this \
-         replica's or the master's"
+         role. Choose a log with {advice}, where the address is this replica's or the master's",
+        advice = Advice::keep_log(.0)
     )]
     UnrelatedLog(String),
     /// The values are the limit and what it counts.
-    #[error("the Controller has reached its limit of {0} {1}: remove unused replicas with mqcontainer broker forget")]
+    #[error(
+        "the Controller has reached its limit of {0} {1}: remove unused replicas with {advice}",
+        advice = Advice::forget_replica("NAME", "ID")
+    )]
     LimitReached(usize, &'static str),
     #[error("replica {0} is not the master")]
     NotMaster(i64),
@@ -123,7 +128,7 @@ pub(super) enum Error {
     SyncStateSetNotAltered(&'static str),
     #[error("the master is gone, and no replica of the SyncStateSet can take over")]
     NoMaster,
-    #[error("no master was elected: a master must be alive and in the SyncStateSet, see mqcontainer broker show")]
+    #[error("no master was elected: a master must be alive and in the SyncStateSet, see {}", Advice::status())]
     NotElected,
     #[error(
         "the master keeps its role, because replica {from} cannot reach replica {to} at its address; check the name \

@@ -6,6 +6,7 @@
 //! cannot know the SyncStateSet, and compare the logs of all replicas instead. They do the same if their own
 //! directories show that they are copies (`storage.rs`), unless the master is still running.
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::headers::incarnation::KnownAssignment;
 
 use super::election::{EPOCH_SAFETY_MARGIN, Election};
@@ -78,7 +79,8 @@ impl Election<'_> {
             stored_epoch = self.group.master_epoch,
             log_epoch,
             "a replica's commit log has a newer epoch than the Controllers know, which were probably restored from a \
-             backup; start all replicas so that the longest log is elected, or choose one with mqcontainer broker elect"
+             backup; start all replicas so that the longest log is elected, or choose one with {}",
+            Advice::elect(&self.group.name)
         );
         self.group.master_epoch = log_epoch;
         self.group.clear_master();
@@ -97,7 +99,8 @@ pub(super) fn distrust_sync_state_sets(groups: &mut Groups) -> bool {
     if has_changed {
         tracing::warn!(
             "the Controllers' state may come from a backup; a broker name whose master is not running waits for all of \
-             its replicas, unless you choose one with mqcontainer broker elect"
+             its replicas, unless you choose one with {}",
+            Advice::elect("NAME")
         );
     }
     has_changed

@@ -100,7 +100,7 @@ pub use tls::{
 };
 pub use usage::ProcessUsage;
 pub use usage::{ProcessInfo, combined_memory_bytes};
-pub use write_access::{dir_write_problem, file_write_problem, with_write_access_hint};
+pub use write_access::{dir_write_problem, file_write_problem, shell_word, with_write_access_hint};
 
 /// The operating system services that every component doing I/O receives at startup.
 #[derive(Clone)]

@@ -114,7 +114,13 @@ fn first_unwritable(path: &Path, depth: usize) -> Option<(PathBuf, Errno)> {
 
 /// Quotes a path for a POSIX shell, if it needs quoting.
 fn shell_quote(path: &Path) -> String {
-    let text = path.display().to_string();
-    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
-    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    shell_word(&path.to_string_lossy())
+}
+
+/// Returns `text` in a form that a shell reads as one word.
+#[doc(hidden)]
+#[must_use]
+pub fn shell_word(text: &str) -> String {
+    let is_plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:,=+@%".contains(c));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::route::{BrokerMemberGroup, BrokerMemberGroupBody, ExtendedClusterInfo};
 use mqcontainer_protocol::body::stats::KvTable;
 use mqcontainer_protocol::body::topic::TopicList;
@@ -294,9 +295,10 @@ impl Core {
         let broker =
             format!("{} {}:{} at {}", registration.cluster, registration.name, registration.id, registration.address);
         let is_unwritable = self.table.is_unwritable(&registration.name);
+        let resume = is_unwritable.then(|| Advice::resume(&registration.name));
         let registered = self.table.register(registration, connection, now, &self.settings.rules)?;
         if registered.is_new {
-            let hint = if is_unwritable { "; it stays read-only until you run mqcontainer broker resume" } else { "" };
+            let hint = resume.map(|resume| format!("; it stays read-only until you run {resume}")).unwrap_or_default();
             effects.log_lines.push(format!("broker registered: {broker}{hint}"));
         }
         if registered.outdated {

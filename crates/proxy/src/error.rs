@@ -3,6 +3,7 @@
 //! Applications match on the error messages of the Java Proxy. Where Java has a fixed text, the message starts with
 //! that text, followed by a semicolon and our own explanation.
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::codes::{response, response_name};
 use mqcontainer_remoting::{CallError, PushError};
 
@@ -39,12 +40,13 @@ pub enum Error {
     FixedLimitReached(usize, &'static str),
     /// The NameServer does not know this topic.
     #[error(
-        "no broker has the topic {0}: create it with mqadmin updateTopic or `mqcontainer topic create {0}`, adding \
-         --type fifo, delay or transaction for such messages"
+        "no broker has the topic {0}: create it with mqadmin updateTopic or {advice}, adding --type fifo, delay \
+         or transaction for such messages",
+        advice = Advice::create_topic(.0)
     )]
     NoRoute(String),
     /// The brokers do not know this consumer group.
-    #[error("no broker has the group {0}: create it with mqadmin updateSubGroup")]
+    #[error("no broker has the group {0}: create it with mqadmin updateSubGroup or {advice}", advice = Advice::create_group(.0))]
     NoGroup(String),
     /// The broker group with this `brokerName` has no master.
     #[error("the NameServers know no master of {0}")]

@@ -135,8 +135,7 @@ pub const ALL_VOTERS_REMEDY: &str = "start the others too; if one will never ret
 
 /// What an operator must do to remove voters from a group that cannot elect a leader.
 pub const LOST_MAJORITY_REMEDY: &str = "only a running majority can remove voters, so start them or, if they are lost \
-                                        for good, start a new group with \"mqcontainer restore --in-place --new-group\" \
-                                        as described in docs/operations/disasters.md";
+                                        for good, start a new group as described in docs/operations/disasters.md";
 
 /// What an operator must do about two processes with one member id.
 pub const DUPLICATE_REMEDY: &str = "stop one of the two processes; to add a member, start it with a new id and an empty \

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_env::{is_disk_full, is_file_damaged};
 use mqcontainer_protocol::ids::PhysicalOffset;
 
@@ -88,7 +89,7 @@ pub enum Error {
     /// The commit log is missing, although the consume queues or the checkpoint refer to messages in it.
     #[error(
         "{} has no commit log files, but {} and {} were built from a commit log: mount its disk or correct \
-         storePathCommitLog. To resync from another broker of this name: touch {}. Only if no replica or backup \
+         storePathCommitLog. To resync from another broker of this name: touch {} on this broker's host. Only if no replica or backup \
          has the messages, start empty: remove {} and {} too",
         log.display(), queues.display(), checkpoint.display(), resync_marker.display(), queues.display(), checkpoint.display()
     )]
@@ -106,8 +107,10 @@ pub enum Error {
     /// The commit log ends before the position up to which it is known to have been flushed.
     #[error(
         "{} is missing or incomplete: the commit log had reached offset {durable_end}. Put the complete files back. \
-         Otherwise, keep the other replicas running, and run \"mqcontainer restore --in-place --broker {broker}\"; the \
-         broker then fetches what they have, and gives up the rest", path.display()
+         Otherwise, keep the other replicas running, and run {} on this broker's host; the broker then fetches \
+         what they have, and gives up the rest",
+        path.display(),
+        Advice::mark_restored(broker)
     )]
     ShortCommitLog {
         /// The first file that is known to lack data.

@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use mqcontainer_config::Broker;
+use mqcontainer_config::advice::Advice;
 use serde::{Deserialize, Serialize};
 
 /// The permanent identity of the broker that opens a store. Role and broker id are left out because they can change.
@@ -73,11 +74,7 @@ impl fmt::Display for ForeignStore {
         if owner.cluster == opener.cluster {
             write!(f, ", or set brokerName={} if only the host name has changed", owner.broker)?;
         }
-        write!(
-            f,
-            ", or, if the broker has been given a new name, run mqcontainer restore --in-place --rename --broker {}",
-            opener.broker
-        )
+        write!(f, ", or, if the broker has been given a new name, run {}", Advice::rename_store(&opener.broker))
     }
 }
 

@@ -69,6 +69,11 @@ pub enum CommitOffsetSource {
 }
 
 impl Options {
+    /// Returns the name of the broker for use in advice, or a placeholder if the store is opened without an owner.
+    pub(crate) fn broker_name(&self) -> &str {
+        self.owner.as_ref().map_or("NAME", |(owner, _)| &owner.broker)
+    }
+
     /// Shortens an interval by up to a quarter, according to `jitter`.
     pub(crate) fn with_jitter(&self, interval_millis: i64) -> i64 {
         interval_millis - interval_millis.saturating_mul(i64::from(self.jitter)) / 1024

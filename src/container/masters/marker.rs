@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_env::{Disk, Env, PoolShare};
 use mqcontainer_protocol::headers::placement::MaintenanceFields;
 use mqcontainer_store::file_names::MAINTENANCE;
 
-const CONTENT: &[u8] = b"The container of this store is in maintenance until \"mqcontainer maintenance off\".\n";
+const CONTENT: &[u8] = b"The container of this store is in maintenance; see docs/operations/maintenance.md.\n";
 
 const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -100,7 +101,8 @@ pub(super) fn maintenance_at_start(has_marker: Result<bool, String>) -> Option<M
             tracing::warn!(
                 reason,
                 "cannot tell whether the container was in maintenance, so it starts in maintenance; check its disks, \
-                 and then run \"mqcontainer maintenance off\""
+                 and then run {}",
+                Advice::end_maintenance()
             );
             Some(MaintenanceFields { is_on: true, ends_at_restart: true })
         }

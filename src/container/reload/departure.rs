@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mqcontainer_admin::AdminClient;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_config::{Broker, Peer, Role};
 use mqcontainer_protocol::codes::response;
 use mqcontainer_protocol::ids::BrokerId;
@@ -30,13 +31,11 @@ pub(super) async fn announce(shared: &Shared, broker: &Broker, replica_id: Optio
         }
         let id = broker.identity.id;
         return tell_master(shared, broker, id).await.map_err(|reason| {
-            format!(
-                "the master may still expect this slave ({reason}); run \"mqcontainer broker forget {name} --id {id}\""
-            )
+            format!("the master may still expect this slave ({reason}); run {}", Advice::forget_replica(name, id))
         });
     };
     let Some(id) = replica_id else {
-        return Err(format!("if the Controller knows this replica, run \"mqcontainer broker forget {name} --id ID\""));
+        return Err(format!("if the Controller knows this replica, run {}", Advice::forget_replica(name, "ID")));
     };
     let admin = shared.admin_client(broker);
     let clock = &shared.env.clock;
@@ -52,7 +51,8 @@ pub(super) async fn announce(shared: &Shared, broker: &Broker, replica_id: Optio
         if clock.monotonic() >= deadline || shared.lifecycle_tasks.is_cancelled() {
             return Err(format!(
                 "the Controller still knows this replica ({reason}); if {name} has no master, restore this broker \
-                 in the file and reload, and otherwise run \"mqcontainer broker forget {name} --id {id}\""
+                 in the file and reload, and otherwise run {}",
+                Advice::forget_replica(name, id)
             ));
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use mqcontainer_broker::StartedBroker;
 use mqcontainer_broker::messages::action::RegistrationInfo;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::register::RegisterBrokerBody;
 use mqcontainer_protocol::body::topic::TopicConfigAndMapping;
 
@@ -59,10 +60,11 @@ pub(super) async fn announce_removal(shared: &Shared, config: &mqcontainer_confi
     let admin = shared.admin_client(config);
     for error in admin.with_timeout(FORGET_TIMEOUT).forget_missing_broker(&config.identity.name).await {
         tracing::warn!(
-            broker = %config.identity,
-            %error,
-            "a NameServer was not told of the removal; if it reports the broker as missing, run mqcontainer broker forget"
-        );
+                    broker = %config.identity,
+                    %error,
+                    "a NameServer was not told of the removal; if it reports the broker as missing, run {}",
+        Advice::forget_broker(&config.identity.name)
+                );
     }
 }
 

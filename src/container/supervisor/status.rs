@@ -13,6 +13,7 @@ use mqcontainer_broker::{
     CatchUpStatus, MasterAddresses, RaftStatus, ReplicaRole, ReplicaStatus, UpstreamStatus, follower_id,
 };
 use mqcontainer_config::Role;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_ports::Admission;
 use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity};
 use mqcontainer_protocol::raft::MemberId;
@@ -278,7 +279,7 @@ impl BrokerStatus {
                 Detail::Explanation(format!("its {source_role} {source} is unreachable"))
             }
             _ if progress.has_caught_up => return None,
-            _ if progress.awaits_archive => Detail::Caveat("lacks its archive; mqcontainer status says why".to_owned()),
+            _ if progress.awaits_archive => Detail::Caveat(format!("lacks its archive; {} says why", Advice::status())),
             (_, Some(lag_bytes)) if progress.is_linked => {
                 Detail::Caveat(format!("lacks {lag_bytes} bytes of what its {source_role} {source} has"))
             }

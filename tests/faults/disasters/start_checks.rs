@@ -7,6 +7,7 @@ use super::{
     BODY_BYTES, FILE_BYTES, MESSAGES, assert_refuses_to_start, assert_serves, filled, forget_replaced_replica, until,
 };
 use crate::support::cluster::{Cluster, Host, Mode};
+use crate::support::shell::Exited;
 
 fn log_file(host: &Host, index: u64) -> PathBuf {
     host.store("a").join(format!("commitlog/{:020}", index * FILE_BYTES))
@@ -25,9 +26,7 @@ fn set_log_file_length(host: &Host, index: u64, len: u64) {
 /// Expects the refusal of a short log, and runs the command that it names.
 fn accept_short_log(host: &mut Host) {
     assert_refuses_to_start(host, "is missing or incomplete");
-    let problem = host.run("check").stderr;
-    let command = problem.split('"').find_map(|quoted| quoted.strip_prefix("mqcontainer restore")).unwrap();
-    host.run(&format!("restore{command} --yes")).ok();
+    Exited::run(&mut host.run("check").advice("restore", |line| format!("{line} --yes")), b"").ok();
 }
 
 #[test]

@@ -461,3 +461,20 @@ fn a_restore_says_where_the_log_ends_if_its_last_flushed_bytes_cannot_be_repaire
     assert_eq!(host.messages()?, "one\n");
     Ok(())
 }
+
+#[test]
+fn the_advice_after_a_restore_rewinds_one_group_and_leaves_a_lagging_one() -> TestResult<()> {
+    let host = Host::with_backup("")?;
+    let restored = host.run("restore saved --yes");
+    let _process = host.start()?;
+    host.shell.ok("send t new");
+    host.shell.await_messages("t", 2);
+    for (group, position, lag) in [("lagging", "first", 2), ("ahead", "last", 1)] {
+        host.shell.ok(&format!("group create {group}"));
+        host.shell.ok(&format!("group reset {group} --topic t --to {position} --yes"));
+        let mut advice = restored.advice("group reset", |line| line.replace("GROUP", group) + " --yes --timeout 60s");
+        Exited::run(&mut advice, b"").ok();
+        assert_eq!(host.shell.json(&format!("group show {group}"))["lag"], lag, "{group}");
+    }
+    Ok(())
+}

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use mqcontainer_auth::Secret;
+use mqcontainer_config::advice::Advice;
 
 use super::diff::{Difference, diff};
 use super::document::Document;
@@ -104,7 +105,7 @@ impl Rules<'_> {
         {
             user.password = self.password_on_other_brokers(&difference.key);
         }
-        let obstacle = self.obstacle(&difference).map(str::to_owned);
+        let obstacle = self.obstacle(&difference);
         if is_new_user && obstacle.is_some() {
             self.uncreated_users.insert(difference.key.name.clone());
         }
@@ -144,7 +145,7 @@ impl Rules<'_> {
         self.document.contains(&Key::named(kind, name))
     }
 
-    fn obstacle(&self, Difference { key, current, desired }: &Difference) -> Option<&'static str> {
+    fn obstacle(&self, Difference { key, current, desired }: &Difference) -> Option<String> {
         let user = self.snapshot.definitions.get(&Key::named(Kind::User, &key.name));
         let is_super = matches!(user, Some(Definition::User(user)) if user.is_super);
         let is_caller = user.is_some() && self.options.caller == Some(key.name.as_str());
@@ -158,12 +159,21 @@ impl Rules<'_> {
             }
             (Kind::Group, None) if self.document.contains(key) => "a group can be deleted only from all brokers",
             (Kind::RequestMode, None) => "brokers cannot delete a request mode; add it to the file",
-            (Kind::User, _) if is_caller => "you are connected as this user; change it with mqcontainer user",
-            (Kind::Policy, _) if is_caller && !is_super => "you are connected as this user; use mqcontainer acl",
+            (Kind::User, _) if is_caller => {
+                &format!("you are connected as this user; to change it, see {}", Advice::user_help())
+            }
+            (Kind::Policy, _) if is_caller && !is_super => {
+                &format!("you are connected as this user; to change its policies, see {}", Advice::acl_help())
+            }
             // Brokers and Proxies sign their own requests as super users.
-            (Kind::User, None) if is_super => "a super user is never pruned; use mqcontainer user delete",
+            (Kind::User, None) if is_super => {
+                &format!("a super user is never pruned; use {}", Advice::delete_user(&key.name))
+            }
             (Kind::User, Some(user)) if current.is_none() && user.password().is_none() => {
-                "its password is unknown; connect as a super user, add a password, or use mqcontainer user create"
+                let create = Advice::create_user(&key.name);
+                return Some(format!(
+                    "its password is unknown; connect as a super user, add a password, or use {create}"
+                ));
             }
             (Kind::Policy, _) if self.uncreated_users.contains(&key.name) => "its user is not created",
             (Kind::Policy, Some(_)) if user.is_none() && !self.is_in_document(Kind::User, &key.name) => {
@@ -171,7 +181,7 @@ impl Rules<'_> {
             }
             _ => return None,
         };
-        Some(reason)
+        Some(reason.to_owned())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::headers::operations::{ArchiveFields, ArchiveSafetyFields};
 
 use super::Finding;
@@ -49,8 +50,14 @@ impl<'a> ArchiveCondition<'a> {
     }
 }
 
-/// Checks the archive of one broker, if it reports one. The findings call it `replica`.
-pub(super) fn check_archive(broker: &Broker, replica: &dyn Display, runtime: &RuntimeInfo) -> Vec<Finding> {
+/// Checks the archive of one broker, if it reports one. The findings call it `replica`. `host` is its name in a
+/// cluster file.
+pub(super) fn check_archive(
+    broker: &Broker,
+    replica: &dyn Display,
+    host: Option<&str>,
+    runtime: &RuntimeInfo,
+) -> Vec<Finding> {
     let fields = runtime.fields();
     let Ok(archive) = ArchiveFields::decode(&fields) else { return Vec::new() };
     let safety = ArchiveSafetyFields::decode(&fields).unwrap_or_default();
@@ -62,8 +69,9 @@ pub(super) fn check_archive(broker: &Broker, replica: &dyn Display, runtime: &Ru
         is_incomplete: archive.is_incomplete,
     };
     let faults = condition.faults();
+    let verify = Advice::verify_archive(&broker.name).on_other_host(host);
     let problem = |fault: &ArchiveFault<'_>| {
-        Finding::problem(broker, format!("the archive of {replica} {}", describe_fault(*fault, &archive)))
+        Finding::problem(broker, format!("the archive of {replica} {}", describe_fault(*fault, &archive, &verify)))
     };
     let mut findings: Vec<Finding> = faults.iter().map(problem).collect();
     if matches!(faults[..], [ArchiveFault::Missing(_)]) {
@@ -73,7 +81,8 @@ pub(super) fn check_archive(broker: &Broker, replica: &dyn Display, runtime: &Ru
     if safety.has_second_master {
         warn(format!(
             "another master writes to the archive of {replica}, so no objects are deleted; stop the master that was \
-             replaced, or run \"mqcontainer restore --in-place\" on it if it is a snapshot"
+             replaced, or, if it is a snapshot, run {} on its host",
+            Advice::mark_restored(&broker.name).on_other_host(None)
         ));
     }
     if archive.dropped_files > 0 {
@@ -85,17 +94,18 @@ pub(super) fn check_archive(broker: &Broker, replica: &dyn Display, runtime: &Ru
     }
     if archive.unknown_objects > 0 {
         warn(format!(
-            "the archive {} of {replica} has {}, which the broker never deletes; run \"mqcontainer archive list\" to see \
-             whose they are and whether they can be deleted",
+            "the archive {} of {replica} has {}, which the broker never deletes; run {} on its host to see whose they are and \
+             whether they can be deleted",
             backend(&archive),
-            count(archive.unknown_objects, "unknown object")
+            count(archive.unknown_objects, "unknown object"),
+            Advice::list_archive(&broker.name).on_other_host(host)
         ));
     }
     findings
 }
 
 /// Returns the rest of a sentence whose subject is the archive.
-fn describe_fault(fault: ArchiveFault<'_>, archive: &ArchiveFields<'_>) -> String {
+fn describe_fault(fault: ArchiveFault<'_>, archive: &ArchiveFields<'_>, verify: &str) -> String {
     let backend = backend(archive);
     match fault {
         ArchiveFault::Missing(cause) => {
@@ -109,8 +119,8 @@ fn describe_fault(fault: ArchiveFault<'_>, archive: &ArchiveFields<'_>) -> Strin
             if archive.drops_on_full_disk { "deletes unarchived messages" } else { "rejects sends" }
         ),
         ArchiveFault::Damaged => format!(
-            "has {}, so some archived messages cannot be read; run \"mqcontainer archive verify\", and restore what it \
-             lists from a copy",
+            "has {}, so some archived messages cannot be read; run {verify} on its host, and restore what it lists \
+             from a copy",
             count(archive.damaged_objects, "missing or corrupt object")
         ),
         ArchiveFault::Incomplete => {
@@ -151,7 +161,7 @@ mod tests {
         let runtime = RuntimeInfo(fields.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect());
         let mut health = Health::default();
         let broker = Broker::from_address("host:1");
-        health.add_findings(check_archive(&broker, &broker, &runtime));
+        health.add_findings(check_archive(&broker, &broker, None, &runtime));
         health
     }
 

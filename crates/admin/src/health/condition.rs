@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::condition::{Condition, Impairment, Lack, Participation};
 use mqcontainer_protocol::headers::operations::runtime_key;
 use mqcontainer_protocol::ids::PhysicalOffset;
@@ -59,11 +60,9 @@ pub(super) fn check_conditions(group: &Group) -> impl Iterator<Item = Finding> {
             finding.next_step = Some("Its consumers skip them; see docs/operations/incomplete-replicas.md.".to_owned());
         } else if broker.is_master() {
             finding.kind = FindingKind::Problem;
-            finding.next_step = Some(
-                "Consumers wait until another replica takes over. Start any absent one; with a Java Controller, run \
-                 \"mqcontainer broker elect\"."
-                    .to_owned(),
-            );
+            finding.next_step = Some(format!(
+"Consumers wait until another replica takes over. Start any absent one; with a Java Controller, run {}.",
+Advice::elect(&group.name)));
         }
         Some(finding)
     })
@@ -72,10 +71,9 @@ pub(super) fn check_conditions(group: &Group) -> impl Iterator<Item = Finding> {
 /// Describes what `replica` lacks. Returns `None` for damage, which the findings of its store describe.
 pub fn describe_lack(lack: Lack, replica: &dyn Display, name: &str, address: &str) -> Option<Finding> {
     let next_step = match lack {
-        Lack::OldMessages => format!(
-            "Wait until they expire, or make room on its disk and run \"mqcontainer broker resync {name} --replica \
-             {address}\"."
-        ),
+        Lack::OldMessages => {
+            format!("Wait until they expire, or make room on its disk and run {}.", Advice::resync(name, address))
+        }
         Lack::Tables => "It fetches them from another replica by itself; start any absent one.".to_owned(),
         Lack::IntactStore => return None,
     };

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mqcontainer_config::advice::Advice;
+
 use super::{Finding, FindingKind, Health, Subject};
 use crate::brokers::host_of;
 use crate::{Broker, ForgetEffect, LostReplicas};
@@ -110,10 +112,10 @@ impl Health {
         let kind = findings.iter().map(|finding| finding.kind).fold(FindingKind::Warning, Ord::max);
         let mut next_step = "Start or replace the host (docs/operations/disasters.md).".to_owned();
         if blocks_election || effects.contains(&ForgetEffect::Harmless) {
-            next_step += &format!(" If it will not return, run \"mqcontainer broker forget-host {host}\".");
+            next_step += &format!(" If it will not return, run {}.", Advice::forget_host(host));
         }
         Finding {
-            next_step: Some(next_step + " \"mqcontainer doctor\" lists each of its servers."),
+            next_step: Some(format!("{next_step} {} lists each of its servers.", Advice::doctor())),
             ..Finding::new(kind, Subject::Machine(name.unwrap_or(host).to_owned()), clauses.join("; "))
         }
     }

@@ -1,6 +1,8 @@
 //! The warnings about definitions that differ between brokers. Finding them reads all tables of all brokers, so it is
 //! not part of [`AdminClient::health`], and callers that poll do it less often.
 
+use mqcontainer_config::advice::Advice;
+
 use super::{Finding, Health, Subject};
 use crate::definitions::{Drift, Kind};
 use crate::{AdminClient, Broker, Partial};
@@ -30,8 +32,8 @@ pub fn describe_drift(drift: &Partial<Vec<Drift>>, may_name: fn(Kind) -> bool) -
     let mut warnings: Vec<String> = named.map(ToString::to_string).collect();
     match drift.value.len() {
         count if count == warnings.len() => {}
-        1 => warnings.push("a definition differs between brokers; \"mqcontainer doctor\" names it".to_owned()),
-        count => warnings.push(format!("{count} definitions differ in all; \"mqcontainer doctor\" lists them")),
+        1 => warnings.push(format!("a definition differs between brokers; {} names it", Advice::doctor())),
+        count => warnings.push(format!("{count} definitions differ in all; {} lists them", Advice::doctor())),
     }
     if let Some(error) = drift.errors.first() {
         warnings.push(format!("the definitions of the brokers were not compared: {error}"));

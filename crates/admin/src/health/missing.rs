@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::controller::ReplicasInfo;
 use mqcontainer_protocol::headers::operations::runtime_key;
 
@@ -104,18 +105,20 @@ impl Health {
             self.missing_replicas += missing.len();
             format!(
                 "{name} has no master, so its messages are unavailable; it runs at {waiting}, where /readyz says what \
-                 it waits for, and \"mqcontainer broker show {name}\" compares the logs"
+                 it waits for, and {} compares the logs",
+                Advice::show_broker(name)
             )
         } else if let Some(replicas) = controlled.filter(|replicas| replicas.master_broker_id.is_none()) {
             self.missing_replicas += rules::all_replicas(replicas).count();
-            describe_name_without_master(name)
+            describe_name_without_master(name, self.running_controller())
         } else {
             let addresses: Vec<&str> = missing.iter().map(|replica| replica.address.as_str()).collect();
             self.missing_replicas += missing.len();
             format!(
                 "{name} ({}) is missing, so its messages are unavailable; start it or, if it runs, see what its /readyz \
-                 waits for; run \"mqcontainer broker forget {name}\" only if it will not return",
-                addresses.join(", ")
+                 waits for; run {} only if it will not return",
+                addresses.join(", "),
+                Advice::forget_broker(name)
             )
         };
         self.missing_brokers.extend_from_slice(missing);
@@ -132,13 +135,13 @@ impl Health {
             )
         } else if self.is_retired(name, controlled) {
             let description = format!(
-                "{name} is no longer in the cluster file; if it will not return, run \"mqcontainer broker forget {name} \
-                 --all --controller ADDRESS\""
+                "{name} is no longer in the cluster file; if it will not return, run {}",
+                Advice::forget_broker_at(name, self.running_controller())
             );
             Finding::warning(Subject::Cluster, description)
         } else {
             self.missing_replicas += rules::all_replicas(controlled).count();
-            Finding::problem(Subject::Cluster, describe_name_without_master(name))
+            Finding::problem(Subject::Cluster, describe_name_without_master(name, self.running_controller()))
         };
         self.add_findings([finding]);
     }
@@ -191,11 +194,17 @@ impl Health {
         let first = hosts.next()?;
         hosts.all(|host| host == first).then_some(first)
     }
+
+    /// Returns the address for a command about a name whose replicas cannot lead it to their Controllers.
+    fn running_controller(&self) -> &str {
+        self.controllers.iter().find(|(_, responds)| **responds).map_or("ADDRESS", |(address, _)| address)
+    }
 }
 
-fn describe_name_without_master(name: &str) -> String {
+fn describe_name_without_master(name: &str, controller: &str) -> String {
     format!(
-        "{name} has no master, so its messages are unavailable; \"mqcontainer broker show {name} --controller ADDRESS\" \
-         lists its replicas, and \"broker forget\" with --all removes a retired name"
+        "{name} has no master, so its messages are unavailable; {} lists its replicas, and {} removes a retired name",
+        Advice::show_broker_at(name, controller),
+        Advice::forget_broker_at(name, controller)
     )
 }

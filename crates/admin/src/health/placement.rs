@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_config::{Peer, parse_member_number};
 use mqcontainer_protocol::body::condition::Participation;
 use mqcontainer_protocol::headers::placement::ReplicaFields;
@@ -163,8 +164,10 @@ pub(super) fn check_placement(reports: &[Report]) -> Vec<Finding> {
     let mut seen = BTreeSet::new();
     for report in reports.iter().filter(|it| it.maintenance.is_on && seen.insert(it.container.incarnation)) {
         let port = report.container.admin_port.map(|port| format!(":{port}")).unwrap_or_default();
-        let end =
-            if report.maintenance.ends_at_restart { "it restarts" } else { "you run \"mqcontainer maintenance off\"" };
+        let end = match report.maintenance.ends_at_restart {
+            true => "it restarts".to_owned(),
+            false => format!("you run {}", Advice::end_maintenance_at(format!("{}{port}", report.broker.host()))),
+        };
         let container = match &report.cluster_host {
             Some(host) => format!("host {}", host.name),
             None => format!("container {}{port}", report.broker.host()),
@@ -180,9 +183,8 @@ pub(super) fn check_placement(reports: &[Report]) -> Vec<Finding> {
     }
     if let Some(counts) = spread::uneven_counts(&groups) {
         let counts = Vec::from_iter(counts.iter().map(usize::to_string)).join(", ");
-        let description = format!(
-            "the masters are spread unevenly over the containers ({counts}); run \"mqcontainer broker rebalance\""
-        );
+        let description =
+            format!("the masters are spread unevenly over the containers ({counts}); run {}", Advice::rebalance());
         findings.push(Finding::suggestion(Subject::Cluster, description));
     }
     findings

@@ -3,6 +3,7 @@
 use std::str::FromStr;
 
 use chrono::DateTime;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::controller::{ReplicaIdentity, ReplicasInfo};
 use mqcontainer_protocol::headers::operations::runtime_key;
 use mqcontainer_protocol::ids::Millis;
@@ -104,7 +105,8 @@ pub(super) fn check_broker(report: &Report) -> Vec<Finding> {
         let waits_for = runtime.0.get(runtime_key::WAITS_FOR);
         findings.extend(waits_for.map(|reason| Finding::problem(broker, format!("{report} {reason}"))));
         findings.extend(check_held_expiry(report, runtime));
-        findings.extend(check_archive(broker, report, runtime));
+        let host = report.cluster_host.as_ref().map(|host| host.name.as_str());
+        findings.extend(check_archive(broker, report, host, runtime));
     }
     findings
 }
@@ -117,13 +119,12 @@ fn check_writability(primary: &Broker, permissions: &WritePermissions) -> Option
     }
     let description = if permissions.is_disputed(name) {
         format!(
-            "{name} is writable on only some NameServers; repeat \"mqcontainer broker drain\" or \"resume\" with \
-             all of them"
+            "{name} is writable on only some NameServers; repeat {} or {} with all of them",
+            Advice::drain(name),
+            Advice::resume(name)
         )
     } else if !permissions.is_writable(name) {
-        format!(
-            "{name} has no write permission, so producers avoid it; \"mqcontainer broker resume {name}\" restores it"
-        )
+        format!("{name} has no write permission, so producers avoid it; {} restores it", Advice::resume(name))
     } else {
         return None;
     };
@@ -147,8 +148,8 @@ fn check_replicas_exist(reports: &[Report], waiting: &[Report], controlled: Opti
                 return Finding::problem(broker, description);
             }
             let description = format!(
-                "replica {id} of {name} ({address}) is down; if it will not return, run \"mqcontainer broker forget \
-                 {name} --id {id}\""
+                "replica {id} of {name} ({address}) is down; if it will not return, run {}",
+                Advice::forget_replica(name, id)
             );
             Finding::outage(broker, description)
         };
@@ -159,8 +160,8 @@ fn check_replicas_exist(reports: &[Report], waiting: &[Report], controlled: Opti
         // The slave may have been removed on purpose.
         let description = format!(
             "{name} has had {known} replicas since its master started, but has {registered} now; set totalReplicas to \
-             the number that it needs, and run \"mqcontainer broker forget {name} --id ID\" for a slave that will not \
-             return"
+             the number that it needs, and run {} for a slave that will not return",
+            Advice::forget_replica(name, "ID")
         );
         vec![Finding { is_outage: true, ..Finding::warning(broker, description) }]
     } else {

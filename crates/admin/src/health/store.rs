@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::findings::StoreFindings;
 use mqcontainer_protocol::headers::operations::runtime_key;
 
@@ -26,8 +27,8 @@ pub(super) fn check_store(report: &Report) -> Vec<Finding> {
 
 /// Describes the findings of `replica`, whose broker name is `name`, the most urgent one first.
 pub fn describe_store_findings(store: &StoreFindings, replica: &dyn Display, name: &str) -> Vec<Finding> {
-    let verify = format!("\"mqcontainer broker verify {name}\"");
-    let clear = format!("\"mqcontainer broker clear-findings {name}\"");
+    let verify = Advice::verify(name);
+    let clear = Advice::clear_findings(name);
     let repair_or_accept =
         format!("Check its disk, start any absent replica and run {verify}. To accept the loss, run {clear}.");
     let place = store.first_damaged_offset.map(|offset| format!(" (the first damage is at offset {offset})"));
@@ -111,8 +112,8 @@ pub fn describe_store_findings(store: &StoreFindings, replica: &dyn Display, nam
 /// Passes the kind, the predicate and the next step of each finding about unreadable or rebuilt files to `add`.
 fn describe_file_faults(
     store: &StoreFindings,
-    verify: &str,
-    clear: &str,
+    verify: &Advice,
+    clear: &Advice,
     mut add: impl FnMut(FindingKind, String, String),
 ) {
     let check_disk = || format!("Check the disk, look for more damage with {verify}, then run {clear}.");

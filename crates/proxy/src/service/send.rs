@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::heartbeat::SubscriptionData;
 use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::{Command, Serialization};
@@ -102,8 +103,8 @@ async fn check_message_type(shared: &Shared, topic: &str, route: &Route, kind: M
             MessagePropertyConflictWithType,
             "{PROXY_EXCEPTION_PREFIX}TopicMessageType validate failed, the expected type is {expected}, but actual \
              type is {name}; a topic takes one type of message, so send to another topic, or change this one with \
-             `mqcontainer topic update {topic} --type {}` or mqadmin updateTopic -a +message.type={name}",
-            name.to_lowercase()
+             {} or with the attribute +message.type={name} of mqadmin updateTopic",
+            Advice::set_topic_type(topic, name.to_lowercase())
         );
     }
     Ok(())

@@ -61,6 +61,7 @@ pub(super) use open::load;
 pub use peer::{ArchivePeer, ArchivePeers, PeerRequest};
 pub use status::{ArchiveRequests, ArchiveStatus};
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_env::{Disk, DiskSpace, PoolId};
 use mqcontainer_protocol::ids::PhysicalOffset;
 use mqcontainer_protocol::retention::TopicRetention;
@@ -267,7 +268,7 @@ impl Archive {
     fn report_damage(&self, name: String, error: &std::io::Error) {
         if self.knowledge.lock().damaged_objects.insert(name) {
             tracing::error!(%error, "an object of the archive is missing or corrupt, so its messages cannot be read; \
-                restore the object, or move the consumers past it. mqcontainer archive verify lists all such objects");
+                restore the object, or move the consumers past it. {} lists all such objects", Advice::verify_archives());
         }
     }
 }

@@ -267,7 +267,7 @@ fn set_aside(disk: &dyn Disk, dir: &Path, now: Millis) -> io::Result<()> {
     let has_data = disk.exists(&dir.join(DATA_DIR));
     if has_data {
         tracing::warn!(dir = %target.display(), "the commit log is empty, so its archive is set aside; delete that \
-            directory once another replica has supplied the history, or see mqcontainer archive restore");
+            directory once another replica has supplied the history, or see docs/operations/archive-recovery.md");
         disk.create_dir(&target)?;
     }
     // The data is last, so that a start after a crash still knows that the rest is worth keeping.

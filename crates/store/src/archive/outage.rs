@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 
 use bytes::Bytes;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::ids::Moment;
 use parking_lot::Mutex;
 
@@ -149,8 +150,9 @@ impl Outage {
         {
             tracing::error!(
                 error,
-                "a read from the archive has failed, so its consumers wait; mqcontainer status \
-                reports this until the read works again"
+                "a read from the archive has failed, so its consumers wait; {} reports this until the read \
+                 works again",
+                Advice::status()
             );
         }
         result

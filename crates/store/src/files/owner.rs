@@ -147,8 +147,7 @@ pub fn check_not_restoring(disk: &dyn Disk, store: &StoreOptions) -> Result<(), 
     if !disk.exists(&restore_marker(store)) {
         return Ok(());
     }
-    let reason =
-        "a restore has not finished, so the store is incomplete; wait for it, or run mqcontainer restore again";
+    let reason = "a restore has not finished, so the store is incomplete; wait for it, or repeat that restore";
     Err(Error::io("open", &store.root)(std::io::Error::other(reason)))
 }
 

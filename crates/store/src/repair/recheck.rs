@@ -3,6 +3,7 @@
 
 use std::ops::{ControlFlow, Range};
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_env::Disk;
 use mqcontainer_protocol::record::RecordView;
 use mqcontainer_protocol::topic_name;
@@ -98,7 +99,7 @@ impl RepairTarget<'_> {
             }
             // The index may have been built while the record was damaged. Its failure must not hold up the consumers.
             if let Err(error) = self.check_keys(record) {
-                tracing::warn!(%error, position = %record.physical_offset, "cannot check the index for a repaired message, so a query by key may miss it; run mqcontainer broker verify");
+                tracing::warn!(%error, position = %record.physical_offset, "cannot check the index for a repaired message, so a query by key may miss it; run {}", Advice::verify(self.options.broker_name()));
             }
         }
         match finding.kind {

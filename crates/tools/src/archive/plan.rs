@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use mqcontainer_admin::Position;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_config::{Broker, StoreOptions};
 use mqcontainer_protocol::body::data_version::DataVersion;
 use mqcontainer_protocol::body::topic::{TopicConfig, TopicConfigTable};
@@ -126,7 +127,8 @@ fn choose(
     }
     if candidates.len() > 1 && options.id.is_none() {
         return Err(Error::Refused(format!(
-            "{several}; compare them with mqcontainer archive list, and choose one with --broker and --id"
+            "{several}; compare them with {}, and choose one with --broker and --id",
+            Advice::list_archives()
         )));
     }
     candidates.retain(|candidate| options.id.is_none_or(|id| id == candidate.archive.id));
@@ -143,7 +145,8 @@ fn check_damage(archive: &StoredArchive, location: &Location<'_>) -> Result<(), 
         return Ok(());
     };
     Err(Error::Refused(format!(
-        "{problem}; put back a good copy of the object that mqcontainer archive list shows, or add --force"
+        "{problem}; put back a good copy of the object that {} shows, or add --force",
+        Advice::list_archives()
     )))
 }
 

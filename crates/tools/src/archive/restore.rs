@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_config::{Broker, StoreOptions};
 use mqcontainer_env::{Disk, ObjectDirectory, ObjectStore, OpenMode};
 use mqcontainer_protocol::body::group::SubscriptionGroupTable;
@@ -102,11 +103,10 @@ fn make_plans<'a>(
         }
     }
     if plans.is_empty() {
-        return Err(Error::Refused(
-            "there is nothing to restore; check brokerClusterName, brokerName and the options against mqcontainer archive \
-             list"
-                .to_owned(),
-        ));
+        return Err(Error::Refused(format!(
+            "there is nothing to restore; check brokerClusterName, brokerName and the options against {}",
+            Advice::list_archives()
+        )));
     }
     Ok(plans)
 }
@@ -116,7 +116,7 @@ fn check_empty(target: &Target<'_>, context: &Context<'_>) -> Result<(), Error> 
     let refuse = |problem: &str| Err(Error::Refused(format!("{} {problem}", store.root.display())));
     owner::check_owner(context.disk.as_ref(), store, &StoreOwner::of(target.broker))?;
     if target.has_partial_restore()? {
-        return refuse("holds a part of a backup; run mqcontainer restore again, or empty the directory");
+        return refuse("holds a part of a backup; repeat the restore of that backup, or empty the directory");
     }
     if target.has_messages()? {
         return refuse(&format!(
@@ -141,7 +141,8 @@ fn warn_about_archive(plan: &Plan<'_>, context: &Context<'_>, out: &mut Output) 
     let address = &plan.location.address;
     if !plan.archive.damaged.is_empty() {
         let objects = format::count(plan.archive.damaged.len(), "damaged object");
-        out.warn_incomplete(format_args!("{address} has {objects}; see mqcontainer archive verify"));
+        let verify = Advice::verify_archive(&plan.location.broker);
+        out.warn_incomplete(format_args!("{address} has {objects}; see {verify}"));
     }
     if plan.is_incomplete {
         out.warn_incomplete(format_args!(

@@ -1,6 +1,7 @@
 //! The command `archive verify`.
 
 use indicatif::HumanBytes;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_store::ArchiveId;
 use mqcontainer_store::stored_archive::{Damage, StoredArchive};
 use serde::Serialize;
@@ -47,16 +48,17 @@ pub(super) fn run(
         }
         if !contents.unknown.is_empty() {
             out.note(format_args!(
-                "note: {} has {}, which no manifest describes and which cannot be verified; see mqcontainer archive list",
+                "note: {} has {}, which no manifest describes and which cannot be verified; see {}",
                 location.address,
-                format::count(contents.unknown.len(), "unknown object")
+                format::count(contents.unknown.len(), "unknown object"),
+                Advice::list_archive(&location.broker)
             ));
         }
     }
     // A wrong prefix or working directory must not look like an intact archive.
     if verified.is_empty() {
         let which = id.map_or_else(String::new, |id| format!(" with the id {id}"));
-        return Err(Error::Failed(format!("there is no archive{which} to verify; see mqcontainer archive list")));
+        return Err(Error::Failed(format!("there is no archive{which} to verify; see {}", Advice::list_archives())));
     }
     if verified.iter().any(|archive| !archive.damaged.is_empty()) {
         out.set_failure_exit_code();

@@ -4,6 +4,7 @@ use std::path::{Component, Path, PathBuf};
 
 use indicatif::HumanBytes;
 use mqcontainer_config::Broker;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_env::{Disk, create_private_file};
 use mqcontainer_store::ARCHIVE_DIR;
 use serde::{Deserialize, Serialize};
@@ -108,8 +109,9 @@ impl Manifest {
         let Some(content) = none_if_missing(disk.read(&path)).map_err(Error::io("read", &path))? else {
             return Err(Error::Refused(format!(
                 "{} is not a complete backup, because it has no {FILE_NAME}; if it is a copy of a store, make a backup \
-                 of it with mqcontainer backup --store",
-                backup.display()
+                 of it with {}",
+                backup.display(),
+                Advice::back_up_copy(backup.display())
             )));
         };
         let corrupt = |problem: String| Error::Corrupt { path: path.clone(), problem };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use mqcontainer_config::Broker;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_env::{Disk, other_owner_if_root, raise_file_limit};
 use mqcontainer_protocol::ids::Millis;
 use mqcontainer_store::ShortLog;
@@ -82,8 +83,8 @@ pub(crate) fn warn_about_consumers(time: Millis, out: &mut Output) {
     out.note(format_args!(
         "warning: unless another replica supplies the newer messages, new ones reuse their queue offsets, and a consumer \
          that keeps running or stores its own offsets can skip them. Stop the consumers before the start, or afterwards \
-         run \"mqcontainer group reset\" with --to {} for their groups.",
-        format::time(time.0)
+         run {} for each of their groups.",
+Advice::rewind_group(format::time(time.0))
     ));
 }
 

@@ -6,6 +6,7 @@ use clap::{ArgGroup, Args, Subcommand, value_parser};
 use mqcontainer_admin::{
     AdminClient, Applied, Change, Group, GroupSettings, LimitChange, OffsetChange, Partial, ResetPlan, Scope,
 };
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::delivery_limit::RATE_MAX;
 use mqcontainer_protocol::topic_name;
 
@@ -164,7 +165,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             print_limit_change(&group, admin.limit_group(&group, LimitChange::Pause, &scope.into()).await?, out)?;
             out.note(format_args!(
                 "warning: retention continues during the pause, and deletes messages that {group} has not consumed; end \
-                 the pause with \"mqcontainer group resume {group}\""
+                 the pause with {}",
+Advice::resume_group(&group)
             ));
             Ok(())
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use mqcontainer_admin::AdminClient;
 use mqcontainer_config::HostEnv;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_env::{Clock, SystemClock};
 use mqcontainer_protocol::body::maintenance::{Assessment, Duties};
 use mqcontainer_protocol::headers::placement::MaintenanceFields;
@@ -125,8 +126,10 @@ pub(super) async fn wait_until_spared(
         };
         if waited >= MOVES_TIMEOUT {
             return Err(Error::Failed(format!(
-                "the container is in maintenance, but should not be stopped: {note}; see \"mqcontainer status\", and \
-                 then repeat this command or run \"mqcontainer maintenance off\""
+                "the container is in maintenance, but should not be stopped: {note}; see {}, and then repeat this \
+                 command or run {}",
+                Advice::status(),
+                Advice::end_maintenance_at(container)
             )));
         }
         if note != last_note {
@@ -160,7 +163,7 @@ async fn end(target: &Target, admin: &AdminClient, out: &mut Output) -> Result<(
     match admin.rebalance_through(container, is_dry_run).await {
         Ok(moves) => report_moves(&moves, out),
         Err(error) => {
-            out.warn_incomplete(format_args!("{error}; run \"mqcontainer broker rebalance\" later"));
+            out.warn_incomplete(format_args!("{error}; run {} later", Advice::rebalance()));
             Ok(())
         }
     }

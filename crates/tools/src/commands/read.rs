@@ -11,6 +11,7 @@ use futures_util::FutureExt;
 use mqcontainer_admin::{
     AdminClient, Message, MessageFilter, Position, ReadEvent, ReadOptions, ReadProgress, ReadRange,
 };
+use mqcontainer_config::advice::Advice;
 
 use super::message_json::MessageJson;
 use super::output::pipe_closed;
@@ -194,8 +195,8 @@ pub(super) async fn print_topic(
     }
     match selection.id {
         Some(id) if printed_count == 0 => Err(Error::Failed(format!(
-            "no message with the id {id} was found in {topic}; \"mqcontainer trace\" also finds one that waits \
-                 for a delay or a commit"
+            "no message with the id {id} was found in {topic}; {} also finds one that waits for a delay or a commit",
+            Advice::trace(topic, &id)
         ))),
         _ => Ok(()),
     }

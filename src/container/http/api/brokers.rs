@@ -12,6 +12,7 @@ use mqcontainer_admin::{
     describe_store_findings, natural_order,
 };
 use mqcontainer_broker::{Snapshot, UpstreamStatus};
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::condition::Impairment;
 use mqcontainer_store::ArchiveStatus;
 use serde::Serialize;
@@ -214,7 +215,7 @@ fn archive_problem(archive: &ArchiveStatus) -> Option<String> {
         ArchiveFault::ReadFailure(cause) => format!("the archive is failing to serve messages: {cause}"),
         ArchiveFault::WriteFailure(cause) => format!("the archive is failing, so the disk fills up: {cause}"),
         ArchiveFault::Damaged => {
-            "archived objects are missing or corrupt; \"mqcontainer archive verify\" lists them".to_owned()
+            format!("archived objects are missing or corrupt; {} on this host lists them", Advice::verify_archives())
         }
         ArchiveFault::Incomplete => "the archive has not been copied or loaded completely yet".to_owned(),
     })

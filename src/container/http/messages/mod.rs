@@ -20,6 +20,7 @@ use mqcontainer_admin::{Error, Viewer};
 use mqcontainer_auth::audit::{AuditRecord, AuditVerdict};
 use mqcontainer_auth::{Credentials, parse_basic_header};
 use mqcontainer_config::Config;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_env::ComputePool;
 use mqcontainer_observe::http::{HttpRequest, HttpResponse};
 use mqcontainer_ports::access::AuditLog;
@@ -150,8 +151,9 @@ impl Messages {
     ) -> Result<String, Failure> {
         // These hold messages of other topics, and a broker checks the rights on those only for the container's address.
         if credentials.is_some() && (topic_name::is_retry(&query.topic) || topic_name::is_system(&query.topic)) {
-            let reason = "with access control, only \"mqcontainer read\" shows retry and system topics";
-            return Err(Failure::Denied(reason.to_owned()));
+            let reason =
+                format!("with access control, only {} shows retry and system topics", Advice::read(&query.topic));
+            return Err(Failure::Denied(reason));
         }
         let unavailable = |reason: &str| Error::Unavailable(reason.to_owned());
         let _permit = self.reads.try_acquire().map_err(|_| unavailable("too many reads are in progress; try again"))?;

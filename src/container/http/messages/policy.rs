@@ -3,6 +3,7 @@
 use hyper::http::uri::Authority;
 use mqcontainer_auth::{Credentials, parse_basic_header};
 use mqcontainer_config::Config;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_env::ClientAuth;
 use mqcontainer_observe::http::HttpRequest;
 use mqcontainer_protocol::host_port::HostPort;
@@ -15,7 +16,10 @@ pub(super) enum Refusal {
     Plaintext,
     #[error("access control is on, so messages are read with your own access key and secret key")]
     NoCredentials,
-    #[error("messages are never read with the container's credentials; add a user with \"mqcontainer user create\"")]
+    #[error(
+        "messages are never read with the container's credentials; add a user with {}",
+        Advice::create_user("USER")
+    )]
     ContainerCredentials,
     #[error("this host name is not listed in host_names of [http]; add it there, or use the IP address")]
     UnknownHost,

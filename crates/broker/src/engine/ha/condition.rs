@@ -3,6 +3,7 @@
 //! A slave gets them with its ordinary sync. An elected master hands over. It also fetches lost offsets itself, because
 //! its slaves must sync with it before they can take over, and would thereby lose their own.
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::condition::Impairment;
 use mqcontainer_protocol::body::oversized;
 use mqcontainer_protocol::codes::{request, response};
@@ -35,7 +36,7 @@ impl Core {
             && let Some(impairment) = impairment.filter(|_| lacks_data)
         {
             tracing::warn!(broker = %context.label,
-                "this replica {impairment}, so it leads only if no other can; see \"mqcontainer status\"");
+                "this replica {impairment}, so it leads only if no other can; see {}", Advice::status());
         }
         if let Some(member) = &mut ha.log.raft_member {
             member.set_store_impaired(lacks_data || impairment == Some(Impairment::Disk));

@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::assignment::MessageRequestMode;
 use mqcontainer_protocol::body::heartbeat::{ConsumeType, MessageModel};
 use mqcontainer_protocol::ids::{PhysicalOffset, QueueId};
@@ -206,7 +207,7 @@ fn address_to_pop(
     if destination.is_none() {
         tracing::warn!(broker = %cx.broker.label, %group, topic,
             "a retry becomes a dead letter, because its group now pops and this broker cannot serve its topic; deliver \
-             it with \"mqcontainer dlq resend\"");
+             it with {}", Advice::resend_dead_letters(group));
         return Some((cx.metadata.ensure_dead_letter_topic(cx.broker, group).ok()?, QueueId(0)));
     }
     if other_groups_topic.is_none() {

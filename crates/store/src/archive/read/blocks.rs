@@ -4,6 +4,7 @@ use std::io;
 use std::ops::Range;
 
 use bytes::Bytes;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_env::ObjectStore;
 
 use super::ArchiveReader;
@@ -169,5 +170,5 @@ pub(super) fn unavailable(reason: impl ToString) -> ReadError {
 
 /// Returns the error for a read that the catalog cannot answer yet.
 pub(super) fn incomplete() -> ReadError {
-    unavailable("this replica does not know all of its archive; mqcontainer status says why")
+    unavailable(format!("this replica does not know all of its archive; {} says why", Advice::status()))
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_env::{ObjectEntry, ObjectStore};
 use mqcontainer_protocol::ids::Moment;
 
@@ -176,7 +177,8 @@ impl Work<'_> {
                 count = audit.unknown_count,
                 first = audit.first_unknown,
                 "the archive has objects that do not belong to this commit log; they are neither served nor deleted. \
-                 mqcontainer archive list shows them"
+                 {} shows them",
+                Advice::list_archives()
             );
         }
         self.worker.audit.has_local_data = audit.has_local_data;

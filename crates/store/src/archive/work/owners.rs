@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_env::{ObjectEntry, ObjectStore};
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset, millis};
 
@@ -204,8 +205,8 @@ impl Work<'_> {
         status.has_second_master = is_possible && (was_reported || was_master && has_changed);
         if status.has_second_master && !was_reported {
             tracing::warn!(store = %self.options.store.root.display(), "another master writes to this archive, \
-                so this broker deletes no objects; stop the one that was replaced, or run mqcontainer restore --in-place \
-                on it if it is a snapshot");
+                so this broker deletes no objects; stop the one that was replaced, or, if it is a snapshot, run {} on its host",
+                Advice::mark_restored(self.options.broker_name()).on_other_host(None));
         }
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use futures_util::future::join_all;
 use mqcontainer_admin::{AdminClient, Broker, Controller, ForgetEffect, LostReplicas};
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::controller::ReplicasInfo;
 use mqcontainer_protocol::codes::response;
 use serde_json::json;
@@ -43,8 +44,9 @@ pub(super) async fn forget(arguments: ForgetHost, admin: &AdminClient, out: &mut
                 "skipped {name}: its replica is still in the SyncStateSet; try again when the replacement has caught up"
             )),
             ForgetEffect::NoSuccessor => out.warn_incomplete(format_args!(
-                "skipped {name}: no member of its SyncStateSet runs; start one, or compare the logs with \"mqcontainer \
-                 broker show {name}\" and give up the newer messages with \"broker forget {name} --id ID\""
+                "skipped {name}: no member of its SyncStateSet runs; start one, or compare the logs with {} and give up \
+                 the newer messages with {}",
+Advice::show_broker(name), Advice::forget_replica(name, "ID")
             )),
             ForgetEffect::Harmless | ForgetEffect::AllowsElection => {
                 without_master.extend((effect == ForgetEffect::AllowsElection).then_some(name.as_str()));

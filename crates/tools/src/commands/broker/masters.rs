@@ -3,6 +3,7 @@
 use mqcontainer_admin::AdminClient;
 use mqcontainer_admin::placement::Mode;
 use mqcontainer_admin::placement::spread::{self, Move};
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::condition::Impairment;
 use mqcontainer_protocol::body::maintenance::MasterMove;
 use serde_json::json;
@@ -93,7 +94,7 @@ pub(super) async fn elect_member(
     let address = &to.broker.address;
     if !to.broker.is_master() {
         if let Err(impairment @ Impairment::Lacks(_)) = group.may_lead(to) {
-            return Err(Error::Failed(format!("n{id} ({address}) {impairment}; see \"mqcontainer status\"")));
+            return Err(Error::Failed(format!("n{id} ({address}) {impairment}; see {}", Advice::status())));
         }
         if !confirmation.allows(&format!("make n{id} ({address}) the leader of {name}"), out)? {
             return Ok(());

@@ -13,6 +13,7 @@ mod verify;
 
 use clap::{Args, Subcommand};
 use mqcontainer_admin::{AdminClient, BrokerHealth, LogEnd, Remaining};
+use mqcontainer_config::advice::Advice;
 use serde::Serialize;
 
 use self::replicas::Replica;
@@ -143,7 +144,7 @@ async fn brokers(name: Option<&str>, admin: &AdminClient, out: &mut Output) -> R
     let mut brokers = health.brokers;
     brokers.retain(|state| name.is_none_or(|name| state.broker.name == name));
     for state in brokers.iter().filter(|state| !state.is_reachable) {
-        out.warn_incomplete(format_args!("{} did not report its state; \"mqcontainer status\" says why", state.broker));
+        out.warn_incomplete(format_args!("{} did not report its state; {} says why", state.broker, Advice::status()));
     }
     Ok(brokers)
 }

@@ -3,6 +3,7 @@
 use clap::{ArgGroup, Args};
 use mqcontainer_admin::AdminClient;
 use mqcontainer_admin::resync::Resync;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::resync::LogStanding;
 use serde_json::json;
 
@@ -36,8 +37,9 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     if confirmation.allows(&steps.join(", and "), out)? {
         resync.apply(&plan).await?;
         out.note(format_args!(
-            "{name} keeps the log of {}. To wait until it has been copied, run \"mqcontainer status --wait 10m\".",
-            plan.kept.address
+            "{name} keeps the log of {}. To wait until it has been copied, run {}.",
+            plan.kept.address,
+            Advice::await_health()
         ));
     }
     let resynced = Vec::from_iter(plan.resynced.iter().map(|replica| &replica.address));

@@ -1,6 +1,7 @@
 //! The check `bucket`: whether the archive's bucket in the local configuration accepts requests from this machine.
 
 use mqcontainer_admin::{Finding, Subject};
+use mqcontainer_config::advice::Advice;
 use mqcontainer_env::{SystemEntropy, probe_bucket};
 
 use super::{Check, Report};
@@ -17,7 +18,8 @@ pub(super) fn check(context: &CommandContext<'_>, report: &mut Report) {
             }
         }
         Err(error) => {
-            let next_step = "Run mqcontainer -c FILE doctor as the server's user, with its environment variables.";
+            let next_step =
+                format!("Run {} as the server's user, with its environment variables.", Advice::doctor_with_file());
             let reason = format!("the configuration cannot be loaded: {error}");
             report.add(Check::Bucket, Finding::not_checked(Subject::Cluster, reason), next_step);
         }

@@ -1,6 +1,7 @@
 //! The check `dead-letters`: groups whose messages keep becoming dead letters.
 
 use mqcontainer_admin::{AdminClient, Finding, Health, Partial, Subject};
+use mqcontainer_config::advice::Advice;
 
 use super::{Check, Report};
 
@@ -12,13 +13,15 @@ pub(super) async fn check(health: &Health, admin: &AdminClient, report: &mut Rep
     for queue in queues.value {
         if let Some(warning) = queue.growth_warning(admin.now()) {
             let group = &queue.group;
-            let next_step = format!("Read them with mqcontainer dlq show {group}, fix the consumers, and resend them.");
+            let next_step =
+                format!("Read them with {}, fix the consumers, and resend them.", Advice::show_dead_letters(group));
             report.add(Check::DeadLetters, warning, next_step);
         }
     }
     for error in queues.errors {
         let reason = format!("some dead letters were not counted: {error}");
-        let next_step = "Run doctor while all masters are up, as a user who may run mqcontainer dlq list.";
+        let next_step =
+            format!("Run doctor while all masters are up, as a user who may run {}.", Advice::list_dead_letters());
         report.add(Check::DeadLetters, Finding::not_checked(Subject::Cluster, reason), next_step);
     }
 }

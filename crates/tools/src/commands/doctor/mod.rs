@@ -53,7 +53,7 @@ impl Check {
 
 /// A finding, the check that made it, and what the operator should do about it.
 #[derive(Debug, Serialize)]
-struct Advice {
+struct Entry {
     check: Check,
     #[serde(rename = "problem", serialize_with = "serialize_description")]
     finding: Finding,
@@ -67,15 +67,15 @@ fn serialize_description<S: Serializer>(finding: &Finding, serializer: S) -> Res
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Report {
     /// The problems and warnings. `doctor` fails on both.
-    findings: Vec<Advice>,
+    findings: Vec<Entry>,
     /// The checks that could not be made for some server or client.
-    not_checked: Vec<Advice>,
+    not_checked: Vec<Entry>,
 }
 
 impl Report {
     fn add(&mut self, check: Check, finding: Finding, next_step: impl Into<String>) {
         let list = if finding.kind == FindingKind::NotChecked { &mut self.not_checked } else { &mut self.findings };
-        list.push(Advice { check, finding, next_step: next_step.into() });
+        list.push(Entry { check, finding, next_step: next_step.into() });
     }
 }
 
@@ -97,7 +97,7 @@ pub(super) async fn run(
         bucket::check(context, &mut report);
     }
     for list in [&mut report.findings, &mut report.not_checked] {
-        list.retain(|advice| !arguments.skip.contains(&advice.check));
+        list.retain(|entry| !arguments.skip.contains(&entry.check));
     }
     let is_incomplete = out.is_incomplete() || facts.brokers.iter().any(|broker| broker.error.is_some());
     if !report.findings.is_empty() {

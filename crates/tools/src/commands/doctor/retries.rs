@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use mqcontainer_admin::{Finding, Group, QueueLag, Subject};
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::heartbeat::ConsumeType;
 use mqcontainer_protocol::pop::Source;
 use mqcontainer_protocol::topic_name;
@@ -39,9 +40,7 @@ pub(super) fn check(group: &Group, report: &mut Report) {
             Some(ConsumeType::ConsumeActively) => "subscribe the consumers to that topic",
             _ => "run one remoting push consumer of the group",
         };
-        let next_step = format!(
-            "To deliver them, {remedy}. To skip them, run mqcontainer group reset {name} --topic {topic} --to last."
-        );
+        let next_step = format!("To deliver them, {remedy}. To skip them, run {}.", Advice::skip_topic(name, topic));
         report.add(Check::Subscriptions, Finding::problem(Subject::Group(name.clone()), problem), next_step);
     }
 }

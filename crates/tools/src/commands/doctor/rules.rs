@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use mqcontainer_admin::{Error, Finding, FindingKind, Group, Subject};
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::host_port::HostPort;
 use mqcontainer_protocol::retention::RESERVE_TIME;
 
@@ -70,8 +71,10 @@ pub(in crate::commands) fn diagnose(facts: &Facts) -> Report {
     replicas::check(&facts.brokers, &mut report);
     for address in &facts.unprotected_namesrvs {
         let problem = format!("NameServer {address} accepts admin requests without credentials");
-        let next_step =
-            "Run mqcontainer secure and set security.require_credentials. A Java NameServer needs a firewall.";
+        let next_step = format!(
+            "Run {} and set security.require_credentials. A Java NameServer needs a firewall.",
+            Advice::secure()
+        );
         report.add(Check::Authentication, Finding::problem(Subject::NameServer(address.clone()), problem), next_step);
     }
     for (group, consumers) in &facts.subscriptions {
@@ -199,7 +202,8 @@ fn check_reserve_time(BrokerFacts { broker, runtime, topics_with_age, .. }: &Bro
     }
     let problem = format!("{RESERVE_TIME} has no effect on {broker}, but is set for {}", list_topics(&names));
     let next_step = format!(
-        "Set {USE_RESERVE_TIME_KEY} to let it lengthen the retention, or run mqcontainer topic update with --retention."
+        "Set {USE_RESERVE_TIME_KEY} to let it lengthen the retention, or run {} for each topic.",
+        Advice::set_retention(names[0])
     );
     report.add(Check::Retention, Finding::problem(broker, problem), next_step);
 }
@@ -214,8 +218,10 @@ fn check_lite_retention(BrokerFacts { broker, runtime, topics_with_age, .. }: &B
             "lite consumers do not read the archive of {broker}, so they cannot use the retention of {}",
             list_topics(&names)
         );
-        let next_step =
-            "Raise fileReservedTime, or lower the retention to it with mqcontainer topic update --retention.";
+        let next_step = format!(
+            "Raise fileReservedTime, or lower the retention of each topic to it with {}.",
+            Advice::set_retention(names[0])
+        );
         report.add(Check::Retention, Finding::problem(broker, problem), next_step);
     }
 }
@@ -245,7 +251,8 @@ fn check_retention(group: &Group, brokers: &[BrokerFacts], report: &mut Report) 
         None => "Start or add consumers",
     };
     let next_step = format!(
-        "Run mqcontainer group show {name}. {remedy}, or raise the retention, the size limit or the disk space."
+        "Run {}. {remedy}, or raise the retention, the size limit or the disk space.",
+        Advice::show_group(name)
     );
     let cause = if group.limit().is_set() { format!("; the group is {}", group.limit()) } else { String::new() };
     let expired: i64 = group.queues.iter().map(|queue| queue.expired).sum();

@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use mqcontainer_admin::AdminClient;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_config::{ClusterHost, HostEnv};
 use mqcontainer_protocol::body::reload::Reload;
 
@@ -104,7 +105,7 @@ async fn settle(admin: &AdminClient, out: &mut Output) {
     let mut wait = Wait::new(SETTLE_TIMEOUT);
     while let Some(problem) = admin.health().await.ok().and_then(|health| health.problems.into_iter().next()) {
         if let Err(problem) = wait.pause(problem, out).await {
-            return out.note(format_args!("warning: {problem}; see \"mqcontainer status\""));
+            return out.note(format_args!("warning: {problem}; see {}", Advice::status()));
         }
     }
 }

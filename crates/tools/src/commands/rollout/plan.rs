@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::maintenance::Assessment;
 use mqcontainer_protocol::body::reload::{Action, Reload, State, Step};
 use mqcontainer_protocol::body::restart::{HostState, Readiness, RestartCheck};
@@ -167,7 +168,8 @@ impl Plan {
         let old = self.names(|host| wants_restarts && host.state.is_none()).map(|names| {
             format!(
                 "a release before 0.1.4 runs on {names}, and cannot restart itself; on one host at a time, run \
-                 \"mqcontainer maintenance on --until-restart\" and restart the container"
+                 {} and restart the container",
+                Advice::begin_maintenance()
             )
         });
         skipped.chain(old).collect()

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mqcontainer_admin::Error as AdminError;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::maintenance::Assessment;
 use mqcontainer_protocol::body::restart::{Activity, HostState};
 use mqcontainer_protocol::headers::placement::MaintenanceFields;
@@ -153,9 +154,7 @@ async fn wait_until_back(host: &Host, before: &HostState, out: &mut Output) -> R
 }
 
 fn note_maintenance(Host { name, .. }: &Host, out: &mut Output) {
-    out.note(format_args!(
-        "note: host {name} stays in maintenance; \"mqcontainer maintenance off --host {name}\" ends it"
-    ));
+    out.note(format_args!("note: host {name} stays in maintenance; {} ends it", Advice::end_maintenance_of(name)));
 }
 
 /// The last host has no masters after its restart. An uneven spread does not make the command fail.
@@ -166,7 +165,7 @@ async fn rebalance(host: &Host, out: &mut Output) {
         Err(error) => Some(error.to_string()),
     };
     match error {
-        Some(error) => out.note(format_args!("warning: {error}; run \"mqcontainer broker rebalance\" later")),
+        Some(error) => out.note(format_args!("warning: {error}; run {} later", Advice::rebalance())),
         None => out.note("done: rebalance the masters"),
     }
 }

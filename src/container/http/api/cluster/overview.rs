@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mqcontainer_admin::{BrokerHealth, ClientImpact, Finding, FindingKind, Inventory, Subject};
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::ids::Millis;
 use serde::Serialize;
 
@@ -132,7 +133,7 @@ fn machine_problem(host: String, mut findings: Vec<Finding>) -> Finding {
     findings.sort_by_key(|finding| Reverse(finding.kind));
     let mut quotes: Vec<String> = findings.iter().take(FINDINGS_PER_MACHINE_MAX).map(Finding::to_string).collect();
     if findings.len() > quotes.len() {
-        quotes.push(format!("and {} more; see \"mqcontainer status\"", findings.len() - quotes.len()));
+        quotes.push(format!("and {} more; see {}", findings.len() - quotes.len(), Advice::status()));
     }
     let description = format!("servers on this machine are down: {}", quotes.join(" · "));
     Finding::new(findings[0].kind, Subject::Machine(host), description)

@@ -23,6 +23,7 @@
 //! `Core` is the state of the whole broker. An epoch is the part of the log that one leader wrote.
 
 use bytes::Bytes;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::ids::{Now, PhysicalOffset};
 use mqcontainer_replication::LinkEvent;
 use mqcontainer_store::{AppendError, QuarantineKind, ReadMode, Store};
@@ -265,7 +266,7 @@ fn truncate(core: &mut Core, store: &mut Store, now: Now, to: PhysicalOffset) ->
                 QuarantineKind::AcknowledgedTail => tracing::warn!(broker = %core.context.label, %to, %end, %dir,
                     "the master has different data at the end of the commit log; quarantined the part that only this \
                      replica has, and replication continues. allAckInSyncStateSet is off, so any messages in it may \
-                     have been acknowledged; \"mqcontainer status\" shows their number"),
+                     have been acknowledged; {} shows their number", Advice::status()),
                 QuarantineKind::Confirmed => tracing::error!(broker = %core.context.label, %to, %end, %dir,
                     "the master lacks messages that may have been acknowledged; quarantined the part that only this \
                      replica has, and replication continues. Consumers do not receive those messages unless you read \

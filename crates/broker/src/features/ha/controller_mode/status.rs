@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::ids::BrokerId;
 use mqcontainer_protocol::raft::Term;
 
@@ -60,6 +61,7 @@ pub struct ReplicaStatus {
     pub controller: Option<Arc<str>>,
     /// Whether the replica may have lost acknowledged messages and has not caught up since.
     pub in_doubt: bool,
+    pub(super) broker_name: Arc<str>,
 }
 
 impl ReplicaStatus {
@@ -90,14 +92,21 @@ impl fmt::Display for ReplicaStatus {
             None => f.write_str(", no Controller responds")?,
         }
         match (self.in_doubt, &self.master) {
-            (true, None) => f.write_str(
-                "; it may have lost messages, so start the other replicas too, which \"mqcontainer broker show\" lists; \
-                 if one will never return, choose the master with \"mqcontainer broker elect\"",
+            (true, None) => write!(
+                f,
+                "; it may have lost messages, so start the other replicas too, which {} lists; if one will never \
+                 return, choose the master with {}",
+                Advice::show_broker(&self.broker_name),
+                Advice::elect(&self.broker_name)
             ),
             (true, Some(_)) => f.write_str("; it may have lost messages and is fetching them from the master"),
             (false, None) if !set.is_empty() && !set.contains(&id.0) => {
-                f.write_str("; the group has no master, so start a replica of the SyncStateSet; if they will never return, \
-                     choose the master with \"mqcontainer broker elect\"")
+                write!(
+                    f,
+                    "; the group has no master, so start a replica of the SyncStateSet; if they will never return, \
+                 choose the master with {}",
+                    Advice::elect(&self.broker_name)
+                )
             }
             (false, _) => Ok(()),
         }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::host_port::HostPort;
 use mqcontainer_protocol::ids::{BrokerId, PhysicalOffset};
 use mqcontainer_replication::progress::FollowerIdentity;
@@ -62,16 +63,17 @@ impl DivergenceDetector {
         self.handshakes.values().find_map(|handshakes| handshakes.divergence_reason.clone())
     }
 
-    /// Records a handshake of a slave. The local commit log ends at `local_end`.
-    pub(crate) fn on_handshake(&mut self, slave: BrokerId, local_end: PhysicalOffset) {
+    /// Records a handshake of a slave of the broker `name`. The local commit log ends at `local_end`.
+    pub(crate) fn on_handshake(&mut self, name: &str, slave: BrokerId, local_end: PhysicalOffset) {
         let handshakes = self.handshakes.entry(slave).or_default();
         handshakes.count += 1;
         if handshakes.divergence_reason.is_none() && handshakes.count >= HANDSHAKES_MAX {
             handshakes.divergence_reason = Some(format!(
                 "broker {slave} does not replicate from this master, whose commit log ends at {local_end}: its \
                  commit log is different or longer. Its log output says what this master lacks. Choose a log with \
-                 \"mqcontainer broker resync\", or touch give-way in the storePathRootDir of the broker whose log \
-                 you give up, and restart it. If broker {slave} is permanently gone, restart this master"
+                 {}, or touch give-way in the storePathRootDir of the broker whose log you give up, and restart it. \
+                 If broker {slave} is permanently gone, restart this master",
+                Advice::keep_log(name)
             ));
         }
     }

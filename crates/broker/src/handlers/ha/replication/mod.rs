@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mqcontainer_config::FlushDiskType;
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::ha::Dialect;
 use mqcontainer_protocol::ids::{BrokerId, Millis, PhysicalOffset};
 use mqcontainer_replication::ack::{self, ReplicaCounts};
@@ -161,10 +162,8 @@ impl HaState {
         self.links.is_behind_retention = true;
         let reason = format!(
             "diverged: the master's commit log starts at {leader_start}, after the end of this slave's, so replication \
-             has stopped. To copy the master's log, run \"mqcontainer broker resync {} --replica {}\", or touch {} and \
-             restart this broker",
-            context.identity.name,
-            context.config.client_endpoint(),
+             has stopped. To copy the master's log, run {}, or touch {} on this slave's host and restart it",
+            Advice::resync(&context.identity.name, context.config.client_endpoint()),
             context.config.store.resync_marker().display()
         );
         self.mark_diverged(context, reason);
@@ -346,7 +345,7 @@ impl HaState {
         if is_behind_retention(end, log_start) {
             self.divergence.on_slave_behind_retention(slave);
         } else {
-            self.divergence.on_handshake(slave, log_end);
+            self.divergence.on_handshake(&context.identity.name, slave, log_end);
         }
         self.update_divergence(context);
     }

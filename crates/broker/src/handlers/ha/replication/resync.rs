@@ -1,5 +1,6 @@
 //! Reports a conflict between commit logs, and handles the requests that resolve it. `admin/resync/` sends them.
 
+use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::resync::{LogStanding, ResyncRequest, Standing, StandingRequest};
 use mqcontainer_protocol::command::Command;
 
@@ -27,9 +28,9 @@ pub(super) fn describe_divergence(context: &BrokerContext, finding: &str) -> Str
 /// Names no address, because either side may have the log that matters.
 fn describe_choice(context: &BrokerContext) -> String {
     format!(
-        "choose a log with \"mqcontainer broker resync {} --keep ADDRESS\", where ADDRESS is a replica that has the \
+        "choose a log with {}, where ADDRESS is a replica that has the \
          messages you need. The other log is quarantined, so first compare their lengths with --dry-run",
-        context.identity.name
+        Advice::keep_log(&context.identity.name)
     )
 }
 

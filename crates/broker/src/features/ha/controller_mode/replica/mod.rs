@@ -12,6 +12,8 @@
 
 mod queries;
 
+use std::sync::Arc;
+
 use mqcontainer_config::{Broker, ControllerMode};
 use mqcontainer_protocol::codes::request as code;
 use mqcontainer_protocol::command::Command;
@@ -116,6 +118,7 @@ pub struct Replica {
     last_unusable_epoch: Term,
     /// Whether the log may have lost data that this replica has acknowledged.
     suspects_log_loss: bool,
+    broker_name: Arc<str>,
     /// The replica has promised not to lead before this time.
     may_not_lead_until: Moment,
     /// Whether this incarnation gave a promise. If not, `may_not_lead_until` only covers a promise that the previous
@@ -156,6 +159,7 @@ impl Replica {
             last_led_at: None,
             last_unusable_epoch: Term(0),
             suspects_log_loss,
+            broker_name: config.identity.name.as_str().into(),
             confirm_offset: PhysicalOffset(0),
             flush_progress: (PhysicalOffset(0), now),
             is_disk_stalled: false,

@@ -241,6 +241,7 @@ impl Replica {
         };
         let (master, controller) = (self.assigned_master().cloned(), self.session.leader().cloned());
         ReplicaStatus {
+            broker_name: Arc::clone(&self.broker_name),
             id: self.id(),
             role,
             epoch: self.term(),

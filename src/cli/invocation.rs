@@ -1,0 +1,89 @@
+//! Finds the options of this process that its advice must repeat (`config/advice.rs`).
+
+use std::path::Path;
+
+use clap::ArgMatches;
+use mqcontainer_config::advice::Invocation;
+
+/// The clap ids of the options that select a cluster or say how to reach it. The password is never printed.
+const CONNECTION_OPTIONS: [&str; 6] = ["namesrv", "connection", "access_key", "tls_ca", "tls_cert", "tls_key"];
+const CONNECTION_FLAGS: [&str; 2] = ["tls", "tls_verify_host_name"];
+
+/// Returns the invocation of a command, which is followed by others in the same directory. `file` is the value of `-c`.
+pub(super) fn of_command(matches: &ArgMatches, file: Option<&Path>) -> Invocation {
+    let file = file.map(|file| file.to_string_lossy().into_owned());
+    let mut cluster_options = Vec::from_iter(file.iter().flat_map(|file| ["-c".to_owned(), file.clone()]));
+    // The options are global within a command, so its innermost subcommand has them all.
+    let levels = std::iter::successors(Some(matches), |matches| Some(matches.subcommand()?.1));
+    let matches = levels.last().unwrap_or(matches);
+    let option = |id: &str| format!("--{}", id.replace('_', "-"));
+    for id in CONNECTION_OPTIONS {
+        if let Some(value) = matches.try_get_raw(id).ok().flatten().and_then(Iterator::last) {
+            cluster_options.extend([option(id), value.to_string_lossy().into_owned()]);
+        }
+    }
+    let is_set = |id: &&str| matches!(matches.try_get_one(id), Ok(Some(true)));
+    cluster_options.extend(CONNECTION_FLAGS.into_iter().filter(is_set).map(option));
+    Invocation { cluster_options, file }
+}
+
+/// Returns the invocation of a server, whose working directory the operator does not share.
+pub(super) fn of_server(file: &Path, current_dir: &Path) -> Invocation {
+    let file = Some(current_dir.join(file)).filter(|file| file.exists());
+    Invocation { cluster_options: Vec::new(), file: file.map(|file| file.to_string_lossy().into_owned()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+    use clap::error::ErrorKind;
+    use mqcontainer_config::advice::Advice;
+
+    use super::*;
+    use crate::cli::Arguments;
+
+    fn parse(arguments: &[String]) -> Result<ArgMatches, clap::Error> {
+        Arguments::command().try_get_matches_from(["mqcontainer".to_owned()].iter().chain(arguments))
+    }
+
+    fn invocation(line: &str) -> Invocation {
+        let matches = parse(&Vec::from_iter(line.split(' ').map(String::from))).unwrap();
+        of_command(&matches, matches.get_one::<std::path::PathBuf>("config").map(AsRef::as_ref))
+    }
+
+    #[test]
+    fn advice_repeats_the_connection_but_not_the_password() {
+        let found = invocation("topic -n a:1 list --tls --access-key u --secret-key password -c my.toml --json");
+        assert_eq!(found.cluster_options.join(" "), "-c my.toml --namesrv a:1 --access-key u --tls");
+        assert_eq!(invocation("status"), Invocation::default());
+    }
+
+    #[test]
+    fn every_advised_command_parses() {
+        let full =
+            invocation("status -c f -n a:1 --connection d --access-key u --tls --tls-ca a --tls-cert b --tls-key c");
+        for name in ["a", "-y"] {
+            let sample = |parameter: &str| match parameter {
+                "name" | "topic" | "group" | "user" => name.to_owned(),
+                "id" => "1".to_owned(),
+                "kind" => "fifo".to_owned(),
+                "time" => "2026-03-01T14:30:00.000+08:00".to_owned(),
+                "address" | "controller" => "10.0.0.1:9878".to_owned(),
+                _ => "a".to_owned(),
+            };
+            for advice in Advice::all(sample) {
+                for (invocation, host) in [(&Invocation::default(), None), (&full, Some("b"))] {
+                    let choose = |word: String| match word.as_str() {
+                        "ID" => "1".to_owned(),
+                        "DURATION" => "1d".to_owned(),
+                        _ => word,
+                    };
+                    let arguments = Vec::from_iter(advice.arguments(invocation, host).into_iter().map(choose));
+                    if let Err(error) = parse(&arguments) {
+                        assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{arguments:?}: {error}");
+                    }
+                }
+            }
+        }
+    }
+}
