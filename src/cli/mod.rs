@@ -377,6 +377,12 @@ fn run_store_command(
             disk: Arc::new(SystemDisk),
             host_env: &host_env,
             brokers: &config.brokers,
+            other_hosts: Vec::from_iter(
+                config
+                    .listed_hosts
+                    .iter()
+                    .filter(|host| config.cluster_host.as_ref().is_some_and(|own| own.name != host.name)),
+            ),
             bucket: config.archive.bucket.as_ref(),
             controller_file: config.controller.as_ref().map(mqcontainer_config::Controller::file),
             local_cluster: cluster_of(&config),

@@ -162,4 +162,4 @@ pub use retention::disk_usage::OldestPendingMessages;
 pub use retention::disk_usage::PinSearch;
 pub use retention::floor_search::{FloorLimits, FoundFloor};
 pub use store::{Event, StartingStore, Store};
-pub use view::{FileFaults, Usage, View};
+pub use view::{FileFaults, Usage, View, record_restore};

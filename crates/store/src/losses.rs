@@ -1,5 +1,5 @@
 //! The messages that the store has given up although they were intact: by quarantine, and by forced cleaning. The file
-//! `losses` keeps the counts until an operator clears them.
+//! `losses` keeps the counts until an operator clears them, and with them the record of the last restore.
 //!
 //! A loss is saved before the data is removed, so a crash can count it twice but does not hide it. In a running store, a
 //! failed save holds nothing up, because only the removal may free the space for it. Every disk usage check retries it.
@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use mqcontainer_env::Disk;
+use mqcontainer_protocol::body::findings::RestoreRecord;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +30,8 @@ pub(super) struct LossCounts {
     /// The metadata files that were lost, until their content has been fetched from another replica.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) lost_tables: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) restore: Option<RestoreRecord>,
 }
 
 /// The counts and their file.
@@ -69,6 +72,14 @@ impl Losses {
 
     pub(super) fn set_lost_tables(&self, names: Vec<String>) {
         self.current.lock().lost_tables = names;
+    }
+
+    pub(super) fn restore(&self) -> Option<RestoreRecord> {
+        self.current.lock().restore
+    }
+
+    pub(super) fn set_restore(&self, restore: Option<RestoreRecord>) {
+        self.current.lock().restore = restore;
     }
 
     pub(super) fn add_quarantined(&self, dir_name: String, messages: u64) {

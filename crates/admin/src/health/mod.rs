@@ -13,6 +13,7 @@ mod hosts;
 mod impact;
 mod missing;
 mod placement;
+mod restore;
 mod rules;
 mod store;
 #[cfg(test)]
@@ -321,6 +322,7 @@ impl AdminClient {
         replicas.iter().for_each(|(name, controlled)| health.add_unregistered_name(name, controlled));
         health.add_unseen_names(&replicas);
         health.add_findings(reports.iter().flat_map(store::check_store));
+        health.add_findings(reports.chunk_by(|a, b| a.broker.name == b.broker.name).filter_map(restore::check_restore));
         health.add_findings(rules::check_processes(&reports, self.now()));
         health.add_findings(placement::check_placement(&reports));
         Ok(health)

@@ -12,11 +12,17 @@ use super::{Finding, FindingKind, Report, Subject};
 /// Maximum number of quarantine directories that a finding names.
 const NAMED_DIRS_MAX: usize = 3;
 
+impl Report {
+    pub(super) fn store_findings(&self) -> Option<serde_json::Result<StoreFindings>> {
+        let json = self.runtime.as_ref().ok()?.0.get(runtime_key::STORE_FINDINGS)?;
+        Some(serde_json::from_str(json))
+    }
+}
+
 /// Checks the store of one master or slave. Java brokers and older releases report no findings.
 pub(super) fn check_store(report: &Report) -> Vec<Finding> {
-    let Report { broker, runtime, .. } = report;
-    let json = runtime.as_ref().ok().and_then(|runtime| runtime.0.get(runtime_key::STORE_FINDINGS));
-    match json.map(|json| serde_json::from_str(json)) {
+    let broker = &report.broker;
+    match report.store_findings() {
         None => Vec::new(),
         Some(Ok(store)) => describe_store_findings(&store, report, &broker.name),
         Some(Err(error)) => {

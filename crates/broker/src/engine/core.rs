@@ -19,7 +19,7 @@ use mqcontainer_quorum::epoch_log::EpochLog;
 use mqcontainer_remoting::ConnectionId;
 use mqcontainer_replication::epochs::Epochs;
 use mqcontainer_replication::slaves_file::SlavesFile;
-use mqcontainer_store::{AppendError, Arrival, View};
+use mqcontainer_store::{AppendError, Arrival, ReadMode, View};
 
 use super::housekeeping::HOUSEKEEPING_INTERVAL_MILLIS;
 use crate::basics::context::BrokerContext;
@@ -337,6 +337,7 @@ impl Core {
         self.advance_term_state(actions);
         self.flush_delayed_before_stop(actions);
         self.advance_condition(actions);
+        self.ha.watch_restore(&self.context, ReadMode::CacheOnly);
         self.tick_dledger_member(now, actions);
         self.tick_controller_replica(actions);
         self.process_deferred_queries(now, actions);

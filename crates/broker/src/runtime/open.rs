@@ -28,7 +28,7 @@ use mqcontainer_replication::slaves_file::{Restore, SlavesFile};
 use mqcontainer_store::file_names::RECENT_MASTER;
 use mqcontainer_store::owner::StoreOwner;
 use mqcontainer_store::{
-    ArchiveAccess, CommitOffsetSource, Progress, ShortLog, SpaceLimits, Store, replace_using_reserve,
+    ArchiveAccess, CommitOffsetSource, Progress, ReadMode, ShortLog, SpaceLimits, Store, replace_using_reserve,
 };
 
 use super::epoch_file;
@@ -148,6 +148,7 @@ fn try_open(
         has_replicas: config.uses_elections() || is_slave || has_slaves,
         ..store_options(config, disk, seed)
     };
+    let is_copy = mqcontainer_store::owner::is_copy(disk, &config.store);
     let mut starting = Store::recover(options, shared_disk, now, progress)?;
     let store = starting.store();
     store.set_space_limits(SpaceLimits::of(config));
@@ -157,6 +158,8 @@ fn try_open(
     let (tables, unusable_files) = metadata_files::load(disk, &config.store)?;
     let report = StartReport::new(store, disk, &boot_marker, unusable_files);
     let core = build_core(config, disk, store, (tables, slaves), &report, (now, seed))?;
+    core.context.view.begin_watching_restore(disk, is_copy)?;
+    core.ha.watch_restore(&core.context, ReadMode::Blocking);
     if config.uses_elections() {
         boot_marker.save(disk, &config.store)?;
     }

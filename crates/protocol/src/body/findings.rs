@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::ids::{Millis, PhysicalOffset};
+
 /// The findings of one store. They are the value of `storeFindings` in the table of 28 GET_BROKER_RUNTIME_INFO, and the
 /// response to 990461 CLEAR_FINDINGS. Unless stated otherwise, a number counts from the last clearing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,4 +39,23 @@ pub struct StoreFindings {
     pub failed_reads: u64,
     /// Consume queue, index and timer files that were rebuilt. A restart also resets this number.
     pub rebuilt_files: u64,
+    /// The store's last restore. Whether it is a finding depends on the restores of the other replicas.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore: Option<RestoreRecord>,
+}
+
+/// A run of `mqcontainer restore` on one store, and what has become of it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RestoreRecord {
+    /// When the command began.
+    pub restored_at: Millis,
+    /// Whether it had `--new-group`.
+    pub is_new_group: bool,
+    /// The end of the restored log, or `None` until the broker has started.
+    pub log_end: Option<PhysicalOffset>,
+    /// When the log grew beyond that end, or `None` until it does.
+    pub continued_at: Option<Millis>,
+    /// Whether it continued with data from before the restore, which only another replica can have supplied.
+    pub is_undone: bool,
 }

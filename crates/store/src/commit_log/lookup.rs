@@ -62,16 +62,25 @@ impl CommitLog {
     /// Returns the store time of the first record between `from` and `end`, or `None` if there is no such record. An
     /// unreadable record gets time 0. Blocks on disk I/O.
     pub(crate) fn first_store_time(&self, from: PhysicalOffset, end: PhysicalOffset) -> Option<Millis> {
+        self.try_first_store_time(from, end, ReadMode::Blocking).unwrap_or(Some(Millis(0)))
+    }
+
+    /// Like `first_store_time`, but fails if a read fails or would block.
+    pub(crate) fn try_first_store_time(
+        &self,
+        from: PhysicalOffset,
+        end: PhysicalOffset,
+        read_mode: ReadMode,
+    ) -> Result<Option<Millis>, ReadError> {
         // Retention may have deleted the file that held `from`.
         let mut position = from.max(self.start());
         while position < end {
-            let header = self.read_up_to(position, end, BYTES_THROUGH_STORE_TIME, ReadMode::Blocking).ok().flatten();
-            let header = header.unwrap_or_default();
+            let header = self.read_up_to(position, end, BYTES_THROUGH_STORE_TIME, read_mode)?.unwrap_or_default();
             if !matches!(record::parse_at(&header, position, BodyCrc::Trust), RecordParseResult::Blank) {
-                return Some(store_time_of(&header).unwrap_or(Millis(0)));
+                return Ok(Some(store_time_of(&header).unwrap_or(Millis(0))));
             }
             position = self.file_end(position);
         }
-        None
+        Ok(None)
     }
 }

@@ -41,6 +41,7 @@ impl View {
             files_awaiting_rebuild: faults.awaiting_rebuild,
             failed_reads: self.shared.files.faults.failed_reads(),
             rebuilt_files: self.shared.files.faults.rebuilds(),
+            restore: losses.restore,
         }
     }
 }

@@ -9,6 +9,7 @@ mod findings;
 mod losses;
 mod messages;
 mod queues;
+mod restore;
 mod retention;
 mod sample;
 mod timers;
@@ -28,6 +29,7 @@ use super::error::ReadError;
 use super::read_mode::ReadMode;
 use super::shared::Shared;
 pub use damage::FileFaults;
+pub use restore::record_restore;
 
 /// A handle for reading. Clones are cheap.
 #[derive(Clone)]

@@ -270,6 +270,11 @@ impl<'a> Target<'a> {
         Ok(rebuilt.log_end)
     }
 
+    /// Records the restore, so that the broker notices if another replica undoes it.
+    pub(super) fn record_restore(&self, now: Millis, is_new_group: bool) -> Result<(), Error> {
+        Ok(mqcontainer_store::record_restore(self.disk, &self.broker.store, now, is_new_group)?)
+    }
+
     /// Gives the store to its broker as a copy, and lets that broker open it.
     pub(crate) fn complete(&self) -> Result<(), Error> {
         let store = &self.broker.store;

@@ -54,6 +54,7 @@ pub(super) use restore::{warn_about_consumers, warn_about_controller_state, warn
 
 use mqcontainer_config::{Broker, HostEnv};
 use mqcontainer_env::{BucketOptions, Disk};
+use mqcontainer_protocol::body::hosts::ListedHost;
 use mqcontainer_protocol::ids::Millis;
 
 use crate::connection::LocalCluster;
@@ -66,6 +67,8 @@ pub struct Context<'a> {
     pub host_env: &'a HostEnv,
     /// The brokers of the configuration.
     pub brokers: &'a [Broker],
+    /// The other hosts of a cluster file.
+    pub other_hosts: Vec<&'a ListedHost>,
     /// The archive's bucket, which a configuration can have without any broker.
     pub bucket: Option<&'a BucketOptions>,
     /// The state file of the configuration's Controller.

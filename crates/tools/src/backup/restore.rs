@@ -1,6 +1,6 @@
 //! The command `restore`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use mqcontainer_config::Broker;
@@ -73,8 +73,30 @@ pub fn run_restore(arguments: &RestoreArguments, context: &Context<'_>) -> Resul
         if arguments.new_group && targets.iter().any(|target| target.broker.controller_mode.is_some()) {
             warn_about_controller_state(context, out);
         }
+        note_other_hosts(&targets, arguments.new_group, context, out);
         out.show(&report, |out| print(&report, out))
     })
+}
+
+/// Names the other hosts of a cluster file that have replicas of the restored brokers.
+fn note_other_hosts(targets: &[Target<'_>], is_new_group: bool, context: &Context<'_>, out: &mut Output) {
+    let names = BTreeSet::from_iter(targets.iter().map(|target| target.broker.identity.name.as_str()));
+    let hosts = Vec::from_iter(context.other_hosts.iter().filter_map(|host| {
+        let shared = Vec::from_iter(names.iter().copied().filter(|name| host.replicas.contains_key(*name)));
+        (!shared.is_empty()).then(|| format!("host {} ({})", host.name, shared.join(", ")))
+    }));
+    if !hosts.is_empty() {
+        let purpose = if is_new_group {
+            "warning: a new group needs all replicas, so"
+        } else {
+            "note: to take the whole group back,"
+        };
+        out.note(format_args!(
+            "{purpose} the same restore must also have run on {} before any replica starts. Otherwise the restored \
+             replicas receive the newer data of the others.",
+            hosts.join(" and ")
+        ));
+    }
 }
 
 /// Warns that a restored log can be shorter than the one that the consumers know. The messages that they would skip
@@ -180,6 +202,7 @@ fn restore_from_backup(
             ));
         }
     }
+    targets.iter().try_for_each(|target| target.record_restore(context.now, arguments.new_group))?;
     targets.iter().try_for_each(Target::complete)?;
     Ok(report)
 }
@@ -281,6 +304,7 @@ fn restore_in_place(
         out.confirm(arguments.yes, format_args!("{}{new_group}", descriptions.join(", and ")))?;
         for (target, change) in targets.iter().zip(&changes) {
             target.remove_state_files(change.files_to_remove)?;
+            target.record_restore(context.now, arguments.new_group)?;
             target.complete()?;
         }
     }

@@ -10,4 +10,5 @@ pub(crate) mod placement;
 pub(crate) mod repair;
 pub mod replication;
 pub(crate) mod requirements;
+pub(crate) mod restore;
 pub mod slave_sync;

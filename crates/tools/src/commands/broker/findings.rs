@@ -20,7 +20,9 @@ pub(super) async fn clear(name: &str, admin: &AdminClient, out: &mut Output) -> 
         match admin.clear_findings(&replica).await {
             Ok(store) => {
                 let findings = describe_store_findings(&store, &replica, name);
-                let cleared = findings.into_iter().map(|finding| finding.description).collect();
+                let undone = store.restore.filter(|restore| restore.is_undone);
+                let undone = undone.map(|_| format!("{replica} has received newer data after its restore"));
+                let cleared = findings.into_iter().map(|finding| finding.description).chain(undone).collect();
                 results.push(Cleared { replica, cleared });
             }
             Err(error) => out.warn_incomplete(format_args!("{replica} may keep its findings: {error}")),

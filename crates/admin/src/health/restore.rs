@@ -1,0 +1,84 @@
+//! The rule for a restore that was meant for a whole group, but was undone by a replica that it has left out.
+
+use mqcontainer_config::advice::Advice;
+use mqcontainer_protocol::body::findings::RestoreRecord;
+
+use super::{Finding, Report, Subject};
+
+/// Checks the replicas of one broker name.
+pub(super) fn check_restore(reports: &[Report]) -> Option<Finding> {
+    let restores = Vec::from_iter(reports.iter().map(|report| report.store_findings()?.ok()?.restore));
+    let expected = reports.iter().filter_map(|report| report.required_replicas().max(report.known_replicas()));
+    let was_included = find_undone_restore(&restores, expected.fold(reports.len(), usize::max))?;
+    // A replica that does not respond may have been restored too.
+    let left_out = reports.iter().zip(was_included).filter(|(report, included)| !included && report.runtime.is_ok());
+    let left_out = Vec::from_iter(left_out.map(|(report, _)| report.to_string()));
+    let left_out = if left_out.is_empty() { "a replica that is absent now".to_owned() } else { left_out.join(" and ") };
+    let name = &reports.first()?.broker.name;
+    let description = format!(
+        "the restore of {name} was undone: it left out {left_out}, and the restored replicas have received the newer data"
+    );
+    let next_step = format!(
+        "To go back, stop all replicas of {name}, and repeat the restore on every one before you start any. To keep the \
+         newer data, run {}.",
+        Advice::clear_findings(name)
+    );
+    Some(Finding { next_step: Some(next_step), ..Finding::problem(Subject::BrokerName(name.clone()), description) })
+}
+
+/// Looks for an undone restore that had `--new-group` or included a majority, but not all replicas. Returns which of
+/// `restores` belong to it.
+fn find_undone_restore(restores: &[Option<RestoreRecord>], replica_count: usize) -> Option<Vec<bool>> {
+    restores.iter().flatten().find_map(|one| {
+        let together = Vec::from_iter(restores.iter().map(|other| other.filter(|other| overlap(one, other))));
+        let included = || together.iter().flatten();
+        let count = included().count();
+        let is_for_group = included().any(|restore| restore.is_new_group) || count > replica_count / 2;
+        // Snapshots differ in length, so the newer data may come from a restored replica, which then has received none.
+        let is_undone = included().all(|restore| restore.is_undone);
+        (is_for_group && is_undone && count < replica_count).then(|| together.iter().map(Option::is_some).collect())
+    })
+}
+
+/// Returns whether two replicas were set back at the same time, rather than one after the other had rejoined its group.
+fn overlap(a: &RestoreRecord, b: &RestoreRecord) -> bool {
+    let begins_before_end =
+        |a: &RestoreRecord, b: &RestoreRecord| b.continued_at.is_none_or(|end| a.restored_at <= end);
+    a == b || begins_before_end(a, b) && begins_before_end(b, a)
+}
+
+#[cfg(test)]
+mod tests {
+    use mqcontainer_protocol::ids::Millis;
+
+    use super::*;
+
+    #[test]
+    fn only_an_undone_restore_that_was_meant_for_the_group_is_reported() {
+        let undone = |from, to| RestoreRecord {
+            restored_at: Millis(from),
+            continued_at: Some(Millis(to)),
+            is_undone: true,
+            ..RestoreRecord::default()
+        };
+        let (a, b) = (undone(10, 20), undone(12, 21));
+        let new_group = RestoreRecord { is_new_group: true, ..a };
+        let earlier = RestoreRecord { is_undone: false, ..undone(1, 5) };
+        let longest = RestoreRecord { is_undone: false, continued_at: None, ..b };
+        for (case, restores, expected) in [
+            ("a majority", vec![Some(a), Some(b), None], Some(vec![true, true, false])),
+            ("a new group", vec![None, Some(new_group), None], Some(vec![false, true, false])),
+            ("after a rehearsal", vec![Some(earlier), Some(a), Some(b)], Some(vec![false, true, true])),
+            ("the third is absent", vec![Some(a), Some(b)], Some(vec![true, true])),
+            ("no restore", vec![None, None, None], None),
+            ("one replica", vec![Some(a), None, None], None),
+            ("one replica, and the others are absent", vec![Some(a)], None),
+            ("one after the other", vec![Some(a), Some(undone(30, 40)), None], None),
+            ("two snapshots and an empty disk", vec![Some(new_group), Some(longest), None], None),
+            ("all, with a clock that is ahead", vec![Some(new_group), Some(b), Some(b)], None),
+        ] {
+            assert_eq!(find_undone_restore(&restores, 3), expected, "{case}");
+        }
+        assert_eq!(find_undone_restore(&[Some(a), None], 2), None, "one of two is no majority");
+    }
+}
