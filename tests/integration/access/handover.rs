@@ -56,6 +56,11 @@ struct Group {
 
 impl Group {
     async fn start(has_controller: bool) -> TestResult<Group> {
+        Group::start_with(has_controller, ACL_V2).await
+    }
+
+    /// `first_access` has the access settings of replica 0.
+    async fn start_with(has_controller: bool, first_access: &str) -> TestResult<Group> {
         let stores = tempfile::tempdir()?;
         let ports = [free_port(), free_port(), free_port()];
         let [controller, grpc_port, proxy] = [free_port(), free_port(), free_port()];
@@ -75,18 +80,19 @@ impl Group {
             tables.iter_mut().for_each(|table| table.push_str("raft.election_timeout_millis = [3000, 4000]\n"));
         }
         let common = format!(
-            "{ACL_V2}{PROXY_USER}\nslaveTimeout = 20000\n\
+            "{PROXY_USER}\nslaveTimeout = 20000\n\
              [security]\naccess_key = \"{CONTAINER}\"\nsecret_key = \"{}\"\n\
              [tls]\nenable = true\n",
             password(CONTAINER)
         );
         let text = format!(
-            "{common}{}[proxy]\nbindAddress = \"127.0.0.1\"\ngrpcServerPort = {grpc_port}\n\
+            "{first_access}{common}{}[proxy]\nbindAddress = \"127.0.0.1\"\ngrpcServerPort = {grpc_port}\n\
              remotingListenPort = {proxy}\n{ACL_V2}{PROXY_CREDENTIALS}\n{NO_MINIMUM_TIMEOUTS}",
             tables[0]
         );
         let running = TestContainer::start_without_waiting(tempfile::tempdir()?, &text, |env| env).await?;
-        let text = format!("{SUCCESSOR_SETTINGS}{common}server.mode = \"enforcing\"\n{}{}", tables[1], tables[2]);
+        let text =
+            format!("{SUCCESSOR_SETTINGS}{ACL_V2}{common}server.mode = \"enforcing\"\n{}{}", tables[1], tables[2]);
         let second = running.start_peer(&text, |env| env).await?;
         let replicas = ports.map(|port| format!("127.0.0.1:{port}"));
         let broker = replicas[0].clone();
@@ -375,4 +381,40 @@ async fn no_request_fails_while_a_dledger_leader_moves_twice_and_back() -> TestR
 async fn no_request_fails_while_a_master_in_controller_mode_moves_twice_and_back() -> TestResult<()> {
     let has_controller = true;
     check_handovers(Group::start(has_controller).await?).await
+}
+
+/// Pulls without a filter or a heartbeat, so that the Proxy adds a filter to each signed request.
+async fn pull_until(is_done: &Cell<bool>, consumer: &User) {
+    while !is_done.get() {
+        let mut pull = pull_command("proxied", QueueOffset(0));
+        pull.ext.set("sysFlag", 0);
+        let response = consumer.call_any_code(pull).await.unwrap();
+        assert_eq!(response.code, response::PULL_NOT_FOUND, "{response:?}");
+    }
+}
+
+/// This is the state of a cluster between the stages `servers` and `complete`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_request_of_a_closed_proxy_fails_while_an_open_broker_hands_over_to_a_closed_one() -> TestResult<()> {
+    let has_controller = false;
+    let group = Group::start_with(has_controller, "").await?;
+    group.move_master(0).await?;
+    group.first.add_user("ann", &[("Topic:*", "Pub,Sub"), ("Group:*", "Sub")]).await?;
+    for topic in ["proxied", grpc::TOPIC] {
+        group.first.operator.call(create_topic_command(topic, "NORMAL", 1)).await?;
+        let route = || group.operator.route(&group.first.running.namesrv, topic);
+        until("the topic has a route", || async { route().await.is_ok() }).await;
+    }
+    let credentials = Credentials::new("ann", password("ann"));
+    let consumer = User::with(Some(credentials), &group.proxy, Some(Arc::new(Accepting::default())));
+    let is_done = Cell::new(false);
+    let moves = async {
+        for number in [1, 0, 2] {
+            group.move_master(number).await.unwrap();
+        }
+        is_done.set(true);
+    };
+    tokio::join!(pull_until(&is_done, &consumer), pop_until(&is_done, &group), moves);
+    tokio::join!(group.second.stop(), group.first.running.stop());
+    Ok(())
 }

@@ -3,10 +3,13 @@
 //! A broker or Proxy is "protected" if it requires credentials. A local broker is one that runs in this process, and
 //! `master` is the destination broker. A `Requester` says on whose behalf the request is sent. An account is a client's
 //! user with its policies.
+//!
+//! An open local broker ignores signatures, but after a handover it relays requests to a master that may be protected.
+//! Its requests are therefore signed like those for a broker in another process.
 
 use mqcontainer_auth::{
-    Credentials, RecordActions, RecordRights, SIGNATURE_FIELD, WaitingRead, record_refusal_reason, require_topic_match,
-    take_record_refusal,
+    ACCESS_KEY_FIELD, Credentials, RecordActions, RecordRights, SIGNATURE_FIELD, WaitingRead, record_refusal_reason,
+    require_topic_match, take_record_refusal,
 };
 use mqcontainer_ports::access::{BrokerPolicy, LocalBroker, PendingCharge};
 use mqcontainer_protocol::command::Command;
@@ -33,20 +36,25 @@ impl PendingQuotaCharges {
 pub(crate) enum Signing {
     /// The client's signature is forwarded for the destination to verify, so a signed request must not change.
     Keep,
-    /// The request is signed again with these credentials. `None` means that the destination needs no signature.
-    Replace(Option<Credentials>),
+    /// The request is signed again with these credentials.
+    Replace(Credentials),
+    /// The signature is removed, because the Proxy changes the request and cannot sign it. A protected broker refuses
+    /// the request either way, but a wrong signature would blame the client, and count toward the connection's limit.
+    Remove,
 }
 
 impl Signing {
     /// Returns whether the Proxy may modify `command`. It must not if the client's signature has to stay valid.
     pub fn allows_changes(&self, command: &Command) -> bool {
-        matches!(self, Signing::Replace(_)) || command.ext.get(SIGNATURE_FIELD).is_none()
+        !matches!(self, Signing::Keep) || command.ext.get(SIGNATURE_FIELD).is_none()
     }
 
-    /// Returns `command`, signed again if this is `Replace` with credentials.
+    /// Returns `command` as it is to be sent.
     pub fn apply(&self, mut command: Command) -> Command {
-        if let Signing::Replace(Some(credentials)) = self {
-            credentials.sign(&mut command);
+        match self {
+            Signing::Keep => {}
+            Signing::Replace(credentials) => credentials.sign(&mut command),
+            Signing::Remove => [ACCESS_KEY_FIELD, SIGNATURE_FIELD].iter().for_each(|name| command.ext.remove(name)),
         }
         command
     }
@@ -94,11 +102,7 @@ impl Access {
             }
             self.attach_record_rights(requester, master, command);
         }
-        let credentials = match local_broker {
-            Some(_) => policy.and_then(BrokerPolicy::proxy_credentials),
-            None => self.credentials.as_ref(),
-        };
-        if let Some(credentials) = credentials {
+        if let Some(credentials) = policy.map_or(self.credentials.as_ref(), BrokerPolicy::proxy_credentials) {
             credentials.sign(command);
         }
         Ok(charges)
@@ -182,21 +186,27 @@ impl Access {
 
     /// Decides how the requests of a remoting client are signed for `master`. For a protected local broker, they are
     /// signed with the client's credentials and sent over a connection that reports the client's address, so that the
-    /// broker can apply its own access control to that client. For a broker in another process, they are signed with
-    /// the Proxy's own credentials if it has any, and otherwise with the client's if those are known.
+    /// broker can apply its own access control to that client. For any other broker, they are signed with the Proxy's
+    /// own credentials if it has any, and otherwise with the client's if those are known.
     pub(crate) fn signing(&self, requester: &Requester, master: &Master) -> Signing {
+        let own_credentials = self.credentials.as_ref().filter(|_| self.signs_with_own_credentials(master));
         let client_credentials = || requester.user().map(|(name, secret)| Credentials::new(name, secret.clone()));
-        let credentials = match self.local_broker(master) {
-            Some(broker) if broker.enforced_policy().is_none() => return Signing::Replace(None),
-            Some(_) => client_credentials(),
-            None => self.credentials.clone().or_else(client_credentials),
-        };
-        credentials.map_or(Signing::Keep, |credentials| Signing::Replace(Some(credentials)))
+        let is_open_local_broker = || self.local_broker(master).is_some_and(|it| it.enforced_policy().is_none());
+        match own_credentials.cloned().or_else(client_credentials) {
+            Some(credentials) => Signing::Replace(credentials),
+            // Nothing else would restrict the request, so an unverified signature must not prevent the Proxy's changes.
+            None if self.requires_credentials() && is_open_local_broker() => Signing::Remove,
+            None => Signing::Keep,
+        }
     }
 
     /// Returns whether [`Access::signing`] uses the Proxy's own credentials for `master`.
     pub(crate) fn signs_with_own_credentials(&self, master: &Master) -> bool {
-        self.credentials.is_some() && self.local_broker(master).is_none()
+        self.credentials.is_some() && !self.is_protected_local_broker(master)
+    }
+
+    fn is_protected_local_broker(&self, master: &Master) -> bool {
+        self.local_broker(master).is_some_and(|broker| broker.enforced_policy().is_some())
     }
 
     /// Returns whether the Proxy signs a client's route query itself before it forwards the query to a NameServer.
@@ -234,11 +244,11 @@ impl Access {
     /// `Requester::Unchecked` is a client that has not been authenticated, so it passes only if neither the Proxy nor a
     /// local `master` is protected.
     pub(crate) fn allows(&self, requester: &Requester, master: &Master) -> bool {
-        let is_protected_broker = || self.local_broker(master).is_some_and(|broker| broker.enforced_policy().is_some());
         match requester {
             Requester::Proxy => true,
             Requester::Unchecked => {
-                !(self.requires_credentials() || self.any_requires_credentials() && is_protected_broker())
+                !(self.requires_credentials()
+                    || self.any_requires_credentials() && self.is_protected_local_broker(master))
             }
             Requester::Client(client) => self.decide_with_broker_users(client, master).is_ok(),
         }

@@ -11,7 +11,7 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use mqcontainer_auth::{ACCESS_KEY_FIELD, SIGNATURE_FIELD, require_topic_match};
+use mqcontainer_auth::require_topic_match;
 use mqcontainer_env::mailbox::Receiver;
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
@@ -314,16 +314,12 @@ async fn replay_heartbeat(
     if let Err(error) = check_access(&relay.shared, &heartbeat.requester, master).await {
         return Ok(error.code() == Code::Unauthorized);
     }
-    let signing = relay.shared.access.signing(&heartbeat.requester, master);
-    let mut command = heartbeat.command.clone();
-    if heartbeat.is_edited && !signing.allows_changes(&command) {
-        // The Proxy has edited the stored heartbeat, which invalidates the client's signature, so remove the signature.
-        // An open broker needs none. A broker that requires credentials refuses the heartbeat either way, and registers
-        // the client only on the client's next heartbeat. But such a broker allows only a limited number of wrong
-        // signatures per connection, and the invalidated signature would count toward that limit.
-        [ACCESS_KEY_FIELD, SIGNATURE_FIELD].iter().for_each(|name| command.ext.remove(name));
-    }
-    let response = broker.call(signing.apply(command), RESPONSE_TIMEOUT).await?;
+    let signing = match relay.shared.access.signing(&heartbeat.requester, master) {
+        // A broker that requires credentials then registers the client only on the client's next heartbeat.
+        Signing::Keep if heartbeat.is_edited => Signing::Remove,
+        signing => signing,
+    };
+    let response = broker.call(signing.apply(heartbeat.command.clone()), RESPONSE_TIMEOUT).await?;
     let response = attribute_refusal(&relay.shared, master, response);
     Ok(matches!(response.code, response::SUCCESS | response::NO_PERMISSION))
 }
