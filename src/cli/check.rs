@@ -4,20 +4,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::ExitCode;
 
-use mqcontainer_config::{ClusterFile, Config, HostChoice, HostEnv};
+use mqcontainer_config::{ClusterFile, Config, HostChoice, HostEnv, with_stand_in_secrets};
 use mqcontainer_env::{Bucket, HandshakeLimiter, SystemDisk, SystemEntropy, probe_bucket};
 use mqcontainer_observe::logs;
 
-use super::config_file::{ConfigFile, load_config, read_cluster_file};
+use super::config_file::{ConfigFile, load_config, load_own_config, read_cluster_file};
 use super::{EXIT_CONFIG, fail, print, report_config_errors};
 use crate::container;
 
 /// Runs the `check` subcommand, which validates the configuration, its store directories, its TLS files and the
 /// archive's bucket.
 pub(super) fn check(file: ConfigFile<'_>, skips_bucket: bool) -> ExitCode {
-    let host_env = host_env_for_check(file);
+    let mut host_env = host_env_for_check(file);
     if let Some(cluster) = read_cluster_file(file, &host_env) {
         let has_host = matches!(file.host, HostChoice::Named(_)) || cluster.has_local_host(&host_env);
+        if !has_host {
+            let content = (host_env.read)(file.path()).unwrap_or_default();
+            host_env = with_stand_in_secrets(host_env, &String::from_utf8_lossy(&content));
+        }
         let warnings = match check_hosts(&cluster, file, has_host, &host_env) {
             Ok(warnings) => warnings,
             Err(code) => return code,
@@ -28,12 +32,12 @@ pub(super) fn check(file: ConfigFile<'_>, skips_bucket: bool) -> ExitCode {
                 logs::print_warning(warning);
             }
             logs::print_stderr(
-                "The stores, TLS files and bucket were not checked; run check with --host on each host.",
+                "The stores, secrets, TLS files and bucket were not checked; run check with --host on each host.",
             );
             return code;
         }
     }
-    match load_config(file, &host_env) {
+    match load_own_config(file, &host_env) {
         Ok((config, warnings)) => {
             for warning in &warnings.0 {
                 logs::print_warning(warning);

@@ -111,7 +111,7 @@ pub use metrics_port::MetricsAddress;
 pub use properties::properties_text;
 pub use reference_docs::{document, ignored_keys};
 pub use rules::normalize_path;
-pub use secrets::is_reference as is_secret_reference;
+pub use secrets::{is_reference as is_secret_reference, with_stand_in_secrets};
 pub use summary::summary;
 pub use tls::Tls;
 pub use toml_memory::check_toml_memory;

@@ -2,12 +2,14 @@
 //! `file:PATH` or `env:NAME`.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use mqcontainer_auth::Secret;
 
 use super::error::{Error, SourceLocation};
 use super::host_env::HostEnv;
 use super::resolve::Diagnostics;
+use super::security_directory;
 use super::values::{Value, Values};
 
 /// The text that error messages and other output show instead of a secret.
@@ -18,6 +20,29 @@ pub(super) const ENV_PREFIX: &str = "env:";
 
 const MISTYPED_REFERENCE_WARNING: &str =
     "looks like a reference, but this text itself is used as the secret; write file:PATH or env:NAME";
+
+/// A value that every secret key accepts, including the two that hold JSON.
+const STAND_IN: &str = r#"{"username":"unknown","password":"unknown","accessKey":"unknown","secretKey":"unknown"}"#;
+
+/// Returns an environment with a stand-in for each secret that the configuration `text` names and this machine cannot
+/// read. It serves only to validate the rest of a file that is meant for other machines.
+#[doc(hidden)]
+#[must_use]
+pub fn with_stand_in_secrets(host_env: HostEnv, text: &str) -> HostEnv {
+    let HostEnv { read, var, .. } = host_env;
+    let text: Arc<str> = text.into();
+    let is_quoted =
+        move |value: String| ['"', '\''].iter().any(|quote| text.contains(&format!("{quote}{value}{quote}")));
+    let is_quoted_too = is_quoted.clone();
+    let read = move |path: &Path| {
+        let is_secret =
+            || security_directory::is_required_secret(path) || is_quoted(format!("{FILE_PREFIX}{}", path.display()));
+        read(path).or_else(|error| if is_secret() { Ok(STAND_IN.into()) } else { Err(error) })
+    };
+    let var =
+        move |name: &str| var(name).or_else(|| is_quoted_too(format!("{ENV_PREFIX}{name}")).then(|| STAND_IN.into()));
+    HostEnv { read: Box::new(read), var: Box::new(var), ..host_env }
+}
 
 /// Returns whether `text` names the source of a secret instead of being one.
 pub fn is_reference(text: &str) -> bool {

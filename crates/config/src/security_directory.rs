@@ -4,7 +4,7 @@
 //! therefore override them.
 
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::error::{SourceLocation, Warnings};
 use super::host_env::HostEnv;
@@ -118,6 +118,11 @@ impl Directory<'_> {
             }
         }
     }
+}
+
+/// Returns whether `path` has the name of a secret without which a directory cannot be loaded.
+pub(super) fn is_required_secret(path: &Path) -> bool {
+    [CONTAINER_SECRET_FILE, ADMIN_FILE, HTTP_PASSWORD_FILE].iter().any(|name| path.ends_with(name))
 }
 
 fn text(value: &str) -> RawValue {

@@ -70,6 +70,22 @@ fn a_host_does_not_need_the_variables_of_another() {
 }
 
 #[test]
+fn a_machine_that_is_no_host_checks_the_whole_file_without_its_secrets() {
+    for secrets in [
+        "[security]\ndirectory = 'missing'",
+        "[security]\naccess_key = 'a'\nsecret_key = 'file:missing'",
+        "[defaults]\ninitAuthenticationUser = 'env:ADMIN'\ninnerClientAuthenticationCredentials = 'file:missing'",
+    ] {
+        let file = format!("{FILE}{secrets}\n");
+        run_with_file(&file, "check", &[]).expect(0, "secrets, TLS files and bucket were not checked");
+        run_with_file(&file, "check --host a", &[]).expect(1, "missing");
+        // Ports are compared only when every table has been loaded.
+        run_with_file(&format!("{file}[container]\nlistenPort = 9876"), "check", &[]).expect(1, "port 9876");
+    }
+    run_with_file(&format!("{FILE}include = 'missing.conf'"), "check", &[]).expect(1, "missing.conf");
+}
+
+#[test]
 fn a_machine_in_another_domain_is_not_silently_taken_for_a_host() {
     let file = FILE.replace("198.18.0.2", "b.prod.test");
     let is_doubted = |line: &str, variables: &[(&str, &str)]| {
