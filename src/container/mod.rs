@@ -241,6 +241,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     let memory_guard = Arc::new(MemoryGuard::new(mqcontainer_config::memory_limit(&host_env).map(i64::unsigned_abs)));
     let process_status = process::status::ProcessStatusSource::new(&transport, &config.container, &*env.entropy);
     process_status.set_file(&config);
+    process_status.set_security(process::security_state::SecuritySource::new(&config, &tls));
     let shared = Arc::new(Shared {
         env: Env { memory: memory_guard, ..env.clone() },
         port_table: port_table.clone(),

@@ -8,6 +8,7 @@ use mqcontainer_config::ClusterHost;
 use mqcontainer_protocol::body::connection::{Connection, ConsumerConnection, ProducerTable};
 use mqcontainer_protocol::body::hosts::RELEASE_FIELD;
 use mqcontainer_protocol::body::route::BrokerData;
+use mqcontainer_protocol::body::security::{SECURITY_FIELD, SecurityState};
 use mqcontainer_protocol::body::stats::{HaRuntimeInfo, KvTable};
 use mqcontainer_protocol::codes::{language, own, request, response, version};
 use mqcontainer_protocol::command::ExtFields;
@@ -224,6 +225,7 @@ pub(super) struct ProcessReport {
     /// What the last reload has left pending.
     pub pending_changes: Option<String>,
     pub cluster_host: Option<ClusterHost>,
+    pub security: Option<SecurityState>,
     pub release: Option<String>,
     pub maintenance: MaintenanceFields,
 }
@@ -337,6 +339,7 @@ impl AdminClient {
                 .get(CLUSTER_HOST_FIELD)
                 .zip(response.ext.get(CLUSTER_FILE_FIELD))
                 .map(|(name, digest)| ClusterHost { name: name.to_owned(), file_digest: digest.to_owned() }),
+            security: response.ext.get(SECURITY_FIELD).and_then(|text| serde_json::from_str(text).ok()),
             release: response.ext.get(RELEASE_FIELD).map(str::to_owned),
             maintenance: MaintenanceFields::decode(&response.ext).unwrap_or_default(),
         })

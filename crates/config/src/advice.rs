@@ -5,9 +5,10 @@
 //! that only the operator can make; left as it is, it makes the command fail.
 
 use std::fmt::{self, Display};
+use std::path::Path;
 use std::sync::OnceLock;
 
-use mqcontainer_env::shell_word;
+use mqcontainer_env::{Disk, shell_word};
 
 /// What a command acts on, which decides the options that it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +34,13 @@ static INVOCATION: OnceLock<Invocation> = OnceLock::new();
 static HOST: OnceLock<String> = OnceLock::new();
 
 impl Invocation {
+    /// Returns the invocation of a server. `file` must be absolute, because the operator has another working directory.
+    /// It does not exist if the server runs with the built-in configuration.
+    #[must_use]
+    pub fn of_server(file: &Path, disk: &dyn Disk) -> Invocation {
+        Invocation { cluster_options: Vec::new(), file: disk.exists(file).then(|| file.to_string_lossy().into_owned()) }
+    }
+
     /// Applies to all advice of this process. Only the first call counts.
     pub fn install(self) {
         INVOCATION.get_or_init(|| self);
@@ -79,6 +87,7 @@ commands! {
     Cluster doctor() = "doctor";
     Cluster end_maintenance_at(address) = "maintenance off --container {address}";
     Cluster end_maintenance_of(host) = "maintenance off --host {host}";
+    Cluster end_maintenance_of_host_at(host, address) = "maintenance off --host {host} --container {address}";
     Cluster begin_maintenance() = "maintenance on --until-restart --host HOST";
 
     Cluster show_broker(name) = "broker show {name}";
@@ -113,6 +122,8 @@ commands! {
     Cluster show_dead_letters(group) = "dlq show {group}";
     Cluster resend_dead_letters(group) = "dlq resend {group}";
 
+    Cluster apply_definitions() = "definitions apply FILE";
+    Cluster copy_definitions() = "definitions copy --to NAME";
     Cluster create_user(user) = "user create {user}";
     Cluster delete_user(user) = "user delete {user}";
 
@@ -128,6 +139,7 @@ commands! {
     Nothing run(path) = "-c {path}";
     Nothing print_built_in() = "check --built-in";
     Nothing doctor_with_file() = "doctor -c FILE";
+    Nothing restart_hosts() = "reload --all --restart -c FILE";
     Nothing secure() = "secure";
     Nothing migrate_acl() = "acl migrate FILE";
     Nothing acl_help() = "acl --help";

@@ -23,6 +23,7 @@ pub(super) mod orphans;
 pub(super) mod preflight;
 mod replacement;
 mod reporter;
+pub(super) mod security_state;
 pub(super) mod shutdown_deadline;
 pub(super) mod status;
 mod watchdog;

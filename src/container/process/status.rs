@@ -1,11 +1,12 @@
 //! The state of the whole process that each broker reports to admin tools (GET_PROCESS_STATUS).
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use mqcontainer_env::{Entropy, TlsFiles};
 use mqcontainer_observe::build_info;
 use mqcontainer_protocol::body::hosts::{LIST_HOSTS_FIELD, ListedHost, RELEASE_FIELD};
+use mqcontainer_protocol::body::security::{SECURITY_FIELD, SecurityState};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::container::{CLUSTER_FILE_FIELD, CLUSTER_HOST_FIELD, PENDING_CHANGES_FIELD};
 use mqcontainer_protocol::headers::operations::{ContainerFields, ProcessStatus};
@@ -14,6 +15,7 @@ use mqcontainer_protocol::json;
 use mqcontainer_remoting::Transport;
 use parking_lot::Mutex;
 
+use super::security_state::SecuritySource;
 use crate::cluster::registration::Registrar;
 
 pub(crate) struct ProcessStatusSource {
@@ -22,6 +24,7 @@ pub(crate) struct ProcessStatusSource {
     bind: IpAddr,
     container: ContainerFields,
     tls_files: Mutex<Vec<Arc<TlsFiles>>>,
+    security: OnceLock<SecuritySource>,
     /// What the last reload has left pending.
     pending_changes: Mutex<Option<String>>,
     cluster_host: Mutex<Option<mqcontainer_config::ClusterHost>>,
@@ -44,6 +47,7 @@ impl ProcessStatusSource {
             bind: config.bind,
             container,
             tls_files: Mutex::default(),
+            security: OnceLock::new(),
             pending_changes: Mutex::default(),
             cluster_host: Mutex::default(),
             listed_hosts: Mutex::default(),
@@ -54,6 +58,19 @@ impl ProcessStatusSource {
     /// Sets the certificates to report. They are known only once the Proxy has started.
     pub(crate) fn set_tls_files(&self, files: Vec<Arc<TlsFiles>>) {
         *self.tls_files.lock() = files;
+    }
+
+    pub(crate) fn tls_files(&self) -> Vec<Arc<TlsFiles>> {
+        self.tls_files.lock().clone()
+    }
+
+    pub(crate) fn set_security(&self, source: SecuritySource) {
+        self.security.get_or_init(|| source);
+    }
+
+    pub(crate) fn security(&self) -> Option<SecurityState> {
+        let name = self.host_name();
+        Some(self.security.get()?.state(name.as_deref(), &self.listed_hosts.lock()))
     }
 
     pub(crate) fn set_pending_changes(&self, description: Option<String>) {
@@ -109,6 +126,9 @@ impl ProcessStatusSource {
         if let Some(host) = &*self.cluster_host.lock() {
             response.ext.set(CLUSTER_HOST_FIELD, &host.name);
             response.ext.set(CLUSTER_FILE_FIELD, &host.file_digest);
+        }
+        if let Some(security) = self.security().and_then(|state| serde_json::to_string(&state).ok()) {
+            response.ext.set(SECURITY_FIELD, security);
         }
         if let Some(description) = &*self.pending_changes.lock() {
             response.ext.set(PENDING_CHANGES_FIELD, description);

@@ -41,6 +41,7 @@ impl Reloader {
             is_in_maintenance: self.shared.process_status.maintenance().is_on,
             masters: brokers.iter().filter(|it| it.state.is_ready() && it.id_for_clients() == BrokerId::MASTER).count(),
             servers,
+            security: self.shared.process_status.security(),
         }
     }
 }

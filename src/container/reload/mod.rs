@@ -272,6 +272,7 @@ impl Reloader {
     async fn try_start(self: &Arc<Self>, request: &StartReloadRequest<'_>, caller: &Caller) -> Result<Reload, Refusal> {
         let turn = self.take_turn(request).await?;
         let mut prepared = self.prepare_requested(request).await?;
+        self.reload_tls_files().await?;
         let description = &mut prepared.description;
         let replaced = CancellationToken::new();
         let mut history = self.history.lock();
@@ -286,6 +287,13 @@ impl Reloader {
         let run = apply::Run::new(Arc::clone(self), turn, replaced, caller.clone());
         drop(self.shared.env.tasks.spawn(TaskKind::ContainerRequest, &CONTAINER_OWNER.into(), run.apply(prepared)));
         Ok(started)
+    }
+
+    /// The periodic check would load them a moment later, but the caller compares the hosts when the reload has ended.
+    async fn reload_tls_files(&self) -> Result<(), Refusal> {
+        let (all_files, disk) = (self.shared.process_status.tls_files(), Arc::clone(&self.shared.env.disk));
+        let reload = move || all_files.iter().for_each(|files| files.reload_now(&*disk));
+        self.read_pool.run(reload).await.map_err(|error| Refusal::Invalid(error.to_string()))
     }
 
     /// Returns the state of a reload that has been started.

@@ -15,6 +15,7 @@ mod missing;
 mod placement;
 mod restore;
 mod rules;
+mod security;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -40,9 +41,11 @@ pub use impact::{Availability, ClientImpact};
 use mqcontainer_config::ClusterHost;
 use mqcontainer_protocol::body::controller::ReplicasInfo;
 use mqcontainer_protocol::body::route::ExtendedClusterInfo;
+use mqcontainer_protocol::body::security::SecurityState;
 use mqcontainer_protocol::body::stats::HaRuntimeInfo;
 use mqcontainer_protocol::headers::operations::{ContainerFields, ProcessStatus, UsageFields, runtime_key};
 use mqcontainer_protocol::headers::placement::MaintenanceFields;
+pub use security::describe_missed_hosts;
 pub use store::describe_store_findings;
 
 /// The state of a cluster.
@@ -231,6 +234,7 @@ struct Report {
     /// What the last reload of that process has left pending.
     pending_changes: Option<String>,
     cluster_host: Option<ClusterHost>,
+    security: Option<SecurityState>,
     /// The version of mqcontainer.
     release: Option<String>,
     maintenance: MaintenanceFields,
@@ -387,6 +391,7 @@ impl AdminClient {
             usage: UsageFields::default(),
             pending_changes: None,
             cluster_host: None,
+            security: None,
             release: None,
             maintenance: MaintenanceFields::default(),
         };
@@ -409,6 +414,7 @@ impl AdminClient {
             report.process = Some(process.status);
             report.pending_changes = process.pending_changes;
             report.cluster_host = process.cluster_host;
+            report.security = process.security;
             report.release = process.release;
             report.maintenance = process.maintenance;
             report.container = process.container;

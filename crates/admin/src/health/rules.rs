@@ -245,6 +245,7 @@ fn describe_pending_changes(reports: &[Report]) -> Vec<String> {
 pub(super) fn check_processes(reports: &[Report], now: Millis) -> Vec<Finding> {
     let mut warnings = describe_pending_changes(reports);
     warnings.extend(cluster_files::describe_differences(reports));
+    warnings.extend(super::security::describe_security(reports));
     for Report { broker, process, .. } in reports {
         let Some(process) = process else { continue };
         if process.connections.saturating_mul(100) >= process.connection_limit.saturating_mul(CONNECTIONS_PERCENT_MAX) {

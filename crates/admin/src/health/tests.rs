@@ -31,6 +31,7 @@ fn report(id: i64, disk_used_ratio: &str) -> Report {
         container: ContainerFields::default(),
         usage: UsageFields::default(),
         pending_changes: None,
+        security: None,
         cluster_host: None,
         release: None,
         maintenance: Default::default(),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::loaded::LoadedCertificates;
 use super::{TlsError, TlsIdentity, pem};
 use crate::{Disk, Env, TaskKind};
 
@@ -51,6 +52,9 @@ type ApplyContents = Box<dyn Fn(&TlsFileContents) -> Result<(), TlsError> + Send
 /// The certificate, key and trust files of one server or client.
 pub struct TlsFiles {
     paths: Vec<PathBuf>,
+    certificate_path: Option<PathBuf>,
+    trust_path: Option<PathBuf>,
+    certificates: Mutex<Arc<LoadedCertificates>>,
     apply: ApplyContents,
     change_detector: Mutex<ChangeDetector>,
     expiry_times: Mutex<Vec<(PathBuf, i64)>>,
@@ -90,8 +94,12 @@ impl TlsFiles {
         let paths: Vec<PathBuf> = identity_paths.chain(trusted).cloned().collect();
         let contents = TlsFileContents::read(&paths, disk)?;
         apply(&contents)?;
+        let certificate_path = identity.map(|identity| &identity.certificate);
         Ok(Arc::new(TlsFiles {
             paths,
+            certificate_path: certificate_path.cloned(),
+            trust_path: trusted.cloned(),
+            certificates: Mutex::new(Arc::new(LoadedCertificates::new(certificate_path, trusted, &contents))),
             apply,
             expiry_times: Mutex::new(contents.expiry_times()),
             change_detector: Mutex::new(ChangeDetector { previous: Ok(contents), is_load_attempted: true }),
@@ -103,6 +111,21 @@ impl TlsFiles {
     #[must_use]
     pub fn expiry_times(&self) -> Vec<(PathBuf, i64)> {
         self.expiry_times.lock().clone()
+    }
+
+    /// Returns the certificates in use.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn certificates(&self) -> Arc<LoadedCertificates> {
+        Arc::clone(&self.certificates.lock())
+    }
+
+    /// Loads changed files without waiting for them to settle, for a caller who knows that they are complete. It blocks.
+    #[doc(hidden)]
+    pub fn reload_now(&self, disk: &dyn Disk) {
+        if self.reload_if_settled(disk) {
+            self.reload_if_settled(disk);
+        }
     }
 
     /// Returns whether the files have changed but cannot be used, so that their earlier contents are still in use.
@@ -139,15 +162,19 @@ impl TlsFiles {
     /// Reads the files, and loads them if an earlier check saw a change and nothing has changed since. Returns whether
     /// this check saw a new change, which is not loaded yet.
     fn reload_if_settled(&self, disk: &dyn Disk) -> bool {
+        // Held throughout, so that concurrent checks cannot load older contents after newer ones.
+        let mut change_detector = self.change_detector.lock();
         let current = TlsFileContents::read(&self.paths, disk);
-        if !self.change_detector.lock().observe(&current) {
-            return !self.change_detector.lock().is_load_attempted;
+        if !change_detector.observe(&current) {
+            return !change_detector.is_load_attempted;
         }
         let loaded = current.and_then(|contents| (self.apply)(&contents).map(|()| contents));
         self.has_reload_failed.store(loaded.is_err(), Ordering::Relaxed);
         match loaded {
             Ok(contents) => {
                 *self.expiry_times.lock() = contents.expiry_times();
+                let (own, trusted) = (self.certificate_path.as_ref(), self.trust_path.as_ref());
+                *self.certificates.lock() = Arc::new(LoadedCertificates::new(own, trusted, &contents));
                 tracing::info!(files = ?self.paths, "reloaded the TLS files; new connections use them");
             }
             Err(error) => tracing::warn!(%error, "cannot reload the TLS files; the previous ones stay in use"),

@@ -15,6 +15,7 @@ mod client;
 mod deprecated;
 mod files;
 mod handshakes;
+mod loaded;
 mod options;
 mod pem;
 mod server;

@@ -44,6 +44,8 @@ pub mod restart;
 #[doc(hidden)]
 pub mod resync;
 pub mod route;
+#[doc(hidden)]
+pub mod security;
 pub mod static_topic;
 pub mod stats;
 pub mod timer;

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::security::SecurityState;
+
 /// What a container is doing (GET_HOST_STATE).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -18,6 +20,8 @@ pub struct HostState {
     pub masters: usize,
     /// The brokers by broker name, of which a host of a cluster file has one replica each, and `[controller]`.
     pub servers: BTreeMap<String, Readiness>,
+    /// How it is secured. It is `None` for release 0.1.4.
+    pub security: Option<SecurityState>,
 }
 
 /// What the process of a container is doing.

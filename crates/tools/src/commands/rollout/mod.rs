@@ -21,7 +21,7 @@ mod wait;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use mqcontainer_admin::AdminClient;
+use mqcontainer_admin::{AdminClient, describe_missed_hosts};
 use mqcontainer_config::advice::Advice;
 use mqcontainer_config::{ClusterHost, HostEnv};
 use mqcontainer_protocol::body::reload::Reload;
@@ -77,7 +77,7 @@ async fn roll_out(arguments: &Arguments, hosts: &Hosts, out: &mut Output) -> Res
         applied = apply(&mut plan, hosts, out).await;
     }
     if applied.is_ok() && !arguments.dry_run {
-        report_failed_servers(&plan, hosts, out).await;
+        report_remaining_faults(&plan, hosts, out).await;
     }
     plan.omissions(arguments.restart).iter().for_each(|omission| out.warn_incomplete(omission));
     let summary = plan.summary(arguments.dry_run);
@@ -110,18 +110,21 @@ async fn settle(admin: &AdminClient, out: &mut Output) {
     }
 }
 
-/// A host whose broker has failed after its restart has nothing left to apply, but a repeated command must not succeed.
-async fn report_failed_servers(plan: &Plan, hosts: &Hosts, out: &mut Output) {
+/// A host whose broker has failed after its restart has nothing left to apply, and neither has one whose secrets were not
+/// copied, but the command must not succeed.
+async fn report_remaining_faults(plan: &Plan, hosts: &Hosts, out: &mut Output) {
+    let mut states = BTreeMap::new();
     for Host { name, address, admin, .. } in plan.hosts.iter().map(|planned| &hosts[&planned.name]) {
         match admin.host_state(address).await {
-            Ok(state) => {
-                if let Some(reason) = state.as_ref().and_then(failure) {
-                    out.warn_incomplete(format_args!("on host {name}, {reason}"));
-                }
-            }
+            Ok(state) => states.extend(state.map(|state| (name.as_str(), state))),
             Err(error) => out.warn_incomplete(format_args!("host {name} cannot be checked: {error}")),
         }
     }
+    for (name, reason) in states.iter().filter_map(|(name, state)| Some((name, failure(state)?))) {
+        out.warn_incomplete(format_args!("on host {name}, {reason}"));
+    }
+    let security = states.iter().filter_map(|(name, state)| Some((*name, state.security.as_ref()?))).collect();
+    describe_missed_hosts(&security).iter().for_each(|warning| out.warn_incomplete(warning));
 }
 
 /// A host without steps is reloaded too, because it then reports the new file and its pending changes to `status`.
