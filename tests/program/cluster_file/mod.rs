@@ -3,6 +3,7 @@
 mod check;
 mod commands;
 mod secured_stores;
+mod security_scripts;
 
 use crate::support::paths;
 use crate::support::process::isolated;
