@@ -9,7 +9,7 @@ use mqcontainer_protocol::body::heartbeat::MessageModel;
 use mqcontainer_protocol::body::progress::ResetOffsetBody;
 use mqcontainer_protocol::codes::{language, request, response, version};
 use mqcontainer_protocol::command::Command;
-use mqcontainer_protocol::headers::group_admin::{BROADCAST_CONSUMERS_FIELD, ResetOffsetRequest};
+use mqcontainer_protocol::headers::group_admin::{BROADCAST_CONSUMERS_FIELD, REWIND_ONLY_FIELD, ResetOffsetRequest};
 use mqcontainer_protocol::headers::offset::UpdateConsumerOffsetRequest;
 use mqcontainer_protocol::ids::{Millis, QueueId, QueueOffset};
 use mqcontainer_protocol::pop::Source;
@@ -41,7 +41,9 @@ pub struct OffsetChange {
 enum Target {
     AllQueues(Position),
     /// Each step moves one queue to its planned offset.
-    Planned,
+    Planned {
+        is_rewind: bool,
+    },
 }
 
 /// A reset that has not been executed yet.
@@ -218,13 +220,39 @@ impl AdminClient {
             if self.group_config(broker, group).await?.is_some_and(|it| it.attributes.contains_key(LITE_BIND_TOPIC)) {
                 return refuse("consumes lite topics, which can only be reset together");
             }
+            if self.consumers(broker, group).await?.is_some() {
+                self.require(broker, Java5Feature::QueueReset).await?;
+            }
         }
         let mut steps = Vec::new();
         for (broker, topic, changes) in plan.steps {
-            let rewinds = changes.into_iter().filter(|change| change.to < change.from);
-            steps.extend(rewinds.map(|change| (broker.clone(), topic.clone(), vec![change])));
+            let rewinds = self.select_rewinds(&broker, group, &topic, changes).await?;
+            steps.extend(rewinds.into_iter().map(|change| (broker.clone(), topic.clone(), vec![change])));
         }
-        Ok(Partial { value: ResetPlan { target: Target::Planned, steps, ..plan }, errors })
+        Ok(Partial { value: ResetPlan { target: Target::Planned { is_rewind: true }, steps, ..plan }, errors })
+    }
+
+    /// Keeps the changes in whose queues the group has committed or read past the new offset.
+    async fn select_rewinds(
+        &self,
+        broker: &Broker,
+        group: &str,
+        topic: &str,
+        changes: Vec<OffsetChange>,
+    ) -> Result<Vec<OffsetChange>, Error> {
+        let stats = self.consume_stats_for_topics(broker, group, &BTreeSet::from([topic.to_owned()])).await?;
+        let of_topic = stats.offset_table.iter().filter(|(queue, _)| queue.topic == topic);
+        let pulled = BTreeMap::from_iter(of_topic.map(|(queue, offsets)| (queue.queue_id, offsets.pull_offset)));
+        let mut rewinds = Vec::new();
+        for change in changes {
+            // A consumer with one unfinished message commits nothing, but reads on.
+            let position = pulled.get(&change.queue).map_or(change.from, |pulled| change.from.max(*pulled));
+            // Without a committed offset, `from` is a guess, and the group may still want the whole queue.
+            if position > change.to && self.committed_offset(broker, group, topic, change.queue).await?.is_some() {
+                rewinds.push(OffsetChange { to: change.to.min(change.from), ..change });
+            }
+        }
+        Ok(rewinds)
     }
 
     /// Plans to move a group to `offset` in one queue. `broker` may be omitted if only one has the topic.
@@ -257,7 +285,7 @@ impl AdminClient {
         }
         Ok(ResetPlan {
             group: group.to_owned(),
-            target: Target::Planned,
+            target: Target::Planned { is_rewind: false },
             broadcast_consumers: master
                 .broadcast_consumers()
                 .map(|count| (broker.clone(), count))
@@ -344,7 +372,7 @@ impl AdminClient {
             Target::AllQueues(Position::First) => header.timestamp = Millis(0),
             Target::AllQueues(Position::Last) => {}
             Target::AllQueues(Position::Time(time)) => header.timestamp = time.max(Millis(0)),
-            Target::Planned => {
+            Target::Planned { .. } => {
                 header.queue_id = Some(QueueId(queue));
                 header.offset = Some(QueueOffset(offset));
                 // Without `useServerSideResetOffset`, a Java broker ignores both fields. A forced reset would then skip
@@ -353,7 +381,8 @@ impl AdminClient {
             }
         }
         let mut changes = planned.to_vec();
-        let Some(response) = self.request_reset(broker, &header).await? else {
+        let is_rewind = matches!(plan.target, Target::Planned { is_rewind: true });
+        let Some(response) = self.request_reset(broker, &header, is_rewind).await? else {
             // Without `useServerSideResetOffset`, a Java broker resets only through connected consumers. None is
             // connected, so commit the planned offsets directly.
             for change in planned {
@@ -362,8 +391,10 @@ impl AdminClient {
             return Ok(Partial { value: changes, errors: Vec::from_iter(plan.missed_consumers(broker, None)) });
         };
         let ResetOffsetBody { offset_table } = decode_body(broker, &response)?;
-        if matches!(plan.target, Target::Planned)
-            && !offset_table.iter().any(|(moved, to)| moved.queue_id == queue && *to == offset)
+        if matches!(plan.target, Target::Planned { .. })
+            && !offset_table
+                .iter()
+                .any(|(moved, to)| moved.queue_id == queue && (*to == offset || is_rewind && *to < offset))
         {
             return Err(Error::Invalid(format!(
                 "{broker} has not moved the queue, because it lacks useServerSideResetOffset; stop the group's \
@@ -380,8 +411,14 @@ impl AdminClient {
     }
 
     /// Returns `None` if the broker resets only through connected consumers, and none is connected.
-    async fn request_reset(&self, broker: &Broker, header: &ResetOffsetRequest<'_>) -> Result<Option<Command>, Error> {
-        let reset = command(request::INVOKE_BROKER_TO_RESET_OFFSET, |ext| header.encode(ext));
+    async fn request_reset(
+        &self,
+        broker: &Broker,
+        header: &ResetOffsetRequest<'_>,
+        is_rewind: bool,
+    ) -> Result<Option<Command>, Error> {
+        let mut reset = command(request::INVOKE_BROKER_TO_RESET_OFFSET, |ext| header.encode(ext));
+        reset.ext.set_some(REWIND_ONLY_FIELD, is_rewind.then_some(true));
         // Java chooses the format for the consumers by the caller's language, and knows RUST only from 4.9.4 on.
         let result = self.call(broker, Command { language: language::JAVA, version: version::CURRENT, ..reset }).await;
         // Such a broker denies that the group exists if any queue lacks an offset, before it looks for consumers.

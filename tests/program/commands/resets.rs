@@ -98,3 +98,24 @@ async fn a_reset_covers_brokers_without_offsets_and_names_those_that_it_misses()
     shell.run(reset).expect(INCOMPLETE, "the result is incomplete: b (");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rewind_covers_what_was_only_read_and_leaves_a_group_without_an_offset() -> TestResult<()> {
+    let port = free_port();
+    let (_running, shell) = start(&broker_table("a", port), 1).await?;
+    let address = format!("127.0.0.1:{port}");
+    shell.ok("topic create t --queues 1");
+    shell.ok("group create g");
+    shell.ok("send t expired");
+    shell.await_messages("t", 1);
+    shell.ok("topic purge t --yes");
+    shell.ok("send t x --count 3");
+    shell.await_messages("t", 3);
+    assert_eq!(shell.json("group reset g --topic t --rewind-only --to first"), json!([]));
+
+    Consumer::new(&address, "g").commit("t", 1).await;
+    assert_eq!(TestClient::new().call(&address, pull(1)).await?.code, response::SUCCESS);
+    let changes = shell.json("group reset g --rewind-only --to first --yes");
+    assert_eq!([column(&changes, "from"), column(&changes, "to")], [json!([1]), json!([1])]);
+    Ok(())
+}

@@ -96,6 +96,11 @@ header! {
 /// consumers, each of which gets the new offsets.
 pub const BROADCAST_CONSUMERS_FIELD: &str = "broadcastConsumers";
 
+/// In a [`ResetOffsetRequest`] with an explicit offset, tells an mqcontainer broker to skip nothing: the group does not
+/// move forward, and keeps its retries.
+#[doc(hidden)]
+pub const REWIND_ONLY_FIELD: &str = "rewindOnly";
+
 header! {
     /// Queries the subscription of a group to a topic (345 QUERY_SUBSCRIPTION_BY_CONSUMER).
     QuerySubscriptionRequest<'a> = "QuerySubscriptionByConsumerRequestHeader" {

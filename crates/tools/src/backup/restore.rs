@@ -105,7 +105,7 @@ pub(crate) fn warn_about_consumers(time: Millis, out: &mut Output) {
     out.note(format_args!(
         "warning: unless another replica supplies the newer messages, new ones reuse their queue offsets, and a consumer \
          that keeps running or stores its own offsets can skip them. Stop the consumers before the start, or afterwards \
-         run {} for each of their groups.",
+         run {} for each of their groups, once they have reconnected.",
 Advice::rewind_group(format::time(time.0))
     ));
 }

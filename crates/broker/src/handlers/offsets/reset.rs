@@ -13,7 +13,7 @@ use std::sync::Arc;
 use mqcontainer_protocol::body::heartbeat::MessageModel;
 use mqcontainer_protocol::body::progress::ResetOffsetBody;
 use mqcontainer_protocol::command::Command;
-use mqcontainer_protocol::headers::group_admin::{BROADCAST_CONSUMERS_FIELD, ResetOffsetRequest};
+use mqcontainer_protocol::headers::group_admin::{BROADCAST_CONSUMERS_FIELD, REWIND_ONLY_FIELD, ResetOffsetRequest};
 use mqcontainer_protocol::ids::{Millis, QueueId, QueueOffset};
 
 use super::deferred_queries::look_up_reset_offsets;
@@ -95,7 +95,12 @@ impl OffsetResets<'_> {
                     let reason = format!("Target offset {offset} not in consume queue range [{min}-{max}]");
                     return Err(Error::Failed { reason });
                 }
-                Ok(self.apply_offset_reset(now, &lookup, ResetTarget::Offsets, &[(queue, offset)], actions).into())
+                let committed = self.consumer_state.offsets.committed(&TopicGroup { topic, group }, queue);
+                let (target, offset) = match command.ext.get(REWIND_ONLY_FIELD) {
+                    Some(_) => (ResetTarget::Rewind, committed.map_or(offset, |committed| committed.min(offset))),
+                    None => (ResetTarget::Offsets, offset),
+                };
+                Ok(self.apply_offset_reset(now, &lookup, target, &[(queue, offset)], actions).into())
             }
             _ if lookup.queues.is_empty() => Err(Error::Failed { reason: "No queues to reset.".to_owned() }),
             _ => Ok(self.look_up_offsets(lookup, actions)),

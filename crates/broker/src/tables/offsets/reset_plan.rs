@@ -23,6 +23,8 @@ pub(crate) enum ResetTarget {
     Time(Millis),
     /// Offsets that the request specifies, or that are copied from another group.
     Offsets,
+    /// An offset that the request specifies, and that must skip nothing even if it is the end of the queue.
+    Rewind,
 }
 
 /// The change of a group's offset in one queue.
@@ -41,6 +43,9 @@ pub(crate) struct QueueReset {
 /// Returns the queues in which the reset is a skip, as ranges of queue ids. `resets` must be sorted by queue.
 #[must_use]
 pub(crate) fn skipped_queues(target: ResetTarget, resets: &[QueueReset], now: Millis) -> Vec<Range<i32>> {
+    if target == ResetTarget::Rewind {
+        return Vec::new();
+    }
     let is_past = matches!(target, ResetTarget::Time(time) if time.plus(NOW_TOLERANCE_MILLIS) < now);
     let is_to_end = !is_past && resets.iter().all(|reset| reset.to >= reset.max_offset);
     let (any_back, any_forward) =

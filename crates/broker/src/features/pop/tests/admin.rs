@@ -387,3 +387,16 @@ fn a_purged_message_in_flight_can_be_acknowledged_but_is_not_redelivered() {
         assert_eq!(bodies_with_retry_marks(&pop(test_broker, &order)), "c");
     }
 }
+
+#[test]
+fn a_rewind_to_the_end_of_a_queue_skips_nothing() {
+    let drain_after = |extra_fields: &[(&str, &str)]| {
+        let broker = &mut broker_with_pending_work("");
+        let end = broker.machine.store.view().queue_range("t", mqcontainer_protocol::ids::QueueId(0)).max.to_string();
+        reset_to_time(broker, -1, &[&[("queueId", "0"), ("offset", &*end)], extra_fields].concat());
+        drain(broker)
+    };
+    assert!(!drain_after(&[]).contains("retried"));
+    let kept = drain_after(&[("rewindOnly", "true")]);
+    assert!(kept.contains("retried''") && kept.contains("waits''"), "{kept}");
+}
