@@ -13,7 +13,7 @@
 //!
 //! The line `slave-reads` means that consumers can use a slave (`slaveReadEnable`). Earlier releases ignore it too.
 //!
-//! The line `lost-data`, which they also ignore, means that the master has lost power or a table, and has not led since.
+//! The line `lost-data`, which they also ignore, means that the master has lost power or a table, and has not gone online since.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

@@ -282,6 +282,11 @@ pub(crate) fn report_lost_tables(
 ) -> Result<(), StartError> {
     let Core { context, metadata, ha, responses, .. } = core;
     let still_lost = context.view.lost_tables();
+    if !context.is_slave() && !still_lost.is_empty() {
+        tracing::warn!(broker = %context.label, files = ?still_lost,
+            "this master lost these files while it was a slave, and has never fetched them; check the topics, the \
+             groups and their offsets");
+    }
     let has_log = context.view.log_range().1.0 > 0;
     for file in replicated_files(&context.config.store).into_iter().filter(|_| context.is_slave()) {
         let unusable = unusable.iter().find(|it| it.file == file && !it.is_from_other_offsets_file());
@@ -290,7 +295,12 @@ pub(crate) fn report_lost_tables(
             MetadataFile::DelayOffsets => it.has_existed(metadata, context),
             _ => (has_log || it.has_existed(metadata, context)) && !has_all_changes_in_log(context),
         });
-        if is_lost || still_lost.iter().any(|name| name == file.file_name()) {
+        // `enableLmq` may have changed the name of the offsets file since.
+        let names = match file.holds_offsets() {
+            true => [MetadataFile::ConsumerOffsets, MetadataFile::LmqConsumerOffsets],
+            false => [file; 2],
+        };
+        if is_lost || names.iter().any(|it| still_lost.iter().any(|name| name == it.file_name())) {
             ha.condition.lost_tables.insert(file);
         } else if unusable.is_some() {
             responses.metadata_writes.request_write(file);

@@ -177,11 +177,14 @@ fn build_core(
 ) -> Result<Core, StartError> {
     let is_slave = initial_role(config).0 == Role::Slave;
     let SlavesAtStart { known: mut known_slaves, must_wait, awaits_only_offsets } = slaves;
-    let needs_tables = !known_slaves.ids.is_empty() && lacks_replicated_file(&config.store, &report.unusable_files);
+    let lacks_tables =
+        lacks_replicated_file(&config.store, &report.unusable_files) || !store.view().lost_tables().is_empty();
+    let needs_tables = lacks_tables && !known_slaves.ids.is_empty();
     // Consumer offsets are not worth staying offline until a slave returns and repairs the log.
     let awaits_slaves = (must_wait || needs_tables) && !(awaits_only_offsets && store.promotion_awaits_repair());
     let starts_as_master = !is_slave && !always_starts_pre_online(config) && !awaits_slaves;
-    let may_lack_messages = !is_slave && (report.has_lost_power || known_slaves.has_lost_data);
+    let is_restored = known_slaves.restore == Some(Restore::Pending);
+    let may_lack_messages = !is_slave && (report.has_lost_power || is_restored || known_slaves.has_lost_data);
     let has_lost_data = !starts_as_master && (may_lack_messages || needs_tables);
     if std::mem::replace(&mut known_slaves.has_lost_data, has_lost_data) != has_lost_data {
         save_slaves(config, disk, &known_slaves)?;
@@ -305,7 +308,7 @@ fn warn_if_stored_timers_are_disabled(config: &Broker, store: &Store) {
     }
 }
 
-/// After a power loss, lowers consumer offsets that lie beyond the end of their queues, because the lost queue offsets
+/// After a power loss or a restore, lowers consumer offsets that lie beyond the end of their queues, because the lost queue offsets
 /// will be reused. Saves them at once, so that another crash cannot restore the old values.
 fn clamp_and_save_offsets(core: &mut Core, disk: &dyn Disk) -> Result<(), StartError> {
     if clamp_offsets_after_power_loss(&mut core.consumer_state, &mut core.ha, &core.context) {

@@ -212,8 +212,10 @@ fn write_store(disk: &Arc<dyn Disk>, plan: &Plan<'_>, store: &StoreOptions, has_
     let config_dir = store.config_dir();
     disk.create_dir(&config_dir).map_err(Error::io("create", &config_dir))?;
     write(&config_dir.join("topics.json"), &to_java(&plan.topic_table))?;
-    // Without this file, the replica would report a lost table, and hand over to one that has yet to load the archive.
+    // Without these files, the replica would report a lost table, and hand over to one that has yet to load the archive.
     write(&config_dir.join("subscriptionGroup.json"), &to_java(&SubscriptionGroupTable::default()))?;
+    let offsets_file = if store.lmq { "lmqConsumerOffset.json" } else { "consumerOffset.json" };
+    write(&config_dir.join(offsets_file), br#"{"offsetTable":{}}"#)?;
     write(&store.queue_ends(), encode_queue_ends(&plan.queue_ends()).as_bytes())?;
     begin_log(disk.as_ref(), store, plan.log_start(store))
 }

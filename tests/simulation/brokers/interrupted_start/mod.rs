@@ -83,8 +83,9 @@ fn check_loss(mode: Mode, loss: Loss) {
     for required in required_precautions(mode, loss) {
         assert!(expected.precautions.contains(*required), "{mode:?}, {loss:?}: {expected:?}");
     }
-    if matches!(mode, Mode::Lone | Mode::Master) && loss == Loss::UnflushedTail {
-        assert_eq!(expected.consumer_offset, Some(QueueOffset(i64::try_from(stores::KEPT_MESSAGES).unwrap())));
+    if let (Mode::Lone | Mode::Master, Loss::UnflushedTail | Loss::Copy) = (mode, loss) {
+        let messages = if loss == Loss::Copy { stores::MESSAGES } else { stores::KEPT_MESSAGES };
+        assert_eq!(expected.consumer_offset, Some(QueueOffset(i64::try_from(messages).unwrap())));
     }
     let check_next_start = |disk: &SimDisk, interruption: &str| {
         let name = format!("{mode:?}, {loss:?}, {interruption}");

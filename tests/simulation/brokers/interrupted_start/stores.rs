@@ -15,7 +15,7 @@ use crate::brokers::timers::broker::{self, Broker, TOPIC};
 use crate::disk::{Crash, SimDisk};
 
 pub const GROUP: &str = "g";
-const MESSAGES: usize = 16;
+pub const MESSAGES: usize = 16;
 /// The messages that an earlier checkpoint covers.
 const CHECKPOINTED_MESSAGES: usize = 8;
 /// The messages that survive the loss of a tail.
@@ -58,7 +58,7 @@ pub enum Loss {
     ShortLog,
     /// Likewise, but so little is missing that a file of the full length would not show it.
     SlightlyShortLog,
-    /// The store is a copy of unknown age.
+    /// The store is a copy of unknown age, whose offsets are newer than its log.
     Copy,
     Topics,
     /// The consumer offsets are gone, and only groups with default settings had any.
@@ -196,7 +196,14 @@ pub fn damaged_store(mode: Mode, loss: Loss) -> (Arc<config::Broker>, SimDisk) {
             disk.truncate(&log, first_lost.start + 100);
             owner::mark_as_copy(&disk, &config.store, &StoreOwner::of(&config)).unwrap();
         }
-        Loss::Copy => disk.change_inodes(),
+        Loss::Copy => {
+            write(
+                &disk,
+                "config/consumerOffset.json",
+                format!(r#"{{"offsetTable":{{"{TOPIC}@{GROUP}":{{"0":99}}}}}}"#),
+            );
+            disk.change_inodes();
+        }
         Loss::Topics => drop(delete_table("topics.json")),
         Loss::Offsets => drop(delete_table("consumerOffset.json")),
         Loss::Body => disk.flip_bit(&log, first_lost.start + 200, 3),

@@ -37,8 +37,14 @@ impl KnownSlaves {
     /// master starts its new epoch. From then on it writes new messages, so it can no longer recover lost ones from the
     /// slaves that it did not compare with.
     pub(crate) fn keep_only_compared(&mut self, compared: &BTreeSet<BrokerId>) {
-        let SlavesFile { restore, has_readable_slave, .. } = self.current;
-        self.current = SlavesFile { ids: compared.clone(), restore, has_readable_slave, ..SlavesFile::default() };
+        let SlavesFile { restore, has_readable_slave, has_lost_data, .. } = self.current;
+        self.current =
+            SlavesFile { ids: compared.clone(), restore, has_readable_slave, has_lost_data, ..SlavesFile::default() };
+    }
+
+    /// Records that the master has fetched the tables of its slaves, which it does after it has begun its epoch.
+    pub(crate) fn on_online(&mut self) {
+        self.current.has_lost_data = false;
     }
 
     /// Completes a pending restore, because the master begins to lead with a log that ends at `end`.

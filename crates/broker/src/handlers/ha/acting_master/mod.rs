@@ -389,6 +389,7 @@ pub(crate) fn advance_pre_online(
         }
         Step::Online => {
             ha.group.pre_online = None;
+            ha.group.slaves.on_online();
             ha.group.next_step_at = None;
             tracing::info!(broker = %context.label, "the pre-online phase is complete; the broker is online");
             if !context.is_slave() {
