@@ -54,10 +54,16 @@ pub(super) fn load_config(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<(C
         let what = "--host needs a cluster file, which has a table [hosts]; name one with -c".to_owned();
         return Err(Errors(vec![mqcontainer_config::Error::Contradiction { place, what }]));
     }
-    if let Some(host) = config.cluster_host.as_ref().filter(|_| !matches!(file.host, HostChoice::Any)) {
+    Ok((config, warnings))
+}
+
+/// Like [`load_config`], for the one host on which this process acts. Its advice then names that host.
+pub(super) fn load_own_config(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<(Config, Warnings), Errors> {
+    let loaded = load_config(file, host_env)?;
+    if let Some(host) = &loaded.0.cluster_host {
         mqcontainer_config::advice::set_host(&host.name);
     }
-    Ok((config, warnings))
+    Ok(loaded)
 }
 
 pub(super) fn read_cluster_file(file: ConfigFile<'_>, host_env: &HostEnv) -> Option<ClusterFile> {
@@ -67,7 +73,7 @@ pub(super) fn read_cluster_file(file: ConfigFile<'_>, host_env: &HostEnv) -> Opt
 
 /// Loads the configuration of a command that works on this machine's stores, and names its host on stderr.
 pub(super) fn load_for_stores(file: ConfigFile<'_>, host_env: &HostEnv) -> Result<Config, Errors> {
-    let (config, warnings) = load_config(file, host_env)?;
+    let (config, warnings) = load_own_config(file, host_env)?;
     warn_of_doubtful_host(&warnings);
     let Some(host) = &config.cluster_host else { return Ok(config) };
     if let Some(cluster) = read_cluster_file(file, host_env) {

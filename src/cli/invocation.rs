@@ -27,12 +27,6 @@ pub(super) fn of_command(matches: &ArgMatches, file: Option<&Path>) -> Invocatio
     Invocation { cluster_options, file }
 }
 
-/// Returns the invocation of a server, whose working directory the operator does not share.
-pub(super) fn of_server(file: &Path, current_dir: &Path) -> Invocation {
-    let file = Some(current_dir.join(file)).filter(|file| file.exists());
-    Invocation { cluster_options: Vec::new(), file: file.map(|file| file.to_string_lossy().into_owned()) }
-}
-
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory;

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
-use mqcontainer_config::advice::Advice;
+use mqcontainer_config::advice::{Advice, Invocation};
 use mqcontainer_config::{Errors, HostChoice};
 use mqcontainer_env::{Clock, Program, SystemClock, SystemDisk};
 use mqcontainer_observe::{build_info, catalogue, logs};
@@ -27,7 +27,9 @@ use mqcontainer_tools::commands::{CONFIG_HELP, config_option, maintenance, reloa
 use mqcontainer_tools::{archive, backup, bench, commands, import, mqadmin, secure};
 
 use self::check::{check, expand};
-use self::config_file::{ConfigFile, cluster_of, container_of, load_config, load_for_stores, read_cluster_file};
+use self::config_file::{
+    ConfigFile, cluster_of, container_of, load_config, load_for_stores, load_own_config, read_cluster_file,
+};
 use crate::container::{self, Outcome, ProcessOptions};
 use crate::dev;
 use crate::java_commands::{self, CommandOutcome};
@@ -152,7 +154,9 @@ pub fn main() -> ExitCode {
     }
     let command = arguments.command.unwrap_or(Command::Run);
     match command {
-        Command::Run => invocation::of_server(file.path(), &std::env::current_dir().unwrap_or_default()).install(),
+        Command::Run => {
+            Invocation::of_server(&std::env::current_dir().unwrap_or_default().join(file.path()), &SystemDisk).install()
+        }
         Command::Dev(_) | Command::Java(_) => {}
         _ => invocation::of_command(&matches, arguments.config.as_deref()).install(),
     }
@@ -255,7 +259,8 @@ fn run_on_container(
     }
     let host_env = container::host_env();
     // The credentials of a file that merely lies in the working directory must not go to another container.
-    let uses_local_file = file.path.is_some() || !target.names_container();
+    let names_own_host = matches!(file.host, HostChoice::Named(_)) && read_cluster_file(file, &host_env).is_some();
+    let uses_local_file = file.path.is_some() || names_own_host || !target.names_container();
     let file = if target.names_container() { file.or_any_host() } else { file };
     match uses_local_file.then(|| container_of(file, &host_env)).transpose() {
         Ok(local) => shell_exit_code(command(local, &host_env)),
@@ -405,7 +410,7 @@ fn secure(arguments: &secure::Arguments) -> ExitCode {
 fn run(file: ConfigFile<'_>, log_filter: Option<&str>) -> ExitCode {
     let env_filter = std::env::var("RUST_LOG").ok();
     let host_env = container::host_env();
-    let (config, warnings) = match load_config(file, &host_env) {
+    let (config, warnings) = match load_own_config(file, &host_env) {
         Ok(loaded) => loaded,
         Err(errors) => return report_config_errors(&errors),
     };

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use mqcontainer_config::advice::Invocation;
 use mqcontainer_config::{Config, HostEnv, JavaOptions, JavaServer, LogFile, Warnings};
 use mqcontainer_env::{Clock, SystemClock, SystemDisk};
 use mqcontainer_observe::{build_info, logs};
@@ -46,6 +47,7 @@ pub(super) fn run(
         return Ok(CommandOutcome::TextToPrint(mqcontainer_config::properties_text(&values)));
     }
     start_logging(options.server, &config, &host_env, log_filter)?;
+    Invocation::of_server(&host_env.current_dir.join(config.main_file()), &SystemDisk).install();
     build_info::log_start();
     warnings.extend(config_warnings.0.iter().map(ToString::to_string));
     for warning in warnings {

@@ -140,7 +140,7 @@ fn the_start_command_decides_which_server_a_file_configures() {
     assert_eq!(load(NameServer, "-c /f", &files, &[]).namesrv.unwrap().port, 7000);
     assert_eq!(load(Broker, "-c /f", &files, &[]).brokers[0].ports.main, 7000);
     assert_eq!(load(Container, "-c /f", &files, &[]).container.ports.main, 7000);
-    assert!(try_load(Broker, "-c /t", &files, &[]).unwrap_err().contains("start it with: mqcontainer -c /t"));
+    assert!(try_load(Broker, "-c /t", &files, &[]).unwrap_err().contains(r#"start it with "mqcontainer -c /t""#));
 }
 
 #[test]

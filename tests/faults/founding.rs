@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use crate::support::cluster::{Cluster, Host, Mode};
 use crate::support::until;
 
-const REMEDY: &str = "run mqcontainer broker start-afresh a";
+const REMEDY: &str = "run \"mqcontainer broker start-afresh a";
 
 fn start_with_message(mode: Mode, hosts: usize) -> Cluster {
     let cluster = Cluster::builder(mode).hosts(hosts).start();

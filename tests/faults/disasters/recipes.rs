@@ -96,15 +96,16 @@ fn lose_majority(mode: Mode) -> Cluster {
 #[test]
 fn the_only_surviving_dledger_member_is_told_how_to_go_on() {
     let mut cluster = lose_majority(Mode::Dledger);
-    let command = "restore --in-place --new-group";
+    // The command is not printed, because on any other host it would found a second group.
+    let advice = "start a new group as described in docs/operations/disasters.md";
     let reload = cluster.host("a").run("reload --yes");
-    assert!(reload.code != 0 && reload.stderr.contains(command), "{reload:?}");
+    assert!(reload.code != 0 && reload.stderr.contains(advice), "{reload:?}");
     cluster.host_mut("a").kill_and_restart();
-    await_advice(&cluster, command);
+    await_advice(&cluster, advice);
     assert_shows_logs(&cluster, 1);
 
     cluster.host_mut("a").stop();
-    cluster.host("a").run(&format!("{command} --yes")).ok();
+    cluster.host("a").run("restore --in-place --new-group --yes").ok();
     cluster.start();
     assert_serves(&cluster, MESSAGES);
 }

@@ -196,7 +196,7 @@ fn a_start_beyond_loopback_without_authentication_warns() -> TestResult<()> {
         let warns = |arguments: &str, banner: &str| -> TestResult<bool> {
             let mut command = shell(dir, &format!("exec \"$MQ\" {arguments} 2>stderr.log"));
             Process::start_until_output(command.env("RUST_LOG", "warn"), banner)?.0.stop()?;
-            Ok(fs::read_to_string(dir.join("stderr.log"))?.contains("run `mqcontainer secure`"))
+            Ok(fs::read_to_string(dir.join("stderr.log"))?.contains("run \"mqcontainer secure\""))
         };
         assert!(warns("", " brokers serve after ")?);
 

@@ -71,7 +71,7 @@ async fn swapped_store_directories_are_rejected_without_data_loss() -> TestResul
     let expected = format!(
         "{} is the store of a (cluster DefaultCluster), but b (cluster DefaultCluster) tried to open it: correct \
          storePathRootDir, or set brokerName=a if only the host name has changed, or, if the broker has been given a \
-         new name, run mqcontainer restore --in-place --rename --broker b",
+         new name, run \"mqcontainer restore --in-place --rename --broker b\"",
         dir_a.display()
     );
     assert_eq!(failure_reason(&running, "b").await, Some(expected));

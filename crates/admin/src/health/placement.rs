@@ -164,13 +164,15 @@ pub(super) fn check_placement(reports: &[Report]) -> Vec<Finding> {
     let mut seen = BTreeSet::new();
     for report in reports.iter().filter(|it| it.maintenance.is_on && seen.insert(it.container.incarnation)) {
         let port = report.container.admin_port.map(|port| format!(":{port}")).unwrap_or_default();
-        let end = match report.maintenance.ends_at_restart {
-            true => "it restarts".to_owned(),
-            false => format!("you run {}", Advice::end_maintenance_at(format!("{}{port}", report.broker.host()))),
+        let address = format!("{}{port}", report.broker.host());
+        let end = match &report.cluster_host {
+            _ if report.maintenance.ends_at_restart => "it restarts".to_owned(),
+            Some(host) => format!("you run {}", Advice::end_maintenance_of_host_at(&host.name, &address)),
+            None => format!("you run {}", Advice::end_maintenance_at(&address)),
         };
         let container = match &report.cluster_host {
             Some(host) => format!("host {}", host.name),
-            None => format!("container {}{port}", report.broker.host()),
+            None => format!("container {address}"),
         };
         let description = format!("{container} is in maintenance until {end}");
         findings.push(Finding::warning(Subject::Cluster, description));

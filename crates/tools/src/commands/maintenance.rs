@@ -89,14 +89,21 @@ async fn begin(arguments: &Arguments, target: &Target, admin: &AdminClient, out:
     admin
         .set_maintenance(container, &MaintenanceFields { is_on: true, ends_at_restart: arguments.until_restart })
         .await?;
-    wait_until_spared(&plan, container, admin, out).await?;
+    let end = match &target.host {
+        _ if arguments.target.names_container() => Advice::end_maintenance_at(container),
+        Some(host) => Advice::end_maintenance_of(host),
+        None => Advice::end_maintenance(),
+    };
+    wait_until_spared(&plan, container, &end, admin, out).await?;
     out.show(&plan, |out| out.line(format!("{} is in maintenance, and {verdict}.", target.capitalized())))
 }
 
-/// Waits until the container is needed only for what the operator has accepted with `plan`.
+/// Waits until the container is needed only for what the operator has accepted with `plan`. `end` is the
+/// command that ends the maintenance.
 pub(super) async fn wait_until_spared(
     plan: &Assessment,
     container: &str,
+    end: &Advice,
     admin: &AdminClient,
     out: &mut Output,
 ) -> Result<(), Error> {
@@ -127,9 +134,8 @@ pub(super) async fn wait_until_spared(
         if waited >= MOVES_TIMEOUT {
             return Err(Error::Failed(format!(
                 "the container is in maintenance, but should not be stopped: {note}; see {}, and then repeat this \
-                 command or run {}",
-                Advice::status(),
-                Advice::end_maintenance_at(container)
+                 command or run {end}",
+                Advice::status()
             )));
         }
         if note != last_note {

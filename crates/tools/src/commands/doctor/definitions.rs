@@ -2,6 +2,7 @@
 
 use mqcontainer_admin::definitions::Kind;
 use mqcontainer_admin::{AdminClient, Finding, Subject};
+use mqcontainer_config::advice::Advice;
 
 use super::facts::Facts;
 use super::{Check, Report};
@@ -11,7 +12,8 @@ pub(super) async fn check(facts: &Facts, admin: &AdminClient, report: &mut Repor
     let responding = facts.brokers.iter().filter(|facts| facts.error.is_none()).map(|facts| &facts.broker);
     let drift = admin.definition_drift(&responding.collect::<Vec<_>>(), &Kind::ALL.into()).await;
     for found in drift.value {
-        let next_step = "Run mqcontainer definitions apply with your file, or definitions copy --to NAME.";
+        let next_step =
+            format!("Run {} with your file, or {}.", Advice::apply_definitions(), Advice::copy_definitions());
         report.add(Check::Definitions, Finding::problem(Subject::Cluster, found.to_string()), next_step);
     }
     for error in drift.errors {

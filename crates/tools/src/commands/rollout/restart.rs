@@ -67,7 +67,7 @@ async fn restart(
     let assessment = wait_for_others(host, &before, shown, hosts, out).await?;
     admin.set_maintenance(address, &MaintenanceFields { is_on: true, ends_at_restart: true }).await?;
     out.note(format_args!("host {name} is in maintenance; if you interrupt this command, repeat it"));
-    wait_until_spared(&assessment, address, admin, out).await?;
+    wait_until_spared(&assessment, address, &Advice::end_maintenance_of(name), admin, out).await?;
     request_restart(host, planned).await.inspect_err(|_| note_maintenance(host, out))?;
     wait_until_back(host, &before, out).await?;
     out.note(format_args!("done: restart host {name}"));
