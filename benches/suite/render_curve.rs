@@ -37,6 +37,7 @@ pub fn chart(results: &Results, title: &str, source: String) -> String {
     let panels = QUANTITIES.map(|quantity| LinePanel {
         title: quantity.title.to_owned(),
         unit: quantity.unit,
+        is_count: false,
         x_labels: BROKER_COUNTS.map(|brokers| brokers.to_string()).into(),
         lines: legend.iter().map(|entry| line(results, &entry.name, quantity.metric)).collect(),
     });

@@ -47,15 +47,13 @@ fn starts_its_own_brokers_and_writes_a_report() -> TestResult<()> {
     assert!(!report.contains("What went wrong"), "{report}{stderr}");
     assert!(stderr.contains("round 1 of 1: a process each, about "), "{stderr}");
     for expected in [
-        "- **Memory: no verdict from fewer than 3 rounds.** MiB at 200 messages/s: ",
-        "one process: 2 of 2 for ",
-        "a process each: 1 of 2 for ",
-        "- **CPU: no verdict from fewer than 3 rounds with 3 brokers.**",
-        "| One process relative to a process each | 3 brokers |",
-        "| 3 brokers: memory, MiB | ",
-        "| 3 brokers: brokers that a crash stops | 3.00 | 1.00 |",
-        "| beside a saturated one: p50, ms | ",
-        "real-time priority",
+        "process?\n\n**This run gives no clear recommendation.** At 200 messages/s, it is not clear whether",
+        "A crash of the shared process stops 2 of 2 brokers for ",
+        "| Memory at 200 messages/s, MiB | ",
+        "| Median latency of a quiet broker beside a saturated one, ms | ",
+        "| Brokers that a crash stops | 2 | 1 |",
+        "repeat the command on an idle machine without `--quick`.",
+        "| One process / a process each | 3 brokers |",
         "messages of 200 bytes",
         "A send does not wait for an fsync.",
         "bench colocated --quick",
@@ -64,7 +62,9 @@ fn starts_its_own_brokers_and_writes_a_report() -> TestResult<()> {
     }
     let saved_report = std::fs::read_to_string(report_dir.join("colocated.md"))?;
     assert!(saved_report.strip_prefix(&report).is_some_and(|links| links.contains("(colocated.svg)")));
-    assert!(std::fs::read_to_string(report_dir.join("colocated.svg"))?.contains("<polyline"));
+    let chart = std::fs::read_to_string(report_dir.join("colocated.svg"))?;
+    assert!(chart.contains("<polyline") && !chart.contains("PSS"), "{chart}");
+    assert_eq!(chart.contains("distorted"), report.contains("distorted"));
     let json: Value = serde_json::from_slice(&std::fs::read(report_dir.join("colocated.json"))?)?;
     assert_eq!(json["samples"].as_array().map(Vec::len), Some(12), "expected six steps for each of two deployments");
     assert_eq!(json["is_durable"], false);
@@ -96,7 +96,7 @@ fn check_replicated_run(mode: &str) -> TestResult<()> {
     let report = String::from_utf8(finished.stdout)?;
     let stderr = String::from_utf8(finished.stderr)?;
     assert!(finished.status.success() && !report.contains("What went wrong"), "{report}{stderr}");
-    assert!(report.contains("| 3 brokers: brokers that a crash stops | 3.00 | 1.00 |"), "{report}");
+    assert!(report.contains("| Brokers that a crash stops | 2 | 1 |"), "{report}");
     let json: Value = serde_json::from_slice(&std::fs::read(dir.path().join("colocated.json"))?)?;
     assert_eq!(json["replication"], mode);
     let idle = &json["curve"][4];

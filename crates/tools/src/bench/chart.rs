@@ -24,6 +24,8 @@ pub struct BarPanel {
 pub struct LinePanel {
     pub title: String,
     pub unit: &'static str,
+    /// Whether the values are counts, so that the y axis shows only whole numbers.
+    pub is_count: bool,
     /// The label below each point.
     pub x_labels: Vec<String>,
     /// Lines in legend order. A point is `None` if it was not measured.
@@ -114,7 +116,8 @@ impl Draw for BarPanel {
         let better = self.better;
         let unit = if self.unit.is_empty() { better.to_owned() } else { format!("{} ({better})", self.unit) };
         let highest = self.bars.iter().flatten().map(|bar| bar.max).fold(0.0, f64::max);
-        let axis_top = draw_axes(out, origin, (&self.title, &unit), highest);
+        let axis_top = axis_max(highest);
+        draw_axes(out, origin, (&self.title, &unit), axis_top);
         let slot_width = width / as_f64(self.bars.len());
         let y = |value: f64| top + height * (1.0 - value / axis_top);
         for (index, (bar, entry)) in self.bars.iter().zip(legend).enumerate() {
@@ -134,7 +137,8 @@ impl Draw for LinePanel {
     fn draw(&self, out: &mut String, legend: &[LegendEntry], origin: (f64, f64)) {
         let (left, top, width, height) = (origin.0 + PLOT_AREA.0, origin.1 + PLOT_AREA.1, PLOT_AREA.2, PLOT_AREA.3);
         let highest = self.lines.iter().flatten().flatten().map(|point| point.max).fold(0.0, f64::max);
-        let axis_top = draw_axes(out, origin, (&self.title, self.unit), highest);
+        let axis_top = if self.is_count { count_axis_max(highest) } else { axis_max(highest) };
+        draw_axes(out, origin, (&self.title, self.unit), axis_top);
         let slot_width = width / as_f64(self.x_labels.len().max(1));
         let x = |index: usize| left + slot_width * (as_f64(index) + 0.5);
         let y = |value: f64| top + height * (1.0 - value / axis_top);
@@ -164,19 +168,17 @@ impl Draw for LinePanel {
     }
 }
 
-/// Draws a panel's title and y axis. Returns the value at the top of the axis.
-fn draw_axes(out: &mut String, origin: (f64, f64), (title, unit): (&str, &str), highest_value: f64) -> f64 {
+/// Draws a panel's title and y axis, which ends at the value `axis_top`.
+fn draw_axes(out: &mut String, origin: (f64, f64), (title, unit): (&str, &str), axis_top: f64) {
     let (left, top, width, height) = (origin.0 + PLOT_AREA.0, origin.1 + PLOT_AREA.1, PLOT_AREA.2, PLOT_AREA.3);
     draw_text(out, origin.0 + 16.0, origin.1 + 18.0, "start", 13.0, title);
     draw_text(out, origin.0 + 16.0, origin.1 + 34.0, "start", 10.0, unit);
-    let axis_top = axis_max(highest_value);
     for tick in 0..=Y_AXIS_INTERVALS {
         let fraction = f64::from(tick) / f64::from(Y_AXIS_INTERVALS);
         let y = top + height * (1.0 - fraction);
         let _ = writeln!(out, "<line x1=\"{left}\" x2=\"{}\" y1=\"{y}\" y2=\"{y}\" stroke=\"#ddd\"/>", left + width);
         draw_text(out, left - 6.0, y + 4.0, "end", 10.0, &axis_label(axis_top * fraction));
     }
-    axis_top
 }
 
 /// Returns the value at the top of the y axis: the smallest number of the form 1, 2, 4, 5 or 8 times a power of ten
@@ -186,6 +188,12 @@ fn axis_max(highest: f64) -> f64 {
     let power = 10f64.powf(min_axis_top.log10().floor());
     let step = [1.0, 2.0, 4.0, 5.0, 8.0, 10.0].into_iter().find(|step| step * power >= min_axis_top);
     step.unwrap_or(10.0) * power
+}
+
+/// Like [`axis_max`], but each tick of the axis is a whole number.
+fn count_axis_max(highest: f64) -> f64 {
+    let intervals = f64::from(Y_AXIS_INTERVALS);
+    (axis_max(highest) / intervals).ceil() * intervals
 }
 
 /// Formats a value to fit the width of a bar. Whole numbers get no decimal point.

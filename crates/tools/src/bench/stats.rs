@@ -27,14 +27,18 @@ impl Spread {
 
     /// Formats the median as a multiple of the median of `base`, and says so if the two are level.
     pub fn format_relative_to(self, base: Spread) -> String {
+        self.format_ratio_to(base) + if self.overlaps(base) { " (level)" } else { "" }
+    }
+
+    /// Formats the median as a multiple of the median of `base`.
+    pub(super) fn format_ratio_to(self, base: Spread) -> String {
         let ratio = self.median / base.median;
         let decimals = match ratio {
             ..1.0 => 2,
             1.0..10.0 => 1,
             _ => 0,
         };
-        let level = if self.overlaps(base) { " (level)" } else { "" };
-        format!("{ratio:.decimals$}×{level}")
+        format!("{ratio:.decimals$}×")
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::brokers::DeploymentKind;
 use super::results::{BenchMetric, Report, Scenario};
-use crate::bench::chart::{BLUE, Chart, LIGHT_BLUE, LegendEntry, LinePanel, ORANGE};
+use crate::bench::chart::{BLUE, Chart, GREY, LegendEntry, LinePanel, ORANGE};
 
 /// Renders the chart. The first panels vary the number of brokers, and the last three vary the load.
 pub(super) fn svg(report: &Report) -> String {
@@ -17,6 +17,7 @@ pub(super) fn svg(report: &Report) -> String {
         LinePanel {
             title: title.to_owned(),
             unit,
+            is_count: metric == BenchMetric::BrokersDown,
             x_labels: scenarios.iter().copied().map(x_label).collect(),
             lines: kinds.iter().copied().map(line).collect(),
         }
@@ -26,13 +27,13 @@ pub(super) fn svg(report: &Report) -> String {
         None => panel(&counts, BenchMetric::Cores, "CPU by number of brokers", "cores"),
     };
     let panels = vec![
-        panel(&counts, BenchMetric::CpuUsPerMessage, "CPU per message by number of brokers", "us"),
+        panel(&counts, BenchMetric::CpuUsPerMessage, "CPU per message by number of brokers", "µs"),
         panel(&counts, BenchMetric::P99Ms, "p99 by number of brokers", "ms"),
-        panel(&counts, BenchMetric::MemoryMib, "memory by number of brokers", "MiB (PSS)"),
+        panel(&counts, BenchMetric::MemoryMib, "memory by number of brokers", "MiB"),
         cpu_usage,
         panel(&counts, BenchMetric::BrokersDown, "a crash by number of brokers", "brokers that stop"),
         panel(&counts, BenchMetric::DowntimeSeconds, "downtime by number of brokers", "s after a crash"),
-        panel(&loads, BenchMetric::CpuUsPerMessage, "CPU per message by messages/s", "us"),
+        panel(&loads, BenchMetric::CpuUsPerMessage, "CPU per message by messages/s", "µs"),
         panel(&loads, BenchMetric::P99Ms, "p99 by messages/s", "ms"),
         panel(&neighbours, BenchMetric::P99Ms, "p99 beside a saturated broker", "ms"),
     ];
@@ -40,22 +41,20 @@ pub(super) fn svg(report: &Report) -> String {
         name: kind.name().to_owned(),
         colour: match kind {
             DeploymentKind::OneProcess => BLUE,
-            DeploymentKind::ProcessPerBroker => LIGHT_BLUE,
-            DeploymentKind::JavaContainer => ORANGE,
+            DeploymentKind::ProcessPerBroker => ORANGE,
+            DeploymentKind::JavaContainer => GREY,
         },
     };
     let machine = &report.machine;
     let debug = if report.is_debug_build { "debug build, " } else { "" };
     let flush = if report.is_durable { "SYNC_FLUSH, " } else { "" };
-    let subject = if report.replication.is_some() { "A host's replicas" } else { "Brokers" };
+    let warning = if report.disturbances.is_empty() { "" } else { " (other programs may have distorted the results)" };
     let chart = Chart {
-        title: format!(
-            "{subject} in one process and in a process each; less is better, bars show the range over all rounds"
-        ),
+        title: format!("One process or a process each? Less is better{warning}"),
         legend: kinds.iter().map(legend_entry).collect(),
         panels,
         source: format!(
-            "{debug}{flush}{}, {} cores, revision {}, {}",
+            "Medians and ranges of the rounds; {debug}{flush}{}, {} cores, revision {}, {}",
             machine.cpu, machine.cores, report.revision, report.date
         ),
     };
@@ -89,5 +88,23 @@ mod tests {
         assert_eq!(svg.matches("<circle ").count(), 4, "two deployments must have two points each: {svg}");
         assert_eq!(svg.matches(">500</text>").count(), 2, "the label appears in both load panels");
         assert!(svg.contains("one process") && svg.ends_with("</svg>\n"));
+    }
+
+    #[test]
+    fn brokers_are_counted_in_whole_numbers() {
+        let crash = samples(DeploymentKind::OneProcess, Scenario::BrokerCount(8), BenchMetric::BrokersDown, &[8.0]);
+        let svg = svg(&report(crash));
+        let panel = svg.split("brokers that stop").nth(1).unwrap().split("<polyline").next().unwrap();
+        let ticks = panel.lines().filter(|line| line.contains(r#"text-anchor="end""#));
+        let ticks: Vec<&str> = ticks.filter_map(|line| line.split(['>', '<']).nth(2)).collect();
+        assert_eq!(ticks, ["0", "3", "6", "9", "12"]);
+    }
+
+    #[test]
+    fn the_chart_repeats_the_warning_of_the_text() {
+        let mut report = report(Vec::new());
+        assert!(!svg(&report).contains("distorted"));
+        report.disturbances.push("other programs".into());
+        assert!(svg(&report).contains("distorted"));
     }
 }

@@ -1,473 +1,328 @@
-//! Markdown report: the verdict and further conclusions, followed by every metric with its range.
+//! Markdown report: the recommendation, the results that it rests on, and then the other results.
 //!
 //! The report compares deployments (ways of distributing brokers over processes). A round measures each deployment once
-//! in every scenario. The scenario `BrokerCount` tests whether a deployment can run ("host") a given number of brokers.
-//! It can if each broker sustains `CAPACITY_RATE` messages per second with a p99 latency of at most
-//! `CAPACITY_P99_MS_MAX`.
+//! in every scenario.
 
 use std::fmt::Write as _;
 
 use super::brokers::DeploymentKind;
+use super::recommendation::{how_to_get_a_clear_answer, recommendation};
 use super::replication::Replication;
-use super::results::{BenchMetric, CAPACITY_P99_MS_MAX, CAPACITY_RATE, Comparison, ROUNDS_MIN, Report, Scenario};
-use super::verdict::{Answer, Question, Winner, curve, curve_questions, verdict};
+use super::results::{BenchMetric, CAPACITY_P99_MS_MAX, CAPACITY_RATE, Comparison, Report, Scenario};
+use super::verdict::{Answer, curve, curve_questions, verdict};
 use crate::bench::stats::{Spread, format_number};
 
 /// Ends the report's file, beside which the chart and the samples are saved.
 pub(super) const LINKS: &str = "\n## Chart\n\n![Co-located and separate brokers](colocated.svg)\n\nEvery sample is in the \
                                 [raw results](colocated.json).\n";
 
-const NOT_MEASURED: &str = "The run did not measure this.";
+const NOT_CLEAR: &str = "not clear";
 
 /// Renders the report as Markdown that is also readable in a terminal.
 pub(super) fn render(report: &Report) -> String {
-    let Report { command, brokers, rounds, duration_s, message_bytes, date, revision, machine, .. } = report;
-    let mut text = format!(
-        "# Co-located against separate brokers\n\nShould brokers share a process? Written by `{command}`; rounds: \
-         {rounds}, seconds per load: {duration_s}, messages of {message_bytes} bytes.\n{}, {} cores, Linux {}, \
-         revision {revision}, {date}.\n\n",
-        machine.cpu, machine.cores, machine.kernel
-    );
-    text.extend(report.replication.map(describe_replication));
-    text += if report.is_durable {
-        "The brokers are durable: a send waits for an fsync (`SYNC_FLUSH`). All stores share one disk.\n\n"
-    } else {
-        "A send does not wait for an fsync. To measure brokers with `SYNC_FLUSH`, add `--durable`.\n\n"
-    };
+    let mut text = format!("# Should these brokers share a process?\n\n{}\n\n", recommendation(report));
+    text += &warnings(report);
+    let answers = verdict(report).map(|answer| (answer.scenario, answer.question.metric()));
+    let crash = [BenchMetric::BrokersDown, BenchMetric::DowntimeSeconds].map(|metric| (Scenario::ProcessKill, metric));
+    let verdict_rows = [answers.as_slice(), &crash].concat();
+    let _ = write!(text, "## Verdict\n\n{}\n", table(report, &verdict_rows));
+    text.extend(how_to_get_a_clear_answer(report).map(|advice| advice + "\n\n"));
+    text += &curve_section(report);
+    let load_rows = report
+        .scenarios(|_| true)
+        .into_iter()
+        .flat_map(|scenario| load_metrics(scenario).iter().map(move |metric| (scenario, *metric)));
+    let load_rows = Vec::from_iter(load_rows.filter(|row| !verdict_rows.contains(row)));
+    let _ = write!(text, "## Other loads\n\n{}", table(report, &load_rows));
+    let failed = report.deployment_kinds().into_iter().map(|kind| format!("{:.0}", report.failed_requests(kind)));
+    let _ = writeln!(text, "| Failed requests in all rounds | {} | |", Vec::from_iter(failed).join(" | "));
+    if !report.failures.is_empty() {
+        let _ = writeln!(text, "\n## What went wrong\n\n- {}", report.failures.join("\n- "));
+    }
+    text + &setup_section(report)
+}
+
+/// Returns the reasons not to trust the recommendation.
+fn warnings(report: &Report) -> String {
+    let mut text = String::new();
     if report.is_debug_build {
         text += "**Measured with a debug build, so the results say nothing about performance.**\n\n";
     }
     if !report.failures.is_empty() {
         text += "**The run is incomplete, for the reasons under \"What went wrong\".**\n\n";
     }
-    if !report.disturbances.is_empty() {
-        text += "**The results may be distorted. Repeat the run on an idle machine.**\n\n";
-        let _ = write!(text, "- {}\n\n", report.disturbances.join("\n- "));
+    if report.deployment_kinds().into_iter().any(|kind| report.failed_requests(kind) > 0.0) {
+        text += "**Some requests failed, so the deployments may not have done the same work.**\n\n";
     }
-    text += "## Verdict\n\n";
-    text += &curve_summary(report);
-    let _ = write!(text, "With {brokers} brokers:\n\n");
-    text.extend(verdict(report).iter().map(verdict_line));
-    text += "\n## Details\n\n";
-    let answers = [
-        ("At what load is one process better?", load_summary(report)),
-        ("How many brokers can it host?", capacity_summary(report)),
-        ("What does a busy neighbor cost?", neighbour_summary(report)),
-        ("How long are brokers unavailable when a process dies?", crash_summary(report)),
-    ];
-    for (question, answer) in answers {
-        let _ = writeln!(text, "- **{question}** {answer}");
-    }
-    text.push('\n');
-    append_table(&mut text, report);
-    if !report.failures.is_empty() {
-        text += "\n## What went wrong\n\n";
-        report.failures.iter().for_each(|failure| text += &format!("- {failure}\n"));
-    }
-    let _ = write!(
-        text,
-        "\n## How to read it\n\n- Each value is the median of its rounds, with the minimum and maximum in brackets. \
-         Two values are level if their ranges overlap. A comparison needs at least {ROUNDS_MIN} rounds.\n- \
-         The first loads are totals for {brokers} brokers. CPU is the servers' user and system time. It excludes the \
-         NameServer and the load generator, which run on the same machine. At a fixed rate, latency is measured from \
-         the time a send was due.\n- Memory is the total of all processes, with the program's pages counted once.\n- \
-         Brokers count as hosted if each sustains {CAPACITY_RATE} messages per second with a p99 of at most \
-         {CAPACITY_P99_MS_MAX} ms in most rounds.\n- A process is killed with `kill -9` and restarted immediately. Its \
-         brokers are available again when all of them accept messages.\n"
-    );
-    text += if report.has_real_time_priority {
-        "- The quiet broker's load generator had real-time priority, so its own wait for a core is not counted.\n"
-    } else {
-        "- The quiet broker's load generator had no real-time priority, so its own wait for a core counts as latency. \
-         To exclude that wait, install `chrt` and run as root.\n"
-    };
-    if report.deployment_kinds().contains(&DeploymentKind::JavaContainer) {
-        text += "- The Java brokers were warmed up with at least a million messages, until their CPU per message was \
-             stable.\n";
+    if let Some(first) = report.disturbances.first() {
+        let trials = match report.disturbances.len() {
+            1 => String::new(),
+            count => format!(" in {count} trials, first"),
+        };
+        let _ =
+            write!(text, "**The results may be distorted**{trials} in {first}. Repeat the run on an idle machine.\n\n");
     }
     text
 }
 
-fn describe_replication(replication: Replication) -> String {
-    let mode = match replication {
-        Replication::Dledger => "DLedger mode, and a send waits for two of them",
-        Replication::Controller => {
-            "Controller mode, and a send waits for all that are in sync. The Controller's CPU and memory are not counted"
+/// Returns a table with a column for each deployment, and those of `rows` that were measured.
+fn table(report: &Report, rows: &[(Scenario, BenchMetric)]) -> String {
+    let kinds = report.deployment_kinds();
+    let names = Vec::from_iter(kinds.iter().map(|kind| kind.name())).join(" | ");
+    let mut text = format!("| Median (range) | {names} | better |\n|{}\n", "---|".repeat(kinds.len() + 2));
+    for &(scenario, metric) in rows {
+        let spreads = Vec::from_iter(kinds.iter().map(|kind| report.spread(*kind, scenario, metric)));
+        if spreads.iter().all(Option::is_none) {
+            continue;
         }
-    };
-    format!(
-        "Each broker is a group of three replicas in {mode}. This machine stands in for three hosts. **One process** \
-         means one for each host, and **a process each** means one for each replica. A crash hits a process with a \
-         master, and ends when all groups of that process accept messages again.\n\n"
-    )
+        let cells = spreads.iter().map(|spread| spread.map_or("-".into(), |spread| format_cell(spread, metric)));
+        let label = match scenario {
+            Scenario::ProcessKill => String::new(),
+            Scenario::IdleNeighbour | Scenario::NoisyNeighbour => format!(" of {}", scenario.label()),
+            _ => format!(" at {}", scenario.label()),
+        };
+        let (name, unit) = name_and_unit(metric);
+        let (cells, better) = (Vec::from_iter(cells).join(" | "), better_deployment(report, scenario, metric));
+        let _ = writeln!(text, "| {name}{label}{unit} | {cells} | {better} |");
+    }
+    text
 }
 
-/// Says from which broker count on one process is better, and shows by how much.
-fn curve_summary(report: &Report) -> String {
-    let counts: Vec<String> = report.broker_counts().into_iter().map(scenario_label).collect();
+fn better_deployment(report: &Report, scenario: Scenario, metric: BenchMetric) -> &'static str {
+    let is_more_better = metric == BenchMetric::MessagesPerS;
+    match (report.compare_deployments(scenario, metric), is_more_better) {
+        (Some(Comparison::Less), false) | (Some(Comparison::More), true) => DeploymentKind::OneProcess.name(),
+        (Some(Comparison::More), false) | (Some(Comparison::Less), true) => DeploymentKind::ProcessPerBroker.name(),
+        (Some(Comparison::NotClear | Comparison::Unknown), _) => NOT_CLEAR,
+        (None, _) => "-",
+    }
+}
+
+fn format_cell(spread: Spread, metric: BenchMetric) -> String {
+    let format =
+        |value: f64| if metric == BenchMetric::BrokersDown { format!("{value:.0}") } else { format_number(value) };
+    let [median, min, max] = [spread.median, spread.min, spread.max].map(format);
+    if min == max { median } else { format!("{median} ({min} to {max})") }
+}
+
+fn name_and_unit(metric: BenchMetric) -> (&'static str, &'static str) {
+    match metric {
+        BenchMetric::CpuUsPerMessage => ("CPU per message", ", µs"),
+        BenchMetric::Cores => ("CPU", ", cores"),
+        BenchMetric::IdleCorePercent => ("Idle CPU", ", % of a core"),
+        BenchMetric::P50Ms => ("Median latency", ", ms"),
+        BenchMetric::P99Ms => ("p99 latency", ", ms"),
+        BenchMetric::MessagesPerS => ("Throughput", ", messages/s"),
+        BenchMetric::MemoryMib => ("Memory", ", MiB"),
+        BenchMetric::FailedRequests => ("Failed requests", ""),
+        BenchMetric::StartupSeconds => ("Start", ", s"),
+        BenchMetric::DowntimeSeconds => ("Downtime after a crash", ", s"),
+        BenchMetric::BrokersDown => ("Brokers that a crash stops", ""),
+    }
+}
+
+/// Returns the metrics to show for a load.
+fn load_metrics(scenario: Scenario) -> &'static [BenchMetric] {
+    use BenchMetric::{CpuUsPerMessage, MemoryMib, MessagesPerS, P50Ms, P99Ms};
+    match scenario {
+        Scenario::Rate(_) => &[CpuUsPerMessage, P99Ms],
+        Scenario::Saturated => &[MessagesPerS, CpuUsPerMessage, P99Ms, MemoryMib],
+        Scenario::IdleNeighbour => &[P50Ms, P99Ms],
+        Scenario::NoisyNeighbour | Scenario::ProcessKill | Scenario::BrokerCount(_) => &[],
+    }
+}
+
+/// Compares the two mqcontainer deployments at each broker count.
+fn curve_section(report: &Report) -> String {
+    let counts = Vec::from_iter(report.broker_counts().into_iter().map(Scenario::label));
     if counts.is_empty() {
         return String::new();
     }
-    let mut sentences = format!("By number of brokers, with {CAPACITY_RATE} messages/s for each:\n\n");
-    let mut table = format!(
-        "| One process relative to a process each | {} |\n|---|{}\n",
+    let mut text = format!(
+        "## With {CAPACITY_RATE} messages/s per broker\n\n| One process / a process each | {} |\n|---|{}\n",
         counts.join(" | "),
         "---|".repeat(counts.len())
     );
     for question in curve_questions(report) {
-        let answers = curve(report, question);
-        let _ = writeln!(sentences, "- **{}: {}.**", question.subject(), describe_curve(&answers));
-        let ratios = answers.iter().map(|answer| match answer.one_process.zip(answer.process_each) {
-            Some((one, each)) if answer.winner != Winner::Unknown => one.format_relative_to(each),
-            _ => "-".to_owned(),
-        });
-        let _ = writeln!(table, "| {} | {} |", question.subject(), ratios.collect::<Vec<_>>().join(" | "));
+        let (name, unit) = name_and_unit(question.metric());
+        let cells = Vec::from_iter(curve(report, question).iter().map(curve_cell));
+        let _ = writeln!(text, "| {name}{unit} | {} |", cells.join(" | "));
     }
-    format!("{sentences}\n{table}\n")
+    let limits =
+        [DeploymentKind::OneProcess, DeploymentKind::ProcessPerBroker].map(|kind| capacity_limit(report, kind));
+    text.extend(limits.into_iter().flatten());
+    text + "\n"
 }
 
-/// Names the winner at each broker count, and joins neighboring counts that have the same one.
-fn describe_curve(answers: &[Answer]) -> String {
-    let describe = |run: &[Answer]| {
-        let first = run.first()?;
-        let last = run.last()?;
-        let counts = match first.scenario {
-            Scenario::BrokerCount(lowest) if run.len() > 1 => format!("{lowest} to {}", scenario_label(last.scenario)),
-            scenario => scenario_label(scenario),
-        };
-        Some(format!("{} with {counts}", describe_winner(first.winner)))
+fn curve_cell(answer: &Answer) -> String {
+    let Some((one, each)) = answer.one_process.zip(answer.process_each) else { return "-".to_owned() };
+    let relation = if answer.winner.is_clear() { one.format_ratio_to(each) } else { NOT_CLEAR.to_owned() };
+    format!("{} / {} ({relation})", format_number(one.median), format_number(each.median))
+}
+
+/// Names the broker count from which a deployment could not take the load, if there is one.
+fn capacity_limit(report: &Report, kind: DeploymentKind) -> Option<String> {
+    let (hosted, has_larger_count_failed) = report.max_hosted_brokers(kind);
+    let is_larger = |scenario: &Scenario| *scenario > Scenario::BrokerCount(hosted.unwrap_or(0));
+    let failed = report.broker_counts().into_iter().find(is_larger).filter(|_| has_larger_count_failed)?;
+    Some(format!(
+        "\nIn {}, {} did not sustain this load with a p99 of at most {CAPACITY_P99_MS_MAX} ms.\n",
+        kind.name(),
+        failed.label()
+    ))
+}
+
+fn setup_section(report: &Report) -> String {
+    let Report { command, rounds, duration_s, message_bytes, date, revision, machine, .. } = report;
+    let mut lines = describe_brokers(report);
+    lines.push(
+        "CPU and memory are totals of the brokers' processes, without the NameServer, a Controller and the load \
+         generator. A crash is `kill -9` of a process with a master, followed by an immediate restart."
+            .to_owned(),
+    );
+    if !report.has_real_time_priority {
+        lines.push(
+            "The quiet broker's load generator had no real-time priority, so its own wait for a core counts as \
+             latency. To exclude that wait, install `chrt` and run as root."
+                .to_owned(),
+        );
+    }
+    if report.deployment_kinds().contains(&DeploymentKind::JavaContainer) && !report.is_quick {
+        lines.push("The Java brokers were warmed up until their CPU per message was stable.".to_owned());
+    }
+    lines.push(format!(
+        "Written by `{command}`; rounds: {rounds}, seconds per load: {duration_s}, messages of {message_bytes} bytes. \
+         {}, {} cores, Linux {}, revision {revision}, {date}.",
+        machine.cpu, machine.cores, machine.kernel
+    ));
+    format!("\n## What was measured\n\n- {}\n", lines.join("\n- "))
+}
+
+fn describe_brokers(report: &Report) -> Vec<String> {
+    let flush = if report.is_durable {
+        "The brokers are durable: a send waits for an fsync (`SYNC_FLUSH`). All stores share one disk."
+    } else {
+        "A send does not wait for an fsync. To measure brokers with `SYNC_FLUSH`, add `--durable`."
     };
-    answers.chunk_by(|lower, higher| lower.winner == higher.winner).filter_map(describe).collect::<Vec<_>>().join("; ")
+    let brokers = format!("The loads are totals for {} brokers. {flush}", report.brokers);
+    [Some(brokers), report.replication.map(describe_replication)].into_iter().flatten().collect()
 }
 
-fn describe_winner(winner: Winner) -> String {
-    match winner {
-        Winner::OneProcess => "one process is better".to_owned(),
-        Winner::ProcessEach => "a process each is better".to_owned(),
-        Winner::Level => "level".to_owned(),
-        Winner::Unknown => format!("no verdict from fewer than {ROUNDS_MIN} rounds"),
-    }
-}
-
-fn verdict_line(answer: &Answer) -> String {
-    let load = scenario_label(answer.scenario);
-    let measure = match answer.question {
-        Question::Memory => format!("MiB at {load}"),
-        Question::Cpu => format!("Microseconds per message at {load}"),
-        Question::IdleCpu => "Percent of a core".to_owned(),
-        Question::NeighbourP50 | Question::NeighbourP99 => "Milliseconds beside a saturated broker".to_owned(),
-        Question::P99 => format!("Milliseconds at {load}"),
-        Question::Downtime => "Seconds".to_owned(),
+fn describe_replication(replication: Replication) -> String {
+    let group = match replication {
+        Replication::Dledger => "three replicas in DLedger mode, and a send waits for two of them",
+        Replication::Controller => "three replicas in Controller mode, and a send waits for all that are in sync",
     };
-    let results = answer.one_process.zip(answer.process_each).map_or_else(String::new, |(one, each)| {
-        format!(" {measure}: {} in one process, {} in a process each.", format_cell(one), format_cell(each))
-    });
-    format!("- **{}: {}.**{results}\n", answer.question.subject(), describe_winner(answer.winner))
+    format!("Each broker has {group}. {SEVERAL_HOSTS}")
 }
 
-/// Describes the loads at which one process is better, by CPU and by p99 latency.
-fn load_summary(report: &Report) -> String {
-    let scenarios = report.scenarios(|scenario| matches!(scenario, Scenario::Rate(_) | Scenario::Saturated));
-    let describe_metric = |metric| {
-        let comparisons =
-            scenarios.iter().filter_map(|scenario| Some((*scenario, report.compare_deployments(*scenario, metric)?)));
-        describe_break_even(&comparisons.collect::<Vec<_>>())
-    };
-    format!("By CPU {}. By p99 {}.", describe_metric(BenchMetric::CpuUsPerMessage), describe_metric(BenchMetric::P99Ms))
-}
-
-/// Describes the lowest load at and above which one process is better than a process for each broker. `comparisons` is
-/// ordered from low to high load, and `Less` means that one process had the lower, and thus better, value.
-fn describe_break_even(comparisons: &[(Scenario, Comparison)]) -> String {
-    if comparisons.is_empty() || comparisons.iter().any(|(_, comparison)| *comparison == Comparison::Unknown) {
-        return format!("no conclusion is possible from fewer than {ROUNDS_MIN} rounds");
-    }
-    let loads_with = |wanted: Comparison| {
-        let scenarios = comparisons
-            .iter()
-            .filter(|(_, comparison)| *comparison == wanted)
-            .map(|(scenario, _)| scenario_label(*scenario));
-        scenarios.collect::<Vec<_>>().join(", ")
-    };
-    let break_even_index =
-        comparisons.iter().rposition(|(_, comparison)| *comparison != Comparison::Less).map_or(0, |last| last + 1);
-    let loads_where_worse = loads_with(Comparison::More);
-    let mut text = match comparisons.get(break_even_index) {
-        Some(_) if break_even_index == 0 => "at every load that was tried".to_owned(),
-        Some((scenario, _)) => format!("from {} on", scenario_label(*scenario)),
-        None if loads_with(Comparison::Less).is_empty() && loads_where_worse.is_empty() => {
-            "there is no difference at any load".to_owned()
-        }
-        None if loads_with(Comparison::Less).is_empty() => "at none of the loads".to_owned(),
-        None => format!("only at {}", loads_with(Comparison::Less)),
-    };
-    if !loads_where_worse.is_empty() {
-        let _ = write!(text, "; a process each is better at {loads_where_worse}");
-    }
-    text
-}
-
-fn scenario_label(scenario: Scenario) -> String {
-    match scenario {
-        Scenario::Rate(rate) => format!("{rate} messages/s"),
-        Scenario::Saturated => "full load".to_owned(),
-        Scenario::IdleNeighbour => "a broker alone".to_owned(),
-        Scenario::NoisyNeighbour => "beside a saturated one".to_owned(),
-        Scenario::ProcessKill => "a process dies".to_owned(),
-        Scenario::BrokerCount(brokers) => format!("{brokers} brokers"),
-    }
-}
-
-fn capacity_summary(report: &Report) -> String {
-    let mqcontainer_kinds = [DeploymentKind::OneProcess, DeploymentKind::ProcessPerBroker]
-        .into_iter()
-        .filter(|kind| report.deployment_kinds().contains(kind));
-    let broker_count_scenarios = report.broker_counts();
-    let smallest_count_label =
-        broker_count_scenarios.first().map_or_else(String::new, |scenario| scenario_label(*scenario));
-    let describe = |kind: DeploymentKind| {
-        let (brokers, has_larger_count_failed) = report.max_hosted_brokers(kind);
-        let Some(brokers) = brokers else {
-            if !has_larger_count_failed {
-                return format!("{}: not measured", kind.name());
-            }
-            return format!("{}: fewer than the {smallest_count_label} that were tried", kind.name());
-        };
-        let count_suffix = if has_larger_count_failed { "" } else { " or more" };
-        let metric = |metric| report.spread(kind, Scenario::BrokerCount(brokers), metric);
-        let (memory, cores) = (metric(BenchMetric::MemoryMib), metric(BenchMetric::Cores));
-        let usage = memory.zip(cores).map_or_else(String::new, |(memory, cores)| {
-            format!(" ({} MiB, {} cores)", format_number(memory.median), format_number(cores.median))
-        });
-        format!("{}: {brokers}{count_suffix}{usage}", kind.name())
-    };
-    if broker_count_scenarios.is_empty() {
-        return NOT_MEASURED.to_owned();
-    }
-    format!(
-        "With {CAPACITY_RATE} messages per second each, {}.",
-        mqcontainer_kinds.map(describe).collect::<Vec<_>>().join("; ")
-    )
-}
-
-fn neighbour_summary(report: &Report) -> String {
-    let describe = |kind: DeploymentKind| {
-        let p99 = |scenario| report.spread(kind, scenario, BenchMetric::P99Ms);
-        let (alone, with_neighbour) = p99(Scenario::IdleNeighbour).zip(p99(Scenario::NoisyNeighbour))?;
-        Some(format!(
-            "{}: {} ms instead of {}",
-            kind.name(),
-            format_number(with_neighbour.median),
-            format_number(alone.median)
-        ))
-    };
-    let costs: Vec<String> = report.deployment_kinds().into_iter().filter_map(describe).collect();
-    if costs.is_empty() {
-        return NOT_MEASURED.to_owned();
-    }
-    let comparison =
-        report.compare_deployments(Scenario::NoisyNeighbour, BenchMetric::P99Ms).map_or("", |comparison| {
-            match comparison {
-                Comparison::NoDifference => " Whether they share a process makes no difference.",
-                Comparison::Less => " One process is better.",
-                Comparison::More => " A process each is better.",
-                Comparison::Unknown => "",
-            }
-        });
-    format!("The p99 of a broker with a light load beside a saturated one, {}.{comparison}", costs.join("; "))
-}
-
-fn crash_summary(report: &Report) -> String {
-    let describe = |kind: DeploymentKind| {
-        let metric = |metric| Some(report.spread(kind, Scenario::ProcessKill, metric)?.median);
-        let (brokers, seconds) = (metric(BenchMetric::BrokersDown)?, metric(BenchMetric::DowntimeSeconds)?);
-        Some(format!("{}: {brokers:.0} of {} for {} s", kind.name(), report.brokers, format_number(seconds)))
-    };
-    let outages: Vec<String> = report.deployment_kinds().into_iter().filter_map(describe).collect();
-    if outages.is_empty() {
-        return NOT_MEASURED.to_owned();
-    }
-    format!("Killed and started again at once, {}.", outages.join("; "))
-}
-
-/// Appends a table with one row for each metric of each scenario.
-fn append_table(text: &mut String, report: &Report) {
-    let kinds = report.deployment_kinds();
-    let names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
-    let _ = writeln!(text, "| | {} | one process against a process each |", names.join(" | "));
-    let _ = writeln!(text, "|{}", "---|".repeat(kinds.len() + 2));
-    for scenario in report.scenarios(|_| true) {
-        for (metric, name, unit) in metrics_for_scenario(scenario) {
-            if *metric == BenchMetric::IdleCorePercent && report.replication.is_none() {
-                continue;
-            }
-            let cells: Vec<String> = kinds
-                .iter()
-                .map(|kind| report.spread(*kind, scenario, *metric).map_or("-".into(), format_cell))
-                .collect();
-            let comparison = match report.compare_deployments(scenario, *metric) {
-                Some(Comparison::Less) => "less",
-                Some(Comparison::More) => "more",
-                Some(Comparison::NoDifference) => "level",
-                Some(Comparison::Unknown) | None => "-",
-            };
-            let _ =
-                writeln!(text, "| {}: {name}{unit} | {} | {comparison} |", scenario_label(scenario), cells.join(" | "));
-        }
-    }
-    let failed: Vec<String> = kinds.iter().map(|kind| format!("{:.0}", report.failed_requests(*kind))).collect();
-    let _ = writeln!(text, "| requests that failed, all rounds together | {} | |", failed.join(" | "));
-}
-
-fn format_cell(spread: Spread) -> String {
-    match spread.rounds {
-        1 => format_number(spread.median),
-        _ => {
-            format!("{} ({} to {})", format_number(spread.median), format_number(spread.min), format_number(spread.max))
-        }
-    }
-}
-
-/// Returns the metrics to show for a scenario, each with its label and its unit suffix.
-fn metrics_for_scenario(scenario: Scenario) -> &'static [(BenchMetric, &'static str, &'static str)] {
-    const CPU: (BenchMetric, &str, &str) = (BenchMetric::CpuUsPerMessage, "CPU per message", ", us");
-    const P99: (BenchMetric, &str, &str) = (BenchMetric::P99Ms, "p99", ", ms");
-    const MEMORY: (BenchMetric, &str, &str) = (BenchMetric::MemoryMib, "memory", ", MiB");
-    match scenario {
-        Scenario::Rate(_) => &[CPU, P99],
-        Scenario::Saturated => &[(BenchMetric::MessagesPerS, "messages/s", ""), CPU, P99, MEMORY],
-        Scenario::IdleNeighbour | Scenario::NoisyNeighbour => &[(BenchMetric::P50Ms, "p50", ", ms"), P99],
-        Scenario::ProcessKill => {
-            &[(BenchMetric::BrokersDown, "brokers unavailable", ""), (BenchMetric::DowntimeSeconds, "for", ", s")]
-        }
-        Scenario::BrokerCount(_) => &[
-            CPU,
-            (BenchMetric::Cores, "CPU", ", cores"),
-            (BenchMetric::IdleCorePercent, "idle CPU", ", % of a core"),
-            P99,
-            MEMORY,
-            (BenchMetric::StartupSeconds, "ready", ", s"),
-            (BenchMetric::BrokersDown, "brokers that a crash stops", ""),
-            (BenchMetric::DowntimeSeconds, "downtime after a crash", ", s"),
-        ],
-    }
-}
+const SEVERAL_HOSTS: &str = "This machine stands in for all hosts: \"one process\" means one for each host, and \"a \
+                             process each\" means one for each replica.";
 
 #[cfg(test)]
 mod tests {
     use super::super::results::tests::{both, report, samples};
     use super::*;
 
-    #[test]
-    fn an_interrupted_run_says_what_it_did_not_measure() {
-        let first_load = samples(DeploymentKind::OneProcess, Scenario::Rate(500), BenchMetric::P99Ms, &[1.0]);
-        assert_eq!(render(&report(first_load)).matches(NOT_MEASURED).count(), 3);
+    fn assert_contains(text: &str, expected: &[&str]) {
+        expected.iter().for_each(|part| assert!(text.contains(part), "{part}\n{text}"));
     }
 
     #[test]
-    fn the_verdict_says_from_which_broker_count_one_process_is_better() {
+    fn an_interrupted_run_shows_only_what_it_measured() {
+        let text =
+            render(&report(samples(DeploymentKind::OneProcess, Scenario::Rate(500), BenchMetric::P99Ms, &[1.0])));
+        let rows = Vec::from_iter(text.lines().filter(|line| line.starts_with("| ") && !line.contains("better")));
+        assert_eq!(
+            rows,
+            ["| p99 latency at 500 messages/s, ms | 1.00 | - |", "| Failed requests in all rounds | 0 | |"]
+        );
+        assert_contains(&text, &["process?\n\n**This run gives no clear recommendation.**\n"]);
+    }
+
+    #[test]
+    fn overlapping_rounds_are_not_clear_however_much_their_medians_differ() {
+        let samples = [Scenario::NoisyNeighbour, Scenario::BrokerCount(8)]
+            .map(|scenario| both(scenario, BenchMetric::P99Ms, &[2.0, 2.4, 9.0], &[8.0, 10.0, 11.0]));
+        let text = render(&report(samples.concat()));
+        assert_contains(
+            &text,
+            &[
+                "saturated one, ms | 2.40 (2.00 to 9.00) | 10.0 (8.00 to 11.0) | not clear |\n",
+                "| p99 latency, ms | 2.40 / 10.0 (not clear) |\n",
+                "with `--duration 5s`.",
+            ],
+        );
+        assert!(!text.contains("level") && !text.contains("no difference"), "{text}");
+    }
+
+    #[test]
+    fn the_curve_compares_each_broker_count() {
         let cpu = |brokers, one_process: &[f64]| {
             both(Scenario::BrokerCount(brokers), BenchMetric::CpuUsPerMessage, one_process, &[9.0, 10.0, 11.0])
         };
         let samples = [
             cpu(2, &[9.0, 9.5, 12.0]),
             cpu(8, &[6.0, 7.0, 8.0]),
-            cpu(32, &[4.0, 5.0, 6.0]),
             both(Scenario::BrokerCount(8), BenchMetric::DowntimeSeconds, &[0.25; 3], &[0.1; 3]),
-            both(Scenario::BrokerCount(32), BenchMetric::DowntimeSeconds, &[1.2; 3], &[0.1; 3]),
         ];
-        let text = render(&report(samples.concat()));
-        for expected in [
-            "- **CPU: level with 2 brokers; one process is better with 8 to 32 brokers.**\n",
-            "| One process relative to a process each | 2 brokers | 8 brokers | 32 brokers |\n",
-            "| CPU | 0.95× (level) | 0.70× | 0.50× |\n",
-            "3 rounds with 2 brokers; a process each is better with 8 to 32 brokers.**\n",
-            "| Downtime after a crash | - | 2.5× | 12× |\n",
-        ] {
-            assert!(text.contains(expected), "{expected}\n{text}");
-        }
+        assert_contains(
+            &render(&report(samples.concat())),
+            &[
+                "| One process / a process each | 2 brokers | 8 brokers |\n",
+                "| CPU per message, µs | 9.50 / 10.0 (not clear) | 7.00 / 10.0 (0.70×) |\n",
+                "| Downtime after a crash, s | - | 0.25 / 0.10 (2.5×) |\n",
+                "In one process, 2 brokers did not sustain this load",
+            ],
+        );
     }
 
     #[test]
     fn only_a_report_on_replicated_groups_compares_idle_cpu() {
         let mut report = report(both(Scenario::BrokerCount(8), BenchMetric::IdleCorePercent, &[2.0; 3], &[8.0; 3]));
-        assert!(!render(&report).to_lowercase().contains("idle cpu"));
+        assert!(!render(&report).contains("Idle CPU"));
         report.replication = Some(Replication::Dledger);
-        let text = render(&report);
-        for expected in [
-            "three replicas in DLedger mode",
-            "- **Idle CPU: one process is better with 8 brokers.**\n",
-            "| 8 brokers: idle CPU, % of a core | 2.00 (2.00 to 2.00) | 8.00 (8.00 to 8.00) | less |\n",
-        ] {
-            assert!(text.contains(expected), "{expected}\n{text}");
-        }
-    }
-
-    #[test]
-    fn the_summary_names_the_break_even_load() {
-        use Comparison::{Less, More, NoDifference, Unknown};
-        let check = |comparisons: [Comparison; 3], expected: &str| {
-            let scenarios = [Scenario::Rate(500), Scenario::Rate(2000), Scenario::Saturated];
-            assert_eq!(describe_break_even(&scenarios.into_iter().zip(comparisons).collect::<Vec<_>>()), expected);
-        };
-        check([Less, Less, Less], "at every load that was tried");
-        check([NoDifference, Less, Less], "from 2000 messages/s on");
-        check([More, NoDifference, Less], "from full load on; a process each is better at 500 messages/s");
-        check([NoDifference, NoDifference, NoDifference], "there is no difference at any load");
-        check([Less, NoDifference, NoDifference], "only at 500 messages/s");
-        check([NoDifference, NoDifference, More], "at none of the loads; a process each is better at full load");
-        check([Less, Less, Unknown], "no conclusion is possible from fewer than 3 rounds");
-    }
-
-    #[test]
-    fn the_report_has_conclusions_and_every_metric_with_its_range() {
-        let mut report = report(
-            [
-                both(Scenario::Rate(500), BenchMetric::CpuUsPerMessage, &[10.0, 11.0, 12.0], &[20.0, 21.0, 22.0]),
-                both(Scenario::Rate(500), BenchMetric::P99Ms, &[1.0, 2.0, 3.0], &[2.0, 3.0, 4.0]),
-                both(Scenario::Saturated, BenchMetric::FailedRequests, &[0.0, 5.0, 0.0], &[0.0; 3]),
-                both(Scenario::IdleNeighbour, BenchMetric::P99Ms, &[0.5; 3], &[0.5; 3]),
-                both(Scenario::NoisyNeighbour, BenchMetric::P99Ms, &[5.0; 3], &[4.0; 3]),
-                both(Scenario::ProcessKill, BenchMetric::BrokersDown, &[4.0; 3], &[1.0; 3]),
-                both(Scenario::ProcessKill, BenchMetric::DowntimeSeconds, &[0.3; 3], &[0.2; 3]),
-            ]
-            .concat(),
+        assert_contains(
+            &render(&report),
+            &["three replicas in DLedger mode", "| Idle CPU, % of a core | 2.00 / 8.00 (0.25×) |\n"],
         );
-        // In a real run, each `ProcessKill` sample holds both `BrokersDown` and `DowntimeSeconds`. Rebuild the samples
-        // in that form.
-        report.samples.retain(|sample| sample.scenario != Scenario::ProcessKill);
-        for (kind, brokers_down, seconds) in
-            [(DeploymentKind::OneProcess, 4.0, 0.3), (DeploymentKind::ProcessPerBroker, 1.0, 0.2)]
-        {
-            let mut samples = samples(kind, Scenario::ProcessKill, BenchMetric::BrokersDown, &[brokers_down; 3]);
-            for sample in &mut samples {
-                sample.metrics.insert(BenchMetric::DowntimeSeconds, seconds);
-            }
-            report.samples.extend(samples);
-        }
+    }
+
+    #[test]
+    fn the_verdict_includes_the_crash_and_follows_the_warnings() {
+        let samples = [
+            both(Scenario::Rate(500), BenchMetric::CpuUsPerMessage, &[10.0, 11.0, 12.0], &[20.0, 21.0, 22.0]),
+            both(Scenario::Saturated, BenchMetric::MessagesPerS, &[900.0; 3], &[800.0; 3]),
+            both(Scenario::Saturated, BenchMetric::FailedRequests, &[0.0, 5.0, 0.0], &[0.0; 3]),
+            both(Scenario::ProcessKill, BenchMetric::BrokersDown, &[4.0; 3], &[1.0; 3]),
+        ];
+        let mut report = report(samples.concat());
         report.failures = vec!["round 2, one process: cannot start".into()];
         report.disturbances = vec!["round 1, one process: other programs".into()];
         let text = render(&report);
-        let expected_lines = [
-            "- **Memory: no verdict from fewer than 3 rounds.**\n",
-            "- **CPU: one process is better.** Microseconds per message at 500 messages/s: 11.0 (10.0 to 12.0) in \
-             one process, 21.0 (20.0 to 22.0) in a process each.",
-            "- **A neighbor's p99 latency: a process each is better.**",
-            "By CPU at every load that was tried. By p99 there is no difference at any load.",
-            "again at once, one process: 4 of 4 for 0.30 s; a process each: 1 of 4 for 0.20 s.",
-            "one process: 5.00 ms instead of 0.50; a process each: 4.00 ms instead of 0.50. A process each is better.",
-            "| 500 messages/s: CPU per message, us | 11.0 (10.0 to 12.0) | 21.0 (20.0 to 22.0) | less |",
-            "| 500 messages/s: p99, ms | 2.00 (1.00 to 3.00) | 3.00 (2.00 to 4.00) | level |",
-            "| requests that failed, all rounds together | 5 | 0 | |",
-            "idle machine.**\n\n- round 1, one process: other programs\n",
-            "**The run is incomplete",
-            "- round 2, one process: cannot start",
-            "load generator had real-time priority",
-        ];
-        for line in expected_lines {
-            assert!(text.contains(line), "{line}\n{text}");
-        }
+        let sections = Vec::from_iter(text.split("\n## "));
+        assert_contains(
+            sections[0],
+            &[
+                "**The run is incomplete",
+                "**Some requests failed",
+                "distorted** in round 1, one process: other programs.",
+            ],
+        );
+        assert_contains(
+            sections[1],
+            &[
+                "| CPU per message at 500 messages/s, µs | 11.0 (10.0 to 12.0) | 21.0 (20.0 to 22.0) | one process |",
+                "| Brokers that a crash stops | 4 | 1 | a process each |",
+            ],
+        );
+        assert_contains(
+            sections[2],
+            &["at full load, messages/s | 900 | 800 | one process |", "| Failed requests in all rounds | 5 | 0 | |"],
+        );
+        assert_contains(sections[3], &["- round 2, one process: cannot start"]);
+        assert!(!text.contains("real-time priority"));
         report.has_real_time_priority = false;
-        assert!(render(&report).contains("load generator had no real-time priority"));
+        assert_contains(&render(&report), &["load generator had no real-time priority"]);
     }
 }

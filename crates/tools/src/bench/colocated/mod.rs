@@ -9,7 +9,8 @@
 //!    and a process crash. It then tries increasing broker counts for as long as they meet the rate and latency limits,
 //!    with a crash at each count. `light_load.rs` runs the light load in a process of its own.
 //! 4. `results.rs` computes the median and range of each metric from the samples, and whether the deployments differ.
-//!    `verdict.rs` names the better deployment, and `markdown.rs` and `chart.rs` render the results.
+//!    `verdict.rs` names the better deployment, `recommendation.rs` draws the conclusion, and `markdown.rs` and
+//!    `chart.rs` render the results.
 //!
 //! Invariants:
 //! - Two results are reported as different only if their ranges over all rounds do not overlap.
@@ -17,13 +18,14 @@
 //! - Output files go to the directory that the user names and never overwrite existing files. The processes and
 //!   temporary directories of a run are removed when it ends, also after SIGINT, SIGTERM or SIGHUP.
 //!
-//! `results`, `verdict`, `markdown` and `chart` do no I/O.
+//! `results`, `verdict`, `recommendation`, `markdown` and `chart` do no I/O.
 
 mod brokers;
 mod chart;
 mod light_load;
 mod markdown;
 mod other_programs;
+mod recommendation;
 mod replication;
 mod results;
 mod trial;
@@ -66,9 +68,8 @@ const OUTPUT_FILES: [&str; 3] = ["colocated.md", "colocated.json", "colocated.sv
 
 /// Measure the same brokers in one process and in a process each
 ///
-/// Says whether one process or a process each is better in CPU, p99 latency, memory and downtime after a crash, for a
-/// growing number of brokers. They are level if the ranges of their rounds overlap. With a few brokers, it also
-/// compares increasing loads, and the latency of a quiet broker beside a saturated one.
+/// Recommends one process or a process each, from their memory, their CPU, the latency of a quiet broker beside a
+/// saturated one, and the cost of a crash. A result is not clear if the ranges of its rounds overlap.
 ///
 /// It starts its own brokers on free local ports, with their data in a temporary directory (TMPDIR), and removes them at
 /// the end. The quiet broker's load generator gets real-time priority if `chrt` may grant it, which usually needs root.
@@ -177,6 +178,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
         brokers: arguments.brokers,
         replication: arguments.replication,
         is_durable: arguments.durable,
+        is_quick: arguments.quick,
         rounds: arguments.rounds,
         duration_s: arguments.duration.as_secs_f64(),
         message_bytes: arguments.size,

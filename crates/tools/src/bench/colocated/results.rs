@@ -46,6 +46,19 @@ pub(super) enum Scenario {
     BrokerCount(u32),
 }
 
+impl Scenario {
+    pub(super) fn label(self) -> String {
+        match self {
+            Scenario::Rate(rate) => format!("{rate} messages/s"),
+            Scenario::Saturated => "full load".to_owned(),
+            Scenario::IdleNeighbour => "a quiet broker alone".to_owned(),
+            Scenario::NoisyNeighbour => "a quiet broker beside a saturated one".to_owned(),
+            Scenario::ProcessKill => "a crash".to_owned(),
+            Scenario::BrokerCount(brokers) => format!("{brokers} brokers"),
+        }
+    }
+}
+
 /// A measured quantity. The serialized names appear in the JSON output, and end in the unit where there is one.
 ///
 /// - `Cores`: the servers' CPU time divided by the elapsed time.
@@ -98,6 +111,8 @@ pub(super) struct Report {
     pub(super) replication: Option<Replication>,
     /// Whether the brokers used `SYNC_FLUSH`.
     pub(super) is_durable: bool,
+    /// Whether the run was the smoke test of `--quick`.
+    pub(super) is_quick: bool,
     pub(super) rounds: u32,
     pub(super) duration_s: f64,
     pub(super) message_bytes: usize,
@@ -115,7 +130,8 @@ pub(super) struct Report {
 pub(super) enum Comparison {
     Less,
     More,
-    NoDifference,
+    /// The ranges overlap, which does not show that the results are equal.
+    NotClear,
     /// There are too few rounds for a comparison.
     Unknown,
 }
@@ -126,7 +142,7 @@ impl Comparison {
         if one.rounds.min(other.rounds) < ROUNDS_MIN {
             Comparison::Unknown
         } else if one.overlaps(other) {
-            Comparison::NoDifference
+            Comparison::NotClear
         } else if one.median < other.median {
             Comparison::Less
         } else {
@@ -173,7 +189,10 @@ impl Report {
     /// Returns the total of failed requests over all rounds. A median would hide a single round with failures.
     pub(super) fn failed_requests(&self, kind: DeploymentKind) -> f64 {
         let samples = self.samples.iter().filter(|sample| sample.kind == kind);
-        samples.filter_map(|sample| sample.metrics.get(&BenchMetric::FailedRequests)).sum()
+        // `sum` would return -0.0 for no samples.
+        samples
+            .filter_map(|sample| sample.metrics.get(&BenchMetric::FailedRequests))
+            .fold(0.0, |sum, count| sum + count)
     }
 
     /// Returns the largest number of brokers that was hosted in most rounds, as were all smaller numbers that were
@@ -247,6 +266,7 @@ pub(super) mod tests {
             brokers: 4,
             replication: None,
             is_durable: false,
+            is_quick: false,
             rounds: 3,
             duration_s: 1.5,
             message_bytes: 1024,
@@ -258,7 +278,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn overlapping_ranges_count_as_no_difference() {
+    fn overlapping_ranges_give_no_clear_result() {
         let assert_comparison = |one: &[f64], other: &[f64], expected| {
             assert_eq!(
                 Comparison::of(Spread::from_values(one).unwrap(), Spread::from_values(other).unwrap()),
@@ -268,7 +288,7 @@ pub(super) mod tests {
         };
         assert_comparison(&[1.0, 2.0, 3.0], &[4.0, 5.0, 6.0], Comparison::Less);
         assert_comparison(&[7.0, 8.0, 9.0], &[4.0, 5.0, 6.0], Comparison::More);
-        assert_comparison(&[1.0, 2.0, 4.5], &[4.0, 5.0, 6.0], Comparison::NoDifference);
+        assert_comparison(&[1.0, 2.0, 4.5], &[4.0, 5.0, 6.0], Comparison::NotClear);
         assert_comparison(&[1.0, 2.0], &[4.0, 5.0, 6.0], Comparison::Unknown);
         assert_eq!(Spread::from_values(&[]), None);
         let spread = Spread::from_values(&[3.0, 1.0, 2.0]).unwrap();

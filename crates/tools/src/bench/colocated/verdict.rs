@@ -22,7 +22,7 @@ pub(super) enum Question {
 }
 
 impl Question {
-    fn metric(self) -> BenchMetric {
+    pub(super) fn metric(self) -> BenchMetric {
         match self {
             Question::Memory => BenchMetric::MemoryMib,
             Question::Cpu => BenchMetric::CpuUsPerMessage,
@@ -30,18 +30,6 @@ impl Question {
             Question::NeighbourP50 => BenchMetric::P50Ms,
             Question::NeighbourP99 | Question::P99 => BenchMetric::P99Ms,
             Question::Downtime => BenchMetric::DowntimeSeconds,
-        }
-    }
-
-    pub(super) fn subject(self) -> &'static str {
-        match self {
-            Question::Memory => "Memory",
-            Question::Cpu => "CPU",
-            Question::IdleCpu => "Idle CPU",
-            Question::NeighbourP50 => "A neighbor's median latency",
-            Question::NeighbourP99 => "A neighbor's p99 latency",
-            Question::P99 => "The p99 latency",
-            Question::Downtime => "Downtime after a crash",
         }
     }
 }
@@ -59,9 +47,16 @@ pub(super) enum Winner {
     OneProcess,
     ProcessEach,
     /// The ranges of the rounds overlap.
-    Level,
+    #[serde(rename = "level")]
+    NotClear,
     /// A deployment completed too few rounds for a comparison.
     Unknown,
+}
+
+impl Winner {
+    pub(super) fn is_clear(self) -> bool {
+        matches!(self, Winner::OneProcess | Winner::ProcessEach)
+    }
 }
 
 /// The answer to one question, with the results that it rests on.
@@ -81,12 +76,17 @@ impl Answer {
         let winner = match report.compare_deployments(scenario, metric) {
             Some(Comparison::Less) => Winner::OneProcess,
             Some(Comparison::More) => Winner::ProcessEach,
-            Some(Comparison::NoDifference) => Winner::Level,
+            Some(Comparison::NotClear) => Winner::NotClear,
             Some(Comparison::Unknown) | None => Winner::Unknown,
         };
         let one_process = report.spread(DeploymentKind::OneProcess, scenario, metric);
         let process_each = report.spread(DeploymentKind::ProcessPerBroker, scenario, metric);
         Answer { question, winner, scenario, one_process, process_each }
+    }
+
+    /// Returns the medians of one process and of a process each, if both were measured.
+    pub(super) fn medians(&self) -> Option<(f64, f64)> {
+        Some((self.one_process?.median, self.process_each?.median))
     }
 }
 
@@ -122,8 +122,8 @@ mod tests {
     fn a_deployment_wins_only_if_the_ranges_do_not_overlap() {
         assert_eq!(cpu_winner(&[1.0, 2.0, 3.0], &[4.0, 5.0, 6.0]), Winner::OneProcess);
         assert_eq!(cpu_winner(&[7.0, 8.0, 9.0], &[4.0, 5.0, 6.0]), Winner::ProcessEach);
-        assert_eq!(cpu_winner(&[1.0, 1.0, 4.5], &[4.0, 50.0, 60.0]), Winner::Level, "although the medians differ");
-        assert_eq!(cpu_winner(&[1.0, 2.0, 4.0], &[4.0, 5.0, 6.0]), Winner::Level, "the ranges touch");
+        assert_eq!(cpu_winner(&[1.0, 1.0, 4.5], &[4.0, 50.0, 60.0]), Winner::NotClear, "although the medians differ");
+        assert_eq!(cpu_winner(&[1.0, 2.0, 4.0], &[4.0, 5.0, 6.0]), Winner::NotClear, "the ranges touch");
     }
 
     #[test]
@@ -148,7 +148,7 @@ mod tests {
         let winners = verdict(&report(samples.concat())).map(|answer| (answer.question, answer.winner));
         let expected = [
             (Question::Memory, Winner::OneProcess),
-            (Question::Cpu, Winner::Level),
+            (Question::Cpu, Winner::NotClear),
             (Question::NeighbourP50, Winner::ProcessEach),
             (Question::NeighbourP99, Winner::OneProcess),
         ];
