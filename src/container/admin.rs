@@ -29,8 +29,8 @@ use mqcontainer_protocol::body::data_version::DataVersion;
 use mqcontainer_protocol::codes::{own, request, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::container::{
-    AddBrokerRequest, CLUSTER_HOST_FIELD, GetReloadRequest, ID_FOR_CLIENTS_FIELD, REFUSE_RISKS_FIELD, RISKS_FIELD,
-    RemoveBrokerRequest, StartReloadRequest, WARNING_SEPARATOR,
+    AddBrokerRequest, BROKER_ADDRESS_FIELD, CLUSTER_HOST_FIELD, GetReloadRequest, ID_FOR_CLIENTS_FIELD,
+    REFUSE_RISKS_FIELD, RISKS_FIELD, RemoveBrokerRequest, StartReloadRequest, WARNING_SEPARATOR,
 };
 use mqcontainer_protocol::ids::{BrokerIdentity, Millis};
 use mqcontainer_protocol::json;
@@ -293,6 +293,7 @@ impl AdminState {
         let risks = self.reloader.removal_risks(&broker).await;
         let mut response = success();
         response.ext.set(ID_FOR_CLIENTS_FIELD, broker.id_for_clients().0);
+        response.ext.set(BROKER_ADDRESS_FIELD, broker.endpoint.as_str());
         response.ext.set_some(RISKS_FIELD, (!risks.is_empty()).then(|| risks.join("; ")));
         Ok(response)
     }

@@ -151,17 +151,12 @@ async fn a_shorter_log_leads_only_after_a_resync(mode: Mode) {
             && get(http, "/api/v1/overview").await.unwrap().1.contains(LACKS_MESSAGES)
     })
     .await;
-    let elect = || {
-        let shown = cluster.shell().run("broker show a").stdout;
-        let rows = shown.lines().skip_while(|line| !line.contains("REPLICA"));
-        let id = rows.filter(|row| row.contains(&address)).last()?.split_whitespace().next()?;
-        Some(cluster.shell().run(&format!("broker elect a --id {id} --yes")))
-    };
-    elect().unwrap().expect(2, if mode == Mode::Dledger { LACKS_MESSAGES } else { "incomplete" });
+    let elect = || cluster.shell().run(&format!("broker elect a {address} --yes"));
+    elect().expect(2, if mode == Mode::Dledger { LACKS_MESSAGES } else { "incomplete" });
 
     cluster.shell().ok(&format!("{resync} --yes"));
     await_status(&cluster, |code, text| code == 0 && !text.contains(LACKS_MESSAGES)).await;
-    until("the replica is elected", || async { elect().is_some_and(|it| it.code == 0) }).await;
+    until("the replica is elected", || async { elect().code == 0 }).await;
     until("the replica leads", || async { application.master(&cluster).await.as_ref() == Some(&address) }).await;
     application.assert_reads_from_start(&cluster).await;
 }

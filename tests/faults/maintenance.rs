@@ -146,7 +146,7 @@ async fn an_uneven_spread_is_reported_and_one_key_evens_it_out() -> TestResult<(
     let cluster = Cluster::start(&["d0", "d1"], "").await?;
     cluster.shell.run("broker elect d0 --id 7 --yes").expect(FAILED, "no running voter n7");
     let shown = cluster.shell.ok("broker show d0");
-    assert!(shown.lines().any(|line| line.split_whitespace().take(2).eq(["2", "n2"])), "{shown}");
+    assert!(shown.lines().any(|line| line.split_whitespace().skip(1).take(2).eq(["d0", "n2"])), "{shown}");
     cluster.shell.ok("broker elect d0 --id 0 --yes");
     cluster.shell.ok("broker elect d1 --id 0 --yes");
     assert!(cluster.warnings().contains("spread unevenly over the containers (2, 0, 0)"));

@@ -345,12 +345,6 @@ impl AdminClient {
         })
     }
 
-    /// Returns the name of a broker's host, or `None` if the broker has no cluster file or does not respond.
-    #[doc(hidden)]
-    pub async fn cluster_host_name(&self, broker: &Broker) -> Option<String> {
-        Some(self.process_status(broker).await.ok()?.cluster_host?.name)
-    }
-
     /// Returns the number of NameServers with which a broker registers, or `None` if the broker does not say.
     #[doc(hidden)]
     pub async fn namesrv_count_of(&self, broker: &Broker) -> Option<usize> {

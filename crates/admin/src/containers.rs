@@ -6,8 +6,8 @@ use mqcontainer_protocol::body::restart::{HostState, PeerAccess, RestartCheck};
 use mqcontainer_protocol::codes::{own, request, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::container::{
-    AddBrokerRequest, CLUSTER_HOST_FIELD, GetReloadRequest, ID_FOR_CLIENTS_FIELD, REFUSE_RISKS_FIELD, RISKS_FIELD,
-    RemoveBrokerRequest, StartReloadRequest,
+    AddBrokerRequest, BROKER_ADDRESS_FIELD, CLUSTER_HOST_FIELD, GetReloadRequest, ID_FOR_CLIENTS_FIELD,
+    REFUSE_RISKS_FIELD, RISKS_FIELD, RemoveBrokerRequest, StartReloadRequest,
 };
 use mqcontainer_protocol::headers::placement::{MaintenanceFields, RebalanceRequest};
 use mqcontainer_protocol::ids::BrokerId;
@@ -20,6 +20,8 @@ use super::{AdminClient, Error};
 pub struct Removal {
     /// The id under which clients see the broker, or `None` if the container runs Java or a release before 0.1.2.
     pub id_for_clients: Option<BrokerId>,
+    /// The broker's address, or `None` if the container runs Java or a release before 0.1.5.
+    pub address: Option<String>,
     pub risks: Option<String>,
 }
 
@@ -78,6 +80,7 @@ impl AdminClient {
         match self.call_container(container, command(request::GET_BROKER_CONFIG, |ext| header.encode(ext))).await {
             Ok(found) => Ok(Removal {
                 id_for_clients: found.ext.get(ID_FOR_CLIENTS_FIELD).and_then(|id| id.parse().ok()).map(BrokerId),
+                address: found.ext.get(BROKER_ADDRESS_FIELD).map(str::to_owned),
                 risks: found.ext.get(RISKS_FIELD).map(str::to_owned),
             }),
             Err(Error::Rejected { code: response::BROKER_NOT_EXIST, remark, .. }) => {

@@ -187,11 +187,7 @@ async fn try_to_elect_all(cluster: &Cluster, applications: &[Application<'_>]) {
 /// Asks for the election of the replica on the host `a`. A refusal is as good as a success.
 fn try_to_elect(cluster: &Cluster, broker_name: &str) {
     let address = cluster.host("a").broker(broker_name);
-    let shown = cluster.shell().run(&format!("broker show {broker_name}")).stdout;
-    let row = shown.lines().skip_while(|line| !line.contains("REPLICA")).find(|line| line.contains(&address));
-    if let Some(id) = row.and_then(|row| row.split_whitespace().next()) {
-        cluster.shell().run(&format!("broker elect {broker_name} --id {id} --yes"));
-    }
+    cluster.shell().run(&format!("broker elect {broker_name} {address} --yes"));
 }
 
 fn is_reported(cluster: &Cluster, application: &Application<'_>) -> bool {

@@ -189,6 +189,13 @@ async fn a_lost_replica_is_reported_until_it_is_forgotten_and_lost_controllers_a
     let shell = &cluster.shell;
     let [master, slave] = cluster.master_and_slave(3);
     shell.run(&format!("broker forget g --id {slave} --yes")).expect(FAILED, "is still running");
+    // The configured ids start at 0 and the Controller's at 1, so only an address means the same in every command.
+    assert_eq!(column(&shell.json("broker list"), "replica"), json!([null, null, null]));
+    for address in column(&shell.json("broker list"), "address").as_array().unwrap() {
+        let address = address.as_str().unwrap();
+        shell.run(&format!("broker remove g {address} --dry-run")).expect(0, &format!("of g at {address} in"));
+        shell.run(&format!("broker forget g {address}")).expect(FAILED, &format!("still running at {address}"));
+    }
     shell.run("broker elect g --id 9").expect(FAILED, "g has no replica 9");
     shell.run(&format!("broker elect g --id {slave}")).expect(FAILED, "add --yes");
     shell.run(&format!("broker elect g --id {slave} --dry-run")).expect(0, "Nothing was changed");

@@ -41,7 +41,7 @@ fn a_master_is_elected_by_the_name_or_address_of_its_host() {
             shell.json_when(&format!("broker elect a {name} --yes"), |master| master["address"] == host.broker("a"));
             shell.json_when("broker list", |all| all[0]["id"] == 0 && all[0]["address"] == host.broker("a"));
         }
-        shell.run("broker elect a z --yes").expect(2, "no running replica on z; choose one of ");
+        shell.run("broker elect a z --yes").expect(2, "no running replica z; choose one of ");
         shell.run("broker elect a b --id 1").expect(2, "cannot be used with");
     }
 }

@@ -20,6 +20,7 @@ mod missing_brokers;
 mod mqadmin;
 mod poison_messages;
 mod reload;
+mod replica_names;
 mod resets;
 mod safeguards;
 mod top;

@@ -12,6 +12,7 @@ mod finding;
 mod hosts;
 mod impact;
 mod missing;
+mod names;
 mod placement;
 mod restore;
 mod rules;
@@ -45,6 +46,7 @@ use mqcontainer_protocol::body::security::SecurityState;
 use mqcontainer_protocol::body::stats::HaRuntimeInfo;
 use mqcontainer_protocol::headers::operations::{ContainerFields, ProcessStatus, UsageFields, runtime_key};
 use mqcontainer_protocol::headers::placement::MaintenanceFields;
+pub use names::NamedReplica;
 pub use security::describe_missed_hosts;
 pub use store::describe_store_findings;
 
@@ -156,6 +158,9 @@ pub struct BrokerHealth {
     /// The broker.
     #[serde(flatten)]
     pub broker: Broker,
+    /// The name by which commands select this replica: its `brokerId`, its DLedger member name or, in Controller mode,
+    /// the name of its host in a cluster file. Unlike the registered id, it does not change with an election.
+    pub replica: Option<String>,
     /// Whether the broker reported its statistics.
     pub is_reachable: bool,
     /// Whether the broker responded, but denied the caller access to its statistics.
@@ -472,6 +477,7 @@ fn broker_health(report: &Report, replicas: &[Report], is_drained: Option<bool>)
     let replication_lag_bytes = log_ends.map(|(reference, own)| reference.saturating_sub(own).max(0));
     BrokerHealth {
         broker: report.broker.clone(),
+        replica: report.replica_name(replicas),
         is_reachable: runtime.is_some(),
         is_denied: report.runtime.as_ref().is_err_and(Error::is_denial),
         version: runtime.and_then(|runtime| runtime.get("brokerVersionDesc")),
@@ -484,7 +490,7 @@ fn broker_health(report: &Report, replicas: &[Report], is_drained: Option<bool>)
         store_share_bytes: runtime.and_then(|runtime| runtime.get(runtime_key::STORE_SHARE_BYTES)),
         replication_lag_bytes,
         pending: runtime.map(RuntimeInfo::pending_work).unwrap_or_default(),
-        container: report.container.admin_port.map(|port| format!("{}:{port}", report.broker.host())),
+        container: report.container_address(),
         host_name: report.cluster_host.as_ref().map(|host| host.name.clone()),
         process_incarnation: report.container.incarnation,
         is_loopback_only: report.process.as_ref().is_some_and(|process| process.is_loopback_only),

@@ -59,6 +59,9 @@ pub const WARNING_SEPARATOR: &str = "; warning: ";
 /// not know the question ignores the fields, whereas it would carry out a REMOVE_BROKER that is marked as a dry run.
 pub const ID_FOR_CLIENTS_FIELD: &str = "brokerIdForClients";
 
+/// In the same response, the broker's advertised `host:port`, since 0.1.5.
+pub const BROKER_ADDRESS_FIELD: &str = "brokerAddr";
+
 /// In the same response, says what the removal would mean for clients. It is absent if they would not notice.
 pub const RISKS_FIELD: &str = "risks";
 

@@ -21,8 +21,8 @@ Examples:
 pub struct Arguments {
     #[command(subcommand)]
     pub(super) action: Action,
-    /// Only this broker; may be repeated. ID is the configured brokerId, or 1 for the DLedger member n1
-    #[arg(long, global = true, value_name = "NAME[/ID]")]
+    /// Only this broker; may be repeated. REPLICA is the configured brokerId, a DLedger member such as n1, or an address
+    #[arg(long, global = true, value_name = "NAME[/REPLICA]")]
     pub(super) broker: Vec<String>,
     /// Print JSON instead of text
     #[arg(long, global = true)]

@@ -9,7 +9,7 @@ use mqcontainer_env::{Bucket, BucketOptions, Disk, ObjectDirectory, ObjectStore}
 use mqcontainer_store::ARCHIVE_DIR;
 use mqcontainer_store::stored_archive::{Contents, StoredArchive, bucket_dir, list_bucket_dirs, read_contents};
 
-use crate::backup::{Context, Error, label, select};
+use crate::backup::{Context, Error, is_named, select};
 
 /// How often a location is read before a state counts as damaged. A running broker may replace it during a read.
 const READ_ATTEMPTS_MAX: usize = 3;
@@ -35,8 +35,7 @@ pub(super) fn of_configured<'a>(names: &[String], context: &Context<'a>) -> Resu
 
 /// Like [`of_configured`], but also finds the brokers that only the bucket knows.
 pub(super) fn of_all<'a>(names: &[String], context: &Context<'a>) -> Result<Vec<Location<'a>>, Error> {
-    let is_configured =
-        |name: &String| context.brokers.iter().any(|broker| *name == broker.identity.name || *name == label(broker));
+    let is_configured = |name: &String| context.brokers.iter().any(|broker| is_named(broker, name));
     let needs_search = names.is_empty() || !names.iter().all(is_configured);
     let Some(options) = context.bucket.filter(|_| needs_search) else { return of_configured(names, context) };
 
@@ -46,16 +45,16 @@ pub(super) fn of_all<'a>(names: &[String], context: &Context<'a>) -> Result<Vec<
         dirs.entry(dir).or_default();
     }
     let mut locations = in_bucket(&bucket, options, dirs);
-    let is_named = |location: &Location<'_>, name: &String| {
-        *name == location.broker || location.replicas.iter().any(|broker| *name == label(broker))
+    let is_selected = |location: &Location<'_>, name: &String| {
+        *name == location.broker || location.replicas.iter().any(|broker| is_named(broker, name))
     };
-    if let Some(unknown) = names.iter().find(|name| !locations.iter().any(|location| is_named(location, name))) {
+    if let Some(unknown) = names.iter().find(|name| !locations.iter().any(|location| is_selected(location, name))) {
         return Err(Error::Refused(format!(
             "neither the configuration nor {} has a broker {unknown}; omit --broker to see all",
             options.url()
         )));
     }
-    locations.retain(|location| names.is_empty() || names.iter().any(|name| is_named(location, name)));
+    locations.retain(|location| names.is_empty() || names.iter().any(|name| is_selected(location, name)));
     Ok(locations)
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use mqcontainer_config::Broker;
+use mqcontainer_protocol::raft::MemberId;
 
 use super::error::Error;
 use crate::connection::ConnectionOptions;
@@ -27,8 +28,8 @@ Examples:
 pub struct BackupArguments {
     /// The directory to create
     pub(super) dir: PathBuf,
-    /// Only this broker; may be repeated. ID is the configured brokerId, or 1 for the DLedger member n1
-    #[arg(long, value_name = "NAME[/ID]")]
+    /// Only this broker; may be repeated. REPLICA is the configured brokerId, a DLedger member such as n1, or an address
+    #[arg(long, value_name = "NAME[/REPLICA]")]
     pub(super) broker: Vec<String>,
     /// Read the broker's store from this directory, such as one in set-aside; implies --local
     #[arg(long, value_name = "DIR")]
@@ -56,8 +57,8 @@ pub struct RestoreArguments {
     /// The backup
     #[arg(required_unless_present = "in_place", conflicts_with_all = ["in_place", "rename"])]
     pub(super) dir: Option<PathBuf>,
-    /// Only this broker; may be repeated. ID is the configured brokerId, or 1 for the DLedger member n1
-    #[arg(long, value_name = "NAME[/ID]")]
+    /// Only this broker; may be repeated. REPLICA is the configured brokerId, a DLedger member such as n1, or an address
+    #[arg(long, value_name = "NAME[/REPLICA]")]
     pub(super) broker: Vec<String>,
     /// Forget the DLedger group's membership and votes, and the id from the Controllers; use it on every replica
     #[arg(long)]
@@ -84,12 +85,20 @@ pub(crate) fn label(broker: &Broker) -> String {
     format!("{}/{}", broker.identity.name, broker.identity.id)
 }
 
+/// Returns whether a value of `--broker` selects this broker.
+pub(crate) fn is_named(broker: &Broker, value: &str) -> bool {
+    let Some(rest) = value.strip_prefix(&broker.identity.name) else { return false };
+    let Some(replica) = rest.strip_prefix('/') else { return rest.is_empty() };
+    replica == broker.identity.id.to_string()
+        || replica == broker.client_endpoint()
+        || broker.dledger.as_ref().is_some_and(|dledger| replica == MemberId(dledger.me).to_string())
+}
+
 /// Returns the brokers that the values of `--broker` select, or all brokers if there are no values.
 pub(crate) fn select<'a>(brokers: &'a [Broker], names: &[String]) -> Result<Vec<&'a Broker>, Error> {
     if brokers.is_empty() {
         return Err(Error::Refused("the configuration has no broker; name the right file with -c".to_owned()));
     }
-    let is_named = |broker: &Broker, name: &String| *name == broker.identity.name || *name == label(broker);
     if let Some(unknown) = names.iter().find(|name| !brokers.iter().any(|broker| is_named(broker, name))) {
         let known: Vec<String> = brokers.iter().map(label).collect();
         return Err(Error::Refused(format!("the configuration has no broker {unknown}, only {}", known.join(", "))));

@@ -47,7 +47,7 @@ pub use create::run_backup;
 pub use restore::run_restore;
 
 // For `archive restore`, which fills a store from another source.
-pub(super) use arguments::{label, select};
+pub(super) use arguments::{is_named, label, select};
 pub(super) use error::Error;
 pub(super) use install::Target;
 pub(super) use restore::{warn_about_consumers, warn_about_controller_state, warn_about_file_owner};

@@ -19,6 +19,7 @@ use mqcontainer_store::layout::file_name_for_offset;
 use mqcontainer_store::{Checkpoint, CommitOffsetSource, Options, Store, file_names};
 use tempfile::TempDir;
 
+use super::arguments::is_named;
 use super::capture::{Capture, Snapshot};
 use super::identity::{OwnIdentity, adapt};
 use super::install::Target;
@@ -423,4 +424,16 @@ fn a_restored_replica_does_not_serve_what_its_group_had_not_committed() {
         let restored = Store::open(options, Arc::clone(&store.disk), now, &Default::default()).unwrap();
         assert_eq!(restored.view().queue_range("TopicTest", QueueId(1)).max.0, expected_max_offset, "{settings}");
     }
+}
+
+#[test]
+fn a_broker_is_selected_by_its_id_member_name_or_address() {
+    let [member, master] = [MEMBER, ""].map(|settings| broker(Path::new("/data"), settings));
+    for value in ["a", "a/0", "a/n0", &format!("a/{}", member.client_endpoint())] {
+        assert!(is_named(&member, value), "{value}");
+    }
+    for value in ["", "ab", "a/", "a/1", "a/n1", "b/n0", "a/127.0.0.1:1"] {
+        assert!(!is_named(&member, value), "{value}");
+    }
+    assert!(!is_named(&master, "a/n0"));
 }

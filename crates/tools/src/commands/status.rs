@@ -119,7 +119,7 @@ pub(super) fn ranked_broker_table(health: &Health) -> Table {
 
 /// A leading `>` in a title aligns the column to the right.
 fn build_broker_table(brokers: &[&BrokerHealth], shows_usage: bool) -> Table {
-    let mut titles = vec!["CLUSTER", "BROKER", ">ID", "ROLE", "ADDRESS", ">IN/S", ">OUT/S"];
+    let mut titles = vec!["CLUSTER", "BROKER", "REPLICA", "ROLE", "ADDRESS", ">IN/S", ">OUT/S"];
     if shows_usage {
         titles.extend([">CPU", ">REQUESTS"]);
     }
@@ -149,8 +149,9 @@ fn build_broker_table(brokers: &[&BrokerHealth], shows_usage: bool) -> Table {
         let cpu = format::value_or_dash(state.cpu_cores.map(|cores| format!("{:.0}%", 100.0 * cores)));
         let requests = format::value_or_dash(state.request_bytes.map(BinaryBytes));
         let container = format::value_or_dash(state.host_name.as_ref().or(state.container.as_ref()));
+        let replica = format::value_or_dash(state.replica.as_ref());
         let mut cells: Vec<&dyn Display> =
-            vec![&broker.cluster, &broker.name, &broker.id, &role, &broker.address, &in_rate, &out_rate];
+            vec![&broker.cluster, &broker.name, &replica, &role, &broker.address, &in_rate, &out_rate];
         if shows_usage {
             cells.extend_from_slice(&[&cpu, &requests]);
         }

@@ -16,10 +16,7 @@ pub(super) enum Refusal {
     Plaintext,
     #[error("access control is on, so messages are read with your own access key and secret key")]
     NoCredentials,
-    #[error(
-        "messages are never read with the container's credentials; to add a user, see {}",
-        Advice::user_help()
-    )]
+    #[error("messages are never read with the container's credentials; to add a user, see {}", Advice::user_help())]
     ContainerCredentials,
     #[error("this host name is not listed in host_names of [http]; add it there, or use the IP address")]
     UnknownHost,

@@ -1,11 +1,11 @@
 //! `mqcontainer broker add` and `mqcontainer broker remove`.
 
 use clap::Args;
-use mqcontainer_admin::{AdminClient, ReplicaGroup};
+use mqcontainer_admin::{AdminClient, Broker, NamedReplica, ReplicaGroup};
 use mqcontainer_protocol::ids::BrokerId;
 use serde_json::json;
 
-use super::{Confirmation, drain};
+use super::{Confirmation, REPLICA_HELP, drain};
 use crate::commands::{Error, Output, key_moves};
 
 #[derive(Args)]
@@ -24,10 +24,12 @@ pub(super) struct Add {
 pub(super) struct Remove {
     /// The broker name
     name: String,
-    /// The admin port of the container, such as 127.0.0.1:10811
-    #[arg(long, value_name = "HOST:PORT")]
-    container: String,
-    /// The configured brokerId, or the number in a DLedger member's name
+    #[arg(help = REPLICA_HELP, conflicts_with = "id")]
+    replica: Option<String>,
+    /// The admin port of the container, such as 127.0.0.1:10811 [default: that of REPLICA]
+    #[arg(long, value_name = "HOST:PORT", required_unless_present = "replica")]
+    container: Option<String>,
+    /// Instead of REPLICA, the configured brokerId, or the number in a DLedger member's name
     #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
     id: i64,
     /// The broker's cluster [default: the one in which it is registered]
@@ -35,6 +37,34 @@ pub(super) struct Remove {
     cluster: Option<String>,
     #[command(flatten)]
     confirmation: Confirmation,
+}
+
+const SELECT_BY_ID: &str = "instead of the replica, give its --container and --id";
+
+/// The broker to remove, in the terms of its container.
+struct Selection {
+    container: String,
+    id: i64,
+    /// The replica that the operator has named. Another container could have a different one under the same id.
+    expected: Option<Broker>,
+}
+
+impl Selection {
+    async fn by_name(
+        wanted: &str,
+        group: &ReplicaGroup,
+        container: Option<String>,
+        admin: &AdminClient,
+    ) -> Result<Selection, Error> {
+        let replicas = admin.name_replicas(group.members()).await;
+        let replica = NamedReplica::select(&replicas, wanted, &group.primary.name, "registered replica")?;
+        match container.or_else(|| replica.container.clone()).zip(replica.configured_id) {
+            Some((container, id)) => Ok(Selection { container, id, expected: Some(replica.broker.clone()) }),
+            None => {
+                Err(Error::Failed(format!("{} does not report its container and id; {SELECT_BY_ID}", replica.broker)))
+            }
+        }
+    }
 }
 
 pub(super) async fn add(Add { file, container, yes }: Add, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
@@ -50,8 +80,12 @@ pub(super) async fn add(Add { file, container, yes }: Add, admin: &AdminClient, 
 }
 
 pub(super) async fn remove(arguments: Remove, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
-    let Remove { name, container, id, cluster, confirmation } = arguments;
+    let Remove { name, replica, container, id, cluster, confirmation } = arguments;
     let group = admin.replica_group(&name).await;
+    let Selection { container, id, expected } = match replica {
+        Some(wanted) => Selection::by_name(&wanted, group.as_ref().map_err(Clone::clone)?, container, admin).await?,
+        None => Selection { container: container.unwrap_or_default(), id, expected: None },
+    };
     let cluster = match (cluster, &group) {
         (Some(cluster), _) => cluster,
         (None, Ok(group)) => group.primary.cluster.clone(),
@@ -62,7 +96,17 @@ pub(super) async fn remove(arguments: Remove, admin: &AdminClient, out: &mut Out
         }
     };
     let removal = admin.broker_to_remove(&container, &cluster, &name, id).await?;
-    let mut action = format!("stop replica {id} of {name} in {container}");
+    let mut registered = group.iter().flat_map(ReplicaGroup::members);
+    let registered = registered.find(|member| Some(BrokerId(member.id)) == removal.id_for_clients);
+    let address = removal.address.as_ref().or(registered.map(|member| &member.address));
+    if let Some(expected) = expected.filter(|expected| address != Some(&expected.address)) {
+        return Err(Error::Failed(format!("cannot confirm that {expected} runs in {container}; {SELECT_BY_ID}")));
+    }
+    let subject = match address {
+        Some(address) => format!("the replica of {name} at {address}"),
+        None => format!("replica {id} of {name}"),
+    };
+    let mut action = format!("stop {subject} in {container}");
     if removal.id_for_clients.is_none() {
         action += " if it runs there";
     }
@@ -84,9 +128,10 @@ pub(super) async fn remove(arguments: Remove, admin: &AdminClient, out: &mut Out
     }
     let remark = admin.remove_broker(&container, &cluster, &name, id).await?;
     out.note_remark(remark);
-    out.show(&json!({ "container": container, "cluster": cluster, "name": name, "id": id }), |out| {
-        out.line(format!("Stopped replica {id} of {name}. Its store is kept."))
-    })
+    out.show(
+        &json!({ "container": container, "cluster": cluster, "name": name, "id": id, "address": address }),
+        |out| out.line(format!("Stopped {subject}. Its store is kept.")),
+    )
 }
 
 /// Returns a clause about what remains on a broker name whose master or last replica stops. A master counts even if it

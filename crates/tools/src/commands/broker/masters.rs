@@ -1,16 +1,15 @@
 //! `mqcontainer broker rebalance`, and `mqcontainer broker elect` in DLedger mode.
 
-use mqcontainer_admin::AdminClient;
 use mqcontainer_admin::placement::Mode;
 use mqcontainer_admin::placement::spread::{self, Move};
+use mqcontainer_admin::{AdminClient, Broker};
 use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::condition::Impairment;
 use mqcontainer_protocol::body::maintenance::MasterMove;
 use serde_json::json;
 
 use super::Confirmation;
-use super::candidate::{Candidate, RunningReplica};
-use crate::commands::output::Table;
+use super::candidate::Candidate;
 use crate::commands::{Error, Output};
 
 const NOTHING_TO_MOVE: &str = "The masters are spread as evenly as the replicas and their preferences allow.";
@@ -50,19 +49,6 @@ fn print_moves(moves: &[MasterMove], verb: &str, out: &mut Output) -> Result<(),
     })
 }
 
-/// Lists the running voters of a DLedger group under the ids that `broker elect` takes, which differ from their broker
-/// ids. The table is empty in other modes, or if the brokers cannot be queried.
-pub(super) async fn member_table(name: &str, admin: &AdminClient) -> Table {
-    let groups = admin.survey(|other| other == name).await.unwrap_or_default();
-    let mut table = Table::new(&[">REPLICA", "MEMBER", "ADDRESS"]);
-    for replica in groups.iter().filter(|group| group.mode == Mode::Dledger).flat_map(|group| &group.replicas) {
-        if let Some(id) = replica.id {
-            table.row(&[&id, &format!("n{id}"), &replica.broker.address]);
-        }
-    }
-    table
-}
-
 /// Makes `candidate` the leader of a broker name that has no Controller.
 pub(super) async fn elect_member(
     name: &str,
@@ -83,11 +69,12 @@ pub(super) async fn elect_member(
             "the leader of {name} does not respond, or runs Java or a release before 0.1.3; use preferredLeaderId"
         )));
     }
-    let voters =
-        group.replicas.iter().filter_map(|it| Some(RunningReplica { id: it.id?, address: &it.broker.address }));
+    let voters = group.replicas.iter().filter_map(|it| {
+        Some(Broker::new(it.broker.cluster.clone(), name.to_owned(), it.id?, it.broker.address.clone()))
+    });
     let id = candidate.id(name, &Vec::from_iter(voters), admin).await?;
     let Some(to) = group.replicas.iter().find(|replica| replica.id == Some(id)) else {
-        let known = group.replicas.iter().filter_map(|it| Some(format!("{} ({})", it.id?, it.broker.address)));
+        let known = group.replicas.iter().filter_map(|it| Some(format!("n{} ({})", it.id?, it.broker.address)));
         let known = Vec::from_iter(known).join(", ");
         return Err(Error::Failed(format!("{name} has no running voter n{id}; choose one of {known}")));
     };

@@ -19,6 +19,8 @@ use serde::Serialize;
 use self::replicas::Replica;
 use super::{Error, Output, status};
 
+const REPLICA_HELP: &str = "The replica: its name under REPLICA in \"broker list\", its address or its host";
+
 #[derive(Args)]
 pub struct Arguments {
     #[command(subcommand)]
@@ -193,15 +195,11 @@ async fn show(
         remaining: remaining.map_err(|error| out.warn_incomplete(error)).ok(),
         name,
     };
-    let replica_table = match details.replicas.is_empty() {
-        true => masters::member_table(&details.name, admin).await,
-        false => replicas::table(&details.replicas),
-    };
     out.show(&details, |out| {
         out.line(format!("Broker:    {}", details.name))?;
         out.line(format!("Writable:  {}", if details.is_writable { "yes" } else { "no" }))?;
         out.section(&status::broker_table(&details.brokers))?;
-        out.section(&replica_table)?;
+        out.section(&replicas::table(&details.replicas))?;
         out.section(&replicas::log_table(&details.logs))?;
         details.remaining.iter().try_for_each(|remaining| out.section(&drain::table(remaining)))
     })

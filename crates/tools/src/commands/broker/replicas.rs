@@ -4,13 +4,14 @@
 use std::cmp::Reverse;
 
 use clap::{Args, value_parser};
-use mqcontainer_admin::{AdminClient, Controller, LogEnd, ReplicaGroup};
+use mqcontainer_admin::placement::Mode;
+use mqcontainer_admin::{AdminClient, Broker, Controller, LogEnd, NamedReplica, ReplicaGroup};
 use mqcontainer_protocol::body::controller::ReplicaIdentity;
 use mqcontainer_protocol::codes::response;
 use serde::Serialize;
 use serde_json::json;
 
-use super::candidate::{Candidate, RunningReplica};
+use super::candidate::Candidate;
 use super::{Confirmation, masters};
 use crate::commands::output::Table;
 use crate::commands::{Error, Output, key_moves};
@@ -33,7 +34,7 @@ struct Target {
 
 #[derive(Args)]
 // The default would list the group of arguments before the name.
-#[command(override_usage = "mqcontainer broker elect [OPTIONS] <NAME> <HOST|--id <ID>>")]
+#[command(override_usage = "mqcontainer broker elect [OPTIONS] <NAME> <REPLICA|--id <ID>>")]
 pub(super) struct Elect {
     #[command(flatten)]
     target: Target,
@@ -47,8 +48,10 @@ pub(super) struct Elect {
 pub(super) struct Forget {
     #[command(flatten)]
     target: Target,
-    /// Forget this replica: a slave's brokerId or, in Controller mode, the id that "broker show" lists under REPLICA;
-    /// can be repeated
+    /// Forget only these replicas: each by its name under REPLICA in "broker list", its address or its host
+    #[arg(value_name = "REPLICA", conflicts_with_all = ["ids", "all"])]
+    replicas: Vec<String>,
+    /// Instead of REPLICA, a slave's brokerId or the CONTROLLER ID that "broker show" lists; can be repeated
     #[arg(long = "id", value_name = "ID", value_parser = value_parser!(i64).range(0..))]
     ids: Vec<i64>,
     /// Remove the whole broker name from the Controller too
@@ -124,13 +127,13 @@ pub(super) fn unregistered(error: &mqcontainer_admin::Error) -> Error {
 
 pub(super) fn table(replicas: &[Replica]) -> Table {
     let yes_or_no = |value| if value { "yes" } else { "no" };
-    let mut table = Table::new(&[">REPLICA", "ROLE", "ADDRESS", "IN SYNC", "ALIVE"]);
+    let mut table = Table::new(&["ADDRESS", "ROLE", ">CONTROLLER ID", "IN SYNC", "ALIVE"]);
     for replica in replicas {
         let role = if replica.is_master { "master" } else { "slave" };
         table.row(&[
-            &replica.id,
-            &role,
             &replica.address,
+            &role,
+            &replica.id,
             &yes_or_no(replica.is_in_sync),
             &yes_or_no(replica.is_alive),
         ]);
@@ -170,10 +173,16 @@ impl ControlledGroup {
         })
     }
 
+    /// Returns the replicas that `is_wanted` selects, under the Controller's ids.
+    fn brokers(&self, is_wanted: impl Fn(&Replica) -> bool) -> Vec<Broker> {
+        let broker = |it: &Replica| Broker::new(self.cluster.clone(), self.name.clone(), it.id, it.address.clone());
+        self.replicas.iter().filter(|replica| is_wanted(replica)).map(broker).collect()
+    }
+
     fn replica(&self, id: i64) -> Result<&Replica, Error> {
         self.replicas.iter().find(|replica| replica.id == id).ok_or_else(|| {
             let known: Vec<_> = self.replicas.iter().map(|it| format!("{} ({})", it.id, it.address)).collect();
-            Error::Failed(format!("{} has no replica {id}; its replicas are {}", self.name, known.join(", ")))
+            Error::Failed(format!("{} has no replica {id}; the Controller's ids are {}", self.name, known.join(", ")))
         })
     }
 }
@@ -191,38 +200,39 @@ pub(super) async fn elect(
     }
     let group = ControlledGroup::find(target, admin).await?;
     let name = &group.name;
-    let running = group.replicas.iter().filter(|replica| replica.is_alive);
-    let running = Vec::from_iter(running.map(|replica| RunningReplica { id: replica.id, address: &replica.address }));
-    let id = candidate.id(name, &running, admin).await?;
+    let id = candidate.id(name, &group.brokers(|replica| replica.is_alive), admin).await?;
     let replica = group.replica(id)?;
+    let address = &replica.address;
     let has_master = group.replicas.iter().any(|replica| replica.is_master);
     if !replica.is_alive || has_master && !replica.is_in_sync {
-        return Err(Error::Failed(format!("replica {id} of {name} cannot be elected until it runs and is in sync")));
+        return Err(Error::Failed(format!("{name} ({address}) cannot be elected until it runs and is in sync")));
     }
     if !replica.is_master {
         let consequence = match has_master {
             true => "which pauses its sends briefly",
             false => "which gives up any messages that only the other replicas have",
         };
-        let action = format!("make replica {id} ({}) the master of {name}, {consequence}", replica.address);
+        let action = format!("make the replica at {address} the master of {name}, {consequence}");
         if !confirmation.allows(&action, out)? {
             return Ok(());
         }
         group.controller.elect(&group.cluster, name, id).await?;
     }
     let master = Replica { is_master: true, ..replica.clone() };
-    out.show(&master, |out| out.line(format!("Replica {id} ({}) is the master of {name}.", master.address)))
+    out.show(&master, |out| out.line(format!("The replica at {address} is the master of {name}.")))
 }
 
 pub(super) async fn forget(arguments: Forget, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
-    let Forget { target, ids, all, confirmation } = arguments;
+    let Forget { target, replicas, ids, all, confirmation } = arguments;
     let registered = admin.replica_group(&target.name).await;
     let is_missing = matches!(registered, Err(mqcontainer_admin::Error::BrokerMissing { .. }));
-    if ids.is_empty() && !all {
+    if replicas.is_empty() && ids.is_empty() && !all {
         return match registered {
-            _ if target.controller.is_some() => Err(Error::Failed("--controller needs --id or --all".to_owned())),
+            _ if target.controller.is_some() => {
+                Err(Error::Failed("--controller needs a replica, --id or --all".to_owned()))
+            }
             Ok(group) => Err(Error::Failed(format!(
-                "{} is still registered; stop it first, or name a lost replica with --id",
+                "{} is still registered; stop it first, or name a lost replica",
                 group.primary
             ))),
             Err(_) if is_missing => forget_missing(&target.name, &confirmation, admin, out).await,
@@ -240,24 +250,24 @@ pub(super) async fn forget(arguments: Forget, admin: &AdminClient, out: &mut Out
         && target.controller.is_none()
         && matches!(admin.controller_of(group).await, Err(mqcontainer_admin::Error::NoController { .. }))
     {
-        return forget_slaves(group, &ids, &confirmation, admin, out).await;
+        return forget_slaves(group, &replicas, ids, &confirmation, admin, out).await;
     }
     let group = ControlledGroup::find(target, admin).await?;
     let name = &group.name;
+    let ids = match replicas.is_empty() {
+        true => ids,
+        false => ids_of(&replicas, &admin.name_replicas(&group.brokers(|_| true)).await, name)?,
+    };
     let selected: Vec<&Replica> = match all {
         true => group.replicas.iter().collect(),
         false => ids.iter().map(|id| group.replica(*id)).collect::<Result<_, _>>()?,
     };
     if let Some(alive) = selected.iter().find(|replica| replica.is_alive) {
-        return Err(Error::Failed(format!(
-            "replica {} of {name} is still running at {}; stop it first",
-            alive.id, alive.address
-        )));
+        return Err(still_running(name, &alive.address));
     }
-    let list: Vec<String> =
-        selected.iter().map(|replica| format!("replica {} ({})", replica.id, replica.address)).collect();
-    let list = list.join(" and ");
-    let mut action = format!("forget {list} of {name}");
+    let list =
+        Vec::from_iter(selected.iter().map(|replica| format!("the replica at {}", replica.address))).join(" and ");
+    let mut action = format!("make the Controller of {name} forget {list}");
     if selected.iter().any(|replica| replica.is_in_sync) {
         action += ", and give up the acknowledged messages that no other replica has";
     }
@@ -274,7 +284,9 @@ pub(super) async fn forget(arguments: Forget, admin: &AdminClient, out: &mut Out
             match admin.forget_slave(master, *id).await {
                 Ok(()) | Err(mqcontainer_admin::Error::Rejected { code: response::REQUEST_CODE_NOT_SUPPORTED, .. }) => {
                 }
-                Err(error) => out.note(format_args!("The master's metrics may still list replica {id}: {error}")),
+                Err(error) => {
+                    out.note(format_args!("The master's metrics may still list the Controller's id {id}: {error}"))
+                }
             }
         }
     }
@@ -283,30 +295,47 @@ pub(super) async fn forget(arguments: Forget, admin: &AdminClient, out: &mut Out
     if forgets_name {
         forget_at_namesrvs(name, admin, out).await?;
     }
-    out.show(&selected, |out| out.line(format!("The Controller has forgotten {list} of {name}.")))
+    out.show(&selected, |out| out.line(format!("The Controller of {name} has forgotten {list}.")))
 }
 
-/// Makes the master of a broker name without a Controller stop expecting the slaves `ids`.
+/// Returns the id of each of the `wanted` replicas of the broker `name`.
+fn ids_of(wanted: &[String], known: &[NamedReplica], name: &str) -> Result<Vec<i64>, Error> {
+    wanted.iter().map(|wanted| Ok(NamedReplica::select(known, wanted, name, "replica")?.broker.id)).collect()
+}
+
+fn still_running(name: &str, address: &str) -> Error {
+    Error::Failed(format!("{name} is still running at {address}; stop it first"))
+}
+
+/// Makes the master of a broker name without a Controller stop expecting the slaves `replicas`, or else `ids`.
 async fn forget_slaves(
     group: &ReplicaGroup,
-    ids: &[i64],
+    replicas: &[String],
+    ids: Vec<i64>,
     confirmation: &Confirmation,
     admin: &AdminClient,
     out: &mut Output,
 ) -> Result<(), Error> {
     let master = group.master()?;
     let name = &master.name;
-    if let Some(running) = group.members().find(|member| ids.contains(&member.id)) {
-        return Err(Error::Failed(format!(
-            "replica {} of {name} is still running at {}; stop it first",
-            running.id, running.address
-        )));
+    let known = known_group(name, admin).await;
+    let known = admin.name_replicas(known.as_ref().unwrap_or(group).members()).await;
+    if known.iter().any(|replica| replica.mode == Some(Mode::Dledger)) {
+        return Err(Error::Failed(format!("{name} forgets a member when you remove it from dLegerPeers")));
     }
-    let list = Vec::from_iter(ids.iter().map(|id| format!("slave {id}"))).join(" and ");
+    let ids = if replicas.is_empty() { ids } else { ids_of(replicas, &known, name)? };
+    if let Some(running) = group.members().find(|member| ids.contains(&member.id)) {
+        return Err(still_running(name, &running.address));
+    }
+    let describe = |id: &i64| match known.iter().find(|replica| replica.broker.id == *id) {
+        Some(replica) => format!("slave {id} ({})", replica.broker.address),
+        None => format!("slave {id}"),
+    };
+    let list = Vec::from_iter(ids.iter().map(describe)).join(" and ");
     if !confirmation.allows(&format!("make the master of {name} stop expecting {list}"), out)? {
         return Ok(());
     }
-    for id in ids {
+    for id in &ids {
         admin.forget_slave(master, *id).await?;
     }
     out.show(&json!({ "name": name, "ids": ids }), |out| {

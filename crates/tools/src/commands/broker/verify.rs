@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::join_all;
-use mqcontainer_admin::{AdminClient, Broker};
+use mqcontainer_admin::{AdminClient, Broker, NamedReplica};
 use mqcontainer_config::units::parse_bytes;
 use mqcontainer_protocol::body::verify::{VerifyAction, VerifyProgress, VerifyRequest, VerifyState};
 use serde::Serialize;
@@ -48,6 +48,8 @@ struct Verification<'a> {
 struct ReplicaCheck {
     #[serde(flatten)]
     replica: Broker,
+    #[serde(rename = "replica")]
+    replica_name: Option<String>,
     #[serde(flatten)]
     state: CheckState,
 }
@@ -120,8 +122,9 @@ impl CheckState {
 
 pub(super) async fn verify(Verify { name, rate }: Verify, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let replicas = out.warn_and_take_value(admin.replicas_of(&name).await?);
-    let mut checks: Vec<_> =
-        replicas.into_iter().map(|replica| ReplicaCheck { replica, state: CheckState::default() }).collect();
+    let check =
+        |it: NamedReplica| ReplicaCheck { replica: it.broker, replica_name: it.name, state: CheckState::default() };
+    let mut checks = Vec::from_iter(admin.name_replicas(&replicas).await.into_iter().map(check));
     let request = |action| VerifyRequest { action, bytes_per_second: rate };
     let mut interruption = Interruption::catch()?;
     // A start that is abandoned could arrive after the stop.
@@ -170,8 +173,8 @@ async fn stop(checks: &[ReplicaCheck], request: &VerifyRequest, admin: &AdminCli
 
 /// Prints the results, and sets the exit code.
 fn report(name: &str, checks: &[ReplicaCheck], out: &mut Output) -> Result<(), Error> {
-    let mut table = Table::new(&[">ID", "ADDRESS", ">CHECKED", ">TOTAL", ">REPAIRED", ">UNREPAIRED", ">CONFLICTS"]);
-    for ReplicaCheck { replica, state } in checks {
+    let mut table = Table::new(&["REPLICA", "ADDRESS", ">CHECKED", ">TOTAL", ">REPAIRED", ">UNREPAIRED", ">CONFLICTS"]);
+    for ReplicaCheck { replica, replica_name, state } in checks {
         if !state.is_finished {
             let reason = state.error.as_deref().unwrap_or("the command was interrupted");
             out.warn_incomplete(format_args!("{replica} was not verified: {reason}"));
@@ -183,7 +186,15 @@ fn report(name: &str, checks: &[ReplicaCheck], out: &mut Output) -> Result<(), E
         }
         let [checked, total] = [state.checked_bytes, state.total_bytes].map(|bytes| format::size(bytes.cast_signed()));
         let CheckState { repaired, unrepaired, conflicts, .. } = state;
-        table.row(&[&replica.id, &replica.address, &checked, &total, repaired, unrepaired, conflicts]);
+        table.row(&[
+            &format::value_or_dash(replica_name.as_ref()),
+            &replica.address,
+            &checked,
+            &total,
+            repaired,
+            unrepaired,
+            conflicts,
+        ]);
     }
     let is_damaged = checks.iter().any(|check| check.state.unrepaired > 0 || check.state.conflicts > 0);
     let is_intact = !is_damaged && !out.is_incomplete();
@@ -198,7 +209,7 @@ fn report(name: &str, checks: &[ReplicaCheck], out: &mut Output) -> Result<(), E
     out.show(&Verification { name, is_intact, replicas: checks }, |out| {
         out.line(verdict)?;
         // This is no failure, because each replica deletes its expired files in its own time.
-        for ReplicaCheck { replica, state } in checks {
+        for ReplicaCheck { replica, state, .. } in checks {
             if let Some(bytes) = state.missing_head(checks.iter().map(|check| &check.state)) {
                 out.line(format!(
                     "{replica} lacks the oldest {} of another replica's log. If those messages are still needed, \

@@ -66,7 +66,10 @@ struct Export {
     /// RocksDB: topics, groups, consumer offsets, queue ends, and users with their passwords
     #[arg(long, value_name = "DIR", requires = "brokers", conflicts_with_all = ["with_passwords", "without_users"])]
     store_files: Option<PathBuf>,
-    /// With --store-files, the id of the master or slave
+    /// With --store-files, the replica: its name under REPLICA in "broker list", its address or its host
+    #[arg(long, requires = "store_files", conflicts_with = "broker_id")]
+    replica: Option<String>,
+    /// Instead of --replica, the id under which the replica is registered, which is 0 for the master
     #[arg(long, value_name = "ID", default_value_t = 0, requires = "store_files")]
     broker_id: i64,
     #[command(flatten)]
@@ -86,8 +89,8 @@ struct Source {
 
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     match arguments.action {
-        Action::Export(Export { store_files: Some(dir), broker_id, scope, .. }) => {
-            store::export(&dir, &scope.into(), broker_id, admin, out).await
+        Action::Export(Export { store_files: Some(dir), replica, broker_id, scope, .. }) => {
+            store::export(&dir, &scope.into(), replica.as_deref(), broker_id, admin, out).await
         }
         Action::Export(arguments) => export(arguments, admin, out).await,
         Action::Check { file } => {

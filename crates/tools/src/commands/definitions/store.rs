@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use mqcontainer_admin::definitions::StoreTables;
-use mqcontainer_admin::{AdminClient, ReplicaGroup, Scope};
+use mqcontainer_admin::{AdminClient, NamedReplica, ReplicaGroup, Scope};
 use mqcontainer_auth::users_file::encode_users_file;
 use mqcontainer_env::{Disk, SystemDisk, create_private_dir, create_private_file};
 use mqcontainer_protocol::json;
@@ -18,6 +18,7 @@ use crate::progress::Progress;
 pub(super) async fn export(
     dir: &Path,
     scope: &Scope,
+    replica: Option<&str>,
     broker_id: i64,
     admin: &AdminClient,
     out: &mut Output,
@@ -29,6 +30,13 @@ pub(super) async fn export(
         return Err(Error::Failed(format!("{} exists; name a new directory, not the store", dir.display())));
     }
     let groups = admin.replica_groups_in(scope).await?;
+    let broker_id = match replica {
+        Some(wanted) => {
+            let replicas = admin.name_replicas(groups.iter().flat_map(ReplicaGroup::members)).await;
+            NamedReplica::select(&replicas, wanted, name, "registered replica")?.broker.id
+        }
+        None => broker_id,
+    };
     let Some(broker) = groups.iter().flat_map(ReplicaGroup::members).find(|broker| broker.id == broker_id) else {
         return Err(Error::Failed(format!("{name} has no registered member with id {broker_id}")));
     };
