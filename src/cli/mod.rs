@@ -206,10 +206,12 @@ fn host_option() -> Arg {
     Arg::new("host").long("host").value_name("NAME").global(true).help(HOST_HELP)
 }
 
-/// Returns the file of a `-c` after `bench`. Earlier releases ignored that option, so a missing file is no error.
+/// Returns the file of a `-c` after `bench`. Earlier releases ignored that option, so a missing file is no error, except
+/// for `bench colocated`, whose report would otherwise name a file that it has not measured.
 fn config_after_bench(matches: &ArgMatches) -> Option<&Path> {
-    let path: &PathBuf = matches.subcommand_matches("bench")?.get_one(BENCH_CONFIG_ARG_ID)?;
-    if matches!(path.try_exists(), Ok(false)) {
+    let matches = matches.subcommand_matches("bench")?;
+    let path: &PathBuf = matches.get_one(BENCH_CONFIG_ARG_ID)?;
+    if matches!(path.try_exists(), Ok(false)) && matches.subcommand_name() != Some("colocated") {
         logs::print_warning(&format!("-c after bench has no effect, because {} does not exist", path.display()));
         return None;
     }
@@ -330,6 +332,16 @@ fn run_bench(mut arguments: bench::Arguments, file: ConfigFile<'_>, log_filter: 
     if !arguments.names_cluster() {
         match container_of(file, &container::host_env()) {
             Ok(container) => arguments.set_local_cluster(container.cluster),
+            Err(errors) => return report_config_errors(&errors),
+        }
+    } else if let Some(path) = file.path.filter(|_| arguments.starts_brokers()) {
+        if matches!(file.host, HostChoice::Named(_)) {
+            return fail(&"bench colocated measures all hosts of the file: omit --host", EXIT_FAILED);
+        }
+        let host_env = container::host_env();
+        let content = (host_env.read)(path).map_err(|error| Errors::unreadable(path, &error));
+        match content.and_then(|content| mqcontainer_config::Config::load_brokers_by_host(path, &content, &host_env)) {
+            Ok(hosts) => arguments.set_measured_file(path, hosts),
             Err(errors) => return report_config_errors(&errors),
         }
     } else if file.path.is_some() {

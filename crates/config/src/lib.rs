@@ -34,6 +34,7 @@ mod address_updates;
 #[doc(hidden)]
 pub mod advice;
 mod archive;
+mod brokers_by_host;
 mod checked;
 mod cluster_file;
 mod controller;

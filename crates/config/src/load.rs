@@ -72,18 +72,8 @@ impl Config {
     ) -> Result<(Config, Warnings), Errors> {
         let mut diagnostics = Diagnostics::default();
         let file: Arc<Path> = file.into();
-        let text = decode_properties_text(content);
-        let file_start = SourceLocation { file: Arc::clone(&file), line: 1 };
-        let with_tls_keys = |document| tls::gather_java_keys(document, &file_start, host_env);
-        let document = if proxy::is_json(&file, &text) {
-            proxy::document_from_json(&file, &text, host_env, &mut diagnostics.errors).map(with_tls_keys)
-        } else if is_toml(&file, &text) {
-            read_toml(&file, content, host_env, &mut diagnostics.errors)
-        } else {
-            let document = document_from_properties(variables::expand(read_properties(&file, &text), host_env));
-            document.map_err(|error| diagnostics.errors.push(error)).ok().map(with_tls_keys)
-        };
-        let document = document.map(controller::split_from_namesrv);
+        let file_start = SourceLocation { file, line: 1 };
+        let document = read_document(&file_start, content, host_env, &mut diagnostics.errors);
         let document =
             document.and_then(|document| cluster_file::expand(document, content, host, host_env, &mut diagnostics));
         let config = document.and_then(|document| build(&file_start, &document, host_env, &mut diagnostics));
@@ -128,6 +118,26 @@ impl Config {
         check_broker_conflicts(self, running, new, &mut errors);
         errors.into_result(Some(()))
     }
+}
+
+/// Reads the tables of a main file in any of its formats.
+pub(super) fn read_document(
+    file_start: &SourceLocation,
+    content: &[u8],
+    host_env: &HostEnv,
+    errors: &mut Errors,
+) -> Option<Document> {
+    let (file, text) = (&file_start.file, decode_properties_text(content));
+    let with_tls_keys = |document| tls::gather_java_keys(document, file_start, host_env);
+    let document = if proxy::is_json(file, &text) {
+        proxy::document_from_json(file, &text, host_env, errors).map(with_tls_keys)
+    } else if is_toml(file, &text) {
+        read_toml(file, content, host_env, errors)
+    } else {
+        let document = document_from_properties(variables::expand(read_properties(file, &text), host_env));
+        document.map_err(|error| errors.push(error)).ok().map(with_tls_keys)
+    };
+    document.map(controller::split_from_namesrv)
 }
 
 /// Reads the file that an ADD_BROKER request names, which can be any file on the machine. A binary file is refused,

@@ -51,7 +51,7 @@ fn starts_its_own_brokers_and_writes_a_report() -> TestResult<()> {
         "A crash of the shared process stops 2 of 2 brokers for ",
         "| Memory at 200 messages/s, MiB | ",
         "| Median latency of a quiet broker beside a saturated one, ms | ",
-        "| Brokers that a crash stops | 2 | 1 |",
+        "| Brokers that a crash stops | 2 | 1 | - |",
         "repeat the command on an idle machine without `--quick`.",
         "| One process / a process each | 3 brokers |",
         "messages of 200 bytes",
@@ -98,13 +98,18 @@ fn check_replicated_run(mode: &str) -> TestResult<()> {
     assert!(finished.status.success() && !report.contains("What went wrong"), "{report}{stderr}");
     assert!(report.contains("| Brokers that a crash stops | 2 | 1 |"), "{report}");
     let json: Value = serde_json::from_slice(&std::fs::read(dir.path().join("colocated.json"))?)?;
-    assert_eq!(json["replication"], mode);
+    assert_eq!(json["replication"], mode.replace('-', "_"));
     let idle = &json["curve"][4];
     assert_eq!(idle["question"], "idle_cpu");
     assert!(idle["one_process"]["median"].is_f64() && idle["process_each"]["median"].is_f64(), "{idle}");
     assert_eq!(servers(pid), [""; 0]);
     assert_eq!(temporary_directories(pid)?, [""; 0]);
     Ok(())
+}
+
+#[test]
+fn slow_compares_replicated_groups_of_master_and_slave() -> TestResult<()> {
+    check_replicated_run("master-slave")
 }
 
 #[test]

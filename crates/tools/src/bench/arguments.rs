@@ -1,12 +1,12 @@
 //! Command-line options of `mqcontainer bench` and their validation.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use mqcontainer_config::HostEnv;
 use mqcontainer_config::units::{self};
+use mqcontainer_config::{Config, HostEnv};
 
 use super::message::RequestShape;
 use super::{Error, colocated};
@@ -53,8 +53,8 @@ Examples:
     mqcontainer bench send --namesrv 127.0.0.1:9876 --mode async --connections 8 --inflight 64 --duration 30s --json send.json
     mqcontainer bench consume --namesrv 127.0.0.1:9876 --group bench-readers --duration 30s
 
-  Find out whether brokers should share a process on this machine:
-    mqcontainer bench colocated";
+  Find out whether the brokers of a file should share a process on this machine:
+    mqcontainer bench colocated -c container.toml";
 
 impl Arguments {
     /// Returns whether the arguments identify a cluster: `--namesrv` or `--connection` is given, or the command starts
@@ -64,6 +64,21 @@ impl Arguments {
         match &self.command {
             Command::Load(load) => load.common().namesrv.is_some() || load.common().access.has_connection_file(),
             Command::Colocated(_) => true,
+        }
+    }
+
+    /// Returns whether the command is `bench colocated`, which starts its own brokers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn starts_brokers(&self) -> bool {
+        matches!(self.command, Command::Colocated(_))
+    }
+
+    /// Makes `bench colocated` measure the brokers of the file at `path`, given the configuration of each of its hosts.
+    #[doc(hidden)]
+    pub fn set_measured_file(&mut self, path: &Path, hosts: Vec<Config>) {
+        if let Command::Colocated(arguments) = &mut self.command {
+            arguments.file = Some(colocated::ConfigFile { path: path.to_owned(), hosts });
         }
     }
 

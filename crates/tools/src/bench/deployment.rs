@@ -32,8 +32,20 @@ impl Broker<'_> {
 /// Returns an mqcontainer configuration that includes the broker files `confs`. If `http` is given, the container
 /// serves `/metrics` at that address.
 pub fn container(port: u16, namesrv: &str, confs: &[PathBuf], http: Option<&str>) -> String {
-    let mut text =
-        format!("[container]\nlistenPort = {port}\nnamesrvAddr = \"{namesrv}\"\nbindAddress = \"127.0.0.1\"\n");
+    container_with(port, namesrv, "", confs, http)
+}
+
+/// Like [`container`], with `extra_lines` of TOML in the table `[container]`.
+pub(super) fn container_with(
+    port: u16,
+    namesrv: &str,
+    extra_lines: &str,
+    confs: &[PathBuf],
+    http: Option<&str>,
+) -> String {
+    let mut text = format!(
+        "[container]\nlistenPort = {port}\nnamesrvAddr = \"{namesrv}\"\nbindAddress = \"127.0.0.1\"\n{extra_lines}"
+    );
     for conf in confs {
         let _ = write!(text, "\n[[broker]]\ninclude = \"{}\"\n", conf.display());
     }

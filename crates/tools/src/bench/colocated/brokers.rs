@@ -2,7 +2,7 @@
 //! the brokers over processes, and a server is one of those processes.
 
 use std::cell::RefCell;
-use std::ops::Range;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use mqcontainer_protocol::command::Command as RemotingCommand;
 use mqcontainer_protocol::json;
 use serde::Serialize;
 
-use super::replication::{Replication, controller_table, prepare_groups, replica_count};
+use super::layout::{Layout, ReplicaIndex, Settings, running_name};
+use super::replication::{Replication, connection_lines, controller_table, prepare_groups};
 use crate::bench::{Error, deployment};
 
 /// How long the brokers may take to register. The Java container takes half a minute to start eight brokers on two
@@ -28,9 +29,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A survey queries every replica, so it is repeated less often.
 const SURVEY_INTERVAL: Duration = Duration::from_millis(200);
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// The `.conf` line that sets the commit log file size to 256 MiB in all deployments. The log is allocated one file at
-/// a time, so smaller files use less disk space.
-const FILE_SIZE_CONF: &str = "mappedFileSizeCommitLog=268435456\n";
+/// The maximum size of a commit log file. The log is allocated one file at a time, so smaller files use less disk space.
+const FILE_BYTES_MAX: u64 = 256 << 20;
+const FILE_SIZE_KEY: &str = "mappedFileSizeCommitLog";
+/// The environment variables that the servers inherit. Others could hold options, such as JAVA_OPT, or lead to the
+/// surroundings of a real server, such as NOTIFY_SOCKET.
+const INHERITED_VARIABLES: [&str; 4] = ["LD_LIBRARY_PATH", "LD_PRELOAD", "TMPDIR", "TZ"];
 
 /// How brokers are deployed: all in one mqcontainer process, each in its own mqcontainer process, or all in Java's
 /// BrokerContainer. With replication, this applies to the replicas of each host.
@@ -76,9 +80,7 @@ impl Ports {
 /// A description of the deployment to start.
 pub(super) struct DeploymentPlan<'a> {
     pub(super) kind: DeploymentKind,
-    pub(super) brokers: usize,
-    pub(super) replication: Option<Replication>,
-    pub(super) is_durable: bool,
+    pub(super) layout: &'a Layout,
     /// Path of the current executable.
     pub(super) program: &'a Path,
     /// The Java class path, needed only for the Java container.
@@ -91,9 +93,9 @@ pub(super) struct Brokers {
     env: Env,
     /// The NameServer's address.
     pub(super) namesrv: String,
-    /// The ports of each broker's replicas by host, `broker-0` first.
+    /// The ports of each broker's replicas, in the order of `layout`.
     ports: Vec<Vec<u16>>,
-    is_replicated: bool,
+    pub(super) layout: Layout,
     /// Runs the NameServer, and in Controller mode also the Controller.
     namesrv_process: ChildProcess,
     servers: Vec<Server>,
@@ -107,9 +109,7 @@ struct Server {
     process: ChildProcess,
     command: Command,
     log_path: PathBuf,
-    host: usize,
-    /// The numbers of the brokers that have a replica in this process.
-    brokers: Range<usize>,
+    replicas: Vec<ReplicaIndex>,
 }
 
 impl Brokers {
@@ -126,74 +126,76 @@ impl Brokers {
         let namesrv = format!("127.0.0.1:{namesrv_port}");
         let controller_port = next_port()?;
         let mut text = deployment::namesrv(next_port()?, namesrv_port, &path);
-        if plan.replication == Some(Replication::Controller) {
+        let layout = plan.layout;
+        if layout.replicas().any(|replica| replica.has("enableSlaveActingMaster", "true")) {
+            text += "supportActingMaster = true\n";
+        }
+        if layout.groups.iter().any(|group| group.replication == Some(Replication::Controller)) {
             text += &controller_table(controller_port, &path);
         }
         let file = write_file(env, &path, "namesrv.toml", &text)?;
         let namesrv_process =
-            ChildProcess::start(&mut mqcontainer_command(plan.program, &file), &path.join("namesrv.log"));
+            ChildProcess::start(&mut mqcontainer_command(plan.program, &file, &path), &path.join("namesrv.log"));
         let namesrv_process = namesrv_process.map_err(Error::Start)?;
-        let hosts = replica_count(plan.replication) as usize;
         let mut ports = Vec::new();
-        for _ in 0..plan.brokers {
-            ports.push((0..hosts).map(|_| next_port()).collect::<Result<Vec<u16>, Error>>()?);
+        for group in &layout.groups {
+            ports.push(group.replicas.iter().map(|_| next_port()).collect::<Result<Vec<u16>, Error>>()?);
         }
-        let brokers_per_process = if plan.kind == DeploymentKind::ProcessPerBroker { 1 } else { plan.brokers };
         let mut brokers = Brokers {
             env: env.clone(),
             namesrv,
             ports,
-            is_replicated: plan.replication.is_some(),
+            layout: layout.clone(),
             namesrv_process,
             servers: Vec::new(),
             startup_time: Duration::ZERO,
             dir,
         };
-        let confs_by_host = (0..hosts).map(|host| brokers.write_confs(plan, host, controller_port));
-        let confs_by_host = confs_by_host.collect::<Result<Vec<_>, Error>>()?;
+        let mut prepared = Vec::new();
+        for (host, settings) in layout.hosts.iter().enumerate() {
+            let on_host = layout.replicas_on(host);
+            let per_process = if plan.kind == DeploymentKind::ProcessPerBroker { 1 } else { on_host.len().max(1) };
+            for (number, replicas) in on_host.chunks(per_process).enumerate() {
+                let confs = replicas.iter().map(|index| brokers.write_conf(*index, controller_port));
+                let confs = confs.collect::<Result<Vec<_>, Error>>()?;
+                let name = format!("server-{host}-{number}");
+                let command = brokers.prepare_server_command(plan, &name, next_port()?, settings, &confs)?;
+                prepared.push((command, path.join(format!("{name}.log")), replicas.to_vec()));
+            }
+        }
         // Waiting for zero brokers ends as soon as the NameServer responds. This keeps the NameServer's startup out of
         // `startup_time`.
         brokers.wait_for_registration(0).await?;
         let started_at = env.clock.monotonic();
-        for (host, confs) in confs_by_host.iter().enumerate() {
-            for first in (0..plan.brokers).step_by(brokers_per_process) {
-                let hosted = first..first + brokers_per_process;
-                let name = format!("server-{host}-{first}");
-                let mut command =
-                    brokers.prepare_server_command(plan, &path, &name, next_port()?, &confs[hosted.clone()])?;
-                let log_path = path.join(format!("{name}.log"));
-                let process = ChildProcess::start(&mut command, &log_path).map_err(Error::Start)?;
-                brokers.servers.push(Server { process, command, log_path, host, brokers: hosted });
-            }
+        for (mut command, log_path, replicas) in prepared {
+            let process = ChildProcess::start(&mut command, &log_path).map_err(Error::Start)?;
+            brokers.servers.push(Server { process, command, log_path, replicas });
         }
-        brokers.wait_for_registration(plan.brokers).await?;
-        if brokers.is_replicated {
+        brokers.wait_for_registration(layout.groups.len()).await?;
+        if layout.is_replicated() {
             brokers.wait_for_groups().await?;
         }
         brokers.startup_time = env.clock.monotonic().saturating_sub(started_at);
         Ok(brokers)
     }
 
-    /// Writes the `.conf` file of each broker's replica on `host`, and returns their paths.
-    fn write_confs(&self, plan: &DeploymentPlan, host: usize, controller_port: u16) -> Result<Vec<PathBuf>, Error> {
-        let mut confs = Vec::new();
-        for (number, ports) in self.ports.iter().enumerate() {
-            let name = format!("broker-{number}");
-            let store = self.dir.path().join(format!("{name}-{host}"));
-            let replication = plan.replication.map(|mode| mode.conf_lines(host, ports, controller_port));
-            let flush = if plan.is_durable { "flushDiskType=SYNC_FLUSH\n" } else { "" };
-            let extra_lines = replication.unwrap_or_default() + flush + FILE_SIZE_CONF;
-            let broker = deployment::Broker {
-                name: &name,
-                id: 0,
-                port: ports[host],
-                namesrv: &self.namesrv,
-                store: &store,
-                extra_lines: &extra_lines,
-            };
-            confs.push(write_file(&self.env, self.dir.path(), &format!("{name}-{host}.conf"), &broker.conf())?);
-        }
-        Ok(confs)
+    /// Writes the `.conf` file of a replica, and returns its path.
+    fn write_conf(&self, index: ReplicaIndex, controller_port: u16) -> Result<PathBuf, Error> {
+        let (group, ports) = (&self.layout.groups[index.group], &self.ports[index.group]);
+        let mut settings = group.replicas[index.replica].settings.clone();
+        let file_bytes = settings.get(FILE_SIZE_KEY).and_then(|bytes| bytes.parse().ok()).unwrap_or(u64::MAX);
+        settings.insert(FILE_SIZE_KEY, file_bytes.min(FILE_BYTES_MAX).to_string());
+        let name = running_name(index.group);
+        let file_name = format!("{name}-{}", index.replica);
+        let broker = deployment::Broker {
+            name: &name,
+            id: index.replica,
+            port: ports[index.replica],
+            namesrv: &self.namesrv,
+            store: &self.dir.path().join(&file_name),
+            extra_lines: &(connection_lines(group, index.replica, ports, controller_port) + &lines(&settings)),
+        };
+        write_file(&self.env, self.dir.path(), &format!("{file_name}.conf"), &broker.conf())
     }
 
     /// Writes the configuration file of a server process that hosts the brokers in `confs`, and returns the command
@@ -201,14 +203,16 @@ impl Brokers {
     fn prepare_server_command(
         &self,
         plan: &DeploymentPlan,
-        dir: &Path,
         name: &str,
         port: u16,
+        settings: &Settings,
         confs: &[PathBuf],
     ) -> Result<Command, Error> {
+        let dir = self.dir.path();
         let Some(class_path) = plan.class_path.filter(|_| plan.kind == DeploymentKind::JavaContainer) else {
-            let text = deployment::container(port, &self.namesrv, confs, None);
-            return Ok(mqcontainer_command(plan.program, &write_file(&self.env, dir, &format!("{name}.toml"), &text)?));
+            let text = deployment::container_with(port, &self.namesrv, &lines(settings), confs, None);
+            let file = write_file(&self.env, dir, &format!("{name}.toml"), &text)?;
+            return Ok(mqcontainer_command(plan.program, &file, dir));
         };
         let text = deployment::java_container(port, &self.namesrv, confs);
         let file = write_file(&self.env, dir, &format!("{name}.conf"), &text)?;
@@ -222,36 +226,38 @@ impl Brokers {
         self.servers.iter().map(|server| server.process.pid()).collect()
     }
 
-    /// Returns the addresses of a broker's replicas, by host.
+    /// Returns the addresses of a broker's replicas.
     pub(super) fn addresses(&self, broker: usize) -> impl Iterator<Item = String> {
         self.ports[broker].iter().map(|port| format!("127.0.0.1:{port}"))
     }
 
-    /// Waits until the groups are complete, and returns the host that has the master of `broker-0`.
-    pub(super) async fn host_of_first_master(&mut self) -> Result<usize, Error> {
-        if !self.is_replicated {
-            return Ok(0);
+    /// Waits until the groups are complete, and returns the master of the first.
+    pub(super) async fn first_master(&mut self) -> Result<ReplicaIndex, Error> {
+        if !self.layout.is_replicated() {
+            return Ok(ReplicaIndex { group: 0, replica: 0 });
         }
         self.wait_for_groups().await?;
-        let group = AdminClient::new(&self.namesrv).replica_group("broker-0").await;
+        let group = AdminClient::new(&self.namesrv).replica_group(&running_name(0)).await;
         let master = group.and_then(|group| group.master().cloned()).map_err(|error| start_error(error.to_string()))?;
-        let host = self.addresses(0).position(|address| address == master.address);
-        host.ok_or_else(|| start_error(format!("{master} does not belong to this run")))
+        let replica = self.addresses(0).position(|address| address == master.address);
+        let replica = replica.ok_or_else(|| start_error(format!("{master} does not belong to this run")))?;
+        Ok(ReplicaIndex { group: 0, replica })
     }
 
-    /// Kills the first server process of `host` and restarts it immediately. Returns the numbers of its brokers.
-    pub(super) fn kill_and_restart_first(&mut self, host: usize) -> Result<Range<usize>, Error> {
-        let Some(server) = self.servers.iter_mut().find(|server| server.host == host) else { return Ok(0..0) };
+    /// Kills the process of a replica and restarts it immediately. Returns the groups that have a replica in it.
+    pub(super) fn kill_and_restart(&mut self, replica: ReplicaIndex) -> Result<BTreeSet<usize>, Error> {
+        let server = self.servers.iter_mut().find(|server| server.replicas.contains(&replica));
+        let server = server.ok_or_else(|| start_error(format!("no process runs {replica:?}")))?;
         server.process.kill();
         server.process = ChildProcess::start(&mut server.command, &server.log_path).map_err(Error::Start)?;
-        Ok(server.brokers.clone())
+        Ok(server.replicas.iter().map(|index| index.group).collect())
     }
 
     /// Asks the server processes to shut down, and waits for them for up to `STOP_TIMEOUT`. Dropping `self` then ends
     /// the NameServer and any server that is still running.
     pub(super) async fn stop(mut self) {
         // Replicas that stop together would only wait for each other to take over.
-        if self.is_replicated {
+        if self.layout.is_replicated() {
             return;
         }
         self.servers.iter().for_each(|server| server.process.terminate());
@@ -277,7 +283,7 @@ impl Brokers {
     async fn wait_for_groups(&mut self) -> Result<(), Error> {
         let started_at = self.env.clock.monotonic();
         let admin = AdminClient::new(&self.namesrv);
-        while let Err(reason) = prepare_groups(&admin, self.ports.len()).await {
+        while let Err(reason) = prepare_groups(&admin, &self.layout).await {
             self.check_still_starting(started_at, &reason)?;
             tokio::time::sleep(SURVEY_INTERVAL).await;
         }
@@ -319,10 +325,16 @@ pub(super) fn start_error(reason: String) -> Error {
     Error::Start(std::io::Error::other(reason))
 }
 
-fn mqcontainer_command(program: &Path, file: &Path) -> Command {
+fn mqcontainer_command(program: &Path, file: &Path, home: &Path) -> Command {
+    let inherited = INHERITED_VARIABLES.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?)));
     let mut command = Command::new(program);
-    command.args(["run", "-c"]).arg(file).env("RUST_LOG", "warn");
+    command.args(["run", "-c"]).arg(file).env_clear().envs(inherited).env("HOME", home).env("RUST_LOG", "warn");
     command
+}
+
+/// Formats settings for a `.conf` file. If all values are numbers, the lines are also valid TOML.
+fn lines(settings: &Settings) -> String {
+    settings.iter().flat_map(|(key, value)| [*key, "=", value, "\n"]).collect()
 }
 
 fn write_file(env: &Env, dir: &Path, name: &str, text: &str) -> Result<PathBuf, Error> {

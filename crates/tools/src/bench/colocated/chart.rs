@@ -5,7 +5,7 @@ use super::brokers::DeploymentKind;
 use super::results::{BenchMetric, Report, Scenario};
 use crate::bench::chart::{BLUE, Chart, GREY, LegendEntry, LinePanel, ORANGE};
 
-/// Renders the chart. The first panels vary the number of brokers, and the last three vary the load.
+/// Renders the chart. The first panels vary the number of brokers, and the last vary the load.
 pub(super) fn svg(report: &Report) -> String {
     let kinds = report.deployment_kinds();
     let counts = report.broker_counts();
@@ -22,21 +22,34 @@ pub(super) fn svg(report: &Report) -> String {
             lines: kinds.iter().copied().map(line).collect(),
         }
     };
-    let cpu_usage = match report.replication {
-        Some(_) => panel(&counts, BenchMetric::IdleCorePercent, "idle CPU by number of brokers", "% of a core"),
-        None => panel(&counts, BenchMetric::Cores, "CPU by number of brokers", "cores"),
+    let cpu_usage = if report.is_replicated() {
+        panel(&counts, BenchMetric::IdleCorePercent, "idle CPU by number of brokers", "% of a core")
+    } else {
+        panel(&counts, BenchMetric::Cores, "CPU by number of brokers", "cores")
     };
-    let panels = vec![
-        panel(&counts, BenchMetric::CpuUsPerMessage, "CPU per message by number of brokers", "µs"),
-        panel(&counts, BenchMetric::P99Ms, "p99 by number of brokers", "ms"),
-        panel(&counts, BenchMetric::MemoryMib, "memory by number of brokers", "MiB"),
-        cpu_usage,
-        panel(&counts, BenchMetric::BrokersDown, "a crash by number of brokers", "brokers that stop"),
-        panel(&counts, BenchMetric::DowntimeSeconds, "downtime by number of brokers", "s after a crash"),
-        panel(&loads, BenchMetric::CpuUsPerMessage, "CPU per message by messages/s", "µs"),
-        panel(&loads, BenchMetric::P99Ms, "p99 by messages/s", "ms"),
-        panel(&neighbours, BenchMetric::P99Ms, "p99 beside a saturated broker", "ms"),
-    ];
+    let crash = [Scenario::ProcessKill];
+    let mut panels = if report.file.is_some() {
+        // A file has only one number of brokers, which gives no curve.
+        vec![
+            panel(&loads, BenchMetric::MemoryMib, "memory by messages/s", "MiB"),
+            panel(&crash, BenchMetric::BrokersDown, "a crash", "brokers that stop"),
+            panel(&crash, BenchMetric::DowntimeSeconds, "downtime", "s after a crash"),
+        ]
+    } else {
+        vec![
+            panel(&counts, BenchMetric::CpuUsPerMessage, "CPU per message by number of brokers", "µs"),
+            panel(&counts, BenchMetric::P99Ms, "p99 by number of brokers", "ms"),
+            panel(&counts, BenchMetric::MemoryMib, "memory by number of brokers", "MiB"),
+            cpu_usage,
+            panel(&counts, BenchMetric::BrokersDown, "a crash by number of brokers", "brokers that stop"),
+            panel(&counts, BenchMetric::DowntimeSeconds, "downtime by number of brokers", "s after a crash"),
+        ]
+    };
+    panels.push(panel(&loads, BenchMetric::CpuUsPerMessage, "CPU per message by messages/s", "µs"));
+    panels.push(panel(&loads, BenchMetric::P99Ms, "p99 by messages/s", "ms"));
+    if !neighbours.is_empty() {
+        panels.push(panel(&neighbours, BenchMetric::P99Ms, "p99 beside a saturated broker", "ms"));
+    }
     let legend_entry = |kind: &DeploymentKind| LegendEntry {
         name: kind.name().to_owned(),
         colour: match kind {
@@ -67,7 +80,7 @@ fn x_label(scenario: Scenario) -> String {
         Scenario::Saturated => "full".to_owned(),
         Scenario::IdleNeighbour => "alone".to_owned(),
         Scenario::NoisyNeighbour => "beside".to_owned(),
-        Scenario::ProcessKill => "dies".to_owned(),
+        Scenario::ProcessKill => "kill -9".to_owned(),
     }
 }
 

@@ -6,9 +6,10 @@
 use std::fmt::Write as _;
 
 use super::brokers::DeploymentKind;
+use super::layout::GroupSummary;
 use super::recommendation::{how_to_get_a_clear_answer, recommendation};
 use super::replication::Replication;
-use super::results::{BenchMetric, CAPACITY_P99_MS_MAX, CAPACITY_RATE, Comparison, Report, Scenario};
+use super::results::{BenchMetric, CAPACITY_P99_MS_MAX, CAPACITY_RATE, Comparison, FileSummary, Report, Scenario};
 use super::verdict::{Answer, curve, curve_questions, verdict};
 use crate::bench::stats::{Spread, format_number};
 
@@ -93,6 +94,8 @@ fn better_deployment(report: &Report, scenario: Scenario, metric: BenchMetric) -
     match (report.compare_deployments(scenario, metric), is_more_better) {
         (Some(Comparison::Less), false) | (Some(Comparison::More), true) => DeploymentKind::OneProcess.name(),
         (Some(Comparison::More), false) | (Some(Comparison::Less), true) => DeploymentKind::ProcessPerBroker.name(),
+        // This number follows from the deployment, so it needs no rounds.
+        (Some(_), _) if metric == BenchMetric::BrokersDown => "-",
         (Some(Comparison::NotClear | Comparison::Unknown), _) => NOT_CLEAR,
         (None, _) => "-",
     }
@@ -199,6 +202,9 @@ fn setup_section(report: &Report) -> String {
 }
 
 fn describe_brokers(report: &Report) -> Vec<String> {
+    if let Some(file) = &report.file {
+        return describe_file(report, file);
+    }
     let flush = if report.is_durable {
         "The brokers are durable: a send waits for an fsync (`SYNC_FLUSH`). All stores share one disk."
     } else {
@@ -208,8 +214,43 @@ fn describe_brokers(report: &Report) -> Vec<String> {
     [Some(brokers), report.replication.map(describe_replication)].into_iter().flatten().collect()
 }
 
+fn describe_file(report: &Report, FileSummary { name, hosts, brokers }: &FileSummary) -> Vec<String> {
+    let runs = brokers.chunk_by(|one, other| describe_group(one) == describe_group(other)).map(|groups| {
+        let names = Vec::from_iter(groups.iter().map(|group| format!("`{}`", group.name))).join(", ");
+        format!("\n  - {names}: {}", describe_group(&groups[0]))
+    });
+    let mut lines = vec![
+        format!("The loads are totals for the brokers of `{name}`:{}", String::from_iter(runs)),
+        "They ran with the file's flush settings, weights and limits, and with temporary stores on one disk. Access \
+         control, quotas, TLS, the archive and the Proxy were off."
+            .to_owned(),
+    ];
+    lines.extend((*hosts > 1).then(|| SEVERAL_HOSTS.to_owned()));
+    if let [quiet, busy, ..] = &brokers[..]
+        && !report.scenarios(|scenario| scenario == Scenario::NoisyNeighbour).is_empty()
+    {
+        lines.push(format!("The quiet broker was `{}`, and the saturated one `{}`.", quiet.name, busy.name));
+    }
+    lines
+}
+
+fn describe_group(group: &GroupSummary) -> String {
+    let replicas = match group.replication {
+        None => "a master".to_owned(),
+        Some(Replication::MasterSlave) => format!("master and slave, a group of {}", group.replicas),
+        Some(Replication::Dledger) => format!("DLedger mode, a group of {}", group.replicas),
+        Some(Replication::Controller) => format!("Controller mode, a group of {}", group.replicas),
+    };
+    let stand_ins = match group.stand_ins {
+        0 => String::new(),
+        count => format!(" ({count} added on other hosts to complete it)"),
+    };
+    format!("{replicas}{stand_ins}, `{}`", if group.is_durable { "SYNC_FLUSH" } else { "ASYNC_FLUSH" })
+}
+
 fn describe_replication(replication: Replication) -> String {
     let group = match replication {
+        Replication::MasterSlave => "a master and a slave on two hosts, and a send waits for both",
         Replication::Dledger => "three replicas in DLedger mode, and a send waits for two of them",
         Replication::Controller => "three replicas in Controller mode, and a send waits for all that are in sync",
     };

@@ -4,7 +4,7 @@
 //!
 //! 1. Each round runs both mqcontainer deployments, in alternating order. The Java rounds follow at the end.
 //! 2. `brokers.rs` starts a deployment and its NameServer on free ports, with their data in a temporary directory.
-//!    With `--replication`, each broker is a group of three replicas (`replication.rs`).
+//!    `layout.rs` describes the brokers, which come from the options or from a file (`file_layout.rs`).
 //! 3. `trial.rs` measures increasing loads, a light load alone, full load, the light load beside a saturated broker,
 //!    and a process crash. It then tries increasing broker counts for as long as they meet the rate and latency limits,
 //!    with a crash at each count. `light_load.rs` runs the light load in a process of its own.
@@ -14,20 +14,24 @@
 //!
 //! Invariants:
 //! - Two results are reported as different only if their ranges over all rounds do not overlap.
+//! - No server of a run reads the user's configuration file, or inherits settings from the environment.
 //! - No failure is omitted: an aborted trial is listed, and the failed requests of all rounds are added up.
 //! - Output files go to the directory that the user names and never overwrite existing files. The processes and
 //!   temporary directories of a run are removed when it ends, also after SIGINT, SIGTERM or SIGHUP.
 //!
-//! `results`, `verdict`, `recommendation`, `markdown` and `chart` do no I/O.
+//! `layout`, `file_layout`, `results`, `verdict`, `recommendation`, `markdown` and `chart` do no I/O.
 
 mod brokers;
 mod chart;
+mod file_layout;
+mod layout;
 mod light_load;
 mod markdown;
 mod other_programs;
 mod recommendation;
 mod replication;
 mod results;
+mod temporary_space;
 mod trial;
 mod verdict;
 
@@ -35,7 +39,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use mqcontainer_env::{ChildPriority, Env, ProcessInfo, ignores_hangup, is_on_tmpfs, raise_file_limit};
+use mqcontainer_config::Config;
+use mqcontainer_env::{ChildPriority, Env, ProcessInfo, ignores_hangup, raise_file_limit};
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -46,15 +51,15 @@ use super::run::{now_rfc3339, print};
 use crate::durations::parse_duration_or_seconds;
 use crate::progress::Progress;
 use brokers::{DeploymentKind, Ports, java_class_path};
+use layout::{Group, Layout};
 use other_programs::{CpuTicks, disturbance};
-use replication::{Replication, replica_count};
-use results::{Report, Sample};
+use replication::Replication;
+use results::{FileSummary, Report, Sample};
 use trial::TrialRunner;
 use verdict::{Answer, curve, curve_questions, verdict};
 
-/// Required free disk space, because a run that fills the disk gives no useful result. Saturated brokers write most of
-/// the data.
-const DISK_FREE_BYTES_MIN: u64 = 4 << 30;
+const DEFAULT_BROKERS: u32 = 4;
+const DEFAULT_BROKER_COUNTS: [u32; 3] = [2, 8, 32];
 /// The open files that a broker needs in a shared process, for its ports, its store and its connections. This process
 /// needs fewer for each broker.
 const OPEN_FILES_PER_BROKER: u64 = 16;
@@ -70,6 +75,9 @@ const OUTPUT_FILES: [&str; 3] = ["colocated.md", "colocated.json", "colocated.sv
 ///
 /// Recommends one process or a process each, from their memory, their CPU, the latency of a quiet broker beside a
 /// saturated one, and the cost of a crash. A result is not clear if the ranges of its rounds overlap.
+///
+/// With -c, it measures the brokers of that file, with their roles, replication, flush settings, weights and limits. It
+/// uses none of the file's stores, ports, NameServers or secrets, so it can run beside that file's container.
 ///
 /// It starts its own brokers on free local ports, with their data in a temporary directory (TMPDIR), and removes them at
 /// the end. The quiet broker's load generator gets real-time priority if `chrt` may grant it, which usually needs root.
@@ -88,19 +96,19 @@ pub struct Arguments {
     /// Body size of all messages; lower --rates and --broker-counts for large ones
     #[arg(long, default_value = "1KiB", value_parser = parse_size)]
     size: usize,
-    /// Number of brokers for the increasing loads, which are spread evenly over them
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(2..=64))]
-    brokers: u32,
+    /// Number of brokers for the increasing loads, which are spread evenly over them (default: 4)
+    #[arg(long, value_parser = clap::value_parser!(u32).range(2..=64))]
+    brokers: Option<u32>,
     /// Total messages per second for these brokers, in any order; a run at maximum throughput follows
     #[arg(long, value_name = "MESSAGES,...", value_delimiter = ',', default_value = "500,2000,8000",
           value_parser = clap::value_parser!(u32).range(1..))]
     rates: Vec<u32>,
     /// Broker counts to compare, in any order, with 100 messages per second per broker; a deployment that cannot
-    /// sustain a count skips the higher ones
-    #[arg(long, alias = "hosts", value_name = "BROKERS,...", value_delimiter = ',', default_value = "2,8,32",
+    /// sustain a count skips the higher ones (default: 2,8,32)
+    #[arg(long, alias = "hosts", value_name = "BROKERS,...", value_delimiter = ',',
           value_parser = clap::value_parser!(u32).range(1..=1000))]
     broker_counts: Vec<u32>,
-    /// Make each broker a group of three replicas, and compare three processes with a process per replica; this also
+    /// Make each broker a group of replicas, and compare a process per host with a process per replica; this also
     /// measures idle CPU, takes several times as long, and cannot be combined with --java
     #[arg(long, value_enum, value_name = "MODE", conflicts_with = "java")]
     replication: Option<Replication>,
@@ -114,6 +122,70 @@ pub struct Arguments {
     /// Run one short round with few brokers, as a smoke test that gives no verdict
     #[arg(long, conflicts_with_all = ["rounds", "duration", "rates", "broker_counts"])]
     quick: bool,
+    #[arg(skip)]
+    pub(super) file: Option<ConfigFile>,
+}
+
+/// The file of `-c`.
+#[derive(Clone, Debug)]
+pub(super) struct ConfigFile {
+    pub(super) path: PathBuf,
+    /// The configuration of each of its hosts.
+    pub(super) hosts: Vec<Config>,
+}
+
+impl Arguments {
+    /// Returns the brokers to measure, and applies the defaults that depend on other options.
+    fn resolve(&mut self) -> Result<Layout, Error> {
+        let layout = match &self.file {
+            Some(file) => self.layout_of_file(file)?,
+            None => Layout::uniform(self.brokers.unwrap_or(DEFAULT_BROKERS), self.replication, self.durable),
+        };
+        if self.quick {
+            (self.rounds, self.duration, self.rates) = (1, Duration::from_millis(300), vec![200]);
+        }
+        if self.broker_counts.is_empty() {
+            self.broker_counts = match self.file {
+                Some(_) => vec![broker_count(&layout)],
+                None if self.quick => vec![3],
+                None => DEFAULT_BROKER_COUNTS.into(),
+            };
+        }
+        self.rates.sort();
+        self.broker_counts.sort();
+        Ok(layout)
+    }
+
+    fn layout_of_file(&self, file: &ConfigFile) -> Result<Layout, Error> {
+        let options = [
+            ("--brokers", self.brokers.is_some()),
+            ("--broker-counts", !self.broker_counts.is_empty()),
+            ("--replication", self.replication.is_some()),
+            ("--durable", self.durable),
+            ("--java", self.java.is_some()),
+        ];
+        if let Some((option, _)) = options.into_iter().find(|(_, is_given)| *is_given) {
+            return Err(Error::Arguments(format!(
+                "{option} cannot be used with -c, because the file decides what is measured: omit one of them"
+            )));
+        }
+        let explain = |reason| Error::Arguments(format!("cannot measure {}: {reason}", file.path.display()));
+        file_layout::layout_of(&file.hosts).map_err(explain)
+    }
+}
+
+impl ConfigFile {
+    fn summary(&self, layout: &Layout) -> FileSummary {
+        FileSummary {
+            name: self.path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+            hosts: layout.hosts.len(),
+            brokers: layout.groups.iter().map(Group::summary).collect(),
+        }
+    }
+}
+
+fn broker_count(layout: &Layout) -> u32 {
+    u32::try_from(layout.groups.len()).unwrap_or(u32::MAX)
 }
 
 fn parse_load_duration(text: &str) -> Result<Duration, String> {
@@ -127,21 +199,16 @@ fn parse_load_duration(text: &str) -> Result<Duration, String> {
 /// Runs the measurements, prints the report and writes the output files.
 pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     let mut arguments = arguments.clone();
-    if arguments.quick {
-        let duration = Duration::from_millis(300);
-        arguments = Arguments { rounds: 1, duration, rates: vec![200], broker_counts: vec![3], ..arguments };
-    }
-    arguments.rates.sort();
-    arguments.broker_counts.sort();
+    let layout = arguments.resolve()?;
     if let Some(dir) = &arguments.output {
         prepare_output_dir(env, dir)?;
     }
-    check_temporary_dir(env, &arguments)?;
+    temporary_space::check(env, &arguments, &layout)?;
     let class_path = arguments.java.as_deref().map(|dir| java_class_path(env, dir)).transpose()?;
     let program = std::env::current_exe().map_err(Error::Start)?;
     raise_file_limit();
     let file_limit = ProcessInfo::of_this_process().ok().and_then(|process| process.open_files_max);
-    let mut failures = skip_counts_above_file_limit(&mut arguments, file_limit);
+    let mut failures = skip_counts_above_file_limit(&mut arguments, &layout, file_limit);
     failures.iter().for_each(|failure| eprintln!("{failure}"));
     let interruption = catch_interruption().map_err(Error::Start)?;
     let class_path = class_path.as_deref();
@@ -150,6 +217,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     let runner = TrialRunner {
         env,
         arguments: &arguments,
+        layout: &layout,
         program: &program,
         class_path,
         light_load_priority,
@@ -175,9 +243,10 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
         machine: Machine::read(env.disk.as_ref()),
         is_debug_build: cfg!(debug_assertions),
         command: sanitized_command(std::env::args()),
-        brokers: arguments.brokers,
-        replication: arguments.replication,
-        is_durable: arguments.durable,
+        file: arguments.file.as_ref().map(|file| file.summary(&layout)),
+        brokers: broker_count(&layout),
+        replication: layout.common_replication(),
+        is_durable: layout.groups.iter().all(Group::is_durable),
         is_quick: arguments.quick,
         rounds: arguments.rounds,
         duration_s: arguments.duration.as_secs_f64(),
@@ -215,9 +284,9 @@ fn catch_interruption() -> std::io::Result<impl Future<Output = &'static str>> {
 
 /// Removes the broker counts for which a process may not open enough files, and returns an explanation for each. Their
 /// failure would say nothing about the deployments.
-fn skip_counts_above_file_limit(arguments: &mut Arguments, file_limit: Option<u64>) -> Vec<String> {
+fn skip_counts_above_file_limit(arguments: &mut Arguments, layout: &Layout, file_limit: Option<u64>) -> Vec<String> {
     let Some(limit) = file_limit else { return Vec::new() };
-    let per_broker = if arguments.replication.is_some() { OPEN_FILES_PER_REPLICA } else { OPEN_FILES_PER_BROKER };
+    let per_broker = if layout.is_replicated() { OPEN_FILES_PER_REPLICA } else { OPEN_FILES_PER_BROKER };
     let needed = |count: u32| OPEN_FILES_PER_PROCESS + per_broker * u64::from(count);
     let explain = |count| {
         format!(
@@ -275,27 +344,6 @@ fn prepare_output_dir(env: &Env, dir: &Path) -> Result<(), Error> {
         ))),
         None => env.disk.create_dir(dir).map_err(|source| Error::Write { path: dir.display().to_string(), source }),
     }
-}
-
-fn check_temporary_dir(env: &Env, arguments: &Arguments) -> Result<(), Error> {
-    let dir = std::env::temp_dir();
-    let unusable =
-        |error| Error::Arguments(format!("cannot use {}: {error}; set TMPDIR to another directory", dir.display()));
-    if arguments.durable && is_on_tmpfs(&dir).map_err(unusable)? {
-        return Err(Error::Arguments(format!(
-            "--durable cannot be measured in {}, because an fsync does nothing on tmpfs: set TMPDIR to a directory on a disk",
-            dir.display()
-        )));
-    }
-    let free = env.disk.space(&dir).map_err(unusable)?.available;
-    // Saturated brokers write more with larger messages, until the disk limits them.
-    let size_factor = (arguments.size as u64 / 1024).clamp(1, 4) * u64::from(replica_count(arguments.replication));
-    let required = size_factor * if arguments.quick { DISK_FREE_BYTES_MIN / 8 } else { DISK_FREE_BYTES_MIN };
-    if free < required {
-        let (dir, mib) = (dir.display(), required >> 20);
-        return Err(Error::Arguments(format!("{dir} has less than {mib} MiB free: set TMPDIR to another directory")));
-    }
-    Ok(())
 }
 
 /// The content of colocated.json.

@@ -60,7 +60,12 @@ fn crash_cost(report: &Report) -> Option<String> {
     let (shared, shared_seconds) = outage(DeploymentKind::OneProcess)?;
     let (separate, separate_seconds) = outage(DeploymentKind::ProcessPerBroker)?;
     let brokers = report.brokers;
-    Some(if report.replication.is_some() {
+    Some(if brokers == 1 {
+        format!(
+            "A crash of a shared process stops all replicas in it instead of one, and the broker accepts sends again \
+             after {shared_seconds} s instead of {separate_seconds} s."
+        )
+    } else if report.is_replicated() {
         format!(
             "A crash of a shared process stops replicas of {shared:.0} of {brokers} brokers instead of {separate:.0}, \
              and all accept sends again after {shared_seconds} s instead of {separate_seconds} s."
@@ -127,6 +132,12 @@ mod tests {
              75% of the memory (10.0 MiB instead of 40.0), and the effect on CPU is not clear. A crash of the shared \
              process stops 4 of 4 brokers for 0.30 s, instead of 1 for 0.20 s."
         );
+    }
+
+    #[test]
+    fn the_crash_of_a_single_group_is_described_by_its_replicas() {
+        let report = Report { brokers: 1, ..report(samples((LOW, HIGH), (LOW, HIGH), (LOW, LOW))) };
+        assert!(recommendation(&report).ends_with("the broker accepts sends again after 0.30 s instead of 0.20 s."));
     }
 
     #[test]

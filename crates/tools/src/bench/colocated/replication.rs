@@ -1,5 +1,4 @@
-//! Replicated deployments, in which each broker is a group with one replica on each of three hosts. All hosts are this
-//! machine.
+//! The kinds of replication: the keys that connect the replicas of a group, and when the group is ready for a load.
 
 use std::path::Path;
 
@@ -8,37 +7,54 @@ use mqcontainer_admin::AdminClient;
 use mqcontainer_admin::placement::{Group, spread};
 use serde::Serialize;
 
-const HOSTS: u32 = 3;
+use super::layout::{self, Layout, Settings, running_name};
 
-/// What elects the master of a group. The serialized names appear in the JSON output.
+/// What chooses the master of a group. The serialized names appear in the JSON output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Replication {
-    /// A send waits for a majority of the replicas.
+    /// Two hosts, each with half of the masters and the slaves of the others; a send waits for the slave.
+    MasterSlave,
+    /// Three hosts; a send waits for a majority of the replicas.
     Dledger,
-    /// A send waits for all replicas that are in sync.
+    /// Three hosts; a send waits for all replicas that are in sync.
     Controller,
 }
 
-/// Returns the number of replicas of each broker, which is also the number of hosts.
-pub(super) fn replica_count(replication: Option<Replication>) -> u32 {
-    if replication.is_some() { HOSTS } else { 1 }
+impl Replication {
+    /// Returns the number of replicas that `--replication` gives each broker, which is also the number of hosts.
+    pub(super) fn default_group_size(self) -> u32 {
+        if self == Replication::MasterSlave { 2 } else { 3 }
+    }
+
+    /// Returns the settings that `--replication` gives the replica with this index.
+    pub(super) fn default_settings(self, replica: u32) -> Settings {
+        let size = self.default_group_size().to_string();
+        let role = if replica == 0 { "SYNC_MASTER" } else { "SLAVE" }.to_owned();
+        match self {
+            Replication::MasterSlave => {
+                [("brokerRole", role), ("totalReplicas", size.clone()), ("inSyncReplicas", size)].into()
+            }
+            Replication::Dledger => Settings::new(),
+            Replication::Controller => [("allAckInSyncStateSet", "true".to_owned()), ("totalReplicas", size)].into(),
+        }
+    }
 }
 
-impl Replication {
-    /// Returns the `.conf` lines of the replica on `host`. `ports` are the client ports of its group, by host.
-    pub(super) fn conf_lines(self, host: usize, ports: &[u16], controller_port: u16) -> String {
-        match self {
-            Replication::Dledger => {
-                // A member has no HA port, so that port is free for Raft.
-                let peers = ports.iter().enumerate().map(|(host, port)| format!("n{host}-127.0.0.1:{}", port + 1));
-                let peers = Vec::from_iter(peers).join(";");
-                format!("enableDLegerCommitLog=true\ndLegerPeers={peers}\ndLegerSelfId=n{host}\n")
-            }
-            Replication::Controller => format!(
-                "enableControllerMode=true\ncontrollerAddr=127.0.0.1:{controller_port}\nallAckInSyncStateSet=true\n\
-                 totalReplicas={HOSTS}\n"
-            ),
+/// Returns the `.conf` lines with which a replica finds its group. `ports` are the client ports of the group's replicas.
+pub(super) fn connection_lines(group: &layout::Group, replica: usize, ports: &[u16], controller_port: u16) -> String {
+    match group.replication {
+        // A slave asks the NameServer for its master.
+        None | Some(Replication::MasterSlave) => String::new(),
+        Some(Replication::Dledger) => {
+            // A member has no HA port, so that port is free for Raft.
+            let peers =
+                group.replicas.iter().zip(ports).map(|(peer, port)| format!("n{}-127.0.0.1:{}", peer.member, port + 1));
+            let (peers, member) = (Vec::from_iter(peers).join(";"), group.replicas[replica].member);
+            format!("enableDLegerCommitLog=true\ndLegerPeers={peers}\ndLegerSelfId=n{member}\n")
+        }
+        Some(Replication::Controller) => {
+            format!("enableControllerMode=true\ncontrollerAddr=127.0.0.1:{controller_port}\n")
         }
     }
 }
@@ -52,11 +68,13 @@ pub(super) fn controller_table(port: u16, dir: &Path) -> String {
 
 /// Checks that all replicas are in sync and that the masters are spread evenly, and moves masters if they are not.
 /// Returns the reason if the groups are not ready yet.
-pub(super) async fn prepare_groups(admin: &AdminClient, group_count: usize) -> Result<(), String> {
+pub(super) async fn prepare_groups(admin: &AdminClient, layout: &Layout) -> Result<(), String> {
     let groups = admin.survey(|_| true).await.map_err(|error| error.to_string())?;
-    let complete = groups.iter().filter(|group| is_complete(group)).count();
-    if complete < group_count {
-        return Err(format!("only {complete} of {group_count} groups have a master and {HOSTS} replicas in sync"));
+    for (index, planned) in layout.groups.iter().enumerate() {
+        let voters = planned.replicas.iter().filter(|replica| !replica.is_learner).count();
+        if !groups.iter().any(|group| group.name == running_name(index) && is_complete(group, voters)) {
+            return Err(format!("{} does not have a master and {voters} replicas in sync", planned.name));
+        }
     }
     let moves = spread::plan(&groups);
     if moves.is_empty() {
@@ -66,7 +84,7 @@ pub(super) async fn prepare_groups(admin: &AdminClient, group_count: usize) -> R
     Err(failure.unwrap_or_else(|| "the masters are not spread evenly".to_owned()))
 }
 
-fn is_complete(group: &Group) -> bool {
+fn is_complete(group: &Group, voters: usize) -> bool {
     let fit_replicas = group.replicas.iter().filter(|replica| group.may_lead(replica).is_ok());
-    group.master().is_some() && fit_replicas.count() == HOSTS as usize
+    group.master().is_some() && fit_replicas.count() >= voters
 }

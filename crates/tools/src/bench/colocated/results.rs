@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::brokers::DeploymentKind;
+use super::layout::GroupSummary;
 use super::replication::Replication;
 use crate::bench::machine::Machine;
 use crate::bench::stats::Spread;
@@ -54,6 +55,7 @@ impl Scenario {
             Scenario::IdleNeighbour => "a quiet broker alone".to_owned(),
             Scenario::NoisyNeighbour => "a quiet broker beside a saturated one".to_owned(),
             Scenario::ProcessKill => "a crash".to_owned(),
+            Scenario::BrokerCount(1) => "1 broker".to_owned(),
             Scenario::BrokerCount(brokers) => format!("{brokers} brokers"),
         }
     }
@@ -107,9 +109,13 @@ pub(super) struct Report {
     pub(super) machine: Machine,
     pub(super) is_debug_build: bool,
     pub(super) command: String,
+    /// The configuration file whose brokers were measured.
+    pub(super) file: Option<FileSummary>,
+    /// The number of broker names.
     pub(super) brokers: u32,
+    /// The replication, if all brokers have the same.
     pub(super) replication: Option<Replication>,
-    /// Whether the brokers used `SYNC_FLUSH`.
+    /// Whether all brokers used `SYNC_FLUSH`.
     pub(super) is_durable: bool,
     /// Whether the run was the smoke test of `--quick`.
     pub(super) is_quick: bool,
@@ -123,6 +129,15 @@ pub(super) struct Report {
     /// The trials during which other programs used the machine.
     pub(super) disturbances: Vec<String>,
     pub(super) samples: Vec<Sample>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct FileSummary {
+    /// The name without its directory, which may be private.
+    pub(super) name: String,
+    pub(super) hosts: usize,
+    /// The first is the quiet broker, and the second its saturated neighbor.
+    pub(super) brokers: Vec<GroupSummary>,
 }
 
 /// How one result compares with another.
@@ -152,6 +167,11 @@ impl Comparison {
 }
 
 impl Report {
+    pub(super) fn is_replicated(&self) -> bool {
+        let mut groups = self.file.iter().flat_map(|file| &file.brokers);
+        self.replication.is_some() || groups.any(|group| group.replication.is_some())
+    }
+
     /// Returns the deployments that have samples.
     pub(super) fn deployment_kinds(&self) -> Vec<DeploymentKind> {
         DeploymentKind::ALL.into_iter().filter(|kind| self.samples.iter().any(|sample| sample.kind == *kind)).collect()
@@ -263,6 +283,7 @@ pub(super) mod tests {
             machine: Machine { cpu: "c".into(), cores: 2, kernel: "k".into() },
             is_debug_build: false,
             command: "mqcontainer bench colocated".into(),
+            file: None,
             brokers: 4,
             replication: None,
             is_durable: false,

@@ -15,6 +15,7 @@ use mqcontainer_protocol::ids::{Millis, QueueId};
 
 use super::Arguments;
 use super::brokers::{Brokers, DeploymentKind, DeploymentPlan, Ports, call_once, start_error};
+use super::layout::{Layout, running_name};
 use super::light_load::{LightLoad, LoadResult};
 use super::results::{BenchMetric, CAPACITY_RATE, Sample, Scenario};
 use crate::bench::Error;
@@ -48,6 +49,8 @@ const JAVA_CRASHES_MAX: u32 = 3;
 pub(super) struct TrialRunner<'a> {
     pub(super) env: &'a Env,
     pub(super) arguments: &'a Arguments,
+    /// The brokers of the increasing loads.
+    pub(super) layout: &'a Layout,
     /// Path of the mqcontainer executable.
     pub(super) program: &'a Path,
     /// The Java class path, if the Java container is measured too.
@@ -78,8 +81,9 @@ impl TrialRunner<'_> {
     /// Returns the number of samples of a run in which no scenario fails.
     pub(super) fn planned_samples(&self) -> u64 {
         let Arguments { rounds, rates, broker_counts, .. } = self.arguments;
-        let load_scenarios =
-            (rates.len() + [Scenario::IdleNeighbour, Scenario::Saturated, Scenario::NoisyNeighbour].len()) as u64;
+        let neighbour_scenarios = if self.layout.has_neighbours() { 2 } else { 0 };
+        // Full load follows the fixed rates.
+        let load_scenarios = rates.len() as u64 + 1 + neighbour_scenarios;
         // In each round, both mqcontainer deployments run the load scenarios, one crash and the broker counts.
         let mqcontainer_samples = 2 * u64::from(*rounds) * (load_scenarios + 1 + broker_counts.len() as u64);
         mqcontainer_samples
@@ -113,7 +117,7 @@ impl TrialRunner<'_> {
         samples: &mut Vec<Sample>,
     ) -> Result<(), Error> {
         let mut record = |scenario, metrics| self.record(samples, Sample { kind, round, scenario, metrics });
-        let mut brokers = self.start(kind, self.arguments.brokers).await?;
+        let mut brokers = self.start(kind, self.layout).await?;
         self.measure_loads(&brokers, &mut record).await?;
         record(Scenario::ProcessKill, self.measure_crash_recovery(&mut brokers).await?);
         brokers.stop().await;
@@ -138,9 +142,12 @@ impl TrialRunner<'_> {
 
     async fn measure_broker_count(&self, kind: DeploymentKind, broker_count: u32) -> Result<MetricValues, Error> {
         let load = Load { rate: Some(broker_count * CAPACITY_RATE), connections: 1, ..self.full_load() };
-        let mut brokers = self.start(kind, broker_count).await?;
+        let Arguments { replication, durable, ref file, .. } = *self.arguments;
+        // The only count of a file is that of its own brokers.
+        let layout = if file.is_some() { self.layout } else { &Layout::uniform(broker_count, replication, durable) };
+        let mut brokers = self.start(kind, layout).await?;
         let mut metrics = MetricValues::new();
-        if self.arguments.replication.is_some() {
+        if layout.is_replicated() {
             metrics.insert(BenchMetric::IdleCorePercent, self.measure_idle_cpu(&brokers).await?);
         }
         metrics.extend(metrics_from_report(&self.run_send_load(&brokers, load).await?));
@@ -165,7 +172,7 @@ impl TrialRunner<'_> {
     /// restarted JVM is no longer warm.
     pub(super) async fn run_java_rounds(&self, samples: &mut Vec<Sample>) -> Result<(), Error> {
         let kind = DeploymentKind::JavaContainer;
-        let mut brokers = self.start(kind, self.arguments.brokers).await?;
+        let mut brokers = self.start(kind, self.layout).await?;
         // A smoke test does not need to wait for the JIT compiler.
         if !self.arguments.quick {
             self.run_send_load(&brokers, Load { warmup: Warmup::Steady, ..self.full_load() }).await?;
@@ -183,19 +190,9 @@ impl TrialRunner<'_> {
         Ok(())
     }
 
-    async fn start(&self, kind: DeploymentKind, broker_count: u32) -> Result<Brokers, Error> {
+    async fn start(&self, kind: DeploymentKind, layout: &Layout) -> Result<Brokers, Error> {
         let TrialRunner { program, class_path, ref ports, .. } = *self;
-        let Arguments { replication, durable: is_durable, .. } = *self.arguments;
-        let plan = DeploymentPlan {
-            kind,
-            brokers: broker_count as usize,
-            replication,
-            is_durable,
-            program,
-            class_path,
-            ports,
-        };
-        Brokers::start(self.env, &plan).await
+        Brokers::start(self.env, &DeploymentPlan { kind, layout, program, class_path, ports }).await
     }
 
     /// Measures, in this order: increasing loads on all brokers, a light load on the first broker alone, full load, and
@@ -210,19 +207,26 @@ impl TrialRunner<'_> {
             let load = Load { rate: Some(*rate), ..self.full_load() };
             record(Scenario::Rate(*rate), metrics_from_report(&self.run_send_load(brokers, load).await?));
         }
+        let (quiet_broker, busy_broker) = (running_name(0), running_name(1));
         let light_load = LightLoad {
             program: self.program,
             priority: self.light_load_priority,
             topic: TOPIC,
-            broker: "broker-0",
+            broker: &quiet_broker,
             body_bytes: self.arguments.size,
             warmup: self.normal_or_quick(WARMUP),
             duration: self.arguments.duration,
         };
-        record(Scenario::IdleNeighbour, metrics_from_report(&light_load.run(self.env, brokers).await?));
+        let has_neighbours = self.layout.has_neighbours();
+        if has_neighbours {
+            record(Scenario::IdleNeighbour, metrics_from_report(&light_load.run(self.env, brokers).await?));
+        }
         record(Scenario::Saturated, metrics_from_report(&self.run_send_load(brokers, self.full_load()).await?));
+        if !has_neighbours {
+            return Ok(());
+        }
         let heavy_load = Load {
-            broker: Some("broker-1"),
+            broker: Some(&busy_broker),
             connections: 16,
             inflight: 64,
             duration: light_load.duration + self.normal_or_quick(NEIGHBOUR_OVERRUN),
@@ -287,15 +291,16 @@ impl TrialRunner<'_> {
     /// Kills the process with the first broker's master and restarts it, as a supervisor would. Measures the time until
     /// all brokers of that process accept messages again, at any of their replicas.
     async fn measure_crash_recovery(&self, brokers: &mut Brokers) -> Result<MetricValues, Error> {
-        let host = brokers.host_of_first_master().await?;
+        let master = brokers.first_master().await?;
         let started_at = self.env.clock.monotonic();
-        let crashed = brokers.kill_and_restart_first(host)?;
+        let crashed = brokers.kill_and_restart(master)?;
         let crashed_count = crashed.len();
         for number in crashed {
             let replicas = brokers.addresses(number).map(|address| Box::pin(self.wait_until_writable(number, address)));
             if tokio::time::timeout(RECOVERY_TIMEOUT, select_all(replicas)).await.is_err() {
                 return Err(start_error(format!(
-                    "broker-{number} still accepts no messages {RECOVERY_TIMEOUT:?} after its process was killed"
+                    "{} still accepts no messages {RECOVERY_TIMEOUT:?} after its process was killed",
+                    brokers.layout.groups[number].name
                 )));
             }
         }
@@ -305,7 +310,7 @@ impl TrialRunner<'_> {
     }
 
     async fn wait_until_writable(&self, broker: usize, address: String) {
-        let broker = format!("broker-{broker}").into();
+        let broker = running_name(broker).into();
         let target = TargetQueue { topic: TOPIC.into(), broker, address: address.into(), queue: QueueId(0) };
         while !self.accepts_sends(&target).await {
             tokio::time::sleep(RETRY_DELAY).await;
@@ -371,7 +376,8 @@ mod tests {
             rounds: 1,
             duration: Duration::from_millis(1),
             size: 1024,
-            brokers: 2,
+            brokers: None,
+            file: None,
             rates: Vec::new(),
             broker_counts: vec![1, 2],
             replication: None,
@@ -391,6 +397,7 @@ mod tests {
         let runner = TrialRunner {
             env: &env,
             arguments: &arguments,
+            layout: &Layout::default(),
             program,
             class_path: None,
             light_load_priority: ChildPriority::Inherited,

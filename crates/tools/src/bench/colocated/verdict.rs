@@ -36,7 +36,7 @@ impl Question {
 
 /// Returns what the curve compares at each broker count.
 pub(super) fn curve_questions(report: &Report) -> impl Iterator<Item = Question> {
-    let idle = report.replication.map(|_| Question::IdleCpu);
+    let idle = report.is_replicated().then_some(Question::IdleCpu);
     [Question::Cpu, Question::P99, Question::Memory, Question::Downtime].into_iter().chain(idle)
 }
 
@@ -90,8 +90,8 @@ impl Answer {
     }
 }
 
-/// Answers the questions about the brokers of `--brokers`. Memory and CPU are compared at the highest fixed rate, where
-/// both deployments do the same work, and where the CPU time is most precise.
+/// Answers the questions about the brokers of `--brokers` or `-c`. Memory and CPU are compared at the highest fixed rate,
+/// where both deployments do the same work, and where the CPU time is most precise.
 pub(super) fn verdict(report: &Report) -> [Answer; 4] {
     let rates = report.scenarios(|scenario| matches!(scenario, Scenario::Rate(_)));
     let load = rates.last().copied().unwrap_or(Scenario::Saturated);
