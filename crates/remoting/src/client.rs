@@ -307,7 +307,8 @@ impl Client {
         let now = self.shared.clock.monotonic();
         if now < backoff.not_before {
             let wait = backoff.not_before - now;
-            return Err(connect_error(address, format!("{}; next attempt in {wait:?}", backoff.last_error)));
+            let millis = wait.as_micros().div_ceil(1_000);
+            return Err(connect_error(address, format!("{}; next attempt in {millis} ms", backoff.last_error)));
         }
         let opened = match tokio::time::timeout(
             CONNECT_TIMEOUT,
