@@ -13,6 +13,7 @@
 //! The requests add a broker (902), remove one (903), and update (25) or read (26) the configuration. `reload/` makes the
 //! running container match its file. `process/` runs a container as a program, and `api.rs` embeds one in another
 //! program. `controller.rs` hosts the embedded Controller. `masters/` moves masters to other containers.
+//! `sharing/` measures what each broker uses of the process.
 //!
 //! Startup runs in this order. If a step fails, the earlier steps are undone.
 //!
@@ -56,6 +57,7 @@ mod process;
 mod reload;
 pub(crate) mod secured_stores;
 mod shared;
+mod sharing;
 mod supervisor;
 #[cfg(test)]
 mod tests;
@@ -258,6 +260,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         disk_shares: DiskShares::expecting(config.brokers.iter().map(|it| it.store.commit_log.clone())),
         bind: config.container.bind,
         process_status: Arc::clone(&process_status),
+        sharing: sharing::Sharing::new(env, &transport, &config.container, host_env.cores),
         placement_changed: tokio::sync::Notify::new(),
         lifecycle_tasks: env.tasks.child(),
     });
@@ -275,6 +278,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     process_status.set_tls_files(tls.files().into_iter().chain(proxy_tls_files).collect());
 
     supervisor.start_all();
+    shared.sharing.start(&supervisor);
     peer_names::start(&shared, &supervisor, &config);
     admin_service.enable_reloads(controller.as_ref().map(|(controller, _)| controller), proxy.as_ref());
     // Serve HTTP only now: with an empty broker table, `/readyz` would report that all brokers are ready.
@@ -285,6 +289,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         registrar: registrar.clone(),
         port_table: port_table.clone(),
         process_status: Arc::clone(&shared.process_status),
+        sharing: Arc::clone(&shared.sharing),
         dledger_transport: shared.dledger_transport.clone(),
         access: access.clone(),
         env: env.clone(),

@@ -54,6 +54,8 @@ pub(crate) struct Shared {
     pub(crate) bind: IpAddr,
     /// Describes the process to admin tools.
     pub(crate) process_status: Arc<ProcessStatusSource>,
+    /// What the brokers use of the threads and the memory.
+    pub(crate) sharing: Arc<super::sharing::Sharing>,
     /// Wakes the task that tells the brokers whether they should lead (`masters`).
     pub(crate) placement_changed: tokio::sync::Notify,
     /// The lifecycle tasks of all brokers, so that the container can wait for them to end.

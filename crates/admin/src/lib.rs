@@ -111,6 +111,10 @@ pub use {
         HostState, HostedReplica, NamedReplica, Subject, describe_capacity, describe_drift, describe_lack,
         describe_missed_hosts, describe_store_findings,
     },
+    health::{
+        BROKER_ADDRESSES_FIELD, BrokerSharing, ContainerSharing, Exhaustion, Resource, SHARING_FIELD, SharedResources,
+        SharingReport, Usage,
+    },
     inventory::Inventory,
     java_4::Java5Feature,
     key_moves::KeyMove,

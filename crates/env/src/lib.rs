@@ -76,6 +76,8 @@ pub use memory_guard::{MemoryGuard, MemoryShortage};
 pub use objects::{ObjectDirectory, ObjectEntry, ObjectPage, ObjectStore};
 pub use output::Output;
 pub use pool::{Device, IoPool, Job, JobLength, PoolError, PoolFull, PoolShare, RejectedJob};
+#[doc(hidden)]
+pub use pool::{IoTotals, IoUsage};
 pub use private_files::other_owner_if_root;
 pub use private_files::{create_private_dir, create_private_file, is_shared_dir};
 pub use program::{Program, Trial, TrialResult};

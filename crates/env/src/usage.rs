@@ -23,6 +23,13 @@ impl ProcessUsage {
         ProcessUsage::read("/proc/self/stat")
     }
 
+    /// Returns the CPU time of this process. Unlike `cpu`, it is exact and needs no `/proc`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cpu_of_this_process() -> Duration {
+        Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime)).unwrap_or_default()
+    }
+
     /// Returns the current usage of another process.
     ///
     /// # Errors

@@ -196,7 +196,13 @@ families! {
     BROKER_START_SECONDS = "mqcontainer_broker_start_seconds" Gauge Broker []
         "Duration of the broker's last start, including store recovery.";
     BROKER_CPU = "mqcontainer_broker_cpu_seconds_total" Counter Broker []
-        "Estimated CPU time of the broker's tasks, without its jobs on the I/O and compute pools.";
+        "CPU time of the broker's tasks and of its jobs on the I/O pool.";
+    BROKER_POOL_BUSY = "mqcontainer_broker_io_pool_busy_seconds_total" Counter Broker []
+        "Time for which the broker's jobs have occupied threads of the I/O pool.";
+    BROKER_POOL_WAIT = "mqcontainer_broker_io_pool_wait_seconds_total" Counter Broker []
+        "Time for which the broker's jobs have waited for a thread of the I/O pool.";
+    BROKER_POOL_JOBS = "mqcontainer_broker_io_pool_jobs_total" Counter Broker []
+        "Jobs of the broker that the I/O pool has started.";
     TRANSACTIONS_GIVEN_UP = "mqcontainer_transactions_given_up_total" Counter Broker ["topic"]
         "Transactions discarded because no producer resolved them within transactionCheckMax check-backs.";
     MAILBOX_DEPTH = "mqcontainer_mailbox_depth" Gauge Broker []
@@ -383,10 +389,26 @@ families! {
         "1 if changed certificate, key or trust files cannot be used, so that the previous ones are still in use.";
     REQUEST_BYTES = "mqcontainer_request_bytes" Gauge Process []
         "Bytes of the requests in flight on all ports.";
+    REQUEST_BYTES_LIMIT = "mqcontainer_request_bytes_limit" Gauge Process []
+        "limits.inbound_bytes: the memory for requests that all brokers share.";
     PARTIAL_FRAME_BYTES = "mqcontainer_partial_frame_bytes" Gauge Process []
         "Bytes of frames that have not arrived completely.";
     OUTBOUND_BYTES = "mqcontainer_outbound_bytes" Gauge Process []
         "Bytes buffered for peers that read slowly.";
+    WORKER_THREADS = "mqcontainer_worker_threads" Gauge Process []
+        "Worker threads that all brokers share. Saturated brokers move to a second set of this size.";
+    WORKER_BUSY = "mqcontainer_worker_busy_seconds_total" Counter Process []
+        "Time for which the worker threads of both sets have run tasks, or waited for a core to run them.";
+    CPU_CORES = "mqcontainer_cpu_cores" Gauge Process []
+        "Cores that the process could use at its start, within its cgroup's quota.";
+    OTHER_CPU = "mqcontainer_other_cpu_seconds_total" Counter Process []
+        "CPU time that belongs to no running broker: the Proxy, NameServer, Controller, Raft transport, polling of \
+         sockets, store recovery, and the threads for large tables and archives.";
+    RESOURCE_EXHAUSTED = "mqcontainer_resource_exhausted" Gauge Process ["resource", "largest_user"]
+        "1 if worker_threads, io_pool or request_memory has been exhausted for 30 seconds. largest_user is then the \
+         name of a broker, or empty if most of the resource belongs to no broker.";
+    POOL_BUSY = "mqcontainer_io_pool_busy_seconds_total" Counter Process []
+        "Time for which jobs have occupied threads of the I/O pool.";
     POOL_THREADS = "mqcontainer_io_pool_threads" Gauge Process []
         "Threads of the shared pool for disk work that may block.";
     POOL_RUNNING = "mqcontainer_io_pool_running" Gauge Process []

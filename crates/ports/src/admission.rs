@@ -156,6 +156,7 @@ pub struct Admission {
     /// The bytes of the send lane that are reserved for large requests which are still being received.
     reserved_bytes: Arc<AtomicUsize>,
     large_requests: LargeRequestQueue,
+    refused_for_memory: AtomicUsize,
     latencies: Latencies,
     observer: Option<LatencyObserver>,
     clock: Arc<dyn Clock>,
@@ -190,6 +191,7 @@ impl Admission {
             is_configurable: limits.is_configurable,
             reserved_bytes: Arc::default(),
             large_requests: LargeRequestQueue::new(limits.stall_timeout),
+            refused_for_memory: AtomicUsize::new(0),
             latencies: Latencies::default(),
             observer,
             clock,
@@ -212,6 +214,12 @@ impl Admission {
     #[must_use]
     pub fn refused(&self, lane: Lane) -> usize {
         self.lanes[lane as usize].refused.load(Ordering::Relaxed)
+    }
+
+    /// Returns how many of the rejections were for lack of the memory that all servers of the process share.
+    #[must_use]
+    pub fn refused_for_memory(&self) -> usize {
+        self.refused_for_memory.load(Ordering::Relaxed)
     }
 
     /// Returns the request latency histograms.
@@ -251,6 +259,7 @@ impl Admission {
                 "the {server} holds {lane_bytes} bytes of {label} requests in flight, limit {bytes_max} ({bytes_key})"
             )
         } else if requests > 0 && exceeds_memory_share(incoming, memory) {
+            self.refused_for_memory.fetch_add(1, Ordering::Relaxed);
             format!(
                 "the {server} holds {memory} bytes of {label} requests in flight, and its share of the container's \
                  limits.inbound_bytes is {memory_share} now; this connection has {connection_requests} requests in \

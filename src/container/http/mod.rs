@@ -18,4 +18,5 @@ pub(super) mod metrics_ports;
 mod reference;
 pub(super) mod routes;
 pub(super) mod scrape;
+mod sharing_metrics;
 mod ui;

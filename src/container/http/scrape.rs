@@ -27,13 +27,14 @@ use mqcontainer_ports::{Admission, LATENCY_BOUNDS_MICROS, Lane, PortTable};
 use mqcontainer_raft::Role;
 use mqcontainer_remoting::{CloseReason, Counters};
 
-use super::broker_metrics;
 use super::cluster_state::ClusterState;
+use super::{broker_metrics, sharing_metrics};
 use crate::cluster::dledger_transport::DledgerTransport;
 use crate::cluster::registration::Registrar;
 use crate::container::ContainerTls;
 use crate::container::controller::{self, Controller};
 use crate::container::process::status::ProcessStatusSource;
+use crate::container::sharing::{Sample, Sharing};
 use crate::container::supervisor::Supervisor;
 use crate::container::supervisor::status::{BrokerStatus, Serving, State, raft_role_name};
 
@@ -76,6 +77,7 @@ pub(crate) struct Scraper {
     pub(crate) port_table: PortTable,
     pub(crate) dledger_transport: DledgerTransport,
     pub(crate) process_status: Arc<ProcessStatusSource>,
+    pub(crate) sharing: Arc<Sharing>,
     pub(crate) access: Access,
     pub(crate) env: Env,
     pub(crate) config: Arc<Config>,
@@ -90,7 +92,10 @@ impl Scraper {
         let snapshots = collect_snapshots(self.supervisor.brokers(), &self.env).await;
         let aggregated_series: usize =
             snapshots.iter().filter_map(|(_, snapshot)| snapshot.as_ref()).map(|it| it.aggregated_series_count).sum();
-        let mut sources = self.broker_sources(snapshots, detail);
+        // A new sample makes the brokers' CPU time agree with that of the process.
+        let sample = self.sharing.measure(&self.supervisor);
+        let mut sources = self.broker_sources(snapshots, &sample, detail);
+        sources.push(sharing_metrics::process_source(sample, self.sharing.report()));
         sources.extend(self.controller.as_ref().map(Controller::metrics_source));
         sources.extend(self.proxy.as_ref().map(mqcontainer_proxy::ProxyMetrics::access_metrics_callback));
         sources.push(self.non_broker_port_metrics());
@@ -117,12 +122,14 @@ impl Scraper {
         let mut brokers = self.supervisor.brokers();
         brokers.retain(|broker| addresses.get(&broker.identity) == Some(address));
         let snapshots = collect_snapshots(brokers, &self.env).await;
-        ScrapeResponse::new(format, &ProcessMetrics::default(), self.broker_sources(snapshots, detail))
+        let sources = self.broker_sources(snapshots, &self.sharing.latest_sample(), detail);
+        ScrapeResponse::new(format, &ProcessMetrics::default(), sources)
     }
 
     fn broker_sources(
         &self,
         snapshots: Vec<(BrokerStatus, Option<Arc<Snapshot>>)>,
+        sample: &Sample,
         detail: Detail,
     ) -> Vec<MetricsSource> {
         let now = self.env.clock.monotonic();
@@ -141,6 +148,7 @@ impl Scraper {
             let accepts_messages =
                 accepts_messages.map(|accepts| accepts && !self.registrar.is_drained(&broker.identity));
             let guard = self.access.broker_guard(&broker.identity);
+            let usage = sample.brokers.get(&broker.identity).cloned().unwrap_or_default();
             sources.push(Box::new(move |out| {
                 add_broker_state_metrics(out, &owner, &broker, is_up);
                 guard.iter().for_each(|guard| guard.add_metrics(out, &owner));
@@ -149,6 +157,7 @@ impl Scraper {
                 }
                 if let State::Serving(serving) = &broker.state {
                     add_running_broker_metrics(out, &owner, serving);
+                    sharing_metrics::add_broker(out, &owner, &usage);
                     add_admission_metrics(out, &owner, &serving.admission, snapshot.as_deref());
                     add_latencies(out, &owner, &serving.admission, detail);
                 }
@@ -225,7 +234,6 @@ impl Scraper {
             (&series::REQUEST_BYTES, transport.request_bytes() as u64),
             (&series::PARTIAL_FRAME_BYTES, transport.partial_bytes() as u64),
             (&series::OUTBOUND_BYTES, transport.outbound_bytes() as u64),
-            (&series::POOL_THREADS, self.config.container.limits.io_threads as u64),
             (&series::POOL_RUNNING, pool.running_jobs() as u64),
             (&series::POOL_WAITING, pool.waiting_jobs() as u64),
             (&series::DNS_FAILING_NAMES, dns.failing_names as u64),
@@ -347,7 +355,6 @@ fn add_raft_status(out: &mut Exposition, owner: &OwnerLabels, member: &str, raft
 fn add_running_broker_metrics(out: &mut Exposition, owner: &OwnerLabels, serving: &Serving) {
     let startup_duration = serving.took;
     out.add(&series::BROKER_START_SECONDS, Some(owner), &[], startup_duration.as_secs_f64());
-    out.add_fractional_counter(&series::BROKER_CPU, Some(owner), serving.handle.cpu_usage.total().as_secs_f64());
     out.add(&series::MAILBOX_DEPTH, Some(owner), &[], to_sample(serving.handle.queued_requests() as u64));
     out.add(&series::MAILBOX_REFUSED, Some(owner), &[], to_sample(serving.handle.rejected_requests()));
     add_stage_metrics(out, owner, serving.handle.stage_metrics());

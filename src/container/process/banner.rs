@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use mqcontainer_config::Config;
+use mqcontainer_config::{Config, Container};
 use mqcontainer_env::TlsMode;
 
 use crate::container::supervisor::status::{BrokerStatus, State};
@@ -68,10 +68,23 @@ pub(crate) fn format_banner(
             push_line(format!("Proxy       {} (remoting)", SocketAddr::new(proxy.bind, proxy.remoting_port)));
         }
     }
+    if !brokers.is_empty() {
+        push_line(format!("shared      {}", describe_sharing(&config.container)));
+    }
     full_disk_warning(brokers).into_iter().for_each(&mut push_line);
     let serving = brokers.iter().filter(|broker| broker.state.is_ready()).count();
     push_line(format!("{serving} of {} brokers serve after {} ms", brokers.len(), startup_duration.as_millis()));
     out
+}
+
+fn describe_sharing(config: &Container) -> String {
+    let threads = |count: usize, kind: &str| format!("{count} {kind} thread{}", if count == 1 { "" } else { "s" });
+    format!(
+        "{}, {}, {} MiB for requests",
+        threads(config.worker_threads, "worker"),
+        threads(config.limits.io_threads, "I/O"),
+        config.limits.inbound_bytes >> 20
+    )
 }
 
 /// Returns one line about the first disk that is too full for sends. Brokers usually share it, and each logs its own state.

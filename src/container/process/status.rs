@@ -1,8 +1,10 @@
 //! The state of the whole process that each broker reports to admin tools (GET_PROCESS_STATUS).
 
+use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
+use mqcontainer_admin::BROKER_ADDRESSES_FIELD;
 use mqcontainer_env::{Entropy, TlsFiles};
 use mqcontainer_observe::build_info;
 use mqcontainer_protocol::body::hosts::{LIST_HOSTS_FIELD, ListedHost, RELEASE_FIELD};
@@ -18,6 +20,9 @@ use parking_lot::Mutex;
 use super::security_state::SecuritySource;
 use crate::cluster::registration::Registrar;
 
+/// Maximum number of broker addresses that are remembered.
+const BROKER_ADDRESSES_MAX: usize = 4_096;
+
 pub(crate) struct ProcessStatusSource {
     transport: Arc<Transport>,
     /// The address to which the brokers' ports bind.
@@ -30,6 +35,8 @@ pub(crate) struct ProcessStatusSource {
     cluster_host: Mutex<Option<mqcontainer_config::ClusterHost>>,
     listed_hosts: Mutex<Vec<ListedHost>>,
     maintenance: Mutex<MaintenanceFields>,
+    /// The addresses of the brokers that have been started, oldest first. Tools thus know where a stopped one belongs.
+    broker_addresses: Mutex<VecDeque<String>>,
 }
 
 impl ProcessStatusSource {
@@ -52,6 +59,7 @@ impl ProcessStatusSource {
             cluster_host: Mutex::default(),
             listed_hosts: Mutex::default(),
             maintenance: Mutex::default(),
+            broker_addresses: Mutex::default(),
         })
     }
 
@@ -81,6 +89,15 @@ impl ProcessStatusSource {
     pub(crate) fn set_file(&self, file: &mqcontainer_config::Config) {
         *self.cluster_host.lock() = file.cluster_host.clone();
         self.listed_hosts.lock().clone_from(&file.listed_hosts);
+    }
+
+    pub(crate) fn add_broker_address(&self, address: String) {
+        let mut addresses = self.broker_addresses.lock();
+        addresses.retain(|other| *other != address);
+        if addresses.len() == BROKER_ADDRESSES_MAX {
+            addresses.pop_front();
+        }
+        addresses.push_back(address);
     }
 
     pub(crate) fn listed_hosts(&self) -> Vec<ListedHost> {
@@ -122,6 +139,8 @@ impl ProcessStatusSource {
         response.ext.set(RELEASE_FIELD, build_info::VERSION);
         if request.ext.get(LIST_HOSTS_FIELD).is_some() {
             response.body = json::to_java(&*self.listed_hosts.lock()).into();
+        } else if request.ext.get(BROKER_ADDRESSES_FIELD).is_some() {
+            response.body = json::to_java(&*self.broker_addresses.lock()).into();
         }
         if let Some(host) = &*self.cluster_host.lock() {
             response.ext.set(CLUSTER_HOST_FIELD, &host.name);

@@ -20,6 +20,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
+use mqcontainer_admin::{SHARING_FIELD, SharingReport};
 use mqcontainer_env::MemoryGuard;
 use mqcontainer_ports::access::{LocalBrokerRegistration, explain_without_access_control};
 use mqcontainer_ports::{Admission, AdmissionLimits, LaneLimits, OpenPort, PortTable};
@@ -35,6 +36,7 @@ use super::status::describe_recovery;
 use crate::cluster::registration::Registrar;
 use crate::container::process::status::ProcessStatusSource;
 use crate::container::shared::Shared;
+use crate::container::sharing::Sharing;
 
 /// Handles requests on a broker's ports: responds with `SYSTEM_BUSY` until the broker has started, then forwards them.
 pub(crate) struct StartupGate {
@@ -45,6 +47,7 @@ pub(crate) struct StartupGate {
     registrar: Registrar,
     memory: Arc<MemoryGuard>,
     process_status: Arc<ProcessStatusSource>,
+    sharing: Arc<Sharing>,
     /// The admission control in front of this gate.
     admission: Arc<Admission>,
 }
@@ -62,6 +65,7 @@ impl StartupGate {
             registrar: shared.registrar.clone(),
             memory: Arc::clone(&shared.env.memory),
             process_status: Arc::clone(&shared.process_status),
+            sharing: Arc::clone(&shared.sharing),
             admission: Admission::new(Port::Broker, admission_limits(config), Arc::clone(&shared.env.clock)),
         })
     }
@@ -72,12 +76,17 @@ impl StartupGate {
         assert!(is_first_open, "a startup gate opens only once");
     }
 
-    /// Returns what the broker uses of the process, apart from the memory of `query` itself.
-    fn usage(&self, query: &Request) -> UsageFields {
-        UsageFields {
-            cpu_permille: self.broker.get().and_then(|handle| handle.cpu_usage.recent_permille().try_into().ok()),
+    /// Adds what the broker uses of the process to `status`, apart from the memory of `query` itself.
+    fn add_usage(&self, query: &Request, status: &mut Command) {
+        let report = self.sharing.report();
+        let own = report.brokers.get(&self.identity).copied().unwrap_or_default();
+        let usage = UsageFields {
+            cpu_permille: self.broker.get().map(|_| (1_000.0 * own.cpu_cores).round() as i32),
             request_bytes: self.admission.request_bytes().saturating_sub(query.reply.request_bytes()).try_into().ok(),
-        }
+        };
+        usage.encode(&mut status.ext);
+        let sharing = SharingReport { resources: report.resources.clone(), own };
+        status.ext.set_some(SHARING_FIELD, serde_json::to_string(&sharing).ok());
     }
 }
 
@@ -89,7 +98,7 @@ impl Service for StartupGate {
         }
         if request.command.code == own::GET_PROCESS_STATUS {
             let mut status = self.process_status.response(&request.command, &self.registrar);
-            self.usage(&request).encode(&mut status.ext);
+            self.add_usage(&request, &mut status);
             return request.reply.respond(status);
         }
         if request.command.code == own::EXPLAIN_ACCESS {

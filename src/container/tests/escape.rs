@@ -88,6 +88,7 @@ impl Fixture {
                 &config.container,
                 &*env.entropy,
             ),
+            sharing: crate::container::sharing::Sharing::new(&env, &transport, &config.container, 1),
             placement_changed: tokio::sync::Notify::new(),
             lifecycle_tasks: env.tasks.child(),
             env,

@@ -36,8 +36,8 @@ async fn brokers_are_listed_by_problems_then_load_then_name() -> TestResult<()> 
     }
     until("top is ranked", || async {
         let table = shell.ok("top");
-        assert!(table.contains("CPU") && table.contains("REQUESTS"), "{table}");
-        table.lines().skip(1).filter_map(|line| line.split_whitespace().nth(1)).eq(RANKED)
+        assert!(table.contains("CPU") && table.contains("MEMORY"), "{table}");
+        table.lines().skip(1).filter_map(|line| line.split_whitespace().next()).eq(RANKED)
     })
     .await;
     let (_, metrics) = running.http_get("/metrics").await?;

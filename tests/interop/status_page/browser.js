@@ -89,12 +89,12 @@ const checks = {
     await openTab('Brokers');
     await see('.health li', 'only 0 of the 1 slaves of a are in sync');
     await see('table.brokers tr.warning', lag);
-    await see('table.brokers tr.ok', /^a#0.*masterserving/);
+    await see('table.brokers tr.ok', /^a127.*masterserving/);
     await openTab('Overview', 'This container');
     await see('.health li', '0 of 1 replicas are in sync');
     await see('table.brokers tr.warning', lag);
     await openTab('Replication', 'This container');
-    await see('tr.warning', new RegExp(`Master and slave#0.*0 of 1#1: ${lag}`));
+    await see('tr.warning', new RegExp(`Master and slave127.*0 of 1#1: ${lag}`));
   },
 
   async markupStaysText(markup) {
@@ -148,7 +148,7 @@ const checks = {
     await see('.tile.lag .value', '1,200');
     await see('table.topics tr', /^orders2 timers1,200/);
     await openTab('Brokers');
-    await see('table.brokers tr', /^a#0.*master.*2 timers/);
+    await see('table.brokers tr', /^a127.*master.*2 timers/);
     await see('table.brokers tr', /^a#1.*localslave/);
     await openTab('Overview');
   },
@@ -190,7 +190,7 @@ const checks = {
 
   async withoutMasters() {
     await openTab('Brokers');
-    await see('table.brokers tr.error', /^b#0.*unreachable/);
+    await see('table.brokers tr.error', /^b127.*unreachable/);
     await visit('#topic?name=orders');
     await see('table.retention tr', /^a3 daysfileReservedTime/);
     await see('.card-foot', 'incomplete');

@@ -23,6 +23,7 @@ mod reload;
 mod replica_names;
 mod resets;
 mod safeguards;
+mod sharing;
 mod top;
 mod topics;
 mod trace;

@@ -58,10 +58,19 @@ pub(super) fn disk_warnings(reports: &[Report]) -> Vec<Finding> {
         (first, others) => {
             let replicas = format!("{first} and {}", count(others.len() as u64, "other replica"));
             let host = first.cluster_host.as_ref().map_or(first.broker.host(), |host| &host.name);
-            describe_capacity(first.disk(), None, &replicas, Subject::Machine(host.to_owned()))
+            let finding = describe_capacity(first.disk(), None, &replicas, Subject::Machine(host.to_owned()))?;
+            Some(Finding { next_step: advise_on_largest_store(&reports), ..finding })
         }
     };
     by_disk.into_values().filter_map(warn).collect()
+}
+
+fn advise_on_largest_store(reports: &[&Report]) -> Option<String> {
+    let sizes = reports.iter().filter_map(|it| Some((it.statistic::<u64>(runtime_key::STORE_USED_BYTES)?, it)));
+    let (_, largest) = sizes.max_by_key(|(bytes, _)| *bytes)?;
+    Some(format!(
+        "The largest user is {largest}. Limit it with limits.max_store_size, lower fileReservedTime, or add space."
+    ))
 }
 
 /// Describes why `replica` rejects sends, or else warns of its disk. Only a master has a `send_refusal`.

@@ -1,6 +1,6 @@
 //! The cluster by host. The running brokers supply their cluster file's list, so a host that is down keeps its name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mqcontainer_protocol::body::disk::DiskLevel;
 use mqcontainer_protocol::body::hosts::{LIST_HOSTS_FIELD, ListedHost};
@@ -9,6 +9,10 @@ use mqcontainer_protocol::codes::own;
 use super::{BrokerHealth, FindingKind, Health, Report};
 use crate::client::{command, concurrently};
 use crate::{AdminClient, Broker, natural_order};
+
+/// The field with which GET_PROCESS_STATUS asks for the addresses of all brokers that the process has started, including
+/// those that have failed or were removed. The body of the response lists them.
+pub const BROKER_ADDRESSES_FIELD: &str = "listBrokerAddresses";
 
 /// A host of a cluster file, or else one process. Replicas whose process is unknown are grouped by their address.
 #[derive(Debug)]
@@ -127,6 +131,26 @@ impl AdminClient {
         concurrently(queries).await.concat()
     }
 
+    /// Asks one broker of each process that shares its machine with a failed broker which brokers it has started.
+    pub(super) async fn fetch_processes_by_address(&self, health: &Health) -> BTreeMap<String, i64> {
+        let machines: BTreeSet<&str> = health.failed_brokers().map(Broker::host).collect();
+        let running = health.brokers.iter().chain(&health.waiting_brokers);
+        let sources: BTreeMap<i64, &Broker> = running
+            .filter(|state| state.is_reachable && machines.contains(state.broker.host()))
+            .filter_map(|state| Some((state.process_incarnation?, &state.broker)))
+            .collect();
+        let queries =
+            Vec::from_iter(sources.into_iter().map(|(process, broker)| self.fetch_addresses(process, broker)));
+        concurrently(queries).await.into_iter().flatten().collect()
+    }
+
+    /// Returns no address after an error, or for a release up to 0.1.4.
+    async fn fetch_addresses(&self, process: i64, broker: &Broker) -> Vec<(String, i64)> {
+        let request = command(own::GET_PROCESS_STATUS, |ext| ext.set(BROKER_ADDRESSES_FIELD, "true"));
+        let addresses: Vec<String> = self.call_json(broker, request).await.unwrap_or_default();
+        addresses.into_iter().map(|address| (address, process)).collect()
+    }
+
     /// Returns no host after an error. Those that are down then appear under their addresses.
     async fn fetch_listings_of(&self, broker: &Broker) -> Vec<Listing> {
         let request = command(own::GET_PROCESS_STATUS, |ext| ext.set(LIST_HOSTS_FIELD, "true"));
@@ -202,12 +226,24 @@ impl Health {
         let process = report.and_then(|report| report.process_incarnation);
         let candidates = || self.listed_hosts().filter(|host| name.is_none_or(|name| name == host.name));
         let listed = candidates().find(|host| host.replicas.get(&broker.name) == Some(&broker.address));
+        if listed.is_none()
+            && report.is_none()
+            && let Some(neighbor) = self.running_neighbor_of(broker)
+        {
+            return self.key_of(&neighbor);
+        }
         // A process with an ordinary file may share the machine of a listed host.
         let may_be_listed = name.is_some() || process.is_none();
         match listed.or_else(|| candidates().find(|host| may_be_listed && host.address == broker.host())) {
             Some(host) => host.into(),
             None => HostKey { name, address: broker.host(), process },
         }
+    }
+
+    /// Returns a running replica of the process that has started `broker`.
+    fn running_neighbor_of(&self, broker: &Broker) -> Option<HostedReplica<'_>> {
+        let process = *self.processes_by_address.get(&broker.address)?;
+        self.replicas().find(|replica| replica.report.is_some_and(|report| report.process_incarnation == Some(process)))
     }
 
     fn state_of(&self, host: &HostHealth<'_>) -> HostState {

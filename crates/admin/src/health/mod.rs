@@ -17,6 +17,7 @@ mod placement;
 mod restore;
 mod rules;
 mod security;
+mod sharing;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -37,7 +38,7 @@ pub use capacity::describe_capacity;
 pub use condition::describe_lack;
 pub use drift::describe_drift;
 pub use finding::{Finding, FindingKind, Subject};
-pub use hosts::{Activity, HostHealth, HostState, HostedReplica};
+pub use hosts::{Activity, BROKER_ADDRESSES_FIELD, HostHealth, HostState, HostedReplica};
 pub use impact::{Availability, ClientImpact};
 use mqcontainer_config::ClusterHost;
 use mqcontainer_protocol::body::controller::ReplicasInfo;
@@ -48,6 +49,9 @@ use mqcontainer_protocol::headers::operations::{ContainerFields, ProcessStatus, 
 use mqcontainer_protocol::headers::placement::MaintenanceFields;
 pub use names::NamedReplica;
 pub use security::describe_missed_hosts;
+pub use sharing::{
+    BrokerSharing, ContainerSharing, Exhaustion, Resource, SHARING_FIELD, SharedResources, SharingReport, Usage,
+};
 pub use store::describe_store_findings;
 
 /// The state of a cluster.
@@ -86,6 +90,9 @@ pub struct Health {
     /// The hosts of the brokers' cluster files.
     #[serde(skip)]
     listings: Vec<hosts::Listing>,
+    /// The incarnation of the running process that has had a broker at each address. It is queried only if one is down.
+    #[serde(skip)]
+    processes_by_address: BTreeMap<String, i64>,
     /// Whether each Controller responds, by address. It omits a group that cannot be queried from here.
     #[serde(skip)]
     controllers: BTreeMap<String, bool>,
@@ -172,7 +179,7 @@ pub struct BrokerHealth {
     pub put_rate: Option<f64>,
     /// Messages delivered per second.
     pub get_rate: Option<f64>,
-    /// The estimated number of CPU cores that the broker has recently used.
+    /// The number of CPU cores that the broker has recently used.
     pub cpu_cores: Option<f64>,
     /// The bytes of the broker's requests in flight.
     pub request_bytes: Option<u64>,
@@ -189,6 +196,10 @@ pub struct BrokerHealth {
     pub pending: PendingWork,
     /// The address of the admin port of the broker's container.
     pub container: Option<String>,
+    /// The member name in a DLedger group, such as `n0`.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub member: Option<String>,
     /// The container's name in its cluster file.
     #[serde(skip)]
     #[doc(hidden)]
@@ -213,6 +224,8 @@ pub struct BrokerHealth {
     release: Option<String>,
     #[serde(skip)]
     is_in_maintenance: bool,
+    #[serde(skip)]
+    sharing: Option<SharingReport>,
 }
 
 impl BrokerHealth {
@@ -236,6 +249,7 @@ struct Report {
     process: Option<ProcessStatus>,
     container: ContainerFields,
     usage: UsageFields,
+    sharing: Option<SharingReport>,
     /// What the last reload of that process has left pending.
     pending_changes: Option<String>,
     cluster_host: Option<ClusterHost>,
@@ -334,6 +348,7 @@ impl AdminClient {
         health.add_findings(reports.chunk_by(|a, b| a.broker.name == b.broker.name).filter_map(restore::check_restore));
         health.add_findings(rules::check_processes(&reports, self.now()));
         health.add_findings(placement::check_placement(&reports));
+        health.processes_by_address = self.fetch_processes_by_address(&health).await;
         Ok(health)
     }
 
@@ -394,6 +409,7 @@ impl AdminClient {
             process: None,
             container: ContainerFields::default(),
             usage: UsageFields::default(),
+            sharing: None,
             pending_changes: None,
             cluster_host: None,
             security: None,
@@ -424,6 +440,7 @@ impl AdminClient {
             report.maintenance = process.maintenance;
             report.container = process.container;
             report.usage = process.usage;
+            report.sharing = process.sharing;
         }
         report
     }
@@ -491,6 +508,8 @@ fn broker_health(report: &Report, replicas: &[Report], is_drained: Option<bool>)
         replication_lag_bytes,
         pending: runtime.map(RuntimeInfo::pending_work).unwrap_or_default(),
         container: report.container_address(),
+        member: report.replica_name(replicas).filter(|_| report.mode() == crate::placement::Mode::Dledger),
+        sharing: report.sharing.clone(),
         host_name: report.cluster_host.as_ref().map(|host| host.name.clone()),
         process_incarnation: report.container.incarnation,
         is_loopback_only: report.process.as_ref().is_some_and(|process| process.is_loopback_only),

@@ -266,5 +266,9 @@ pub(super) fn check_processes(reports: &[Report], now: Millis) -> Vec<Finding> {
         warnings.push(format!("a TLS certificate of the process of {broker} {state} ({expiry}); replace its file"));
     }
     let warnings = warnings.into_iter().map(|warning| Finding::warning(Subject::Cluster, warning));
-    capacity::disk_warnings(reports).into_iter().chain(warnings).collect()
+    capacity::disk_warnings(reports)
+        .into_iter()
+        .chain(super::sharing::exhaustion_warnings(reports))
+        .chain(warnings)
+        .collect()
 }

@@ -30,6 +30,7 @@ fn report(id: i64, disk_used_ratio: &str) -> Report {
         process: None,
         container: ContainerFields::default(),
         usage: UsageFields::default(),
+        sharing: None,
         pending_changes: None,
         security: None,
         cluster_host: None,
@@ -392,4 +393,14 @@ fn listed_hosts_appear_whatever_they_run() {
     let rows = Vec::from_iter(hosts.iter().map(|host| (host.name.unwrap(), host.state.as_str(), host.replicas.len())));
     assert_eq!(rows, [("h9", "down", 1), ("h10", "up", 1), ("proxy", "unknown", 0), ("voter", "up", 0)]);
     assert_eq!(health.name_of_host("advertised"), Some("h9"));
+}
+
+#[test]
+fn the_warning_about_a_shared_disk_names_its_largest_user() {
+    let store = |id, bytes| {
+        let runtime = table(&[("commitLogDiskRatio", "0.8"), (runtime_key::STORE_USED_BYTES, bytes)]);
+        Report { runtime: Ok(RuntimeInfo(runtime)), ..report(id, "0.8") }
+    };
+    let warnings = capacity::disk_warnings(&[store(0, "9"), store(1, "10"), store(2, "8")]);
+    assert!(matches!(&warnings[..], [only] if only.to_string().contains("largest user is a (host:1)")), "{warnings:?}");
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use mqcontainer_env::mailbox::{Sender, TrySendError, oneshot};
-use mqcontainer_env::{CpuUsage, Panicked, Tasks};
+use mqcontainer_env::{CpuUsage, IoUsage, Panicked, Tasks};
 use mqcontainer_protocol::headers::founding::FoundingFields;
 use mqcontainer_protocol::ids::BrokerIdentity;
 use mqcontainer_protocol::raft::{Content, MemberId};
@@ -56,8 +56,10 @@ pub struct Handle {
     users: Arc<UserService>,
     /// Collects the broker's metrics for a scrape.
     pub(crate) collector: Arc<MetricsCollector>,
-    /// The estimated CPU time of the broker's tasks, without its jobs on the I/O and compute pools.
+    /// What the broker's tasks use of the worker threads.
     pub cpu_usage: Arc<CpuUsage>,
+    /// What the broker's jobs use of the I/O pool.
+    pub io_usage: Arc<IoUsage>,
     /// The disk usage when the broker started, if it was above `diskSpaceWarningLevelRatio`.
     pub full_disk_percent_at_start: Option<f64>,
 }
@@ -156,6 +158,7 @@ impl Handle {
             users,
             collector: Arc::default(),
             cpu_usage: resources.env.tasks.cpu_usage(),
+            io_usage: resources.env.pool.account(),
             full_disk_percent_at_start,
         }
     }

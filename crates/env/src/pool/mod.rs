@@ -16,6 +16,7 @@
 mod device;
 mod manual;
 mod scheduler;
+mod usage;
 
 use std::io;
 use std::path::Path;
@@ -29,9 +30,11 @@ use parking_lot::Mutex;
 
 use device::Devices;
 use scheduler::{FairScheduler, ShareId};
+use usage::JobEvent;
 
 pub use device::Device;
 pub use scheduler::JobLength;
+pub use usage::{IoTotals, IoUsage};
 
 use super::Disk;
 
@@ -44,6 +47,8 @@ struct QueuedJob {
     /// `None` for a job from `PoolShare::run`, whose closure owns the permit and releases it before it sends the
     /// result.
     permit: Option<JobPermit>,
+    /// The account of the broker that has submitted the job.
+    account: Option<Arc<IoUsage>>,
 }
 
 /// The jobs that wait for a thread, and the channel that wakes the threads.
@@ -57,17 +62,34 @@ struct Queue {
     running_count: AtomicUsize,
     /// Number of finished jobs.
     completed_count: AtomicU64,
+    /// The account of all jobs.
+    usage: IoUsage,
 }
 
 impl Queue {
     fn new(threads: usize, limit: usize, wake: Sender<()>) -> Queue {
         let scheduler = Mutex::new(FairScheduler::new(threads));
-        Queue { scheduler, limit, wake, running_count: AtomicUsize::new(0), completed_count: AtomicU64::new(0) }
+        Queue {
+            scheduler,
+            limit,
+            wake,
+            running_count: AtomicUsize::new(0),
+            completed_count: AtomicU64::new(0),
+            usage: IoUsage::default(),
+        }
+    }
+
+    fn record(&self, account: Option<&IoUsage>, event: JobEvent, now: Instant) {
+        self.usage.record(event, now);
+        if let Some(account) = account {
+            account.record(event, now);
+        }
     }
 
     /// Runs a job on the calling thread and charges its share for the time.
     fn run(&self, (share, length, work): (ShareId, JobLength, QueuedJob)) {
         let started_at = now();
+        self.record(work.account.as_deref(), JobEvent::Started, started_at);
         self.running_count.fetch_add(1, Ordering::Relaxed);
         // A panic in a job must not kill the thread. The job's caller sees its result channel close and fails its own
         // broker.
@@ -77,7 +99,9 @@ impl Queue {
         if outcome.is_err() {
             tracing::error!("a job of the i/o pool panicked");
         }
-        let nanos = u64::try_from(started_at.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        let finished_at = now();
+        self.record(work.account.as_deref(), JobEvent::Finished { cpu: usage::take_thread_cpu() }, finished_at);
+        let nanos = u64::try_from(finished_at.duration_since(started_at).as_nanos()).unwrap_or(u64::MAX);
         self.scheduler.lock().finish_job(share, length, nanos);
         drop(work.permit);
     }
@@ -93,6 +117,8 @@ fn now() -> Instant {
 pub struct IoPool {
     queue: Arc<Queue>,
     devices: Arc<Devices>,
+    /// The account for the shares that are created through this handle.
+    account: Option<Arc<IoUsage>>,
 }
 
 /// A job was rejected because the pool's queue or the share is full.
@@ -138,6 +164,7 @@ struct ShareRegistration {
     id: ShareId,
     /// The upper bound on the share's `in_flight`.
     limit: AtomicUsize,
+    account: Option<Arc<IoUsage>>,
 }
 
 impl Drop for ShareRegistration {
@@ -159,7 +186,35 @@ impl IoPool {
             let (queue, wakeups) = (Arc::downgrade(&queue), wakeups.clone());
             thread::Builder::new().name(format!("io-{number}")).spawn(move || run_worker(&queue, &wakeups))?;
         }
-        Ok(IoPool { queue, devices: Arc::default() })
+        Ok(IoPool { queue, devices: Arc::default(), account: None })
+    }
+
+    /// Returns a handle to the same pool with a new account, which covers the jobs of all shares that it creates.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_account(&self) -> IoPool {
+        IoPool { account: Some(Arc::default()), ..self.clone() }
+    }
+
+    /// Returns this handle's account. Without one, the usage stays zero.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn account(&self) -> Arc<IoUsage> {
+        self.account.clone().unwrap_or_default()
+    }
+
+    /// Returns the sums over all jobs of the pool.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn totals(&self) -> IoTotals {
+        self.queue.usage.totals()
+    }
+
+    /// Returns the number of threads that one of several shares may occupy.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn threads_per_share(&self) -> usize {
+        self.queue.scheduler.lock().thread_limit(/* has_competitors */ true)
     }
 
     /// Creates a share with the given weight that may have at most `limit` jobs queued or running.
@@ -168,7 +223,12 @@ impl IoPool {
         let id = self.queue.scheduler.lock().add_share(weight);
         let limit = AtomicUsize::new(limit.max(1));
         PoolShare {
-            registration: Arc::new(ShareRegistration { queue: Arc::clone(&self.queue), id, limit }),
+            registration: Arc::new(ShareRegistration {
+                queue: Arc::clone(&self.queue),
+                id,
+                limit,
+                account: self.account.clone(),
+            }),
             in_flight: Arc::default(),
         }
     }
@@ -233,7 +293,7 @@ impl PoolShare {
     /// Like [`PoolShare::submit`], for a job of any length.
     pub fn submit_with_length(&self, length: JobLength, job: Job) -> Result<(), RejectedJob> {
         match self.try_acquire() {
-            Ok(permit) => self.enqueue(length, QueuedJob { job, permit: Some(permit) }),
+            Ok(permit) => self.enqueue(length, job, Some(permit)),
             Err(full) => Err(RejectedJob { full, job }),
         }
     }
@@ -255,14 +315,16 @@ impl PoolShare {
         self.registration.limit.store(limit.max(1), Ordering::Relaxed);
     }
 
-    fn enqueue(&self, length: JobLength, work: QueuedJob) -> Result<(), RejectedJob> {
-        let queue = &self.registration.queue;
+    fn enqueue(&self, length: JobLength, job: Job, permit: Option<JobPermit>) -> Result<(), RejectedJob> {
+        let (queue, submitted_at) = (&self.registration.queue, now());
+        let work = QueuedJob { job, permit, account: self.registration.account.clone() };
         {
             let mut scheduler = queue.scheduler.lock();
             if scheduler.waiting_jobs() >= queue.limit {
                 let full = PoolFull { in_flight: self.in_flight(), limit: self.limit() };
                 return Err(RejectedJob { full, job: work.job });
             }
+            queue.record(work.account.as_deref(), JobEvent::Submitted, submitted_at);
             scheduler.push(self.registration.id, length, work);
         }
         // If the channel is full, enough wakeups are already pending.
@@ -293,7 +355,7 @@ impl PoolShare {
             // The caller may have stopped waiting for the result.
             let _send_result = sender.send(outcome);
         });
-        self.enqueue(length, QueuedJob { job, permit: None }).map_err(|rejected| rejected.full)?;
+        self.enqueue(length, job, None).map_err(|rejected| rejected.full)?;
         result.await.map_err(|_| PoolError::Panicked)
     }
 
@@ -335,6 +397,18 @@ mod tests {
         assert!(share.try_acquire().is_err());
         share.clone().resize(2, 2);
         assert!(share.try_acquire().is_ok());
+    }
+
+    #[tokio::test]
+    async fn an_account_covers_the_shares_of_its_handle() {
+        let pool = IoPool::start(1, 10).unwrap();
+        let broker = pool.with_account();
+        for handle in [&broker, &broker, &pool] {
+            handle.create_share(1, 1).run(|| ()).await.unwrap();
+        }
+        let own = broker.account().totals();
+        assert_eq!((own.jobs, pool.totals().jobs), (2, 3));
+        assert!(own.cpu > Duration::ZERO && own.busy > Duration::ZERO, "{own:?}");
     }
 
     #[test]

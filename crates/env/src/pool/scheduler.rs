@@ -178,7 +178,7 @@ impl<T> FairScheduler<T> {
     }
 
     /// Returns how many threads a share or a disk may use.
-    fn thread_limit(&self, has_competitors: bool) -> usize {
+    pub(super) fn thread_limit(&self, has_competitors: bool) -> usize {
         self.threads - usize::from(has_competitors && self.threads > 2)
     }
 

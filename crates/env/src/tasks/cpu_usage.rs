@@ -1,54 +1,65 @@
-//! The CPU time of one broker's tasks, for operators. Reading a thread's CPU clock needs a system call, so the time is
-//! estimated from the duration of the task polls. Jobs on the I/O pool and the compute pool are not included.
+//! How long tasks occupy the worker threads, by the wall clock. That includes time in which a thread has no core, so it
+//! is only the key by which the container divides the CPU time of the process.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use super::fair_task::monotonic_nanos;
+use tokio::runtime::Handle;
 
-/// The shortest period over which the recent usage is averaged.
-const WINDOW_NANOS: u64 = 5_000_000_000;
-/// Maximum time counted for one poll. A longer poll has probably waited for a disk or for a core.
+use super::Tasks;
+
+/// Maximum time counted for one poll. A longer poll has probably waited for a disk.
 const POLL_MAX_NANOS: u64 = 5_000_000;
 
-/// Concurrent updates may move a poll to the next window, which is harmless.
+/// The duration of the polls of one broker's tasks.
 #[derive(Debug, Default)]
 pub struct CpuUsage {
-    total_nanos: AtomicU64,
-    /// The monotonic time in nanoseconds at which the current window began.
-    window_start: AtomicU64,
-    total_at_window_start: AtomicU64,
-    last_window_permille: AtomicU64,
+    polled_nanos: AtomicU64,
+    blocked_nanos: AtomicU64,
 }
 
 impl CpuUsage {
-    /// Records a poll that began at the monotonic time `started_at` and ran for `nanos`.
-    pub(super) fn record_poll(&self, started_at: u64, nanos: u64) {
-        let total = self.total_nanos.fetch_add(nanos.min(POLL_MAX_NANOS), Relaxed);
-        let window_start = self.window_start.load(Relaxed);
-        let elapsed = started_at.saturating_sub(window_start);
-        if elapsed >= WINDOW_NANOS
-            && self.window_start.compare_exchange(window_start, started_at, Relaxed, Relaxed).is_ok()
-        {
-            let used = total.saturating_sub(self.total_at_window_start.swap(total, Relaxed));
-            self.last_window_permille.store(used / (elapsed / 1_000), Relaxed);
+    pub(super) fn record_poll(&self, nanos: u64) {
+        self.polled_nanos.fetch_add(nanos.min(POLL_MAX_NANOS), Relaxed);
+        if nanos > POLL_MAX_NANOS {
+            self.blocked_nanos.fetch_add(nanos - POLL_MAX_NANOS, Relaxed);
         }
     }
 
-    /// Returns the estimated CPU time of all task polls so far.
-    pub fn total(&self) -> Duration {
-        Duration::from_nanos(self.total_nanos.load(Relaxed))
+    /// Returns the duration of all polls so far, without [`CpuUsage::blocked`].
+    pub fn polled(&self) -> Duration {
+        Duration::from_nanos(self.polled_nanos.load(Relaxed))
     }
 
-    /// Returns the recent usage in thousandths of a core.
-    pub fn recent_permille(&self) -> u64 {
-        self.permille_at(monotonic_nanos())
+    /// Returns the time by which polls have exceeded the longest plausible computation.
+    pub fn blocked(&self) -> Duration {
+        Duration::from_nanos(self.blocked_nanos.load(Relaxed))
+    }
+}
+
+impl Tasks {
+    /// Returns the number of the main runtime's worker threads, without the spare one. Call it within a runtime.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn worker_threads(&self) -> usize {
+        let workers = self.main_runtime().metrics().num_workers();
+        workers.saturating_sub(usize::from(self.disk_watchdog.has_spare_worker())).max(1)
     }
 
-    fn permille_at(&self, now: u64) -> u64 {
-        // Only a poll ends a window, so an overdue window means that the tasks have stopped running.
-        let is_overdue = now.saturating_sub(self.window_start.load(Relaxed)) >= 2 * WINDOW_NANOS;
-        if is_overdue { 0 } else { self.last_window_permille.load(Relaxed) }
+    /// Returns how long the workers of both runtimes have been running tasks of any kind. Call it within a runtime.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn worker_busy_time(&self) -> Duration {
+        let busy_time = |runtime: &Handle| -> Duration {
+            let metrics = runtime.metrics();
+            (0..metrics.num_workers()).map(|worker| metrics.worker_total_busy_duration(worker)).sum()
+        };
+        let saturated = self.saturated_runtime.as_ref().and_then(|runtime| runtime.handle());
+        busy_time(&self.main_runtime()) + saturated.map(busy_time).unwrap_or_default()
+    }
+
+    fn main_runtime(&self) -> Handle {
+        self.saturated_runtime.as_ref().and_then(|runtime| runtime.main()).cloned().unwrap_or_else(Handle::current)
     }
 }
 
@@ -57,17 +68,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_recent_usage_follows_the_load_and_ignores_waits() {
+    fn most_of_a_long_poll_counts_as_blocked() {
         let usage = CpuUsage::default();
-        for started_at in (0..=WINDOW_NANOS).step_by(4_000_000) {
-            usage.record_poll(started_at, 1_000_000);
-        }
-        assert_eq!(usage.total(), Duration::from_millis(1_251));
-        assert_eq!(usage.permille_at(WINDOW_NANOS), 250);
-        assert_eq!(usage.permille_at(3 * WINDOW_NANOS), 0);
-
-        usage.record_poll(WINDOW_NANOS, WINDOW_NANOS);
-        usage.record_poll(2 * WINDOW_NANOS, 0);
-        assert_eq!(usage.permille_at(2 * WINDOW_NANOS), 1);
+        usage.record_poll(1_000_000);
+        usage.record_poll(100_000_000);
+        assert_eq!((usage.polled(), usage.blocked()), (Duration::from_millis(6), Duration::from_millis(95)));
     }
 }

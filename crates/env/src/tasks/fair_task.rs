@@ -247,7 +247,7 @@ impl<F: Future + Unpin> Future for FairTask<F> {
         tracker.on_poll(context.waker());
         let polled = poll_task(task, waker);
         let nanos = monotonic_nanos().saturating_sub(started_at);
-        share.usage.record_poll(started_at, nanos);
+        share.usage.record_poll(nanos);
         if has_competitors {
             share.record_poll(started_at, nanos);
         }

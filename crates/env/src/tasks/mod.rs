@@ -102,7 +102,8 @@ pub enum TaskKind {
     Controller,
     /// Registers brokers at NameServers. Cancel: unregisters and ends. Error: logged, tried again.
     Registration,
-    /// Starts, watches and restarts one broker. Cancel: shuts the broker down gracefully.
+    /// Starts, watches and restarts one broker, or measures what all brokers use. Cancel: shuts the broker down
+    /// gracefully, or ends.
     Supervisor,
     /// Carries out one request to the container. Cancel: ignored, it ends by itself.
     ContainerRequest,

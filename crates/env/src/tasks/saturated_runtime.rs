@@ -67,6 +67,11 @@ impl SaturatedRuntime {
         Some(&self.started.get()?.as_ref()?.main)
     }
 
+    /// Returns this runtime, or `None` if no broker has been saturated yet.
+    pub(super) fn handle(&self) -> Option<&Handle> {
+        Some(self.started.get()?.as_ref()?.runtime.handle())
+    }
+
     /// Runs `future` here while its `share` is saturated, and otherwise in the caller's task, which must belong to the
     /// main runtime. `future` must catch its own panics.
     pub(super) async fn run<F>(self: Arc<Self>, mut future: F, share: Arc<CpuShare>) -> F::Output

@@ -31,11 +31,14 @@ pub(crate) struct Output {
 pub(crate) struct Table(comfy_table::Table);
 
 impl Table {
+    /// The number of spaces between two columns.
+    pub const COLUMN_GAP: u16 = 2;
+
     pub fn new(titles: &[&str]) -> Table {
         let mut table = comfy_table::Table::new();
         table.load_style(presets::NOTHING).set_header(titles.iter().map(|title| title.trim_start_matches('>')));
         for (column, title) in table.column_iter_mut().zip(titles) {
-            column.set_padding((0, 2));
+            column.set_padding((0, Table::COLUMN_GAP));
             if title.starts_with('>') {
                 column.set_cell_alignment(CellAlignment::Right);
             }
@@ -45,6 +48,10 @@ impl Table {
 
     pub fn row(&mut self, cells: &[&dyn Display]) {
         self.0.add_row(cells.iter().map(|cell| escape(&cell.to_string()).into_owned()));
+    }
+
+    pub fn column_widths(&self) -> Vec<u16> {
+        self.0.column_max_content_widths()
     }
 
     /// Returns the aligned lines, starting with the header.

@@ -107,56 +107,116 @@ fn print_status(status: &Status, out: &mut Output) -> Result<(), Error> {
 
 /// Returns a table with one row per broker, in name order.
 pub(super) fn broker_table(brokers: &[BrokerHealth]) -> Table {
+    use Column::{
+        Address, Behind, Broker, Cluster, Container, Disk, Host, In, Out, Pending, Replica, Role, Share, Used,
+    };
     let mut brokers: Vec<&BrokerHealth> = brokers.iter().collect();
     brokers.sort_by(|a, b| mqcontainer_admin::natural_order(&a.broker.name, &b.broker.name));
-    build_broker_table(&brokers, /* shows_usage */ false)
+    let place = if has_host_names(&brokers) { Host } else { Container };
+    build_broker_table(
+        &brokers,
+        &[Cluster, Broker, Replica, Role, Address, In, Out, Disk, Used, Share, Behind, Pending, place],
+    )
 }
 
-/// Returns the table of `top`, which adds each broker's CPU usage and request memory, and begins with problems and load.
+/// Returns the table of `top`, which begins with problems and load. What matters most fits into 80 columns.
 pub(super) fn ranked_broker_table(health: &Health) -> Table {
-    build_broker_table(&health.ranked_brokers(), /* shows_usage */ true)
+    use Column::{
+        Address, Behind, Broker, Cluster, Container, Cpu, Disk, Host, In, Memory, Out, Pending, Replica, Role, Share,
+        Used,
+    };
+    let brokers = health.ranked_brokers();
+    let mut columns = vec![
+        Broker, Replica, Host, Role, Address, In, Out, Cpu, Behind, Disk, Pending, Memory, Used, Share, Container,
+        Cluster,
+    ];
+    let omitted = if has_host_names(&brokers) { Container } else { Host };
+    columns.retain(|column| *column != omitted);
+    build_broker_table(&brokers, &columns)
 }
 
-/// A leading `>` in a title aligns the column to the right.
-fn build_broker_table(brokers: &[&BrokerHealth], shows_usage: bool) -> Table {
-    let mut titles = vec!["CLUSTER", "BROKER", "REPLICA", "ROLE", "ADDRESS", ">IN/S", ">OUT/S"];
-    if shows_usage {
-        titles.extend([">CPU", ">REQUESTS"]);
-    }
-    titles.extend([">DISK", ">USED", ">SHARE", ">BEHIND", ">PENDING"]);
-    let shows_hosts = brokers.iter().any(|state| state.host_name.is_some());
-    titles.push(if shows_hosts { "HOST" } else { "CONTAINER" });
-    let mut table = Table::new(&titles);
+fn has_host_names(brokers: &[&BrokerHealth]) -> bool {
+    brokers.iter().any(|state| state.host_name.is_some())
+}
+
+fn build_broker_table(brokers: &[&BrokerHealth], columns: &[Column]) -> Table {
+    let mut table = Table::new(&Vec::from_iter(columns.iter().map(|column| column.title())));
     for state in brokers {
-        let broker = &state.broker;
-        let role = if state.is_down() {
-            "unreachable"
-        } else if broker.is_master() {
-            "master"
-        } else {
-            "slave"
-        };
-        let [in_rate, out_rate] =
-            [state.put_rate, state.get_rate].map(|rate| format::value_or_dash(rate.map(format::rate)));
-        let disk = format::value_or_dash(state.disk_used_ratio.map(|ratio| format!("{:.0}%", 100.0 * ratio)));
-        let [used, share] = [state.store_used_bytes, state.store_share_bytes]
-            .map(|bytes| format::value_or_dash(bytes.map(BinaryBytes)));
-        let behind = format::value_or_dash(state.replication_lag_bytes.map(|bytes| BinaryBytes(bytes.unsigned_abs())));
-        let PendingWork { timers, delayed, transactions, in_flight, .. } = state.pending;
-        // A slave would repeat the timers of its master.
-        let pending =
-            format::known_sum([timers, delayed, transactions, in_flight].into_iter().filter(|_| broker.is_master()));
-        let cpu = format::value_or_dash(state.cpu_cores.map(|cores| format!("{:.0}%", 100.0 * cores)));
-        let requests = format::value_or_dash(state.request_bytes.map(BinaryBytes));
-        let container = format::value_or_dash(state.host_name.as_ref().or(state.container.as_ref()));
-        let replica = format::value_or_dash(state.replica.as_ref());
-        let mut cells: Vec<&dyn Display> =
-            vec![&broker.cluster, &broker.name, &replica, &role, &broker.address, &in_rate, &out_rate];
-        if shows_usage {
-            cells.extend_from_slice(&[&cpu, &requests]);
-        }
-        cells.extend_from_slice(&[&disk, &used, &share, &behind, &pending, &container]);
-        table.row(&cells);
+        let cells = Vec::from_iter(columns.iter().map(|column| format::value_or_dash(column.value(state))));
+        table.row(&Vec::from_iter(cells.iter().map(|cell| cell as &dyn Display)));
     }
     table
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Column {
+    Cluster,
+    Broker,
+    Replica,
+    Role,
+    Address,
+    In,
+    Out,
+    Cpu,
+    Memory,
+    Disk,
+    Used,
+    Share,
+    Behind,
+    Pending,
+    Host,
+    Container,
+}
+
+impl Column {
+    /// A leading `>` aligns the column to the right.
+    fn title(self) -> &'static str {
+        match self {
+            Column::Cluster => "CLUSTER",
+            Column::Broker => "BROKER",
+            Column::Replica => "REPLICA",
+            Column::Role => "ROLE",
+            Column::Address => "ADDRESS",
+            Column::In => ">IN/S",
+            Column::Out => ">OUT/S",
+            Column::Cpu => ">CPU",
+            Column::Memory => ">MEMORY",
+            Column::Disk => ">DISK",
+            Column::Used => ">USED",
+            Column::Share => ">SHARE",
+            Column::Behind => ">BEHIND",
+            Column::Pending => ">PENDING",
+            Column::Host => "HOST",
+            Column::Container => "CONTAINER",
+        }
+    }
+
+    fn value(self, state: &BrokerHealth) -> Option<String> {
+        let broker = &state.broker;
+        let percent = |ratio: f64| format!("{:.0}%", 100.0 * ratio);
+        let size = |bytes: u64| BinaryBytes(bytes).to_string();
+        match self {
+            Column::Cluster => Some(broker.cluster.clone()),
+            Column::Broker => Some(broker.name.clone()),
+            Column::Replica => state.replica.clone(),
+            Column::Role if state.is_down() => Some("unreachable".to_owned()),
+            Column::Role => Some(if broker.is_master() { "master" } else { "slave" }.to_owned()),
+            Column::Address => Some(broker.address.clone()),
+            Column::In => state.put_rate.map(format::rate),
+            Column::Out => state.get_rate.map(format::rate),
+            Column::Cpu => state.cpu_cores.map(percent),
+            Column::Memory => state.request_bytes.map(size),
+            Column::Disk => state.disk_used_ratio.map(percent),
+            Column::Used => state.store_used_bytes.map(size),
+            Column::Share => state.store_share_bytes.map(size),
+            Column::Behind => state.replication_lag_bytes.map(|bytes| size(bytes.unsigned_abs())),
+            Column::Pending => {
+                let PendingWork { timers, delayed, transactions, in_flight, .. } = state.pending;
+                // A slave would repeat the timers of its master.
+                broker.is_master().then(|| format::known_sum([timers, delayed, transactions, in_flight]))
+            }
+            Column::Host => state.host_name.clone().or_else(|| state.container.clone()),
+            Column::Container => state.container.clone(),
+        }
+    }
 }

@@ -21,6 +21,7 @@ use super::list::{Row, SortOrder};
 use super::problems::Health;
 use super::round_rate;
 use super::sample::MetricsSample;
+use crate::container::sharing::Report;
 use crate::container::supervisor::status::{BrokerStatus, State};
 
 /// Number of 10-second intervals in a broker's rate history.
@@ -84,13 +85,18 @@ impl Row for BrokerRow {
     }
 }
 
-pub(super) fn rows(brokers: &[BrokerStatus], sample: &MetricsSample, now: Duration) -> Vec<BrokerRow> {
-    let mut rows: Vec<BrokerRow> = brokers.iter().map(|broker| row(broker, sample, now)).collect();
+pub(super) fn rows(
+    brokers: &[BrokerStatus],
+    sample: &MetricsSample,
+    sharing: &Report,
+    now: Duration,
+) -> Vec<BrokerRow> {
+    let mut rows: Vec<BrokerRow> = brokers.iter().map(|broker| row(broker, sample, sharing, now)).collect();
     rows.sort_by(|a, b| natural_order(&a.name, &b.name));
     rows
 }
 
-fn row(broker: &BrokerStatus, sample: &MetricsSample, now: Duration) -> BrokerRow {
+fn row(broker: &BrokerStatus, sample: &MetricsSample, sharing: &Report, now: Duration) -> BrokerRow {
     let snapshot = sample.snapshot_of(broker, now);
     let problem = all_problems(broker, snapshot, now).min_by_key(|problem| Reverse(problem.kind));
     let replication_lag_bytes = match broker.replication_progress() {
@@ -111,7 +117,7 @@ fn row(broker: &BrokerStatus, sample: &MetricsSample, now: Duration) -> BrokerRo
         problem: problem.map(|problem| problem.to_string()),
         restarts: broker.restarts,
         replication_lag_bytes,
-        cpu_cores: serving.map(|serving| serving.handle.cpu_usage.recent_permille() as f64 / 1_000.0),
+        cpu_cores: serving.map(|_| sharing.brokers.get(&broker.identity).map_or(0.0, |usage| usage.cpu_cores)),
         request_bytes: serving.map(|serving| serving.admission.request_bytes()),
         pending: snapshot.and(sample.pending.get(&broker.identity)).copied(),
         metrics: snapshot.map(|snapshot| metrics(snapshot, sample.drained.contains(&broker.identity))),

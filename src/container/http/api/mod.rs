@@ -46,6 +46,7 @@ use crate::cluster::registration::Registrar;
 use crate::container::admin::AdminService;
 use crate::container::controller::Controller;
 use crate::container::process::status::ProcessStatusSource;
+use crate::container::sharing::Sharing;
 use crate::container::supervisor::Supervisor;
 pub(super) use cache::CollectionCost;
 use cache::{Cache, Collected};
@@ -63,6 +64,7 @@ struct Components {
     supervisor: Supervisor,
     registrar: Registrar,
     process_status: Arc<ProcessStatusSource>,
+    sharing: Arc<Sharing>,
     admin: AdminService,
     namesrv: Option<mqcontainer_namesrv::Handle>,
     controller: Option<Controller>,
@@ -110,6 +112,7 @@ impl Api {
             supervisor: scraper.supervisor.clone(),
             registrar: scraper.registrar.clone(),
             process_status: Arc::clone(&scraper.process_status),
+            sharing: Arc::clone(&scraper.sharing),
             admin,
             namesrv,
             controller: scraper.controller.clone(),
@@ -138,7 +141,12 @@ impl Api {
             }
             "brokers" => {
                 let sample = self.sample().await;
-                let rows = brokers::rows(&components.supervisor.brokers(), &sample.value, self.now());
+                let rows = brokers::rows(
+                    &components.supervisor.brokers(),
+                    &sample.value,
+                    &components.sharing.report(),
+                    self.now(),
+                );
                 self.page(query, &rows, ALWAYS_COMPLETE, sample.collected_at)
             }
             "replication" => {

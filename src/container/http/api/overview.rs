@@ -73,6 +73,7 @@ pub(super) fn build(components: &Components, collected: &Collected<MetricsSample
         totals.disk_health = totals.disk_health.max(Some(Health::of_disk(snapshot.disk.level)));
     }
     problems.extend(controller_problem(components));
+    problems.extend(components.sharing.report().resources.findings(&"this container"));
     let name_servers = components.registrar.status();
     problems.extend(name_servers.iter().filter_map(name_server_problem));
     let mut lagging_groups = Vec::new();

@@ -66,6 +66,39 @@
  */
 
 /**
+ * @typedef {object} Usage
+ * @property {number} cpu_cores
+ * @property {?number} queue_wait_ms
+ * @property {number} io_threads
+ * @property {?number} io_wait_ms
+ * @property {number} request_bytes
+ * @property {number} refused_per_second
+ * @property {number} syncs_per_second
+ * @property {?number} sync_ms
+ */
+
+/** @typedef {{store_used_bytes: ?number, store_share_bytes: ?number}} StoreUsage */
+
+/** @typedef {Usage & StoreUsage & {name: string, member: ?string, address: string}} BrokerSharing */
+
+/**
+ * @typedef {object} SharedResources
+ * @property {?string} host
+ * @property {string} address
+ * @property {number} worker_threads
+ * @property {number} cores
+ * @property {number} workers_busy_ratio
+ * @property {number} io_threads
+ * @property {number} request_bytes_limit
+ * @property {Usage} total
+ * @property {Usage} other
+ * @property {{resource: string, largest_user_address: ?string}[]} exhausted
+ * @property {BrokerSharing[]} brokers
+ */
+
+/** @typedef {SharedResources & StoreUsage} ContainerSharing */
+
+/**
  * @typedef {object} ClusterBroker
  * @property {string} cluster
  * @property {string} name
@@ -76,6 +109,7 @@
  * @property {Health} health
  * @property {Health} replica_health
  * @property {?string} host
+ * @property {?string} member
  * @property {?string} display_name
  * @property {?number} in_per_second
  * @property {?number} out_per_second
@@ -219,6 +253,7 @@
  *   config: Configuration,
  *   'cluster/overview': ClusterOverview,
  *   'cluster/hosts': Page<Host>,
+ *   'cluster/sharing': Page<ContainerSharing>,
  *   'cluster/brokers': Page<ClusterBroker>,
  *   'cluster/topics': Page<Topic>,
  *   'cluster/topic': TopicDetails,

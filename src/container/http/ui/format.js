@@ -44,6 +44,12 @@ export function duration(millis) {
   return `${Math.floor(seconds / 86_400)} days`;
 }
 
+/** @param {number} millis */
+export function wait(millis) {
+  if (millis < 9.95) return `${millis.toFixed(1)} ms`;
+  return millis < 999.5 ? `${millis.toFixed(0)} ms` : `${(millis / 1000).toFixed(1)} s`;
+}
+
 /**
  * Formats a configured duration in the largest unit that needs no rounding.
  *

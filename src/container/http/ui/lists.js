@@ -12,12 +12,22 @@ import { link } from './route.js';
 /** @import { Column, List } from './table.js' */
 
 const MODE_NAMES = { 'master-slave': 'Master and slave', controller: 'Controller', dledger: 'DLedger' };
+// A master knows a slave only by an id. In Controller mode, that is not the configured one.
+const ID_PREFIXES = { 'master-slave': '#', controller: 'Controller id ', dledger: 'n' };
 const LEADING_ROLES = ['SYNC_MASTER', 'ASYNC_MASTER', 'master', 'leader', 'acting'];
+
+/**
+ * The words that the cluster's views and the commands use for Raft's roles.
+ *
+ * @type {Record<string, string>}
+ */
+const RAFT_ROLES = { leader: 'master', follower: 'slave' };
 
 /** @type {Column<{role: string}>} */
 const ROLE = {
   title: 'Role',
-  cell: ({ role }) => badge(LEADING_ROLES.includes(role) ? 'accent' : '', role.toLowerCase().replace('_', ' ')),
+  cell: ({ role }) =>
+    badge(LEADING_ROLES.includes(role) ? 'accent' : '', RAFT_ROLES[role] ?? role.toLowerCase().replace('_', ' ')),
 };
 
 /** @type {Column<{replication_lag_bytes: ?number}>} */
@@ -31,7 +41,7 @@ const REPLICATION_LAG = {
 /** @type {Column<{cpu_cores: ?number, request_bytes: ?number}>[]} */
 const USAGE = [
   { title: 'CPU', sort: 'cpu', isNumber: true, cell: (broker) => number(broker.cpu_cores, format.percent) },
-  { title: 'Requests', sort: 'memory', isNumber: true, cell: (broker) => number(broker.request_bytes, format.bytes) },
+  { title: 'Memory', sort: 'memory', isNumber: true, cell: (broker) => number(broker.request_bytes, format.bytes) },
 ];
 
 /** @type {Column<Subscriber>} */
@@ -98,9 +108,10 @@ export const BROKERS = {
     {
       title: 'Broker',
       sort: 'name',
-      cell: ({ name, id, host, address, display_name }) => [
+      cell: ({ name, member, host, address, display_name }) => [
         nameLink('broker', name),
-        span('id', host ? `on ${host}` : `#${id}`),
+        member && span('id', member),
+        host && span('id', `on ${host}`),
         span('address', address),
         display_name && html('a', { class: 'id here', href: link('container/brokers', { q: display_name }) }, 'local'),
       ],
@@ -143,7 +154,7 @@ export const LOCAL_BROKERS = {
       sort: 'name',
       cell: (broker) => [
         html('a', { class: 'name', href: link('container/config', { component: broker.display_name }) }, broker.name),
-        span('id', broker.member ?? `#${broker.id}`),
+        broker.member && span('id', broker.member),
         span('address', broker.address),
       ],
     },
@@ -227,12 +238,13 @@ export const REPLICATION = {
     },
     { title: 'Mode', cell: (group) => MODE_NAMES[group.mode] },
     {
-      title: 'Leader',
+      title: 'Master',
       cell: ({ leader, leader_host, mode, leader_address, leader_is_local }) =>
         leader === null
           ? span('state error', 'none known')
           : [
-              badge('accent', leader_host ?? (mode === 'dledger' ? leader : `#${leader}`)),
+              mode === 'dledger' && badge('accent', leader),
+              leader_host && badge('accent', leader_host),
               span('address', leader_address),
               !leader_is_local && span('id', 'remote'),
             ],
@@ -257,7 +269,7 @@ export const REPLICATION = {
           : div(
               'chips',
               ...replicas.map(({ id, host, lag_bytes }) =>
-                span('chip', host ?? `${mode === 'dledger' ? 'n' : '#'}${id}`, ': ', number(lag_bytes, format.bytes)),
+                span('chip', host ?? `${ID_PREFIXES[mode]}${id}`, ': ', number(lag_bytes, format.bytes)),
               ),
             ),
     },

@@ -7,7 +7,7 @@ use mqcontainer_observe::http::{Content, HttpResponse};
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, media type and content of each file.
-const FILES: [(&str, &str, &str); 18] = [
+const FILES: [(&str, &str, &str); 19] = [
     ("/ui", "text/html; charset=utf-8", include_str!("index.html")),
     ("/ui/style.css", "text/css; charset=utf-8", include_str!("style.css")),
     ("/ui/icon.svg", "image/svg+xml", include_str!("icon.svg")),
@@ -24,6 +24,7 @@ const FILES: [(&str, &str, &str); 18] = [
     ("/ui/messages.js", JAVASCRIPT, include_str!("messages.js")),
     ("/ui/reads.js", JAVASCRIPT, include_str!("reads.js")),
     ("/ui/route.js", JAVASCRIPT, include_str!("route.js")),
+    ("/ui/sharing.js", JAVASCRIPT, include_str!("sharing.js")),
     ("/ui/table.js", JAVASCRIPT, include_str!("table.js")),
     ("/ui/views.js", JAVASCRIPT, include_str!("views.js")),
 ];

@@ -9,6 +9,7 @@ import * as format from './format.js';
 import { hostsCard } from './hosts.js';
 import * as lists from './lists.js';
 import { messagesView, messageView } from './messages.js';
+import { sharingView } from './sharing.js';
 import { card, listView, searchField, summary } from './table.js';
 
 /** @import { ClusterOverview, Overview } from './api.js' */
@@ -129,6 +130,7 @@ const listEntry = (title, list) => [list.view, { title, render: (route) => listV
 export const VIEWS = new Map([
   ['overview', { title: 'Overview', render: overviewView }],
   listEntry('Brokers', lists.BROKERS),
+  ['sharing', { title: 'Sharing', render: sharingView }],
   listEntry('Topics', lists.TOPICS),
   listEntry('Consumers', lists.GROUPS),
   listEntry('Clients', lists.CLIENTS),

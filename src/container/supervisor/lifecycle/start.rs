@@ -32,11 +32,16 @@ impl LifecycleTask {
         let progress = Arc::new(Progress::default());
         self.state.send_replace(State::Starting { progress: Arc::clone(&progress) });
         self.resolve_config().await;
+        self.shared.process_status.add_broker_address(self.config.client_endpoint());
         self.check_before_binding().await.map_err(StopReason::Failed)?;
         self.prepare_founding(&progress).await?;
         let gate = StartupGate::new(&self.config, &progress, &self.shared);
         let weight = usize::try_from(self.config.limits.cpu_weight).unwrap_or(1);
-        let env = Env { tasks: self.shared.env.tasks.with_cpu_share(weight), ..self.shared.env.clone() };
+        let env = Env {
+            tasks: self.shared.env.tasks.with_cpu_share(weight),
+            pool: self.shared.env.pool.with_account(),
+            ..self.shared.env.clone()
+        };
         let users = SharedAccessTable::new();
         let ports = self.open_ports(&gate, &users, &env).await.map_err(StopReason::Failed)?;
         let ha_listener = match self.bind_ha_port() {

@@ -1,6 +1,8 @@
-//! `mqcontainer top`: a live view of brokers, topics, groups and clients. It queries only what the current view shows.
+//! `mqcontainer top`: a live view of brokers, topics, groups, clients and shared resources. It queries only what the
+//! current view shows.
 
 mod screen;
+mod sharing;
 
 use std::cmp::Reverse;
 use std::io::{self, IsTerminal};
@@ -8,7 +10,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
-use mqcontainer_admin::{AdminClient, ClientConnection, Finding, Group, Health, Partial, Topic};
+use mqcontainer_admin::{AdminClient, ClientConnection, ContainerSharing, Finding, Group, Health, Partial, Topic};
 use mqcontainer_protocol::ids::Millis;
 use serde::Serialize;
 use tokio::sync::Mutex;
@@ -39,6 +41,7 @@ enum View {
     Topics,
     Groups,
     Clients,
+    Sharing,
 }
 
 /// The data of one view.
@@ -49,6 +52,11 @@ enum Snapshot {
     Topics(Vec<Topic>),
     Groups(Vec<Group>),
     Clients(Vec<Client>),
+    Sharing {
+        containers: Vec<ContainerSharing>,
+        #[serde(skip)]
+        health: Box<Health>,
+    },
 }
 
 #[derive(Serialize)]
@@ -93,7 +101,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     for problem in snapshot.problems() {
         out.note(format_args!("warning: {problem}"));
     }
-    if matches!(&snapshot, Snapshot::Brokers(health) if health.brokers.iter().any(|broker| broker.is_denied)) {
+    if snapshot.health().is_some_and(|health| health.brokers.iter().any(|broker| broker.is_denied)) {
         out.warn_incomplete("a broker has refused this user");
     }
     out.show(&snapshot, |out| out.table(&snapshot.table()))
@@ -108,6 +116,10 @@ async fn query(cluster: &Cluster<'_>, view: View) -> Result<Partial<Snapshot>, m
     let mut errors = Vec::new();
     let value = match view {
         View::Brokers => Snapshot::Brokers(Box::new(cluster.health().await?)),
+        View::Sharing => {
+            let health = Box::new(admin.health().await?);
+            Snapshot::Sharing { containers: health.sharing(), health }
+        }
         View::Topics => {
             let mut topics = admin.topics(include_system).await?.collect_errors_into(&mut errors);
             let rate = |topic: &Topic| topic.brokers.iter().map(|broker| broker.put_rate).sum::<f64>();
@@ -149,8 +161,15 @@ pub(super) async fn producers(admin: &AdminClient) -> Result<Partial<Vec<ClientC
 }
 
 impl Snapshot {
+    fn health(&self) -> Option<&Health> {
+        match self {
+            Snapshot::Brokers(health) | Snapshot::Sharing { health, .. } => Some(health),
+            Snapshot::Topics(_) | Snapshot::Groups(_) | Snapshot::Clients(_) => None,
+        }
+    }
+
     fn problems(&self) -> Vec<String> {
-        let Snapshot::Brokers(health) = self else { return Vec::new() };
+        let Some(health) = self.health() else { return Vec::new() };
         let not_checked = health.not_checked.iter().map(|reason| format!("not checked: {reason}"));
         health.problems.iter().chain(&health.warnings).cloned().chain(not_checked).collect()
     }
@@ -158,6 +177,7 @@ impl Snapshot {
     fn table(&self) -> Table {
         match self {
             Snapshot::Brokers(health) => status::ranked_broker_table(health),
+            Snapshot::Sharing { containers, .. } => sharing::table(containers),
             Snapshot::Topics(topics) => topic::list_table(topics),
             Snapshot::Groups(groups) => group::list_table(groups),
             Snapshot::Clients(clients) => {

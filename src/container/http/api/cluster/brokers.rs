@@ -20,6 +20,7 @@ pub(super) struct BrokerRow {
     health: Health,
     replica_health: Health,
     host: Option<String>,
+    member: Option<String>,
     /// The name under which this container knows the broker, if it runs here.
     display_name: Option<String>,
     in_per_second: Option<f64>,
@@ -69,6 +70,7 @@ pub(super) fn rows(health: &mqcontainer_admin::Health, local: &[BrokerStatus], n
         replica_health: Health::of_severity(placed.get(broker).and_then(|(_, replica)| replica.severity())),
         host: placed.get(broker).and_then(|(host, _)| host.name).map(str::to_owned),
         display_name: local.iter().find(|local| local.endpoint == broker.address).map(BrokerStatus::display_name),
+        member: None,
         in_per_second: None,
         out_per_second: None,
         replication_lag_bytes: None,
@@ -87,6 +89,7 @@ pub(super) fn rows(health: &mqcontainer_admin::Health, local: &[BrokerStatus], n
             BrokerHealth { is_drained: Some(true), .. } => "drained",
             _ => "serving",
         },
+        member: state.member.clone(),
         in_per_second: state.put_rate.map(round_rate),
         out_per_second: state.get_rate.map(round_rate),
         replication_lag_bytes: state.replication_lag_bytes,

@@ -1,6 +1,6 @@
-//! `/api/v1/cluster/hosts`: every host with its replicas.
+//! `/api/v1/cluster/hosts`: every host with its replicas. `/api/v1/cluster/sharing`: what they share.
 
-use mqcontainer_admin::{Activity, FindingKind, HostHealth, HostedReplica};
+use mqcontainer_admin::{Activity, ContainerSharing, FindingKind, HostHealth, HostedReplica};
 use serde::Serialize;
 
 use crate::container::http::api::list::{Row, SortOrder};
@@ -33,6 +33,14 @@ impl Row for HostRow {
 
     fn searchable(&self) -> impl Iterator<Item = &str> {
         [&*self.address, self.state].into_iter().chain(self.name.as_deref())
+    }
+}
+
+impl Row for ContainerSharing {
+    const SORT_ORDERS: &'static [SortOrder<Self>] = &[];
+
+    fn searchable(&self) -> impl Iterator<Item = &str> {
+        [&*self.address].into_iter().chain(self.host.as_deref()).chain(self.brokers.iter().map(|broker| &*broker.name))
     }
 }
 

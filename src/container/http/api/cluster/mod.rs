@@ -56,6 +56,10 @@ impl Api {
                 let rows = Vec::from_iter(health.value.hosts().iter().map(hosts::row));
                 return self.page(query, &rows, ALWAYS_COMPLETE, health.collected_at);
             }
+            "sharing" => {
+                let health = self.cluster.health().await?;
+                return self.page(query, &health.value.sharing(), ALWAYS_COMPLETE, health.collected_at);
+            }
             "topics" => topics::list,
             "topic" => topics::describe,
             "groups" => groups::list,

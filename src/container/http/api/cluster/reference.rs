@@ -46,6 +46,7 @@ const BROKERS: &[(&str, &str)] = &[
     ("health", "The health of the most severe problem of the broker name, or `ok`."),
     ("replica_health", "The health of this replica alone."),
     ("host", "The name of its host in a cluster file."),
+    ("member", "Its member name in a DLedger group, such as `n0`."),
     ("display_name", "The name in `/api/v1/brokers`, if the broker runs in this container."),
     ("in_per_second", "Messages stored per second."),
     ("out_per_second", "Messages delivered per second."),
@@ -53,7 +54,7 @@ const BROKERS: &[(&str, &str)] = &[
     ("disk_used_ratio", "The used share of the commit log's disk, from 0 to 1."),
     ("store_used_bytes", "The size of the broker's files on that disk."),
     ("store_share_bytes", "The broker's share of that disk."),
-    ("cpu_cores", "The estimated number of CPU cores that the broker has used, averaged over five seconds."),
+    ("cpu_cores", "The number of CPU cores that the broker has used, averaged over five seconds."),
     ("request_bytes", "The bytes of the broker's requests in flight."),
     ("pending", "The pending work of a master."),
 ];
@@ -63,7 +64,7 @@ const HOSTS: &[(&str, &str)] = &[
     ("address", "The address of the admin port, or else the host."),
     ("state", "`up`, `maintenance`, `down`, or `unknown` if it has no broker, NameServer or Controller to query."),
     ("version", "The version of mqcontainer, which brokers report since 0.1.4."),
-    ("cpu_cores", "The estimated number of CPU cores that its brokers have used."),
+    ("cpu_cores", "The number of CPU cores that its brokers have used."),
     ("disk_used_ratio", "The used share of its brokers' fullest disk, from 0 to 1."),
     ("disk_health", "The worst health of those disks."),
     ("replicas", "The replicas that it has or should have."),
@@ -76,6 +77,38 @@ const HOSTS: &[(&str, &str)] = &[
     ),
     ("replicas[].health", "The health of this replica alone."),
     ("replicas[].problem", "Its most severe finding."),
+];
+
+const SHARING: &[(&str, &str)] = &[
+    ("host", "The name in a cluster file."),
+    ("address", "The address of the admin port, or else the host."),
+    ("worker_threads", "The number of worker threads."),
+    ("cores", "The cores that the process may use."),
+    ("workers_busy_ratio", "The part of their time in which the workers ran tasks or waited for a core, from 0 to 1."),
+    ("io_threads", "The number of threads of the I/O pool."),
+    ("request_bytes_limit", "The memory for requests."),
+    ("total", "The use by the whole process, with the fields of a broker from `cpu_cores` to `sync_ms`."),
+    ("other", "The part of `total` that belongs to no broker."),
+    (
+        "exhausted",
+        "The resources that stay exhausted, each with `resource`, `largest_user`, `largest_user_address` and `largest_ratio`.",
+    ),
+    ("store_used_bytes", "The size of all brokers' files."),
+    ("store_share_bytes", "The sum of the brokers' shares of their disks."),
+    ("brokers", "The running brokers, beginning with the busiest."),
+    ("brokers[].name", "The broker name."),
+    ("brokers[].member", "The member name in a DLedger group."),
+    ("brokers[].address", "The advertised address."),
+    ("brokers[].cpu_cores", "The CPU cores that its tasks and I/O jobs use."),
+    ("brokers[].queue_wait_ms", "The time from the arrival of a request until the broker takes it."),
+    ("brokers[].io_threads", "The threads of the I/O pool that its jobs occupy."),
+    ("brokers[].io_wait_ms", "The time from the submission of a job to its start."),
+    ("brokers[].request_bytes", "The size of its requests in flight."),
+    ("brokers[].refused_per_second", "Requests that were refused because too much was in flight."),
+    ("brokers[].syncs_per_second", "Syncs of its commit log."),
+    ("brokers[].sync_ms", "The duration of one sync."),
+    ("brokers[].store_used_bytes", "The size of its files."),
+    ("brokers[].store_share_bytes", "Its share of the disk."),
 ];
 
 const TOPICS: &[(&str, &str)] = &[
@@ -192,12 +225,18 @@ const CLIENTS: &[(&str, &str)] = &[
     ("consumer_groups", "Up to 16 of its consumer groups."),
 ];
 
-pub(in crate::container::http::api) const ENDPOINTS: [Endpoint; 8] = [
+pub(in crate::container::http::api) const ENDPOINTS: [Endpoint; 9] = [
     Endpoint { name: "cluster/overview", purpose: "The cluster's totals and problems.", fields: OVERVIEW },
     Endpoint {
         name: "cluster/hosts",
         purpose: "The list of hosts. Without a cluster file, each process counts as one.",
         fields: HOSTS,
+    },
+    Endpoint {
+        name: "cluster/sharing",
+        purpose: "The list of containers, with [what their brokers share](../operations/sharing.md). Rates and waits are \
+                  means over five seconds.",
+        fields: SHARING,
     },
     Endpoint {
         name: "cluster/brokers",

@@ -1,0 +1,112 @@
+//! Measures what the brokers use of the worker threads, the I/O pool and the memory for requests.
+//!
+//! ```text
+//! counters --each second--> Sample --five seconds apart--> Report --> GET_PROCESS_STATUS: top, the page, status, doctor
+//!                             '-------------------------------'-----> /metrics
+//! ```
+//!
+//! Requests and polls only add to counters that they keep anyway. All other work is done here, once per sample.
+
+mod report;
+mod sample;
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mqcontainer_admin::SharedResources;
+use mqcontainer_config::Container;
+use mqcontainer_env::{Env, ProcessUsage, TaskKind};
+use mqcontainer_remoting::Transport;
+use parking_lot::Mutex;
+
+use super::supervisor::Supervisor;
+use super::supervisor::status::State;
+use report::Judge;
+pub(crate) use report::Report;
+pub(crate) use sample::{BrokerSample, Sample};
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The number of intervals that a report covers.
+const WINDOW_INTERVALS: usize = 5;
+
+/// Has the latest sample and report of a container.
+pub(crate) struct Sharing {
+    env: Env,
+    transport: Arc<Transport>,
+    sample: Mutex<Arc<Sample>>,
+    report: Mutex<Arc<Report>>,
+}
+
+impl Sharing {
+    pub(super) fn new(env: &Env, transport: &Arc<Transport>, config: &Container, cores: usize) -> Arc<Sharing> {
+        let resources = SharedResources {
+            worker_threads: env.tasks.worker_threads(),
+            cores,
+            io_threads: config.limits.io_threads,
+            request_bytes_limit: config.limits.inbound_bytes as u64,
+            ..SharedResources::default()
+        };
+        Arc::new(Sharing {
+            env: env.clone(),
+            transport: Arc::clone(transport),
+            sample: Mutex::default(),
+            report: Mutex::new(Arc::new(Report { resources, ..Report::default() })),
+        })
+    }
+
+    /// Renews the report until the container stops.
+    pub(super) fn start(self: &Arc<Sharing>, supervisor: &Supervisor) {
+        let (sharing, supervisor) = (Arc::clone(self), supervisor.clone());
+        let task = async move {
+            let mut judge = Judge::new(sharing.report().resources.clone(), sharing.env.pool.threads_per_share());
+            let mut window = VecDeque::from([sharing.measure(&supervisor)]);
+            loop {
+                tokio::select! {
+                    biased;
+                    () = sharing.env.tasks.cancelled() => return,
+                    () = tokio::time::sleep(SAMPLE_INTERVAL) => {}
+                }
+                let sample = sharing.measure(&supervisor);
+                *sharing.report.lock() = Arc::new(judge.report(&window[0], &sample));
+                if window.len() == WINDOW_INTERVALS {
+                    window.pop_front();
+                }
+                window.push_back(sample);
+            }
+        };
+        drop(self.env.tasks.spawn(TaskKind::Supervisor, &super::CONTAINER_OWNER.into(), task));
+    }
+
+    pub(crate) fn report(&self) -> Arc<Report> {
+        Arc::clone(&self.report.lock())
+    }
+
+    pub(crate) fn latest_sample(&self) -> Arc<Sample> {
+        Arc::clone(&self.sample.lock())
+    }
+
+    /// Reads all counters, and divides the CPU time since the previous sample.
+    pub(crate) fn measure(&self, supervisor: &Supervisor) -> Arc<Sample> {
+        let mut latest = self.sample.lock();
+        let brokers = supervisor.brokers().into_iter().filter_map(|broker| {
+            let State::Serving(serving) = &broker.state else { return None };
+            Some((broker.identity, BrokerSample::read(broker.endpoint, serving)))
+        });
+        let mut sample = Sample {
+            brokers: brokers.collect(),
+            taken_at: self.env.clock.monotonic(),
+            pool: self.env.pool.totals(),
+            worker_time: self.env.tasks.worker_busy_time(),
+            process_cpu: ProcessUsage::cpu_of_this_process(),
+            request_bytes: self.transport.request_bytes() as u64,
+            ..Sample::default()
+        };
+        sample.divide_cpu_since(&latest);
+        *latest = Arc::new(sample);
+        Arc::clone(&latest)
+    }
+}
