@@ -314,6 +314,22 @@ groups:
         annotations:
           summary: "Brokers of {{ $labels.cluster }} are rejecting messages: {{ $labels.reason }}"
 
+      # The largest user is left out of the labels, so that the alert keeps firing when it changes.
+      - alert: SharedResourceExhausted
+        expr: count by (job, instance, resource) (mqcontainer_resource_exhausted == 1)
+        for: 5m
+        labels:
+          severity: warning
+          host_name: *host_name
+        annotations:
+          summary: >-
+            {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
+            has exhausted its {{ $labels.resource | reReplaceAll "_" " " | reReplaceAll "^io" "I/O" }}.
+            {{ range printf "mqcontainer_resource_exhausted{instance=%q,resource=%q} == 1" $labels.instance $labels.resource | query }}
+            {{- with .Labels.largest_user }}The largest user is {{ . }}. Limit it{{ else }}Most of the use belongs to no broker. Move the Proxy{{ end }}{{ end }},
+            or raise {{ if eq $labels.resource "io_pool" }}limits.io_threads{{ else if eq $labels.resource "request_memory" }}limits.inbound_bytes{{ else }}serverWorkerThreads and the cores{{ end }};
+            mqcontainer top sharing shows who waits
+
       - alert: FilesDamaged
         expr: count by (job, instance) (mqcontainer_store_damaged_files > 0)
         for: 1m

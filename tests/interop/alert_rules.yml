@@ -424,3 +424,25 @@ tests:
         exp_alerts:
           - exp_labels: { job: mqcontainer, instance: h2, pod: mq-1, host_name: mq-1, severity: warning }
             exp_annotations: { summary: Host mq-1 at h2 is down or cannot be scraped }
+
+  - name: an exhausted resource names its largest user, even if that changes
+    interval: 1m
+    input_series:
+      - { series: 'mqcontainer_resource_exhausted{instance="h1",resource="io_pool",largest_user="a"}', values: 1x2 stale }
+      - { series: 'mqcontainer_resource_exhausted{instance="h1",resource="io_pool",largest_user="b"}', values: _x3 1x3 }
+      - { series: 'mqcontainer_resource_exhausted{instance="h1",resource="request_memory"}', values: 0x6 }
+      - { series: 'mqcontainer_resource_exhausted{instance="h2",resource="worker_threads"}', values: 1x6 }
+    alert_rule_test:
+      - alertname: SharedResourceExhausted
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { instance: h1, resource: io_pool, severity: warning }
+            exp_annotations:
+              summary: >-
+                h1 has exhausted its I/O pool. The largest user is b. Limit it, or raise limits.io_threads; mqcontainer
+                top sharing shows who waits
+          - exp_labels: { instance: h2, resource: worker_threads, severity: warning }
+            exp_annotations:
+              summary: >-
+                h2 has exhausted its worker threads. Most of the use belongs to no broker. Move the Proxy, or raise
+                serverWorkerThreads and the cores; mqcontainer top sharing shows who waits
