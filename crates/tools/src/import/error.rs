@@ -171,7 +171,7 @@ pub enum ImportError {
     /// The source has no topics.json, as when its metadata is kept in RocksDB.
     #[error(
         "{} contains no topics.json: a broker with storeType=defaultRocksDB or useSingleRocksDBForAllConfigs keeps \
-         topics, groups and offsets in RocksDB; export them first with mqcontainer definitions export --store-files",
+         topics, groups and offsets in RocksDB; export them first as docs/reference/java-stores.md describes",
         .0.display()
     )]
     NoTopics(PathBuf),

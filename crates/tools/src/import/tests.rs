@@ -402,7 +402,7 @@ fn invalid_input_is_rejected_and_leaves_no_files() {
     write_log_files(&empty.root.join("dledger-n2/data"), 0, &[]);
     assert_rejected(empty.import(&to), "several members (dledger-n1, dledger-n2)");
     fs::remove_file(member.root.join("config/topics.json")).unwrap();
-    assert_rejected(member.import(&to), "definitions export --store-files");
+    assert_rejected(member.import(&to), "docs/reference/java-stores.md");
     assert!(!to.exists(), "a failed import leaves no files");
     fs::create_dir_all(directory.path().join("to.importing")).unwrap();
     assert_rejected(member.import(&to), "one was interrupted");

@@ -32,7 +32,7 @@ const ROCKSDB_DIRS: [(&[&str], &str); 3] = [
     (
         &["config/topics", "config/subscriptionGroups", "config/consumerOffsets", "config/metadata", "config/rdb"],
         "topics, groups or offsets in RocksDB, which are not read: only config/*.json is loaded. Unless you have done \
-         so, export them from the running Java broker with mqcontainer definitions export --store-files",
+         so, export them from the running Java broker as docs/reference/java-stores.md describes",
     ),
     (
         &["kvStore"],

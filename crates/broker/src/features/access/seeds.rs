@@ -48,7 +48,7 @@ pub(super) fn add_configured_users(
         tracing::warn!(
             %broker,
             "this store holds users and policies in RocksDB (config/users/, config/acls/), which are not read. Export \
-             them from a running Java broker with mqcontainer definitions export --store-files"
+             them from a running Java broker as docs/reference/java-stores.md describes"
         );
     }
     Ok(())
