@@ -100,7 +100,11 @@ impl Queue {
             tracing::error!("a job of the i/o pool panicked");
         }
         let finished_at = now();
-        self.record(work.account.as_deref(), JobEvent::Finished { cpu: usage::take_thread_cpu() }, finished_at);
+        self.record(
+            work.account.as_deref(),
+            JobEvent::Finished { cpu: usage::take_thread_cpu(finished_at) },
+            finished_at,
+        );
         let nanos = u64::try_from(finished_at.duration_since(started_at).as_nanos()).unwrap_or(u64::MAX);
         self.scheduler.lock().finish_job(share, length, nanos);
         drop(work.permit);

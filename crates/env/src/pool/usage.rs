@@ -79,12 +79,20 @@ impl IoUsage {
     }
 }
 
-/// Returns the CPU time of the calling thread since its previous call. A job's duration is no substitute, because most
-/// of it is spent waiting for the disk.
-pub(super) fn take_thread_cpu() -> Duration {
-    thread_local!(static TAKEN: Cell<Duration> = const { Cell::new(Duration::ZERO) });
+/// Reading a thread's CPU clock is a system call, which would be noticeable once per send.
+const CPU_READ_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Returns the CPU time of the calling thread that no earlier call has returned. A job's duration is no substitute, because
+/// most of it is spent waiting for the disk. Short jobs are sampled: one in each `CPU_READ_INTERVAL` is charged for all.
+pub(super) fn take_thread_cpu(now: Instant) -> Duration {
+    thread_local!(static LAST_READING: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) });
+    let last = LAST_READING.get();
+    if last.is_some_and(|(read_at, _)| now.saturating_duration_since(read_at) < CPU_READ_INTERVAL) {
+        return Duration::ZERO;
+    }
     let total = Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
-    total.saturating_sub(TAKEN.replace(total))
+    LAST_READING.set(Some((now, total)));
+    total.saturating_sub(last.map_or(Duration::ZERO, |(_, taken)| taken))
 }
 
 #[cfg(test)]
@@ -101,5 +109,13 @@ mod tests {
         assert_eq!(usage.totals_at(start + seconds(10)), hung);
         usage.record(JobEvent::Finished { cpu: seconds(2) }, start + seconds(10));
         assert_eq!(usage.totals_at(start + seconds(11)), IoTotals { waited: seconds(12), cpu: seconds(2), ..hung });
+    }
+
+    #[test]
+    fn the_cpu_clock_is_read_once_per_interval() {
+        let start = crate::pool::now();
+        assert!(take_thread_cpu(start) > Duration::ZERO);
+        assert_eq!(take_thread_cpu(start + CPU_READ_INTERVAL / 2), Duration::ZERO);
+        assert!(take_thread_cpu(start + CPU_READ_INTERVAL) > Duration::ZERO);
     }
 }
