@@ -21,6 +21,10 @@ const EXHAUSTED_MIN: Duration = Duration::from_secs(30);
 /// How long a reported exhaustion outlasts its condition, so that a short dip does not restart an alert.
 const RECOVERY_MIN: Duration = Duration::from_secs(10);
 
+/// The weight that earlier use of an exhausted resource keeps with each sample. A burst of a few seconds therefore does not
+/// change who is named as the largest user.
+const EARLIER_USE_WEIGHT: f64 = 0.97;
+
 /// How full each shared resource is, who uses it and who waits for it.
 #[derive(Default)]
 pub(crate) struct Report {
@@ -103,13 +107,20 @@ pub(super) struct Judge {
     /// The pool keeps a thread from each broker and disk, so jobs wait before all threads are busy.
     usable_io_threads: usize,
     exhausted_since: BTreeMap<Resource, Duration>,
+    recent_use: BTreeMap<Resource, RecentUse>,
     /// The reported exhaustions, with the time at which their condition last held.
     reported: BTreeMap<Resource, (Duration, Exhaustion)>,
 }
 
 impl Judge {
     pub(super) fn new(sizes: SharedResources, usable_io_threads: usize) -> Judge {
-        Judge { sizes, usable_io_threads, exhausted_since: BTreeMap::new(), reported: BTreeMap::new() }
+        Judge {
+            sizes,
+            usable_io_threads,
+            exhausted_since: BTreeMap::new(),
+            recent_use: BTreeMap::new(),
+            reported: BTreeMap::new(),
+        }
     }
 
     pub(super) fn report(&mut self, first: &Sample, last: &Sample) -> Report {
@@ -146,11 +157,16 @@ impl Judge {
         for resource in Resource::ALL {
             if !self.is_exhausted(resource, &report.resources, &total, seconds) {
                 self.exhausted_since.remove(&resource);
+                if !self.reported.contains_key(&resource) {
+                    self.recent_use.remove(&resource);
+                }
                 continue;
             }
             let since = *self.exhausted_since.entry(resource).or_insert(last.taken_at);
+            let recent_use = self.recent_use.entry(resource).or_default();
+            recent_use.add(resource, &report);
             if last.taken_at >= since + EXHAUSTED_MIN || self.reported.contains_key(&resource) {
-                self.reported.insert(resource, (last.taken_at, report.exhaustion_of(resource, last)));
+                self.reported.insert(resource, (last.taken_at, recent_use.exhaustion_of(resource, last)));
             }
         }
         report.resources.exhausted = self.reported.values().map(|(_, exhaustion)| exhaustion.clone()).collect();
@@ -167,10 +183,24 @@ impl Judge {
     }
 }
 
-impl Report {
+/// The weighted sums of what the running brokers and the rest of the process have used of an exhausted resource.
+#[derive(Default)]
+struct RecentUse {
+    brokers: BTreeMap<BrokerIdentity, f64>,
+    other: f64,
+}
+
+impl RecentUse {
+    fn add(&mut self, resource: Resource, report: &Report) {
+        let sum = |earlier: f64, usage| earlier * EARLIER_USE_WEIGHT + resource.amount_in(usage);
+        let earlier = |identity| self.brokers.get(identity).copied().unwrap_or(0.0);
+        let brokers = report.brokers.iter().map(|(identity, usage)| (identity.clone(), sum(earlier(identity), usage)));
+        *self = RecentUse { brokers: brokers.collect(), other: sum(self.other, &report.resources.other) };
+    }
+
     fn exhaustion_of(&self, resource: Resource, sample: &Sample) -> Exhaustion {
-        let other = resource.amount_in(&self.resources.other);
-        let amounts = self.brokers.iter().map(|(identity, usage)| (identity, resource.amount_in(usage)));
+        let other = self.other;
+        let amounts = self.brokers.iter().map(|(identity, amount)| (identity, *amount));
         let of_brokers: f64 = amounts.clone().map(|(_, amount)| amount).sum();
         // Many equal brokers may each use less than the rest of the process, and still be the cause.
         let largest = amounts.max_by(|a, b| a.1.total_cmp(&b.1)).filter(|_| of_brokers >= other);

@@ -114,6 +114,19 @@ fn busy_workers_name_their_largest_user() {
 }
 
 #[test]
+fn a_short_burst_does_not_change_the_largest_user() {
+    let found = findings(|sample| {
+        sample.process_cpu += millis(1_000);
+        sample.worker_time += millis(1_000);
+        // Something else, such as the status page, takes the workers in the last seconds.
+        let polled = if sample.taken_at < millis(27_000) { 800 } else { 30 };
+        broker(sample, "noisy").polled += millis(polled);
+        broker(sample, "quiet").queue_waits.total += millis(500);
+    });
+    assert_one_finding(&found, ["worker threads", "noisy (noisy:1)", "is the largest user"]);
+}
+
+#[test]
 fn one_broker_can_exhaust_the_pool_although_it_leaves_a_thread() {
     let load = |busy| {
         findings(move |sample| {
