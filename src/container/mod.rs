@@ -226,6 +226,18 @@ fn create_transport(config: &Config, tls: &ContainerTls) -> Arc<Transport> {
     transport
 }
 
+fn create_process_status(
+    config: &Arc<Config>,
+    env: &Env,
+    transport: &Arc<Transport>,
+    tls: &ContainerTls,
+) -> Arc<process::status::ProcessStatusSource> {
+    let status = process::status::ProcessStatusSource::new(transport, &config.container, &*env.entropy);
+    status.set_file(config);
+    status.set_security(process::security_state::SecuritySource::new(config, tls));
+    status
+}
+
 async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container, StartError> {
     let tls = ContainerTls::load(&config, &*env.disk)?;
     tls.watch(&config, env);
@@ -241,9 +253,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     // TLS and authentication for the HA and Raft connections between replicas.
     let link_security = tls.link_security(&config, env, access.audit().clone());
     let memory_guard = Arc::new(MemoryGuard::new(mqcontainer_config::memory_limit(&host_env).map(i64::unsigned_abs)));
-    let process_status = process::status::ProcessStatusSource::new(&transport, &config.container, &*env.entropy);
-    process_status.set_file(&config);
-    process_status.set_security(process::security_state::SecuritySource::new(&config, &tls));
+    let process_status = create_process_status(&config, env, &transport, &tls);
     let shared = Arc::new(Shared {
         env: Env { memory: memory_guard, ..env.clone() },
         port_table: port_table.clone(),

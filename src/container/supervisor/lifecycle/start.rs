@@ -36,12 +36,7 @@ impl LifecycleTask {
         self.check_before_binding().await.map_err(StopReason::Failed)?;
         self.prepare_founding(&progress).await?;
         let gate = StartupGate::new(&self.config, &progress, &self.shared);
-        let weight = usize::try_from(self.config.limits.cpu_weight).unwrap_or(1);
-        let env = Env {
-            tasks: self.shared.env.tasks.with_cpu_share(weight),
-            pool: self.shared.env.pool.with_account(),
-            ..self.shared.env.clone()
-        };
+        let env = self.create_env();
         let users = SharedAccessTable::new();
         let ports = self.open_ports(&gate, &users, &env).await.map_err(StopReason::Failed)?;
         let ha_listener = match self.bind_ha_port() {
@@ -116,6 +111,12 @@ impl LifecycleTask {
         let is_visible_to_local_slaves = !is_pre_online || !self.config.group.acting_master;
         self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, is_visible_to_local_slaves);
         Ok(RunningBroker { started, ports, members, dledger_member })
+    }
+
+    /// Returns an environment whose tasks and I/O jobs are charged to this run of the broker.
+    fn create_env(&self) -> Env {
+        let (weight, env) = (usize::try_from(self.config.limits.cpu_weight).unwrap_or(1), &self.shared.env);
+        Env { tasks: env.tasks.with_cpu_share(weight), pool: env.pool.with_account(), ..env.clone() }
     }
 
     /// Resolves the host names and the DLedger peers.
