@@ -20,7 +20,9 @@ use super::connection::{Connection, request_with_fields, request_with_json};
 use super::driver::Driver;
 use super::generator::{self, Generator, UNTIL_DONE};
 use super::process::{PortLease, Processes, free_port, loopback};
-use super::{Contender, Load, Measurement, Pulls, Server, files, toolchain, wait_for};
+use super::{
+    Contender, Load, Measurement, POLL_INTERVAL, Pulls, Server, files, toolchain, wait_for, wait_with_interval,
+};
 use crate::Result;
 
 /// The settings in which every broker differs from Java's defaults. Under saturation, sends wait instead of being
@@ -34,6 +36,9 @@ const LARGE_PULL_CONF: &str = "maxTransferCountOnMessageInMemory=1024\nmaxTransf
 const DEFAULT_PULL_CONF: &str = "maxTransferCountOnMessageInMemory=32\nmaxTransferBytesOnMessageInMemory=262144\n";
 /// The number of queues that `mqcontainer bench` gives a topic.
 const QUEUES: u32 = 8;
+/// Each check of the registrations transfers and parses the list of all brokers. The pause between checks grows by
+/// `POLL_INTERVAL` for this many brokers, so that the checks take no larger share of the CPU from a larger start.
+const BROKERS_PER_POLL_INTERVAL: usize = 128;
 
 /// The program that runs the brokers.
 #[derive(Clone)]
@@ -342,7 +347,8 @@ impl Cluster {
     }
 
     fn await_registrations(&self, condition: impl Fn(&ClusterInfo) -> bool) -> Result {
-        wait_for("the brokers' registrations", || {
+        let interval = POLL_INTERVAL * u32::try_from(self.plan.brokers.div_ceil(BROKERS_PER_POLL_INTERVAL))?;
+        wait_with_interval(interval, "the brokers' registrations", || {
             self.namesrv_process.ensure_running()?;
             self.brokers.ensure_running()?;
             let Ok(mut namesrv) = Connection::open(&self.namesrv) else { return Ok(false) };

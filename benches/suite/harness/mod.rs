@@ -27,6 +27,8 @@ use crate::Result;
 const LEAD_IN_SECONDS: f64 = 0.5;
 /// The time limit for anything that the suite waits for.
 const TIMEOUT: Duration = Duration::from_secs(240);
+/// The usual pause between two checks of something that the suite waits for.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A way of sending 1 KiB messages.
 #[derive(Clone, Copy)]
@@ -129,13 +131,17 @@ pub trait Server: Contender {
 }
 
 /// Polls until `is_done` returns true. `subject` completes the error message "timed out waiting for".
-pub fn wait_for(subject: &str, mut is_done: impl FnMut() -> Result<bool>) -> Result {
+pub fn wait_for(subject: &str, is_done: impl FnMut() -> Result<bool>) -> Result {
+    wait_with_interval(POLL_INTERVAL, subject, is_done)
+}
+
+fn wait_with_interval(interval: Duration, subject: &str, mut is_done: impl FnMut() -> Result<bool>) -> Result {
     let deadline = Instant::now() + TIMEOUT;
     while !is_done()? {
         if Instant::now() > deadline {
             return Err(format!("timed out waiting for {subject}").into());
         }
-        std::thread::sleep(Duration::from_millis(5));
+        std::thread::sleep(interval);
     }
     Ok(())
 }
