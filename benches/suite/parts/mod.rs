@@ -16,6 +16,7 @@ mod proxy;
 pub mod regression;
 mod replication;
 mod send;
+mod start;
 pub mod sustained;
 mod timers;
 mod topics;
@@ -52,6 +53,7 @@ pub const PARTS: &[Part] = &[
     Part { name: curve::NAME, run: curve::run, title: "One process and a process each", charted: &[] },
     without_chart("hosts", hosts::run),
     Part { name: "colocation", run: colocation::run, title: "Eight brokers", charted: colocation::CHARTED },
+    without_chart("start", start::run),
     without_chart("topics", topics::run),
     without_chart("consumers", consumers::run),
     without_chart("light-queues", light_queues::run),
