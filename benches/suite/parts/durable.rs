@@ -4,6 +4,7 @@ use mqcontainer::env::is_on_tmpfs;
 use serde::Deserialize;
 use toml::Table;
 
+use super::groups::CONTROLLER;
 use crate::Result;
 use crate::group_rounds::{
     FIXED_RATE, LIVE_CONSUMER, NativeServer, SATURATED, SYNCHRONOUS, Scenario, Workload, measure_kafka, measure_native,
@@ -36,11 +37,16 @@ pub fn run(suite: &Suite) -> Result {
     if is_on_tmpfs(files::temporary_dir()?.path())? {
         return Err("an fsync does nothing on tmpfs; set CARGO_TARGET_DIR to a directory on a disk".into());
     }
-    let plan = Plan { broker_conf: recommended_conf()?, ..suite.plan(DIRECT) };
+    let broker_conf = recommended_conf()?;
+    let plan = |name| Plan { broker_conf: broker_conf.clone(), ..suite.plan(name) };
     for scenario in SCENARIOS {
         let has_remoting_proxies = scenario.count == RECOMMENDED.count;
-        let plan = Plan { has_remoting_proxies, ..scenario.plan(plan.clone(), Replication::Dledger) };
-        let servers = [NativeServer::Mqcontainer(plan.into()), NativeServer::Nats(Fsync::BeforeAcknowledging)];
+        let dledger = Plan { has_remoting_proxies, ..scenario.plan(plan(DIRECT), Replication::Dledger) };
+        let servers = [
+            NativeServer::Mqcontainer(dledger.into()),
+            NativeServer::Mqcontainer(scenario.plan(plan(CONTROLLER), Replication::Controller).into()),
+            NativeServer::Nats(Fsync::BeforeAcknowledging),
+        ];
         measure_native(suite, &servers, scenario, |groups, column| measure_round(suite, scenario, groups, column));
     }
     measure_kafka(suite, Fsync::BeforeAcknowledging, &SCENARIOS, |scenario, groups, column| {

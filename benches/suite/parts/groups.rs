@@ -15,7 +15,7 @@ use crate::suite::{Column, JAVA, Suite};
 
 pub const NAME: &str = "groups";
 pub const DLEDGER: &str = "DLedger mode";
-const CONTROLLER: &str = "Controller mode";
+pub const CONTROLLER: &str = "Controller mode";
 pub const IDLE_CPU: &str = "CPU, % of a core";
 
 /// An idle Java broker uses up to a tenth of a core, so more groups would leave little for the load.
