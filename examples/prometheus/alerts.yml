@@ -326,8 +326,8 @@ groups:
             {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
             has exhausted its {{ $labels.resource | reReplaceAll "_" " " | reReplaceAll "^io" "I/O" }}.
             {{ range printf "mqcontainer_resource_exhausted{instance=%q,resource=%q} == 1" $labels.instance $labels.resource | query }}
-            {{- with .Labels.largest_user }}The largest user is {{ . }}. Limit it{{ else }}Most of the use belongs to no broker. Move the Proxy{{ end }}{{ end }},
-            or raise {{ if eq $labels.resource "io_pool" }}limits.io_threads{{ else if eq $labels.resource "request_memory" }}limits.inbound_bytes{{ else }}serverWorkerThreads and the cores{{ end }};
+            {{- with .Labels.largest_user }}The largest user is {{ . }}. Set or lower its limits{{ else }}Most of the use belongs to no broker. Move the Proxy{{ end }}{{ end }},
+            or raise {{ if eq $labels.resource "io_pool" }}limits.io_threads if the disk can take more{{ else if eq $labels.resource "request_memory" }}limits.inbound_bytes{{ else }}serverWorkerThreads if cores are free{{ end }};
             mqcontainer top sharing shows who waits
 
       - alert: FilesDamaged

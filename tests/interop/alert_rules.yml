@@ -439,10 +439,10 @@ tests:
           - exp_labels: { instance: h1, resource: io_pool, severity: warning }
             exp_annotations:
               summary: >-
-                h1 has exhausted its I/O pool. The largest user is b. Limit it, or raise limits.io_threads; mqcontainer
-                top sharing shows who waits
+                h1 has exhausted its I/O pool. The largest user is b. Set or lower its limits, or raise
+                limits.io_threads if the disk can take more; mqcontainer top sharing shows who waits
           - exp_labels: { instance: h2, resource: worker_threads, severity: warning }
             exp_annotations:
               summary: >-
                 h2 has exhausted its worker threads. Most of the use belongs to no broker. Move the Proxy, or raise
-                serverWorkerThreads and the cores; mqcontainer top sharing shows who waits
+                serverWorkerThreads if cores are free; mqcontainer top sharing shows who waits

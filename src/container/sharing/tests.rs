@@ -107,9 +107,12 @@ fn busy_workers_name_their_largest_user() {
             broker(sample, "quiet").queue_waits.total += millis(waited);
         })
     };
-    let user = "noisy (noisy:1) is the largest user, with 80%";
-    assert_one_finding(&load(800, 500), ["worker threads of host a", user, "raise serverWorkerThreads"]);
-    assert_one_finding(&load(100, 500), ["worker threads", "90% of the use belongs to no broker", "Proxy"]);
+    let user = "noisy (noisy:1) is the largest user, with 80% of the process's CPU time. Set or lower its quota.";
+    assert_one_finding(&load(800, 500), ["worker threads of host a", user, "serverWorkerThreads if cores are free"]);
+    assert_one_finding(
+        &load(100, 500),
+        ["worker threads", "90% of the process's CPU time belongs to no broker", "Proxy"],
+    );
     assert_eq!(load(800, 0), [""; 0], "nobody waits");
 }
 

@@ -69,7 +69,7 @@ fn advise_on_largest_store(reports: &[&Report]) -> Option<String> {
     let sizes = reports.iter().filter_map(|it| Some((it.statistic::<u64>(runtime_key::STORE_USED_BYTES)?, it)));
     let (_, largest) = sizes.max_by_key(|(bytes, _)| *bytes)?;
     Some(format!(
-        "The largest user is {largest}. Limit it with limits.max_store_size, lower fileReservedTime, or add space."
+        "The largest user is {largest}. Set or lower its limits.max_store_size, lower fileReservedTime, or add space."
     ))
 }
 

@@ -119,19 +119,26 @@ impl SharedResources {
     }
 
     fn describe(&self, exhaustion: &Exhaustion, container: &dyn Display) -> Finding {
-        let (state, limit, enlarge) = match exhaustion.resource {
+        let (state, whole, limit, enlarge) = match exhaustion.resource {
             Resource::WorkerThreads => (
                 format!("the worker threads of {container} are exhausted"),
+                "the process's CPU time",
                 "quota.topic.send_messages_per_second, raise its neighbors' limits.cpu_weight",
-                if self.worker_threads < self.cores { "raise serverWorkerThreads" } else { "add cores" },
+                if self.worker_threads < self.cores {
+                    "raise serverWorkerThreads if cores are free"
+                } else {
+                    "add cores"
+                },
             ),
             Resource::IoPool => (
                 format!("the I/O pool of {container} is exhausted"),
-                "a quota, raise its neighbors' limits.io_weight",
-                "raise limits.io_threads",
+                "the time of all I/O jobs",
+                "quota, raise its neighbors' limits.io_weight",
+                "raise limits.io_threads if the disk can take more",
             ),
             Resource::RequestMemory => (
                 format!("the request memory of {container} is exhausted"),
+                "the request memory in use",
                 "limits.inflight_bytes",
                 "raise limits.inbound_bytes",
             ),
@@ -140,12 +147,12 @@ impl SharedResources {
         let (subject, user, advice) = match (&exhaustion.largest_user, &exhaustion.largest_user_address) {
             (Some(name), Some(address)) => (
                 Subject::BrokerName(name.clone()),
-                format!("{name} ({address}) is the largest user, with {percent:.0}%"),
-                format!("Limit it with {limit}, or {enlarge}"),
+                format!("{name} ({address}) is the largest user, with {percent:.0}% of {whole}"),
+                format!("Set or lower its {limit}, or {enlarge}"),
             ),
             _ => (
                 Subject::Cluster,
-                format!("{percent:.0}% of the use belongs to no broker"),
+                format!("{percent:.0}% of {whole} belongs to no broker"),
                 format!("Move the Proxy, if there is one, to another process, or {enlarge}"),
             ),
         };
