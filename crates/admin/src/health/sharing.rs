@@ -1,6 +1,7 @@
 //! What the brokers of a container share. The container measures and judges; each broker reports the result for the
 //! process and for itself. Rates and waits are means over the last five seconds.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
@@ -118,6 +119,13 @@ impl SharedResources {
         self.exhausted.iter().map(|exhaustion| self.describe(exhaustion, container)).collect()
     }
 
+    /// Returns the key by which the views sort a broker, highest first. One that a warning names stays on top during a
+    /// dip. The use of threads counts in whole percent, so that noise does not reorder idle brokers.
+    fn rank(&self, address: &str, usage: &Usage) -> (bool, u64) {
+        let is_named = self.exhausted.iter().any(|it| it.largest_user_address.as_deref() == Some(address));
+        (is_named, (100.0 * (usage.cpu_cores + usage.io_threads)) as u64)
+    }
+
     fn describe(&self, exhaustion: &Exhaustion, container: &dyn Display) -> Finding {
         let (state, whole, limit, enlarge) = match exhaustion.resource {
             Resource::WorkerThreads => (
@@ -228,7 +236,7 @@ impl Health {
 fn container_sharing(host: &HostHealth<'_>) -> Option<ContainerSharing> {
     let resources = host.reports().find_map(|report| report.sharing.as_ref())?.resources.clone();
     let mut brokers: Vec<_> = host.reports().filter_map(broker_sharing).collect();
-    brokers.sort_by_key(|it| std::cmp::Reverse(crate::Load::new(it.usage.cpu_cores + it.usage.io_threads, 0.0)));
+    brokers.sort_by_key(|broker| Reverse(resources.rank(&broker.address, &broker.usage)));
     Some(ContainerSharing {
         host: host.name.map(str::to_owned),
         address: host.address.to_owned(),
@@ -248,4 +256,24 @@ fn broker_sharing(state: &BrokerHealth) -> Option<BrokerSharing> {
         store_used_bytes: state.store_used_bytes,
         store_share_bytes: state.store_share_bytes,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_user_ranks_first_even_under_a_light_load() {
+        let exhaustion = Exhaustion {
+            resource: Resource::RequestMemory,
+            largest_user: Some("noisy".into()),
+            largest_user_address: Some("noisy:1".into()),
+            largest_ratio: 0.9,
+        };
+        let resources = SharedResources { exhausted: vec![exhaustion], ..SharedResources::default() };
+        let rank = |address, cpu_cores| resources.rank(address, &Usage { cpu_cores, ..Usage::default() });
+        assert!(rank("noisy:1", 0.0) > rank("a:1", 0.5));
+        assert!(rank("b:1", 0.04) > rank("a:1", 0.02));
+        assert_eq!(rank("b:1", 0.004), rank("a:1", 0.001));
+    }
 }
