@@ -71,7 +71,9 @@ impl Sharing {
                     () = tokio::time::sleep(SAMPLE_INTERVAL) => {}
                 }
                 let sample = sharing.measure(&supervisor);
-                *sharing.report.lock() = Arc::new(judge.report(&window[0], &sample));
+                let report = judge.report(&window[0], &sample);
+                log_transitions(&sharing.report(), &report);
+                *sharing.report.lock() = Arc::new(report);
                 if window.len() == WINDOW_INTERVALS {
                     window.pop_front();
                 }
@@ -108,5 +110,15 @@ impl Sharing {
         sample.divide_cpu_since(&latest);
         *latest = Arc::new(sample);
         Arc::clone(&latest)
+    }
+}
+
+fn log_transitions(before: &Report, after: &Report) {
+    for exhaustion in after.exhausted_except_in(before) {
+        let reason = after.resources.describe(exhaustion, &"this container").to_string();
+        tracing::warn!(resource = exhaustion.resource.as_str(), reason, "a shared resource is exhausted");
+    }
+    for exhaustion in before.exhausted_except_in(after) {
+        tracing::info!(resource = exhaustion.resource.as_str(), "a shared resource is no longer exhausted");
     }
 }

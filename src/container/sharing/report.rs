@@ -32,6 +32,14 @@ pub(crate) struct Report {
     pub(crate) brokers: BTreeMap<BrokerIdentity, Usage>,
 }
 
+impl Report {
+    /// Iterates over the exhaustions of the resources that are not exhausted in `other`, whoever uses them most.
+    pub(super) fn exhausted_except_in(&self, other: &Report) -> impl Iterator<Item = &Exhaustion> {
+        let others = &other.resources.exhausted;
+        self.resources.exhausted.iter().filter(move |own| others.iter().all(|it| it.resource != own.resource))
+    }
+}
+
 /// What a broker or the process has used between two samples.
 #[derive(Clone, Copy, Default)]
 struct Increase {

@@ -1,6 +1,6 @@
 //! Tests of the division of CPU time, and of the rules for exhausted resources.
 
-use mqcontainer_admin::Resource;
+use mqcontainer_admin::{Exhaustion, Resource};
 use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity};
 
 use super::*;
@@ -154,4 +154,23 @@ fn memory_is_exhausted_only_by_refusals_at_the_shared_limit() {
     };
     assert_one_finding(&load(1), ["request memory of host a", "noisy (noisy:1)", "limits.inbound_bytes"]);
     assert_eq!(load(0), [""; 0]);
+}
+
+#[test]
+fn another_largest_user_is_no_new_exhaustion() {
+    let report = |user: &str, resources: &[Resource]| {
+        let exhausted = resources.iter().map(|&resource| Exhaustion {
+            resource,
+            largest_user: Some(user.to_owned()),
+            largest_user_address: Some(format!("{user}:1")),
+            largest_ratio: 0.5,
+        });
+        let resources = SharedResources { exhausted: exhausted.collect(), ..SharedResources::default() };
+        Report { resources, ..Report::default() }
+    };
+    let before = report("a", &[Resource::WorkerThreads, Resource::IoPool]);
+    let after = report("b", &[Resource::IoPool, Resource::RequestMemory]);
+    let only_in = |one: &Report, other: &Report| Vec::from_iter(one.exhausted_except_in(other).map(|it| it.resource));
+    assert_eq!(only_in(&after, &before), [Resource::RequestMemory]);
+    assert_eq!(only_in(&before, &after), [Resource::WorkerThreads]);
 }

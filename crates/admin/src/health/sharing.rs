@@ -126,7 +126,8 @@ impl SharedResources {
         (is_named, (100.0 * (usage.cpu_cores + usage.io_threads)) as u64)
     }
 
-    fn describe(&self, exhaustion: &Exhaustion, container: &dyn Display) -> Finding {
+    /// Returns the warning for one exhausted resource of `container`.
+    pub fn describe(&self, exhaustion: &Exhaustion, container: &dyn Display) -> Finding {
         let (state, whole, limit, enlarge) = match exhaustion.resource {
             Resource::WorkerThreads => (
                 format!("the worker threads of {container} are exhausted"),
