@@ -48,7 +48,7 @@ fn starts_its_own_brokers_and_writes_a_report() -> TestResult<()> {
     assert!(stderr.contains("round 1 of 1: a process each, about "), "{stderr}");
     for expected in [
         "process?\n\n**This run gives no clear recommendation.** At 200 messages/s, it is not clear whether",
-        "A crash of the shared process stops 2 of 2 brokers for ",
+        "A crash of the shared process stops 2 of 2 brokers instead of 1, and the effect on the downtime is not clear.",
         "| Memory at 200 messages/s, MiB | ",
         "| Median latency of a quiet broker beside a saturated one, ms | ",
         "| Brokers that a crash stops | 2 | 1 | - |",

@@ -2,7 +2,7 @@
 
 use super::brokers::DeploymentKind;
 use super::results::{BenchMetric, ROUNDS_MIN, Report, Scenario};
-use super::verdict::{Answer, Winner, verdict};
+use super::verdict::{Answer, Question, Winner, verdict};
 use crate::bench::stats::format_number;
 
 /// How much longer the loads of a repeated run should be. More rounds would not help, because they only widen a range.
@@ -52,36 +52,35 @@ fn savings(memory: &Answer, cpu: &Answer) -> Option<String> {
     })
 }
 
+fn downtime(report: &Report) -> Answer {
+    Answer::new(report, Question::Downtime, Scenario::ProcessKill)
+}
+
 fn crash_cost(report: &Report) -> Option<String> {
-    let outage = |kind| {
-        let median = |metric| Some(report.spread(kind, Scenario::ProcessKill, metric)?.median);
-        Some((median(BenchMetric::BrokersDown)?, format_number(median(BenchMetric::DowntimeSeconds)?)))
-    };
-    let (shared, shared_seconds) = outage(DeploymentKind::OneProcess)?;
-    let (separate, separate_seconds) = outage(DeploymentKind::ProcessPerBroker)?;
+    let stopped = |kind| Some(report.spread(kind, Scenario::ProcessKill, BenchMetric::BrokersDown)?.median);
+    let (shared, separate) = (stopped(DeploymentKind::OneProcess)?, stopped(DeploymentKind::ProcessPerBroker)?);
     let brokers = report.brokers;
-    Some(if brokers == 1 {
-        format!(
-            "A crash of a shared process stops all replicas in it instead of one, and the broker accepts sends again \
-             after {shared_seconds} s instead of {separate_seconds} s."
-        )
+    let extent = if brokers == 1 {
+        "a shared process stops all replicas in it instead of one".to_owned()
     } else if report.is_replicated() {
-        format!(
-            "A crash of a shared process stops replicas of {shared:.0} of {brokers} brokers instead of {separate:.0}, \
-             and all accept sends again after {shared_seconds} s instead of {separate_seconds} s."
-        )
+        format!("a shared process stops replicas of {shared:.0} of {brokers} brokers instead of {separate:.0}")
     } else {
-        format!(
-            "A crash of the shared process stops {shared:.0} of {brokers} brokers for {shared_seconds} s, instead of \
-             {separate:.0} for {separate_seconds} s."
-        )
-    })
+        format!("the shared process stops {shared:.0} of {brokers} brokers instead of {separate:.0}")
+    };
+    let downtime = downtime(report);
+    let duration = match downtime.medians().filter(|_| downtime.winner.is_clear()) {
+        Some((shared, separate)) => {
+            format!("sends resume after {} s instead of {} s", format_number(shared), format_number(separate))
+        }
+        None => "the effect on the downtime is not clear".to_owned(),
+    };
+    Some(format!("A crash of {extent}, and {duration}."))
 }
 
 /// Says how to repeat the run if a part of the verdict is not clear. The recorded command lacks its directories, so
 /// this names only the option to change.
 pub(super) fn how_to_get_a_clear_answer(report: &Report) -> Option<String> {
-    let answers = verdict(report);
+    let answers = Vec::from_iter(verdict(report).into_iter().chain([downtime(report)]));
     let has = |winner| answers.iter().any(|answer| answer.winner == winner && answer.medians().is_some());
     let change = if report.is_quick {
         "without `--quick`".to_owned()
@@ -130,14 +129,23 @@ mod tests {
             recommendation(&report(samples((LOW, HIGH), (SCATTERED, HIGH), (LOW, LOW)))),
             "**Let the brokers share a process, unless they must not fail together.** At 500 messages/s, sharing saves \
              75% of the memory (10.0 MiB instead of 40.0), and the effect on CPU is not clear. A crash of the shared \
-             process stops 4 of 4 brokers for 0.30 s, instead of 1 for 0.20 s."
+             process stops 4 of 4 brokers instead of 1, and sends resume after 0.30 s instead of 0.20 s."
         );
     }
 
     #[test]
     fn the_crash_of_a_single_group_is_described_by_its_replicas() {
         let report = Report { brokers: 1, ..report(samples((LOW, HIGH), (LOW, HIGH), (LOW, LOW))) };
-        assert!(recommendation(&report).ends_with("the broker accepts sends again after 0.30 s instead of 0.20 s."));
+        assert!(recommendation(&report).contains("stops all replicas in it instead of one, and sends resume"));
+    }
+
+    #[test]
+    fn a_downtime_whose_rounds_overlap_is_not_stated() {
+        let mut samples = samples((LOW, HIGH), (LOW, HIGH), (LOW, HIGH));
+        samples.extend(both(Scenario::ProcessKill, BenchMetric::DowntimeSeconds, &[0.1], &[0.4]));
+        let report = report(samples);
+        assert!(recommendation(&report).ends_with("instead of 1, and the effect on the downtime is not clear."));
+        assert!(how_to_get_a_clear_answer(&report).is_some_and(|advice| advice.contains("--duration")));
     }
 
     #[test]
