@@ -49,6 +49,7 @@ async fn the_members_in_one_container_keep_their_names_in_every_command() -> Tes
     });
     assert_eq!(shell.json(&format!("broker remove d {} --yes", other[0]))["address"], other[1]);
     shell.json_when("broker list", |all| all[1].is_object() && !all.to_string().contains(other[1]));
+    assert_eq!(printed_name(&shell.run("status").stdout, other[1]), other[0]);
     running.stop().await;
     Ok(())
 }

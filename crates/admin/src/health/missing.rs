@@ -8,15 +8,15 @@ use mqcontainer_protocol::body::controller::ReplicasInfo;
 use mqcontainer_protocol::headers::operations::runtime_key;
 
 use super::hosts::Listing;
-use super::{Finding, Health, Report, Subject, broker_health, rules};
+use super::{BrokerHealth, Finding, Health, Report, Subject, broker_health, rules};
 use crate::client::concurrently;
-use crate::{AdminClient, Broker};
+use crate::{AdminClient, Broker, Error};
 
 /// How long a missing replica may take to respond. Most are down, and must not delay the report of that for long.
 const MISSING_REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The id of a replica that has never been seen registered.
-const UNKNOWN_ID: i64 = -1;
+pub(super) const UNKNOWN_ID: i64 = -1;
 
 impl AdminClient {
     /// Returns the reports of those of the `unregistered` replicas that run.
@@ -90,10 +90,30 @@ impl Health {
     /// Notes the replicas that run without being registered, and reports what they need from an operator.
     pub(super) fn add_waiting_replicas(&mut self, reports: &[Report]) {
         for report @ Report { broker, runtime, .. } in reports {
-            self.waiting_brokers.push(broker_health(report, &[], None));
+            self.waiting_brokers
+                .push(BrokerHealth { is_registered: false, ..broker_health(report, &[], &self.listings, None) });
             let waits_for = runtime.as_ref().ok().and_then(|runtime| runtime.0.get(runtime_key::WAITS_FOR));
             self.add_findings(waits_for.map(|reason| Finding::problem(broker, format!("{report} {reason}"))));
         }
+    }
+
+    /// Notes the absent replicas that do not run, with the names that the reports of the running ones imply. Both lists
+    /// are sorted by broker name.
+    pub(super) fn add_stopped_replicas(&mut self, registered: &[Report], waiting: &[Report]) {
+        let describe = |broker: &Broker| {
+            let report = Report::new(broker, Err(Error::BrokerMissing { broker: broker.name.clone() }));
+            let mut groups =
+                [registered, waiting].into_iter().flat_map(|it| it.chunk_by(|a, b| a.broker.name == b.broker.name));
+            let replicas = groups.find(|group| group[0].broker.name == broker.name).unwrap_or_default();
+            BrokerHealth { is_registered: false, ..broker_health(&report, replicas, &self.listings, None) }
+        };
+        self.stopped_brokers = self.absent_brokers().filter(|broker| !self.is_waiting(broker)).map(describe).collect();
+    }
+
+    /// Iterates over the registered replicas, and then over those that should be registered.
+    #[doc(hidden)]
+    pub fn expected_brokers(&self) -> impl Iterator<Item = &BrokerHealth> {
+        self.brokers.iter().chain(&self.waiting_brokers).chain(&self.stopped_brokers)
     }
 
     /// Reports a broker name that a NameServer remembers, but that has no registered replica. `controlled` is what a

@@ -87,6 +87,9 @@ pub struct Health {
     /// Those of the `missing_brokers` and `unseen_brokers` that respond. They register once they have a role.
     #[serde(skip)]
     waiting_brokers: Vec<BrokerHealth>,
+    /// The others of them, which do not respond.
+    #[serde(skip)]
+    stopped_brokers: Vec<BrokerHealth>,
     /// The hosts of the brokers' cluster files.
     #[serde(skip)]
     listings: Vec<hosts::Listing>,
@@ -144,7 +147,7 @@ impl Health {
 
     /// Adds the brokers of one name. `reports` is sorted by broker id.
     fn add_brokers(&mut self, reports: &[Report], is_drained: Option<bool>) {
-        self.brokers.extend(reports.iter().map(|report| broker_health(report, reports, is_drained)));
+        self.brokers.extend(reports.iter().map(|report| broker_health(report, reports, &self.listings, is_drained)));
     }
 }
 
@@ -170,6 +173,10 @@ pub struct BrokerHealth {
     pub replica: Option<String>,
     /// Whether the broker reported its statistics.
     pub is_reachable: bool,
+    /// Whether a NameServer lists the broker now.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub is_registered: bool,
     /// Whether the broker responded, but denied the caller access to its statistics.
     #[serde(skip)]
     pub is_denied: bool,
@@ -259,6 +266,26 @@ struct Report {
     maintenance: MaintenanceFields,
 }
 
+impl Report {
+    fn new(broker: &Broker, runtime: Result<RuntimeInfo, Error>) -> Report {
+        Report {
+            broker: broker.clone(),
+            runtime,
+            replication: None,
+            config: BTreeMap::new(),
+            process: None,
+            container: ContainerFields::default(),
+            usage: UsageFields::default(),
+            sharing: None,
+            pending_changes: None,
+            cluster_host: None,
+            security: None,
+            release: None,
+            maintenance: MaintenanceFields::default(),
+        }
+    }
+}
+
 /// Names the replica, with its host if that has a name.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -344,6 +371,8 @@ impl AdminClient {
         health.missing_brokers.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
         replicas.iter().for_each(|(name, controlled)| health.add_unregistered_name(name, controlled));
         health.add_unseen_names(&replicas);
+        waiting.sort_by(|a, b| a.broker.name.cmp(&b.broker.name));
+        health.add_stopped_replicas(&reports, &waiting);
         health.add_findings(reports.iter().flat_map(store::check_store));
         health.add_findings(reports.chunk_by(|a, b| a.broker.name == b.broker.name).filter_map(restore::check_restore));
         health.add_findings(rules::check_processes(&reports, self.now()));
@@ -400,22 +429,7 @@ impl AdminClient {
 
     /// Queries one broker. If it does not respond to one of the queries, the report's `runtime` holds that error.
     async fn fetch_report(&self, broker: &Broker) -> Report {
-        let runtime = self.runtime_info(broker).await;
-        let mut report = Report {
-            broker: broker.clone(),
-            runtime,
-            replication: None,
-            config: BTreeMap::new(),
-            process: None,
-            container: ContainerFields::default(),
-            usage: UsageFields::default(),
-            sharing: None,
-            pending_changes: None,
-            cluster_host: None,
-            security: None,
-            release: None,
-            maintenance: MaintenanceFields::default(),
-        };
+        let mut report = Report::new(broker, self.runtime_info(broker).await);
         let Ok(runtime) = &report.runtime else { return report };
         let replication = async { if broker.is_master() { Some(self.ha_status(broker).await) } else { None } };
         let process = async { if runtime.has_own_keys() { self.process_status(broker).await.ok() } else { None } };
@@ -481,7 +495,12 @@ fn reports_by_controllers<'a>(reports: impl IntoIterator<Item = &'a Report>) -> 
 }
 
 /// Summarizes one broker. `replicas` are the reports of its broker name, sorted by id.
-fn broker_health(report: &Report, replicas: &[Report], is_drained: Option<bool>) -> BrokerHealth {
+fn broker_health(
+    report: &Report,
+    replicas: &[Report],
+    listings: &[hosts::Listing],
+    is_drained: Option<bool>,
+) -> BrokerHealth {
     let runtime = report.runtime.as_ref().ok();
     let log_end = |report: &Report| report.runtime.as_ref().ok()?.commit_log_max_offset();
     let reference_end = match replicas {
@@ -492,9 +511,11 @@ fn broker_health(report: &Report, replicas: &[Report], is_drained: Option<bool>)
     };
     let log_ends = reference_end.zip(log_end(report)).filter(|_| !report.broker.is_master());
     let replication_lag_bytes = log_ends.map(|(reference, own)| reference.saturating_sub(own).max(0));
+    let names = report.names(replicas, listings);
     BrokerHealth {
         broker: report.broker.clone(),
-        replica: report.replica_name(replicas),
+        replica: names.name.clone(),
+        is_registered: true,
         is_reachable: runtime.is_some(),
         is_denied: report.runtime.as_ref().is_err_and(Error::is_denial),
         version: runtime.and_then(|runtime| runtime.get("brokerVersionDesc")),
@@ -508,9 +529,9 @@ fn broker_health(report: &Report, replicas: &[Report], is_drained: Option<bool>)
         replication_lag_bytes,
         pending: runtime.map(RuntimeInfo::pending_work).unwrap_or_default(),
         container: report.container_address(),
-        member: report.replica_name(replicas).filter(|_| report.mode() == crate::placement::Mode::Dledger),
+        member: names.name.filter(|_| names.mode == Some(crate::placement::Mode::Dledger)),
         sharing: report.sharing.clone(),
-        host_name: report.cluster_host.as_ref().map(|host| host.name.clone()),
+        host_name: names.host_name,
         process_incarnation: report.container.incarnation,
         is_loopback_only: report.process.as_ref().is_some_and(|process| process.is_loopback_only),
         is_drained: is_drained.filter(|_| report.broker.is_master()),

@@ -12,10 +12,14 @@
 
 use std::fmt;
 
+use mqcontainer_config::Peer;
 use mqcontainer_protocol::host_port::HostPort;
 use mqcontainer_protocol::raft::MemberId;
 
 use super::Report;
+use super::hosts::Listing;
+use super::missing::UNKNOWN_ID;
+use crate::brokers::host_of;
 use crate::client::concurrently;
 use crate::placement::Mode;
 use crate::{AdminClient, Broker, Error};
@@ -93,16 +97,13 @@ impl AdminClient {
             true => self.fetch_listings(&Vec::from_iter(&reports)).await,
             false => Vec::new(),
         };
-        let mode = group_mode(&reports);
         let named = |report: &Report| {
-            let Broker { name, address, .. } = &report.broker;
-            let listed = listings.iter().find(|listing| listing.host.replicas.get(name) == Some(address));
-            let host_name = report.cluster_host.as_ref().map(|host| &host.name).or(listed.map(|it| &it.host.name));
+            let Names { mode, name, host_name } = report.names(&reports, &listings);
             NamedReplica {
                 broker: report.broker.clone(),
                 mode,
-                name: report.name_in(mode, host_name),
-                host_name: host_name.cloned(),
+                name,
+                host_name,
                 container: report.container_address(),
                 configured_id: match report.mode() {
                     Mode::Dledger => report.member().map(|member| member.0.into()),
@@ -117,18 +118,32 @@ impl AdminClient {
     }
 }
 
-impl Report {
-    /// Returns this replica's name. `replicas` are the reports of its broker name.
-    pub(super) fn replica_name(&self, replicas: &[Report]) -> Option<String> {
-        self.name_in(group_mode(replicas), self.cluster_host.as_ref().map(|host| &host.name))
-    }
+/// The fields of the same names in a [`NamedReplica`].
+pub(super) struct Names {
+    pub mode: Option<Mode>,
+    pub name: Option<String>,
+    pub host_name: Option<String>,
+}
 
-    fn name_in(&self, mode: Option<Mode>, host_name: Option<&String>) -> Option<String> {
-        match mode? {
-            Mode::MasterSlave => Some(self.broker.id.to_string()),
+impl Report {
+    /// `replicas` are the reports of the broker name. They and the `listings` speak for a replica that does not respond.
+    pub(super) fn names(&self, replicas: &[Report], listings: &[Listing]) -> Names {
+        let broker = &self.broker;
+        let mut hosts = listings.iter().map(|listing| &listing.host);
+        let listed =
+            hosts.find(|host| self.runtime.is_err() && host.replicas.get(&broker.name) == Some(&broker.address));
+        let host_name = self.cluster_host.as_ref().map(|host| &host.name).or(listed.map(|host| &host.name)).cloned();
+        let mode = group_mode(replicas.iter().chain([self]));
+        let name = mode.and_then(|mode| match mode {
+            Mode::MasterSlave => (broker.id != UNKNOWN_ID).then(|| broker.id.to_string()),
+            Mode::Dledger if self.config.is_empty() => {
+                let host = listed.map_or(broker.host(), |host| &host.address);
+                silent_member_on(host, replicas).map(|member| member.to_string())
+            }
             Mode::Dledger => self.member().map(|member| member.to_string()),
-            Mode::Controller => host_name.cloned(),
-        }
+            Mode::Controller => host_name.clone(),
+        });
+        Names { mode, name, host_name }
     }
 
     fn member(&self) -> Option<MemberId> {
@@ -140,9 +155,19 @@ impl Report {
     }
 }
 
+/// Returns the member that the `dLegerPeers` of `replicas` place on `host` and that is none of them, if there is only one.
+fn silent_member_on(host: &str, replicas: &[Report]) -> Option<MemberId> {
+    let lists = replicas.iter().filter_map(|replica| replica.config.get("dLegerPeers"));
+    let peers = lists.flat_map(|list| list.split(';')).filter_map(Peer::parse);
+    let members = peers.filter(|peer| host_of(&peer.address) == host).map(|peer| MemberId(peer.member));
+    let mut silent = members.filter(|member| replicas.iter().all(|replica| replica.member() != Some(*member)));
+    let first = silent.next()?;
+    silent.all(|member| member == first).then_some(first)
+}
+
 /// During a change of the mode, the one with elections counts, because it makes the registered ids unreliable.
-fn group_mode(reports: &[Report]) -> Option<Mode> {
-    let modes = reports.iter().filter(|report| !report.config.is_empty()).map(Report::mode);
+fn group_mode<'a>(reports: impl Iterator<Item = &'a Report>) -> Option<Mode> {
+    let modes = reports.filter(|report| !report.config.is_empty()).map(Report::mode);
     modes.max_by_key(|mode| *mode != Mode::MasterSlave)
 }
 

@@ -404,3 +404,24 @@ fn the_warning_about_a_shared_disk_names_its_largest_user() {
     let warnings = capacity::disk_warnings(&[store(0, "9"), store(1, "10"), store(2, "8")]);
     assert!(matches!(&warnings[..], [only] if only.to_string().contains("largest user is a (host:1)")), "{warnings:?}");
 }
+
+#[test]
+fn the_other_replicas_and_the_cluster_file_name_a_replica_that_is_down() {
+    // n0 leads, n1 is registered but does not respond, and n2 was the leader before.
+    let names = |mode: &[(&str, &str)], hosts| {
+        let at = |id, address: &str| Broker { address: address.to_owned(), ..report(id, "0").broker };
+        let mut health = Health { missing_brokers: vec![at(0, "public:1")], ..Health::default() };
+        health.fall_back_on_hosts(hosts);
+        let reports = [master_report(&[], mode), Report::new(&at(2, "host:2"), Err(unreachable("host:2")))];
+        health.add_brokers(&reports, None);
+        health.add_stopped_replicas(&reports, &[]);
+        let text = |name: &Option<String>| name.as_deref().unwrap_or("-").to_owned();
+        Vec::from_iter(health.expected_brokers().map(|it| format!("{} {}", text(&it.replica), text(&it.host_name))))
+    };
+    let file =
+        || vec![ListedHost { name: "c".into(), address: "private".into(), replicas: table(&[("a", "public:1")]) }];
+    let dledger = |peers| [("enableDLegerCommitLog", "true"), ("dLegerSelfId", "n0"), ("dLegerPeers", peers)];
+    assert_eq!(names(&dledger("n0-host:7;n1-host:8;n2-private:9"), file()), ["n0 -", "n1 -", "n2 c"]);
+    assert_eq!(names(&dledger("n0-host:7;n1-host:8;n2-host:9"), Vec::new()), ["n0 -", "- -", "- -"]);
+    assert_eq!(names(&[("enableControllerMode", "true")], file()), ["- -", "- -", "c c"]);
+}

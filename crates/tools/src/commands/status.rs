@@ -102,15 +102,15 @@ fn print_status(status: &Status, out: &mut Output) -> Result<(), Error> {
         list.iter().try_for_each(|entry| out.line(format!("- {entry}")))?;
     }
     out.section(&containers::table(&status.containers))?;
-    out.section(&broker_table(&health.brokers))
+    out.section(&broker_table(health.expected_brokers()))
 }
 
 /// Returns a table with one row per broker, in name order.
-pub(super) fn broker_table(brokers: &[BrokerHealth]) -> Table {
+pub(super) fn broker_table<'a>(brokers: impl IntoIterator<Item = &'a BrokerHealth>) -> Table {
     use Column::{
         Address, Behind, Broker, Cluster, Container, Disk, Host, In, Out, Pending, Replica, Role, Share, Used,
     };
-    let mut brokers: Vec<&BrokerHealth> = brokers.iter().collect();
+    let mut brokers = Vec::from_iter(brokers);
     brokers.sort_by(|a, b| mqcontainer_admin::natural_order(&a.broker.name, &b.broker.name));
     let place = if has_host_names(&brokers) { Host } else { Container };
     build_broker_table(
@@ -199,6 +199,9 @@ impl Column {
             Column::Cluster => Some(broker.cluster.clone()),
             Column::Broker => Some(broker.name.clone()),
             Column::Replica => state.replica.clone(),
+            Column::Role if !state.is_registered => {
+                Some(if state.is_down() { "missing" } else { "waiting" }.to_owned())
+            }
             Column::Role if state.is_down() => Some("unreachable".to_owned()),
             Column::Role => Some(if broker.is_master() { "master" } else { "slave" }.to_owned()),
             Column::Address => Some(broker.address.clone()),

@@ -57,7 +57,9 @@ async fn address_of(wanted: &str, name: &str, admin: &AdminClient) -> Result<Str
     let replicas = admin.name_replicas(group.iter().flat_map(ReplicaGroup::members)).await;
     match NamedReplica::select(&replicas, wanted, name, "known replica") {
         Ok(replica) => Ok(replica.broker.address.clone()),
-        Err(error) => Err(Error::Failed(format!("{error}; a replica that no NameServer lists needs its HOST:PORT"))),
+        Err(error) => Err(Error::Failed(format!(
+            "{error}; for a replica that is not listed or has no name here, give its HOST:PORT"
+        ))),
     }
 }
 
