@@ -35,6 +35,8 @@ async fn the_members_in_one_container_keep_their_names_in_every_command() -> Tes
         assert_removal_means(&shell, &format!("d --id {number} --container {}", running.admin), address);
     }
     shell.run("broker remove d 2 --yes").expect(FAILED, "no registered replica 2; choose one of n");
+    shell.run("broker remove d 1 --yes").expect(FAILED, "label broker_id, give --id 1 and --container");
+    shell.run("broker remove d n1 --dry-run").expect(0, "stop replica n1 of d at ");
     shell.run("broker remove d 127.0.0.1 --yes").expect(FAILED, "can mean several replicas");
     shell.run("broker remove d n1 --id 1 --yes").expect(FAILED, "cannot be used with");
     shell.run("broker remove d --yes").expect(FAILED, "--container");

@@ -145,7 +145,7 @@ async fn removing_a_master_names_what_remains_even_if_it_has_a_slave() -> TestRe
     let remove = |options: &str| shell.run(&format!("broker remove a --container {}{options}", running.admin));
     remove("").expect(FAILED, "the master, with remaining messages (timers: 1)");
     let slave = shell.json("broker list")[1]["address"].as_str().unwrap().to_owned();
-    remove(" --id 1 --dry-run").expect(0, &format!("stop the replica of a at {slave} in {}. Nothing", running.admin));
+    remove(" --id 1 --dry-run").expect(0, &format!("stop replica 1 of a at {slave} in {}. Nothing", running.admin));
     remove(" --id 7 --dry-run").expect(FAILED, "has no replica 7 of a");
     shell.ok("status --brokers 2");
     running.stop().await;

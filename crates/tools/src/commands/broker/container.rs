@@ -1,6 +1,7 @@
 //! `mqcontainer broker add` and `mqcontainer broker remove`.
 
 use clap::Args;
+use mqcontainer_admin::placement::Mode;
 use mqcontainer_admin::{AdminClient, Broker, NamedReplica, ReplicaGroup};
 use mqcontainer_protocol::ids::BrokerId;
 use serde_json::json;
@@ -57,7 +58,12 @@ impl Selection {
         admin: &AdminClient,
     ) -> Result<Selection, Error> {
         let replicas = admin.name_replicas(group.members()).await;
-        let replica = NamedReplica::select(&replicas, wanted, &group.primary.name, "registered replica")?;
+        let replica = NamedReplica::select(&replicas, wanted, &group.primary.name, "registered replica");
+        let replica = replica.map_err(|error| match wanted.parse::<u32>() {
+            // A number may also be a registered id, which means another member, so it is not taken for one.
+            Ok(id) => Error::Failed(format!("{error}; if {id} is the label broker_id, give --id {id} and --container")),
+            Err(_) => Error::from(error),
+        })?;
         match container.or_else(|| replica.container.clone()).zip(replica.configured_id) {
             Some((container, id)) => Ok(Selection { container, id, expected: Some(replica.broker.clone()) }),
             None => {
@@ -102,9 +108,11 @@ pub(super) async fn remove(arguments: Remove, admin: &AdminClient, out: &mut Out
     if let Some(expected) = expected.filter(|expected| address != Some(&expected.address)) {
         return Err(Error::Failed(format!("cannot confirm that {expected} runs in {container}; {SELECT_BY_ID}")));
     }
-    let subject = match address {
-        Some(address) => format!("the replica of {name} at {address}"),
-        None => format!("replica {id} of {name}"),
+    let member = group.iter().flat_map(ReplicaGroup::members).find(|member| Some(&member.address) == address);
+    let subject = match (admin.name_replicas(member).await.first(), address) {
+        (Some(replica), _) => describe_replica(replica),
+        (None, Some(address)) => format!("the replica of {name} at {address}"),
+        (None, None) => format!("replica {id} of {name}"),
     };
     let mut action = format!("stop {subject} in {container}");
     if removal.id_for_clients.is_none() {
@@ -134,6 +142,14 @@ pub(super) async fn remove(arguments: Remove, admin: &AdminClient, out: &mut Out
     )
 }
 
+fn describe_replica(NamedReplica { broker, mode, name, host_name, .. }: &NamedReplica) -> String {
+    // In Controller mode, the name is that of the host.
+    let name = name.as_ref().filter(|_| *mode != Some(Mode::Controller));
+    let replica = name.map_or_else(|| "the replica".to_owned(), |name| format!("replica {name}"));
+    let host = host_name.as_ref().map(|host| format!(" on host {host}")).unwrap_or_default();
+    format!("{replica} of {}{host} at {}", broker.name, broker.address)
+}
+
 /// Returns a clause about what remains on a broker name whose master or last replica stops. A master counts even if it
 /// has slaves, because they may never deliver its timers, and cannot tell what remains once it is gone.
 async fn describe_loss(group: &ReplicaGroup, id_for_clients: Option<BrokerId>, admin: &AdminClient) -> String {
@@ -146,5 +162,27 @@ async fn describe_loss(group: &ReplicaGroup, id_for_clients: Option<BrokerId>, a
     match admin.remaining_on(&group.primary).await {
         Ok(remaining) => format!(", {role}, with {}", drain::summary(&remaining)),
         Err(error) => format!(", {role}, without knowing what remains on it ({error})"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_is_described_by_its_name_host_and_address() {
+        let describe = |mode, name: Option<&str>, host_name: Option<&str>| {
+            describe_replica(&NamedReplica {
+                broker: Broker::new("c".to_owned(), "d".to_owned(), 2, "h:1".to_owned()),
+                mode: Some(mode),
+                name: name.map(str::to_owned),
+                host_name: host_name.map(str::to_owned),
+                container: None,
+                configured_id: None,
+            })
+        };
+        assert_eq!(describe(Mode::Dledger, Some("n1"), Some("b")), "replica n1 of d on host b at h:1");
+        assert_eq!(describe(Mode::Controller, Some("b"), Some("b")), "the replica of d on host b at h:1");
+        assert_eq!(describe(Mode::Controller, None, None), "the replica of d at h:1");
     }
 }
