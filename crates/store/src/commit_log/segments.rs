@@ -391,9 +391,22 @@ impl CommitLog {
         len_max: usize,
         read_mode: ReadMode,
     ) -> Result<Option<Bytes>, ReadError> {
-        let file_end = self.file_start(position) + self.segment_bytes;
-        let available = end.0.min(file_end) - position.0;
-        let len = usize::try_from(available).unwrap_or(0).min(len_max);
-        self.read(position, len, read_mode)
+        self.read(position, self.len_up_to(position, end, len_max), read_mode)
+    }
+
+    /// Returns the number of bytes that [`CommitLog::read_up_to`] asks for.
+    pub(crate) fn len_up_to(&self, position: PhysicalOffset, end: PhysicalOffset, len_max: usize) -> usize {
+        usize::try_from(end.min(self.file_end(position)) - position).unwrap_or(0).min(len_max)
+    }
+
+    /// Returns whether a read of these bytes is known to return zeros, because the file has no blocks there. Blocks on I/O.
+    pub(crate) fn is_hole(&self, position: PhysicalOffset, len: usize) -> bool {
+        let base = self.file_start(position);
+        let (offset, len_in_file) = ((position.0 - base).unsigned_abs(), len as u64);
+        // A file that was cut short has no blocks either, but a read must report that.
+        let is_hole_in = |file: Arc<dyn File>| {
+            file.is_hole(offset, len_in_file) && file.size().is_ok_and(|size| size >= offset + len_in_file)
+        };
+        len > 0 && self.contains(position, len) && self.open_segment(base).is_ok_and(is_hole_in)
     }
 }

@@ -38,8 +38,10 @@ use crate::record::{self, RecordParseResult};
 use crate::topic_deletion;
 use crate::write_tails::{TAIL_UNITS_MAX, write_tails};
 
-/// The log is read in pieces of this many bytes; progress is reported after each.
-const WINDOW_BYTES: usize = 4 << 20;
+/// The log is read in pieces that grow between these sizes, because a replay is often short and zeros follow it. Progress
+/// is reported after each piece.
+const WINDOW_BYTES_MIN: usize = 8 << 10;
+const WINDOW_BYTES_MAX: usize = 4 << 20;
 
 /// The log that recovery replays, and the parts that it loads and brings up to date.
 pub(crate) struct RecoveryTarget<'a> {
@@ -382,7 +384,7 @@ impl Recovery<'_> {
                 }
                 RecordParseResult::Incomplete { needed } => {
                     self.progress.set_replayed(position - start, record_count);
-                    match self.read_window(position, needed)? {
+                    match self.read_window(position, needed, position - start)? {
                         Some(more) => window = more,
                         None if self.try_repair(position)? => window = bytes::Bytes::new(),
                         None => break,
@@ -411,9 +413,15 @@ impl Recovery<'_> {
     }
 
     /// Reads the next window of the log. Returns `None` if the file has fewer than `needed` bytes left.
-    fn read_window(&self, position: PhysicalOffset, needed: usize) -> Result<Option<bytes::Bytes>, Error> {
+    fn read_window(
+        &self,
+        position: PhysicalOffset,
+        needed: usize,
+        replayed_bytes: i64,
+    ) -> Result<Option<bytes::Bytes>, Error> {
         let files_end = PhysicalOffset(self.disk_state.files_end);
-        let read = self.log.read_up_to(position, files_end, needed.max(WINDOW_BYTES), ReadMode::Blocking);
+        let size = usize::try_from(replayed_bytes).unwrap_or(0).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
+        let read = self.log.read_up_to(position, files_end, needed.max(size), ReadMode::Blocking);
         match read {
             Ok(bytes) => Ok(bytes.filter(|bytes| bytes.len() >= needed)),
             Err(ReadError::Failed(error)) => Err(error),
@@ -546,7 +554,7 @@ impl Recovery<'_> {
                 position = log.file_end(position);
                 continue;
             }
-            let bytes = match log.read_up_to(position, data_end, WINDOW_BYTES, ReadMode::Blocking) {
+            let bytes = match log.read_up_to(position, data_end, WINDOW_BYTES_MAX, ReadMode::Blocking) {
                 Ok(Some(bytes)) if !bytes.is_empty() => bytes,
                 Ok(_) | Err(ReadError::WouldBlock) => break,
                 Err(ReadError::Failed(error)) => return Err(error),

@@ -45,7 +45,7 @@ use crate::replica::quarantine::{Quarantine, QuarantineKind, quarantine_dir, qua
 const SECTOR_BYTES: i64 = 512;
 
 /// Number of bytes after the end of the log that are searched for remains of records.
-const ERASED_BYTES_CHECKED: usize = 1 << 20;
+const ERASED_BYTES_CHECKED: i64 = 1 << 20;
 
 /// Maximum number of out-of-sequence queue offsets to check, since each check may read much of the log. Further ones
 /// are left to their queues.
@@ -263,10 +263,11 @@ impl Recovery<'_> {
         if self.committed.is_none() || !self.disk_state.crashed || end >= files_end {
             return Ok(());
         }
-        let bytes = scanner::read(self.log, end, files_end, ERASED_BYTES_CHECKED)?;
-        let len = RecordHeader::parse(&bytes).map_or(BLANK_SIZE, |header| header.total_size);
-        let from_last_byte = bytes.get(len.saturating_sub(1)..).unwrap_or_default();
-        if *from_last_byte == *vec![0; from_last_byte.len()]
+        let header = scanner::read(self.log, end, files_end, BLANK_SIZE)?;
+        let len = RecordHeader::parse(&header).map_or(BLANK_SIZE, |header| header.total_size);
+        let last_byte = end + i64::try_from(len.saturating_sub(1)).unwrap_or(0);
+        let checked_end = self.log.file_end(end).min(end + ERASED_BYTES_CHECKED);
+        if scanner::has_only_zeros(self.log, last_byte, checked_end)?
             && scanner::find_next_valid(self.log, end, files_end)?.is_none()
             && scanner::end_if_one_bit_is_flipped(self.log, end, files_end)?.is_none()
         {
