@@ -28,7 +28,6 @@ pub(super) mod status;
 pub(super) mod store_dirs;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,7 +44,7 @@ use super::process::shutdown_deadline::{Action, ShutdownDeadline};
 use super::shared::Shared;
 use lifecycle::{FirstFailurePolicy, LifecycleHandle};
 use status::{BrokerStatus, State};
-use store_dirs::store_roots;
+use store_dirs::StoreRoots;
 
 /// Maximum time that startup waits for pre-online brokers to go online.
 const PRE_ONLINE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -88,9 +87,9 @@ impl Supervisor {
         // A process without brokers, such as a NameServer, needs its connection and memory limits too.
         self.allocate_resources(self.config.brokers.len());
         let mut table = self.table.lock();
+        let store_roots = StoreRoots::of(&self.config.brokers);
         for broker in &self.config.brokers {
-            let others = self.config.brokers.iter().filter(|other| other.identity != broker.identity);
-            self.spawn_broker(&mut table, broker.clone(), FirstFailurePolicy::Retry, store_roots(others));
+            self.spawn_broker(&mut table, broker.clone(), FirstFailurePolicy::Retry, Arc::clone(&store_roots));
         }
     }
 
@@ -132,9 +131,9 @@ impl Supervisor {
                 return Err(Error::AlreadyAdded(identity));
             }
             let running = table.brokers.values().map(|entry| &*entry.config);
-            self.config.check_neighbours(running, &broker).map_err(Error::Config)?;
-            let other_store_roots = store_roots(table.brokers.values().map(|entry| &*entry.config));
-            self.spawn_broker(&mut table, broker, FirstFailurePolicy::GiveUp, other_store_roots)
+            self.config.check_neighbours(running.clone(), &broker).map_err(Error::Config)?;
+            let store_roots = StoreRoots::of(running.chain([&broker]));
+            self.spawn_broker(&mut table, broker, FirstFailurePolicy::GiveUp, store_roots)
         };
         match lifecycle.wait_first_start().await {
             State::Failed { reason, .. } => {
@@ -172,9 +171,9 @@ impl Supervisor {
             }
             let others = table.brokers.values().map(|entry| &*entry.config).filter(|it| it.identity != identity);
             self.config.check_neighbours(others.clone(), &broker).map_err(Error::Config)?;
-            let other_store_roots = store_roots(others);
+            let store_roots = StoreRoots::of(others.chain([&broker]));
             table.brokers.remove(&identity);
-            self.spawn_broker(&mut table, broker, FirstFailurePolicy::Retry, other_store_roots)
+            self.spawn_broker(&mut table, broker, FirstFailurePolicy::Retry, store_roots)
         };
         match lifecycle.wait_first_start().await {
             State::Failed { reason, .. } => Err(Error::NotStarted(reason.to_string())),
@@ -339,14 +338,13 @@ impl Supervisor {
         self.table.lock().brokers.get(identity).map(|entry| entry.lifecycle.last_config())
     }
 
-    /// Adds a broker to `table` and spawns its lifecycle task. `other_store_roots` are the store directories of the
-    /// container's other brokers.
+    /// Adds a broker to `table` and spawns its lifecycle task.
     fn spawn_broker(
         &self,
         table: &mut BrokerTable,
         mut broker: mqcontainer_config::Broker,
         policy: FirstFailurePolicy,
-        other_store_roots: Vec<PathBuf>,
+        store_roots: Arc<StoreRoots>,
     ) -> LifecycleHandle {
         if broker.access.is_enabled() {
             // Access control relies on client addresses, so untrusted peers must not set theirs with a PROXY protocol
@@ -355,7 +353,7 @@ impl Supervisor {
         }
         broker.limits.open_files = self.allocate_resources(self.config.brokers.len().max(table.brokers.len() + 1));
         let config = Arc::new(broker);
-        let lifecycle = LifecycleHandle::spawn(&self.shared, &config, policy, other_store_roots);
+        let lifecycle = LifecycleHandle::spawn(&self.shared, &config, policy, store_roots);
         let entry = BrokerEntry { config: Arc::clone(&config), lifecycle: lifecycle.clone() };
         let replaced = table.brokers.insert(config.identity.clone(), entry);
         assert!(replaced.is_none(), "{} is added once", config.identity);

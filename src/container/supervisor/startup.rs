@@ -4,7 +4,6 @@
 //! stored in every message, is resolved again at each start because the address behind a name can change.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use mqcontainer_broker::{PeerChannels, StartedBroker};
@@ -12,7 +11,7 @@ use mqcontainer_config::Addresses;
 use mqcontainer_env::{Env, Resolver, TaskKind, local_address, with_write_access_hint};
 use mqcontainer_store::Progress;
 
-use super::store_dirs::check_for_overlooked_store;
+use super::store_dirs::{StoreRoots, check_for_overlooked_store};
 use crate::container::process::preflight::file_system_warning;
 
 // A blocking job reaches the I/O pool through a share, which has a scheduling weight and a limit on its jobs. Each job
@@ -21,22 +20,22 @@ const POOL_SHARE_WEIGHT: usize = 1;
 const POOL_SHARE_JOBS_MAX: usize = 1;
 
 /// Starts the broker in a separate task, so that a panic during startup fails the broker and not the task that
-/// supervises and restarts it. `owner` is the broker's name in logs, and `other_roots` are the store directories of the
-/// container's other brokers. `progress` receives the progress of the store's recovery.
+/// supervises and restarts it. `owner` is the broker's name in logs. `progress` receives the progress of the store's
+/// recovery.
 pub(super) async fn start_broker(
     env: &Env,
     owner: &Arc<str>,
-    (config, other_roots): (&Arc<mqcontainer_config::Broker>, &Arc<[PathBuf]>),
+    (config, roots): (&Arc<mqcontainer_config::Broker>, &Arc<StoreRoots>),
     progress: &Arc<Progress>,
     peer_channels: PeerChannels,
 ) -> Result<StartedBroker, String> {
-    let (config, other_roots, progress, task_env) =
-        (Arc::clone(config), Arc::clone(other_roots), Arc::clone(progress), env.clone());
+    let (config, roots, progress, task_env) =
+        (Arc::clone(config), Arc::clone(roots), Arc::clone(progress), env.clone());
     let task = async move {
-        let (job_config, disk) = (Arc::clone(&config), Arc::clone(&task_env.disk));
+        let (job_config, disk, now) = (Arc::clone(&config), Arc::clone(&task_env.disk), task_env.clock.monotonic());
         // Check that the broker's messages are not in some unused directory, which suggests a wrong store path.
         let pool_share = task_env.pool.create_share(POOL_SHARE_WEIGHT, POOL_SHARE_JOBS_MAX);
-        let check_result = pool_share.run(move || check_for_overlooked_store(&*disk, &job_config, &other_roots)).await;
+        let check_result = pool_share.run(move || check_for_overlooked_store(&*disk, &job_config, &roots, now)).await;
         check_result.map_err(|pool_full| pool_full.to_string())?.map_err(|error| error.to_string())?;
         warn_about_file_system(&task_env, Arc::clone(&config)).await;
         let started = mqcontainer_broker::start(Arc::clone(&config), &task_env, progress, peer_channels).await;

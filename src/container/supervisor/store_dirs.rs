@@ -4,24 +4,29 @@
 //! given a new directory although its messages are in another one. That happens when its path contains the broker id or
 //! the name of its host, and that has changed.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer_config::{Config, Role};
-use mqcontainer_env::{Disk, Env};
+use mqcontainer_env::{DeviceId, Disk, Env};
 use mqcontainer_protocol::topic_name;
 use mqcontainer_replication::resync::needs_resync;
 use mqcontainer_store::file_names::{COMMIT_LOG, CONSUME_QUEUES, LOCK};
 use mqcontainer_store::owner::StoreOwner;
 use mqcontainer_store::owner::{self, may_open, read_marker};
 use mqcontainer_store::{ShortLog, check_log_not_missing};
+use parking_lot::Mutex;
 
 use crate::container::error::StoreDirError;
 
 /// Maximum number of subdirectories inspected in one directory.
 const DIR_ENTRIES_MAX: usize = 1_000;
+
+/// How long the result of a search for unused stores serves the brokers that start after it.
+const SEARCH_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// How long the start of a process waits for [`check_host_name`]. A hung disk must stall only its own brokers.
 const HOST_NAME_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,11 +35,10 @@ const HOST_NAME_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 #[must_use]
 pub fn check_store_dirs(config: &Config, disk: &dyn Disk) -> Vec<StoreDirError> {
     let mut problems = Vec::new();
-    let mut claimed_dirs: Vec<(PathBuf, &mqcontainer_config::Broker)> = Vec::new();
+    let mut claimed_dirs: BTreeMap<DirId, (PathBuf, &mqcontainer_config::Broker)> = BTreeMap::new();
+    let roots = StoreRoots::of(&config.brokers);
     for broker in &config.brokers {
         let store = &broker.store;
-        let other_roots: Vec<PathBuf> =
-            store_roots(config.brokers.iter().filter(|other| other.identity != broker.identity));
         // The store's `owner` marker must not name another broker.
         problems.extend(owner::check(disk, store, &StoreOwner::of(broker)).err().map(StoreDirError::Foreign));
         // The commit log must exist if other files refer to it, unless the broker is about to replicate it from
@@ -44,33 +48,85 @@ pub fn check_store_dirs(config: &Config, disk: &dyn Disk) -> Vec<StoreDirError> 
             problems.extend(ShortLog::check(disk, broker).err().map(StoreDirError::Log));
         }
         problems.extend(
-            check_for_overlooked_store(disk, broker, &other_roots)
+            check_for_overlooked_store(disk, broker, &roots, Duration::ZERO)
                 .err()
                 .or_else(|| find_store_of_unlisted_host(disk, config, broker)),
         );
         let dirs = [store.root.clone(), store.commit_log.clone(), store.consume_queue()];
-        let find_claim = |path: &PathBuf| claimed_dirs.iter().find(|(other, _)| is_same_dir(disk, path, other));
-        if let Some((path, (other_path, other))) = dirs.iter().find_map(|path| Some((path, find_claim(path)?))) {
+        let dirs = dirs.map(|path| (DirId::of(disk, &path), path));
+        if let Some((path, (other_path, other))) =
+            dirs.iter().find_map(|(id, path)| Some((path, claimed_dirs.get(id)?)))
+        {
             let (broker, other) = (broker.identity.to_string(), other.identity.to_string());
             problems.push(StoreDirError::Shared { path: path.clone(), broker, other_path: other_path.clone(), other });
         }
-        claimed_dirs.extend(dirs.into_iter().map(|dir| (dir, broker)));
+        for (id, path) in dirs {
+            claimed_dirs.entry(id).or_insert((path, broker));
+        }
     }
     problems
 }
 
-/// Returns the store root directory of each broker.
-pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a mqcontainer_config::Broker>) -> Vec<PathBuf> {
-    brokers.map(|broker| broker.store.root.clone()).collect()
+/// The store directories of a container's brokers. Brokers that start together share one value, and thus one search of
+/// the directories around them.
+#[derive(Default)]
+pub(crate) struct StoreRoots {
+    paths: BTreeSet<PathBuf>,
+    /// The time and the result of the latest search.
+    last_search: Mutex<Option<(Duration, Arc<[PathBuf]>)>>,
 }
 
-/// Checks whether a broker with an empty store may start. `other_roots` are the store directories of the other brokers.
+impl StoreRoots {
+    pub(super) fn of<'a>(brokers: impl IntoIterator<Item = &'a mqcontainer_config::Broker>) -> Arc<StoreRoots> {
+        let paths = brokers.into_iter().map(|broker| broker.store.root.clone()).collect();
+        Arc::new(StoreRoots { paths, last_search: Mutex::default() })
+    }
+
+    /// Returns the directories near a root that hold messages, and that no broker uses.
+    fn unused_stores(&self, disk: &dyn Disk, now: Duration) -> Arc<[PathBuf]> {
+        let mut last_search = self.last_search.lock();
+        last_search.take_if(|(time, _)| now.saturating_sub(*time) > SEARCH_AGE_MAX);
+        Arc::clone(&last_search.get_or_insert_with(|| (now, self.search(disk).into())).1)
+    }
+
+    fn search(&self, disk: &dyn Disk) -> Vec<PathBuf> {
+        let is_no_root = |dir: &PathBuf| !self.paths.contains(dir);
+        let parents: BTreeSet<PathBuf> = self.paths.iter().map(|root| parent_dir(root)).collect();
+        let siblings = parents.iter().flat_map(|dir| subdirs(disk, dir).filter(is_no_root).take(DIR_ENTRIES_MAX));
+        let one_level_up = self.paths.iter().filter_map(|root| without_host_dir(root)).filter(is_no_root);
+        let mut stores: Vec<PathBuf> =
+            siblings.chain(one_level_up).filter(|dir| is_store_with_messages(disk, dir)).collect();
+        if !stores.is_empty() {
+            // A root may be a link to one of them.
+            let used: BTreeSet<DirId> = self.paths.iter().map(|root| DirId::of(disk, root)).collect();
+            stores.retain(|dir| !used.contains(&DirId::of(disk, dir)));
+        }
+        stores
+    }
+}
+
+/// Equal for all paths that lead to one directory.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum DirId {
+    Inode(DeviceId, u64),
+    /// The directory does not exist, or cannot be inspected.
+    Path(PathBuf),
+}
+
+impl DirId {
+    fn of(disk: &dyn Disk, path: &Path) -> DirId {
+        let inode = disk.device(path).and_then(|device| Ok(DirId::Inode(device, disk.inode(path)?)));
+        inode.unwrap_or_else(|_| DirId::Path(path.to_owned()))
+    }
+}
+
+/// Checks whether a broker with an empty store may start. `roots` include its own, and `now` is the monotonic time.
 ///
 /// A master may not start if its store directory does not exist while a directory that no broker uses holds messages
 /// stored under the same broker name. That unused directory is then probably the broker's real store, and the
 /// configured path is wrong. To start empty anyway, the operator creates the store directory first, which turns the
 /// error into a warning. Other roles always get only the warning, because they replicate the missing messages from
-/// their group. Only directories next to a configured store root are searched, and the same name one level up.
+/// their group. Only directories next to a configured store root are searched, and each root's name one level up.
 ///
 /// # Errors
 /// Returns [`StoreDirError::Overlooked`] if the broker may not start. Its field `full` is the unused directory
@@ -78,22 +134,20 @@ pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a mqcontainer_conf
 pub(super) fn check_for_overlooked_store(
     disk: &dyn Disk,
     broker: &mqcontainer_config::Broker,
-    other_roots: &[PathBuf],
+    roots: &StoreRoots,
+    now: Duration,
 ) -> Result<(), StoreDirError> {
     let store = &broker.store;
     if holds_messages(disk, &store.commit_log, &store.consume_queue()) {
         return Ok(());
     }
-    let mut parents: Vec<PathBuf> = other_roots.iter().chain([&store.root]).map(|root| parent_dir(root)).collect();
-    parents.sort();
-    parents.dedup();
-    let candidates = parents.iter().flat_map(|dir| subdirs(disk, dir)).chain(without_host_dir(&store.root));
-    let is_used = |dir: &Path| other_roots.iter().chain([&store.root]).any(|other| is_same_dir(disk, dir, other));
-    let mut unused_stores = candidates.filter(|dir| !is_used(dir) && is_idle_store_of(disk, dir, broker));
-    let Some(dir_with_messages) = unused_stores.next() else { return Ok(()) };
+    let unused_stores = roots.unused_stores(disk, now);
+    let Some(dir_with_messages) = unused_stores.iter().find(|dir| is_idle_store_of(disk, dir, broker)) else {
+        return Ok(());
+    };
     let (root, broker_name) = (store.root.clone(), broker.identity.name.clone());
     let is_master = matches!(broker.role, Role::AsyncMaster | Role::SyncMaster);
-    let error = StoreDirError::Overlooked { root, full: dir_with_messages, broker: broker_name };
+    let error = StoreDirError::Overlooked { root, full: dir_with_messages.clone(), broker: broker_name };
     if is_master && !disk.exists(&store.root) {
         return Err(error);
     }
@@ -139,13 +193,12 @@ fn find_store_of_unlisted_host(
         let (Some(own_name), Ok(rest)) = (file_name(dir), root.strip_prefix(dir)) else { continue };
         for (at, _) in own_name.match_indices(host) {
             let (prefix, suffix) = (&own_name[..at], &own_name[at + host.len()..]);
-            let mut siblings = subdirs(disk, &parent_dir(dir));
-            siblings.retain(|sibling| {
+            let siblings = subdirs(disk, &parent_dir(dir)).take(DIR_ENTRIES_MAX).filter(|sibling| {
                 file_name(sibling)
                     .and_then(|name| name.strip_prefix(prefix)?.strip_suffix(suffix))
                     .is_some_and(is_unlisted)
             });
-            candidates.extend(siblings.iter().map(|sibling| sibling.join(rest)));
+            candidates.extend(siblings.map(|sibling| sibling.join(rest)));
         }
     }
     let full = candidates.into_iter().find(|dir| is_idle_store_of(disk, dir, broker))?;
@@ -154,9 +207,11 @@ fn find_store_of_unlisted_host(
 
 /// Returns whether `dir` holds messages of `broker`, and no broker has it open.
 fn is_idle_store_of(disk: &dyn Disk, dir: &Path, broker: &mqcontainer_config::Broker) -> bool {
+    is_store_with_messages(disk, dir) && belongs_to(disk, dir, broker) && is_unlocked(disk, dir)
+}
+
+fn is_store_with_messages(disk: &dyn Disk, dir: &Path) -> bool {
     holds_messages(disk, &dir.join(COMMIT_LOG), &dir.join(CONSUME_QUEUES))
-        && belongs_to(disk, dir, broker)
-        && is_unlocked(disk, dir)
 }
 
 fn file_name(path: &Path) -> Option<&str> {
@@ -176,15 +231,9 @@ fn parent_dir(root: &Path) -> PathBuf {
     }
 }
 
-fn subdirs(disk: &dyn Disk, dir: &Path) -> Vec<PathBuf> {
-    let entries = disk.list(dir).unwrap_or_default();
-    entries.into_iter().filter(|entry| entry.is_dir).take(DIR_ENTRIES_MAX).map(|entry| dir.join(entry.name)).collect()
-}
-
-/// Returns whether two paths refer to the same directory.
-fn is_same_dir(disk: &dyn Disk, one: &Path, other: &Path) -> bool {
-    let file_id = |path: &Path| Some((disk.device(path).ok()?, disk.inode(path).ok()?));
-    one == other || file_id(one).is_some_and(|id| file_id(other) == Some(id))
+fn subdirs(disk: &dyn Disk, dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let dir = dir.to_owned();
+    disk.list_dirs(&dir).unwrap_or_default().into_iter().map(move |name| dir.join(name))
 }
 
 /// Returns whether the commit log starts with a record or any consume queue exists.

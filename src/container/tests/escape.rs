@@ -94,7 +94,8 @@ impl Fixture {
             env,
         });
         let brokers: Vec<_> = config.brokers.into_iter().map(Arc::new).collect();
-        let spawn_lifecycle = |broker| LifecycleHandle::spawn(&shared, broker, FirstFailurePolicy::GiveUp, Vec::new());
+        let spawn_lifecycle =
+            |broker| LifecycleHandle::spawn(&shared, broker, FirstFailurePolicy::GiveUp, Arc::default());
         let lifecycles: Vec<LifecycleHandle> = brokers.iter().skip(1).map(spawn_lifecycle).collect();
         for lifecycle in &lifecycles {
             assert!(lifecycle.wait_first_start().await.is_ready());

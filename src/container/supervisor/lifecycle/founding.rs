@@ -39,9 +39,9 @@ impl LifecycleTask {
     }
 
     async fn wait_until_master_may_start(&self) -> Result<(), StopReason> {
-        let other_dirs = Arc::clone(&self.other_store_dirs);
+        let (roots, now) = (Arc::clone(&self.store_roots), self.now());
         let has_store_nearby = move |disk: &dyn Disk, config: &Broker| {
-            !disk.exists(&config.store.root) && check_for_overlooked_store(disk, config, &other_dirs).is_err()
+            !disk.exists(&config.store.root) && check_for_overlooked_store(disk, config, &roots, now).is_err()
         };
         if self.inspect_store(has_store_nearby).await? {
             // The start fails with an error that names the right directory.

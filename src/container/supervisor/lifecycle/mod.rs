@@ -29,7 +29,6 @@ mod slave_search;
 mod start;
 mod stop;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +40,7 @@ use super::display_name;
 use super::ports::BrokerPorts;
 use super::restart::{Action, Event, RestartBackoff};
 use super::status::State;
+use super::store_dirs::StoreRoots;
 use crate::container::dledger::group_member::DledgerMember;
 use crate::container::shared::Shared;
 
@@ -76,13 +76,12 @@ pub(crate) struct LifecycleHandle {
 }
 
 impl LifecycleHandle {
-    /// Spawns the lifecycle task. Its state can be observed immediately. `other_store_dirs` belong to the
-    /// container's other brokers.
+    /// Spawns the lifecycle task. Its state can be observed immediately.
     pub(crate) fn spawn(
         shared: &Arc<Shared>,
         config: &Arc<mqcontainer_config::Broker>,
         policy: FirstFailurePolicy,
-        other_store_dirs: Vec<PathBuf>,
+        store_roots: Arc<StoreRoots>,
     ) -> LifecycleHandle {
         let (state, state_receiver) = watch::channel(State::Starting { progress: Arc::default() });
         let (restarts, restarts_receiver) = watch::channel(0);
@@ -94,7 +93,7 @@ impl LifecycleHandle {
         let task = LifecycleTask {
             shared: Arc::clone(shared),
             config: Arc::clone(config),
-            other_store_dirs: other_store_dirs.into(),
+            store_roots,
             label: display_name::display_name(config).into(),
             tasks: tasks.clone(),
             state,
@@ -207,8 +206,7 @@ struct RunningBroker {
 struct LifecycleTask {
     shared: Arc<Shared>,
     config: Arc<mqcontainer_config::Broker>,
-    /// Store directories of the container's other brokers.
-    other_store_dirs: Arc<[PathBuf]>,
+    store_roots: Arc<StoreRoots>,
     /// The broker's name in logs and metrics.
     label: Arc<str>,
     tasks: Tasks,

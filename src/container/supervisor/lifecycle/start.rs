@@ -68,7 +68,7 @@ impl LifecycleTask {
             archive: self.shared.archive.clone(),
             disk_shares: self.shared.disk_shares.clone(),
         };
-        let startup = start_broker(&env, &self.label, (&self.config, &self.other_store_dirs), &progress, peer_channels);
+        let startup = start_broker(&env, &self.label, (&self.config, &self.store_roots), &progress, peer_channels);
         let started = match startup.await {
             Ok(started) => started,
             Err(reason) => {
