@@ -14,7 +14,9 @@ use mqcontainer_protocol::codes::{language, own, request, response, version};
 use mqcontainer_protocol::command::ExtFields;
 use mqcontainer_protocol::headers::broker_admin::ForgetSlaveRequest;
 use mqcontainer_protocol::headers::client::ConsumerGroupRequest;
-use mqcontainer_protocol::headers::container::{CLUSTER_FILE_FIELD, CLUSTER_HOST_FIELD, PENDING_CHANGES_FIELD};
+use mqcontainer_protocol::headers::container::{
+    CLUSTER_FILE_FIELD, CLUSTER_HOST_FIELD, PENDING_CHANGES_FIELD, REBALANCES_FIELD,
+};
 use mqcontainer_protocol::headers::operations::{ContainerFields, ProcessStatus, UsageFields, runtime_key};
 use mqcontainer_protocol::headers::placement::MaintenanceFields;
 use mqcontainer_protocol::host_port::HostPort;
@@ -229,6 +231,7 @@ pub(super) struct ProcessReport {
     pub security: Option<SecurityState>,
     pub release: Option<String>,
     pub maintenance: MaintenanceFields,
+    pub rebalances: bool,
 }
 
 impl AdminClient {
@@ -344,7 +347,14 @@ impl AdminClient {
             security: response.ext.get(SECURITY_FIELD).and_then(|text| serde_json::from_str(text).ok()),
             release: response.ext.get(RELEASE_FIELD).map(str::to_owned),
             maintenance: MaintenanceFields::decode(&response.ext).unwrap_or_default(),
+            rebalances: response.ext.get(REBALANCES_FIELD).is_some(),
         })
+    }
+
+    /// Returns whether a broker says that its container has a `masters.rebalance_delay`.
+    #[doc(hidden)]
+    pub async fn container_rebalances(&self, broker: &Broker) -> bool {
+        self.process_status(broker).await.is_ok_and(|process| process.rebalances)
     }
 
     /// Returns the number of NameServers with which a broker registers, or `None` if the broker does not say.

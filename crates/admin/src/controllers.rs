@@ -10,7 +10,7 @@ use mqcontainer_protocol::headers::controller::{
 };
 use mqcontainer_protocol::headers::placement::MaintenanceFields;
 use mqcontainer_protocol::ids::BrokerId;
-use mqcontainer_protocol::json;
+use mqcontainer_protocol::{json, properties_text};
 
 use super::client::{command, concurrently, decode_body, malformed_response_error, parse_addresses};
 use super::{AdminClient, Error, ReplicaGroup};
@@ -144,6 +144,14 @@ impl Controller {
         let body = json::to_java(&names).into();
         let response = self.call(Command { body, ..command(request::CONTROLLER_GET_SYNC_STATE_DATA, |_| ()) }).await?;
         Ok(decode_body::<BrokerReplicasInfo>(&self.address, &response)?.replicas_info_table)
+    }
+
+    /// Returns whether the Controller says that it has an `election.rebalance_delay`.
+    #[doc(hidden)]
+    pub async fn rebalances(&self) -> bool {
+        let Ok(response) = self.call(command(request::GET_CONTROLLER_CONFIG, |_| ())).await else { return false };
+        let config = properties_text::parse(&String::from_utf8_lossy(&response.body.to_bytes())).unwrap_or_default();
+        config.iter().any(|(key, millis)| key == "election.rebalance_delay" && millis != "0")
     }
 
     /// Makes the replica `id` the master of the broker name `name`.

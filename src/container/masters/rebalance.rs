@@ -58,6 +58,7 @@ impl Masters {
         loop {
             tokio::time::sleep(TICK).await;
             let delay = self.current_config.lock().config.container.rebalance_delay;
+            self.shared.process_status.set_rebalances(delay.is_some());
             match delay.filter(|_| !self.supervisor.is_stopping()) {
                 Some(delay) if self.supervisor.now() < surveyed_at + delay => {}
                 Some(_) => {

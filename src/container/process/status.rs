@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use mqcontainer_admin::BROKER_ADDRESSES_FIELD;
@@ -10,7 +11,9 @@ use mqcontainer_observe::build_info;
 use mqcontainer_protocol::body::hosts::{LIST_HOSTS_FIELD, ListedHost, RELEASE_FIELD};
 use mqcontainer_protocol::body::security::{SECURITY_FIELD, SecurityState};
 use mqcontainer_protocol::command::Command;
-use mqcontainer_protocol::headers::container::{CLUSTER_FILE_FIELD, CLUSTER_HOST_FIELD, PENDING_CHANGES_FIELD};
+use mqcontainer_protocol::headers::container::{
+    CLUSTER_FILE_FIELD, CLUSTER_HOST_FIELD, PENDING_CHANGES_FIELD, REBALANCES_FIELD,
+};
 use mqcontainer_protocol::headers::operations::{ContainerFields, ProcessStatus};
 use mqcontainer_protocol::headers::placement::MaintenanceFields;
 use mqcontainer_protocol::json;
@@ -35,6 +38,8 @@ pub(crate) struct ProcessStatusSource {
     cluster_host: Mutex<Option<mqcontainer_config::ClusterHost>>,
     listed_hosts: Mutex<Vec<ListedHost>>,
     maintenance: Mutex<MaintenanceFields>,
+    /// Whether `masters.rebalance_delay` is in effect.
+    rebalances: AtomicBool,
     /// The addresses of the brokers that have been started, oldest first. Tools thus know where a stopped one belongs.
     broker_addresses: Mutex<VecDeque<String>>,
 }
@@ -59,6 +64,7 @@ impl ProcessStatusSource {
             cluster_host: Mutex::default(),
             listed_hosts: Mutex::default(),
             maintenance: Mutex::default(),
+            rebalances: AtomicBool::new(config.rebalance_delay.is_some()),
             broker_addresses: Mutex::default(),
         })
     }
@@ -122,6 +128,10 @@ impl ProcessStatusSource {
         *self.maintenance.lock() = state;
     }
 
+    pub(crate) fn set_rebalances(&self, rebalances: bool) {
+        self.rebalances.store(rebalances, Ordering::Relaxed);
+    }
+
     pub(crate) fn response(&self, request: &Command, registrar: &Registrar) -> Command {
         let tls_files = self.tls_files.lock();
         let expiry_times = tls_files.iter().flat_map(|files| files.expiry_times());
@@ -137,6 +147,9 @@ impl ProcessStatusSource {
         self.container.encode(&mut response.ext);
         self.maintenance.lock().encode(&mut response.ext);
         response.ext.set(RELEASE_FIELD, build_info::VERSION);
+        if self.rebalances.load(Ordering::Relaxed) {
+            response.ext.set(REBALANCES_FIELD, "true");
+        }
         if request.ext.get(LIST_HOSTS_FIELD).is_some() {
             response.body = json::to_java(&*self.listed_hosts.lock()).into();
         } else if request.ext.get(BROKER_ADDRESSES_FIELD).is_some() {

@@ -3,8 +3,8 @@
 use std::process::Stdio;
 
 use crate::support::cluster::{Cluster, Mode};
-use crate::support::paths;
 use crate::support::process::{Process, isolated};
+use crate::support::{paths, until};
 
 /// Runs the host `a` until it prints a line with `expected`, and returns its output.
 fn start_output(cluster: &Cluster, expected: &str) -> String {
@@ -43,5 +43,19 @@ fn a_master_is_elected_by_the_name_or_address_of_its_host() {
         }
         shell.run("broker elect a z --yes").expect(2, "no running replica z; choose one of ");
         shell.run("broker elect a b --id 1").expect(2, "cannot be used with");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_election_notes_that_an_automatic_rebalance_may_undo_it() {
+    for (mode, key) in [
+        (Mode::Dledger, "container.masters.rebalance_delay"),
+        (Mode::Controller, "controller.election.rebalance_delay"),
+    ] {
+        let cluster = Cluster::builder(mode).hosts(3).settings(&format!("{key} = '1h'")).start();
+        let shell = cluster.shell();
+        let elect = format!("broker elect a {} --dry-run", cluster.hosts[(cluster.master() + 1) % 3].name);
+        until("the replica can be elected", || async { shell.run(&elect).code == 0 }).await;
+        shell.run(&elect).expect(0, &format!("{} is set, so an automatic", key.split_once('.').unwrap().1));
     }
 }

@@ -45,6 +45,9 @@ header! {
 /// In the response to GET_PROCESS_STATUS, says what the last reload has left pending. It is absent if that is nothing.
 pub const PENDING_CHANGES_FIELD: &str = "pendingChanges";
 
+/// In the response to GET_PROCESS_STATUS, present if the container rebalances its masters automatically, since 0.1.5.
+pub const REBALANCES_FIELD: &str = "rebalances";
+
 /// In the response to GET_PROCESS_STATUS, the container's name in its cluster file. It is absent for other files.
 pub const CLUSTER_HOST_FIELD: &str = "clusterHost";
 

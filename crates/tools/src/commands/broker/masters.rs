@@ -49,6 +49,13 @@ fn print_moves(moves: &[MasterMove], verb: &str, out: &mut Output) -> Result<(),
     })
 }
 
+/// Says that an election may not last because of `key`, and that the key `preference` prevents that.
+pub(super) fn note_automatic_rebalance(key: &str, preference: &str, out: &mut Output) {
+    out.note(format_args!(
+        "note: {key} is set, so an automatic rebalance may move the master again, unless {preference} prefers this replica"
+    ));
+}
+
 /// Makes `candidate` the leader of a broker name that has no Controller.
 pub(super) async fn elect_member(
     name: &str,
@@ -82,6 +89,9 @@ pub(super) async fn elect_member(
     if !to.broker.is_master() {
         if let Err(impairment @ Impairment::Lacks(_)) = group.may_lead(to) {
             return Err(Error::Failed(format!("n{id} ({address}) {impairment}; see {}", Advice::status())));
+        }
+        if admin.container_rebalances(&to.broker).await {
+            note_automatic_rebalance("masters.rebalance_delay", "preferredLeaderId", out);
         }
         if !confirmation.allows(&format!("make n{id} ({address}) the leader of {name}"), out)? {
             return Ok(());

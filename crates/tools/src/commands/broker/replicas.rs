@@ -212,6 +212,11 @@ pub(super) async fn elect(
             true => "which pauses its sends briefly",
             false => "which gives up any messages that only the other replicas have",
         };
+        if admin.container_rebalances(&Broker::from_address(address)).await {
+            masters::note_automatic_rebalance("masters.rebalance_delay", "brokerElectionPriority", out);
+        } else if group.controller.rebalances().await {
+            masters::note_automatic_rebalance("election.rebalance_delay", "brokerElectionPriority", out);
+        }
         let action = format!("make the replica at {address} the master of {name}, {consequence}");
         if !confirmation.allows(&action, out)? {
             return Ok(());
