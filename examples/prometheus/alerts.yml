@@ -61,7 +61,8 @@ groups:
         for: 5m
         labels:
           severity: critical
-          host_name: &host_name '{{ with printf "mqcontainer:host{instance=%q}" $labels.instance | query }}{{ . | first | label "host_name" }}{{ end }}'
+          # The value must not be empty, or Prometheus puts the template itself into the series ALERTS.
+          host_name: &host_name '{{ with printf "mqcontainer:host{instance=%q}" $labels.instance | query }}{{ . | first | label "host_name" }}{{ else }}{{ $labels.instance }}{{ end }}'
         annotations:
           summary: >-
             {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}

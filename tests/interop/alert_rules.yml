@@ -252,18 +252,18 @@ tests:
       - alertname: ContainerRestarting
         eval_time: 30m
         exp_alerts:
-          - exp_labels: { job: mqcontainer, instance: h1, severity: critical }
+          - exp_labels: { job: mqcontainer, instance: h1, host_name: h1, severity: critical }
             exp_annotations:
               summary: "h1 has restarted 3 times in 15 minutes; read its log, and check its memory limit"
-          - exp_labels: { job: mqcontainer, instance: slave, severity: warning }
+          - exp_labels: { job: mqcontainer, instance: slave, host_name: slave, severity: warning }
             exp_annotations:
               summary: "slave has restarted 3 times in 15 minutes; read its log, and check its memory limit"
       - alertname: BrokerRestarting
         eval_time: 30m
         exp_alerts:
-          - exp_labels: { instance: h1, severity: critical }
+          - exp_labels: { instance: h1, host_name: h1, severity: critical }
             exp_annotations: { summary: h1 has brokers that keep failing and restarting; its log gives the reason }
-          - exp_labels: { instance: slave, severity: warning }
+          - exp_labels: { instance: slave, host_name: slave, severity: warning }
             exp_annotations: { summary: slave has brokers that keep failing and restarting; its log gives the reason }
     promql_expr_test:
       - expr: ALERTS
@@ -436,13 +436,19 @@ tests:
       - alertname: SharedResourceExhausted
         eval_time: 6m
         exp_alerts:
-          - exp_labels: { instance: h1, resource: io_pool, severity: warning }
+          - exp_labels: { instance: h1, host_name: h1, resource: io_pool, severity: warning }
             exp_annotations:
               summary: >-
                 h1 has exhausted its I/O pool. The largest user is b. Set or lower its limits, or raise
                 limits.io_threads if the disk can take more; mqcontainer top sharing shows who waits
-          - exp_labels: { instance: h2, resource: worker_threads, severity: warning }
+          - exp_labels: { instance: h2, host_name: h2, resource: worker_threads, severity: warning }
             exp_annotations:
               summary: >-
                 h2 has exhausted its worker threads. Most of the use belongs to no broker. Move the Proxy, or raise
                 serverWorkerThreads if cores are free; mqcontainer top sharing shows who waits
+    promql_expr_test:
+      - expr: count by (host_name) (ALERTS)
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{host_name="h1"}', value: 1 }
+          - { labels: '{host_name="h2"}', value: 1 }
