@@ -84,8 +84,6 @@ fn follow(page: &str) -> TestResult<()> {
     let dir = tempfile::tempdir()?;
     // The pages' brokers would refuse sends on a developer's nearly full disk.
     run_script(&format!("ip link set lo up; mount -t tmpfs -o size=64G tmpfs {}", dir.path().display()))?;
-    // The reader works in a clone.
-    fs::copy(paths::repository().join("container.toml"), dir.path().join("container.toml"))?;
     let mut reader = Reader { dir: dir.path(), server: None };
     let parts: Vec<&str> = page.split("```").collect();
     for [prose, block] in parts.as_chunks::<2>().0 {
