@@ -126,7 +126,7 @@ pub(super) struct Names {
 }
 
 impl Report {
-    /// `replicas` are the reports of the broker name. They and the `listings` speak for a replica that does not respond.
+    /// `replicas` are the reports of the broker name. They and the `listings` name a replica that does not respond.
     pub(super) fn names(&self, replicas: &[Report], listings: &[Listing]) -> Names {
         let broker = &self.broker;
         let mut hosts = listings.iter().map(|listing| &listing.host);
@@ -155,7 +155,7 @@ impl Report {
     }
 }
 
-/// Returns the member that the `dLegerPeers` of `replicas` place on `host` and that is none of them, if there is only one.
+/// Returns the only member that the `dLegerPeers` of `replicas` place on `host`, and that none of them reports to be.
 fn silent_member_on(host: &str, replicas: &[Report]) -> Option<MemberId> {
     let lists = replicas.iter().filter_map(|replica| replica.config.get("dLegerPeers"));
     let peers = lists.flat_map(|list| list.split(';')).filter_map(Peer::parse);

@@ -52,7 +52,8 @@ fn print_moves(moves: &[MasterMove], verb: &str, out: &mut Output) -> Result<(),
 /// Says that an election may not last because of `key`, and that the key `preference` prevents that.
 pub(super) fn note_automatic_rebalance(key: &str, preference: &str, out: &mut Output) {
     out.note(format_args!(
-        "note: {key} is set, so an automatic rebalance may move the master again, unless {preference} prefers this replica"
+        "note: {key} is set, so an automatic rebalance may move the master again, unless {preference} prefers \
+         this replica"
     ));
 }
 
