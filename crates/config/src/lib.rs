@@ -37,6 +37,7 @@ mod archive;
 mod brokers_by_host;
 mod checked;
 mod cluster_file;
+mod conflict_index;
 mod controller;
 mod data_dirs;
 mod declarations;

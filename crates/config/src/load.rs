@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::checked::{ArchiveTable, Broker, Config, Container, ContainerPorts, Controller, Http, Namesrv};
 use super::cluster_file::{self, HostChoice};
+use super::conflict_index::ConflictIndex;
 use super::declarations::{BrokerDeclaration, BrokerDeclarations};
 use super::diff::WrittenKeys;
 use super::encoding::decode_properties_text;
@@ -272,12 +273,17 @@ pub(super) fn build(
     warn_unreachable_brokers(&config.container, &config.brokers, &mut diagnostics.warnings);
     archive::warn_short_retention(document.archive.as_ref(), &config.brokers, &mut diagnostics.warnings);
     time_zone::warn_missing_zone(&config.brokers, host_env, &mut diagnostics.warnings);
-    for (index, broker) in config.brokers.iter().enumerate() {
-        let earlier = &config.brokers[..index];
-        check_broker_conflicts(&config, earlier, broker, &mut diagnostics.errors);
-    }
+    check_all_broker_conflicts(&config, &mut diagnostics.errors);
     check_not_empty(file_start, document, &config, &mut diagnostics.errors);
     Some(config)
+}
+
+/// Checks each broker against the earlier ones.
+fn check_all_broker_conflicts(config: &Config, errors: &mut Errors) {
+    let mut index = ConflictIndex::default();
+    for broker in &config.brokers {
+        check_broker_conflicts(config, index.add(&config.current_dir, broker), broker, errors);
+    }
 }
 
 /// Reports a configuration that would run nothing.

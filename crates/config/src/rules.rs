@@ -294,7 +294,7 @@ fn check_store_paths(values: &Values, errors: &mut Errors) {
 }
 
 /// Checks that the broker `new` shares no identity, port or directory with the brokers in `others`, and uses none of
-/// the ports of the container's other components.
+/// the ports of the container's other components. A new kind of conflict also needs a key in `conflict_index.rs`.
 pub(crate) fn check_broker_conflicts<'a>(
     config: &Config,
     others: impl IntoIterator<Item = &'a Broker>,
@@ -473,15 +473,20 @@ fn process_ports(config: &Config) -> Vec<PortClaim> {
     ports
 }
 
+/// Returns the main port, the fast port and the HA port.
+pub(crate) fn broker_port_numbers(broker: &Broker) -> [u16; 3] {
+    [broker.ports.main, broker.ports.fast, broker.ports.ha]
+}
+
 fn broker_ports(broker: &Broker, ip: IpAddr) -> [PortClaim; 3] {
-    let ports = broker.ports;
+    let [main, fast, ha] = broker_port_numbers(broker);
     let ha_port = match &broker.dledger {
-        Some(_) => ("dLegerPeers", "the port in dLegerPeers", ports.ha),
-        None => ("haListenPort", "haListenPort", ports.ha),
+        Some(_) => ("dLegerPeers", "the port in dLegerPeers", ha),
+        None => ("haListenPort", "haListenPort", ha),
     };
     // Each tuple holds the key that sets the port, the port's description for error messages, and the port number.
-    [("listenPort", "listenPort", ports.main), ("listenPort", "listenPort - 2", ports.fast), ha_port].map(
-        |(key, label, port)| PortClaim {
+    [("listenPort", "listenPort", main), ("listenPort", "listenPort - 2", fast), ha_port].map(|(key, label, port)| {
+        PortClaim {
             ip,
             port,
             owner: format!("{label} of {}", broker.display_name()),
@@ -490,19 +495,21 @@ fn broker_ports(broker: &Broker, ip: IpAddr) -> [PortClaim; 3] {
             } else {
                 broker.values.location("listenPort")
             },
-        },
-    )
+        }
+    })
+}
+
+/// Returns the normalized directories of a broker, each with the key that sets it.
+pub(crate) fn broker_directories(current_dir: &Path, broker: &Broker) -> [(&'static str, PathBuf); 2] {
+    [("storePathRootDir", &broker.store.root), ("storePathCommitLog", &broker.store.commit_log)]
+        .map(|(key, path)| (key, normalize_path(&current_dir.join(path))))
 }
 
 /// Reports the first pair of directories of two brokers that are equal or nested.
 fn check_directories(current_dir: &Path, other: &Broker, new: &Broker, errors: &mut Errors) {
-    let directories = |broker: &Broker| {
-        [("storePathRootDir", &broker.store.root), ("storePathCommitLog", &broker.store.commit_log)]
-            .map(|(key, path)| (key, normalize_path(&current_dir.join(path))))
-    };
     let owner = |key: &str, broker: &Broker| format!("{key} of {}", broker.display_name());
-    for (key, path) in directories(new) {
-        for (other_key, other_path) in directories(other) {
+    for (key, path) in broker_directories(current_dir, new) {
+        for (other_key, other_path) in broker_directories(current_dir, other) {
             let relation = if path == other_path {
                 "the same as"
             } else if path.starts_with(&other_path) {

@@ -4,6 +4,7 @@ mod access;
 mod archive;
 mod cluster_file;
 mod conf_files;
+mod conflict_index;
 mod dledger;
 mod java_options;
 mod java_paths;
