@@ -3,6 +3,7 @@
 //! As in Java, a new `brokerIP1` or `listenPort` changes only what the broker registers. Its sockets stay open. A
 //! broker is *standalone* if the process was started with that broker's own `.conf` file.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::checked::{Broker, Config};
@@ -51,8 +52,12 @@ impl Config {
         // `origin` is the path of the broker's `.conf` file.
         let file_of = |broker: &Broker| Some(normalize_path(&self.current_dir.join(broker.origin.as_ref()?)));
         let files: Vec<_> = self.brokers.iter().map(file_of).collect();
+        let mut broker_counts = BTreeMap::<_, usize>::new();
+        for file in files.iter().flatten() {
+            *broker_counts.entry(file).or_default() += 1;
+        }
         for (broker, file) in self.brokers.iter_mut().zip(&files) {
-            let shares_file = file.is_some() && files.iter().filter(|other| *other == file).count() > 1;
+            let shares_file = file.as_ref().is_some_and(|file| broker_counts[&file] > 1);
             broker.update_constraints =
                 UpdateConstraints { ports: ports.clone(), proxy_has_own_name_servers, shares_file };
         }

@@ -181,7 +181,8 @@ pub(crate) fn read_toml(file: &Arc<Path>, content: &[u8], host_env: &HostEnv, er
         return None;
     }
     let text = &*plain_toml(&text);
-    let source = TomlSource { file, text, host_env };
+    let line_ends = text.match_indices('\n').map(|(offset, _)| offset).collect();
+    let source = TomlSource { file, text, line_ends, host_env };
     let (root, parse_errors) = DeTable::parse_recoverable(text);
     if !parse_errors.is_empty() {
         // Stop here: checking what the parser recovered after a syntax error would only produce spurious errors.
@@ -231,12 +232,14 @@ pub(super) fn line_number_at(content: &[u8], offset: usize) -> usize {
 struct TomlSource<'a> {
     file: &'a Arc<Path>,
     text: &'a str,
+    /// The offsets of the line feeds in `text`. Counting them for each key would take quadratic time.
+    line_ends: Vec<usize>,
     host_env: &'a HostEnv,
 }
 
 impl TomlSource<'_> {
     fn location(&self, offset: usize) -> SourceLocation {
-        SourceLocation { file: self.file.clone(), line: line_number_at(self.text.as_bytes(), offset) }
+        SourceLocation { file: self.file.clone(), line: 1 + self.line_ends.partition_point(|end| *end < offset) }
     }
 
     fn syntax_error(&self, parse_error: &toml::de::Error) -> Error {
