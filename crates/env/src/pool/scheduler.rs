@@ -42,9 +42,23 @@ struct ShareQueue<T> {
     is_closed: bool,
 }
 
-/// The running jobs of all shares on one disk.
+impl<T> ShareQueue<T> {
+    /// Subtracts the share from the load of its disk, and forgets a disk without shares.
+    fn leave_disk(&self, disks: &mut BTreeMap<Option<DeviceId>, DiskLoad>) {
+        let Some(disk) = disks.get_mut(&self.device) else { return };
+        disk.share_count -= 1;
+        disk.running -= self.running;
+        disk.running_long -= self.running_long;
+        if disk.share_count == 0 {
+            disks.remove(&self.device);
+        }
+    }
+}
+
+/// The shares on one disk, and their running jobs.
 #[derive(Debug, Default)]
 struct DiskLoad {
+    share_count: usize,
     running: usize,
     running_long: usize,
 }
@@ -58,6 +72,8 @@ pub(super) struct FairScheduler<T> {
     disks: BTreeMap<Option<DeviceId>, DiskLoad>,
     /// The shares that have queued jobs, ordered by virtual time.
     ready: BTreeSet<(u64, ShareId)>,
+    /// Those of `ready` that have a short job. While long jobs must wait, as when all brokers start, no other is visited.
+    ready_with_short_job: BTreeSet<(u64, ShareId)>,
     /// The virtual time of the share that was served last.
     virtual_now: u64,
     last_id: u64,
@@ -73,6 +89,7 @@ impl<T> FairScheduler<T> {
             queues: BTreeMap::new(),
             disks: BTreeMap::new(),
             ready: BTreeSet::new(),
+            ready_with_short_job: BTreeSet::new(),
             virtual_now: 0,
             last_id: 0,
             waiting: 0,
@@ -89,6 +106,7 @@ impl<T> FairScheduler<T> {
             id,
             ShareQueue { weight, virtual_time, jobs, running: 0, running_long: 0, device: None, is_closed: false },
         );
+        self.disks.entry(None).or_default().share_count += 1;
         id
     }
 
@@ -101,10 +119,13 @@ impl<T> FairScheduler<T> {
 
     /// Sets the device that the share's jobs use.
     pub(super) fn set_device(&mut self, id: ShareId, device: DeviceId) {
-        if let Some(queue) = self.queues.get_mut(&id) {
-            queue.device = Some(device);
-        }
-        self.recount_disks();
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        queue.leave_disk(&mut self.disks);
+        queue.device = Some(device);
+        let disk = self.disks.entry(queue.device).or_default();
+        disk.share_count += 1;
+        disk.running += queue.running;
+        disk.running_long += queue.running_long;
     }
 
     /// Closes a share. Its queued jobs still run.
@@ -125,6 +146,9 @@ impl<T> FairScheduler<T> {
             queue.virtual_time = queue.virtual_time.max(self.virtual_now);
             self.ready.insert((queue.virtual_time, id));
         }
+        if length == JobLength::Short {
+            self.ready_with_short_job.insert((queue.virtual_time, id));
+        }
         queue.jobs.push_back((length, job));
         self.waiting += 1;
     }
@@ -132,7 +156,8 @@ impl<T> FairScheduler<T> {
     /// Takes the next job and charges its share an estimate. [`FairScheduler::finish_job`] charges the rest of the
     /// actual time.
     pub(super) fn pop(&mut self) -> Option<(ShareId, JobLength, T)> {
-        let (virtual_time, id, index) = self.ready.iter().find_map(|&(virtual_time, id)| {
+        let candidates = if self.has_thread_for_long_job() { &self.ready } else { &self.ready_with_short_job };
+        let (virtual_time, id, index) = candidates.iter().find_map(|&(virtual_time, id)| {
             Some((virtual_time, id, self.first_startable_job(self.queues.get(&id)?)?))
         })?;
         let queue = self.queues.get_mut(&id)?;
@@ -172,9 +197,13 @@ impl<T> FairScheduler<T> {
     /// as they run. They leave one of the pool's threads to short jobs, and also one of the threads that their disk may
     /// use. A pool of one or two threads has no such restriction.
     fn may_start_long_job(&self, queue: &ShareQueue<T>) -> bool {
-        let in_pool: usize = self.disks.values().map(|disk| disk.running_long).sum();
         let on_disk = self.disks.get(&queue.device).map_or(0, |disk| disk.running_long);
-        self.threads <= 2 || (in_pool < self.threads - 1 && on_disk < self.disk_thread_limit(queue) - 1)
+        self.has_thread_for_long_job() && (self.threads <= 2 || on_disk < self.disk_thread_limit(queue) - 1)
+    }
+
+    /// Returns whether the pool as a whole permits another long job.
+    fn has_thread_for_long_job(&self) -> bool {
+        self.threads <= 2 || self.disks.values().map(|disk| disk.running_long).sum::<usize>() < self.threads - 1
     }
 
     /// Returns how many threads a share or a disk may use.
@@ -186,16 +215,6 @@ impl<T> FairScheduler<T> {
     fn disk_thread_limit(&self, queue: &ShareQueue<T>) -> usize {
         let is_other_disk = |device: &Option<DeviceId>| device.is_some() && *device != queue.device;
         self.thread_limit(queue.device.is_some() && self.disks.keys().any(is_other_disk))
-    }
-
-    /// Rebuilds `disks` after a share has changed its device or was removed.
-    fn recount_disks(&mut self) {
-        self.disks.clear();
-        for queue in self.queues.values() {
-            let disk = self.disks.entry(queue.device).or_default();
-            disk.running += queue.running;
-            disk.running_long += queue.running_long;
-        }
     }
 
     /// Records that a job of the share has finished after `nanos` of thread time.
@@ -215,17 +234,22 @@ impl<T> FairScheduler<T> {
     fn charge(&mut self, id: ShareId, nanos: u64) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         self.ready.remove(&(queue.virtual_time, id));
+        self.ready_with_short_job.remove(&(queue.virtual_time, id));
         queue.virtual_time = queue.virtual_time.saturating_add(nanos / queue.weight);
         if !queue.jobs.is_empty() {
             self.ready.insert((queue.virtual_time, id));
+        }
+        if queue.jobs.iter().any(|(length, _)| *length == JobLength::Short) {
+            self.ready_with_short_job.insert((queue.virtual_time, id));
         }
     }
 
     fn remove_if_done(&mut self, id: ShareId) {
         let is_done = |queue: &ShareQueue<T>| queue.is_closed && queue.jobs.is_empty() && queue.running == 0;
-        if self.queues.get(&id).is_some_and(is_done) {
-            self.queues.remove(&id);
-            self.recount_disks();
+        if self.queues.get(&id).is_some_and(is_done)
+            && let Some(queue) = self.queues.remove(&id)
+        {
+            queue.leave_disk(&mut self.disks);
         }
     }
 }
@@ -352,6 +376,21 @@ mod tests {
         assert_eq!(std::iter::from_fn(|| scheduler.pop()).count(), 3);
         scheduler.push(ids[2], Short, ());
         assert_eq!(scheduler.pop(), Some((ids[2], Short, ())));
+    }
+
+    #[test]
+    fn a_disk_counts_running_jobs_that_move_to_it_and_is_forgotten_with_its_last_share() {
+        let mut scheduler = FairScheduler::new(4);
+        let [first, second, other] = [(); 3].map(|()| scheduler.add_share(1));
+        (0..3).for_each(|_| scheduler.push(first, Short, ()));
+        assert_eq!(std::iter::from_fn(|| scheduler.pop()).count(), 3);
+        for (id, disk) in [(first, 1), (second, 1), (other, 2)] {
+            scheduler.set_device(id, DeviceId(disk));
+        }
+        scheduler.push(second, Short, ());
+        assert_eq!(scheduler.pop(), None, "the last thread is kept for the other disk");
+        scheduler.close_share(other);
+        assert_eq!(scheduler.pop(), Some((second, Short, ())));
     }
 
     /// Returns a scheduler of four threads with one share for each entry of `disks`. Every share has queued a long job.
