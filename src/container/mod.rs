@@ -384,7 +384,7 @@ fn open_admin_ports(
 
 fn namesrv_addresses(registrar: &Registrar) -> NameServerAddresses {
     let registrar = registrar.clone();
-    Box::new(move || registrar.status().into_iter().map(|server| server.address).collect())
+    Box::new(move || registrar.addresses())
 }
 
 async fn start_namesrv(

@@ -1,6 +1,7 @@
 //! Resolves the host names of a container's peers in advance, because a failover connects to peers that were not needed
 //! before, and DNS may fail together with the master.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,7 +41,7 @@ pub(super) fn start(shared: &Arc<Shared>, supervisor: &Supervisor, config: &Arc<
 /// The embedded Controller resolves its peers itself, because a reload can change them.
 async fn prefetch_peers(shared: &Shared, supervisor: &Supervisor, config: &Config) {
     let brokers = Vec::from_iter(supervisor.brokers().iter().filter_map(|it| supervisor.last_config(&it.identity)));
-    let mut addresses = Vec::from_iter(shared.registrar.status().into_iter().map(|server| server.address));
+    let mut addresses = shared.registrar.addresses();
     addresses.extend(config.proxy.iter().flat_map(|proxy| proxy.namesrv_addrs.clone()));
     addresses.extend(brokers.iter().flat_map(|broker| configured_peers(broker)));
     addresses.iter().for_each(|address| Resolver::system().prefetch(address));
@@ -56,7 +57,8 @@ async fn prefetch_peers(shared: &Shared, supervisor: &Supervisor, config: &Confi
     let mut others =
         Vec::from_iter(groups.into_iter().flat_map(|group| group.others.into_iter().chain([group.primary])));
     // A broker's own name may be meant only for outside clients.
-    others.retain(|other| brokers.iter().all(|own| own.client_endpoint() != other.address));
+    let own_endpoints = BTreeSet::from_iter(brokers.iter().map(|own| own.client_endpoint()));
+    others.retain(|other| !own_endpoints.contains(&other.address));
     others.iter().for_each(|other| Resolver::system().prefetch(&other.address));
     join_all(Vec::from_iter(brokers.iter().map(|broker| prefetch_ha_hosts(shared, broker, &others)))).await;
 }
@@ -65,7 +67,7 @@ async fn prefetch_peers(shared: &Shared, supervisor: &Supervisor, config: &Confi
 fn proxy_client(shared: &Shared, proxy: &Proxy) -> AdminClient {
     let mut namesrvs = proxy.namesrv_addrs.clone();
     if namesrvs.is_empty() {
-        namesrvs.extend(shared.registrar.status().into_iter().map(|server| server.address));
+        namesrvs = shared.registrar.addresses();
     }
     let client = shared.client.with_credentials(shared.security.credentials_for_namesrv_and_controller(&proxy.access));
     AdminClient::over(client, namesrvs, Arc::clone(&shared.env.clock))

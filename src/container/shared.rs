@@ -85,7 +85,7 @@ impl Shared {
 
     /// Returns a client that administers NameServers and Controllers on behalf of `broker`.
     pub(crate) fn admin_client(&self, broker: &Broker) -> AdminClient {
-        let namesrvs = self.registrar.status().into_iter().map(|server| server.address).collect();
+        let namesrvs = self.registrar.addresses();
         AdminClient::over(self.namesrv_and_controller_client(broker), namesrvs, Arc::clone(&self.env.clock))
     }
 

@@ -121,11 +121,15 @@ pub struct NameServerStatus {
     pub last_success: Option<Millis>,
     /// The time and reason of the last failure.
     pub last_error: Option<(Millis, String)>,
-    /// This container's brokers that are registered with the NameServer.
+    /// This container's brokers that are registered with the NameServer, ordered by identity.
     pub registered: Vec<BrokerIdentity>,
 }
 
 impl NameServerStatus {
+    pub(crate) fn has_registered(&self, identity: &BrokerIdentity) -> bool {
+        self.registered.binary_search(identity).is_ok()
+    }
+
     /// Returns a description of the refusal if every responding NameServer has no broker of this process and has refused
     /// its last request, as it does if the credentials are wrong. An outage of all NameServers does not count.
     pub(crate) fn refusal_by_all(servers: &[NameServerStatus]) -> Option<String> {

@@ -208,6 +208,12 @@ impl Registrar {
         self.status.borrow().clone()
     }
 
+    /// Returns the address of each NameServer. Unlike [`Registrar::status`], it does not copy the lists of brokers.
+    #[must_use]
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        self.status.borrow().iter().map(|server| server.address.clone()).collect()
+    }
+
     /// Returns why a broker cannot register with a NameServer, if the cause is a size limit. Unlike an outage, such a
     /// failure lasts until an operator acts.
     #[must_use]
@@ -223,7 +229,7 @@ impl Registrar {
     pub fn is_drained(&self, identity: &BrokerIdentity) -> bool {
         let status = self.status.borrow();
         let drains = self.drains.borrow();
-        let mut servers = status.iter().filter(|server| server.registered.contains(identity)).peekable();
+        let mut servers = status.iter().filter(|server| server.has_registered(identity)).peekable();
         servers.peek().is_some() && servers.all(|server| drains.contains(&(identity.clone(), server.address.clone())))
     }
 
@@ -232,9 +238,10 @@ impl Registrar {
     pub fn name_servers(&self) -> mqcontainer_broker::NameServers {
         let status = self.status.clone();
         Arc::new(move || {
-            let mut servers = status.borrow().clone();
+            let status = status.borrow();
+            let mut servers = Vec::from_iter(status.iter());
             servers.sort_by_key(|server| server.reachable != Some(true));
-            servers.into_iter().map(|server| server.address).collect()
+            servers.into_iter().map(|server| server.address.clone()).collect()
         })
     }
 
@@ -362,7 +369,7 @@ impl RegistrarActor {
             for call in self.plan.take_due_calls(now(&*self.clock)) {
                 self.spawn_call(call);
             }
-            publish(&self.status_sender, &self.plan.status());
+            self.status_sender.send_modify(|status| *status = self.plan.status_from(std::mem::take(status)));
             publish(&self.masters_sender, self.plan.masters());
             publish(&self.members_sender, self.plan.members());
             publish(&self.duplicates_sender, self.plan.duplicate_masters());

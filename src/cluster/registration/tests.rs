@@ -113,7 +113,7 @@ impl Scenario {
 
     /// Applies an event and returns the calls sent as a result.
     fn apply(&mut self, event: Event) -> Vec<String> {
-        let now = self.now();
+        let (now, previous_status) = (self.now(), self.plan.status());
         let mut update = |registration| {
             self.plan.update(registration, now);
         };
@@ -148,6 +148,7 @@ impl Scenario {
         let calls = self.plan.take_due_calls(self.now());
         let next = self.plan.next_due();
         assert!(next.is_none_or(|due| due > self.now().monotonic), "the plan must send every call that is due");
+        assert_eq!(self.plan.status_from(previous_status), self.plan.status());
         let sent = calls.iter().map(describe_call).collect();
         self.in_flight.extend(calls);
         sent

@@ -146,7 +146,7 @@ impl ContainerRoutes {
             .map(|broker| {
                 let registered_namesrvs: Vec<&str> = servers
                     .iter()
-                    .filter(|server| server.registered.contains(&broker.identity))
+                    .filter(|server| server.has_registered(&broker.identity))
                     .map(|server| server.address.as_str())
                     .collect();
                 broker_json(broker, &broker.detail(now), &registered_namesrvs)

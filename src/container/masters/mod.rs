@@ -138,7 +138,7 @@ impl Masters {
 
     fn client_with(&self, credentials: Option<Credentials>) -> AdminClient {
         let Shared { client, registrar, env, .. } = &*self.shared;
-        let namesrvs = registrar.status().into_iter().map(|server| server.address).collect();
+        let namesrvs = registrar.addresses();
         AdminClient::over(client.with_credentials(credentials), namesrvs, Arc::clone(&env.clock))
     }
 }

@@ -139,7 +139,7 @@ impl ProcessStatusSource {
             connections: self.transport.open_connections().try_into().unwrap_or(i64::MAX),
             connection_limit: self.transport.connection_limit().limit().try_into().unwrap_or(i64::MAX),
             certificate_expires_at: expiry_times.map(|(_, time)| time).min(),
-            name_servers: registrar.status().len().try_into().unwrap_or(i32::MAX),
+            name_servers: registrar.addresses().len().try_into().unwrap_or(i32::MAX),
             is_loopback_only: self.bind.is_loopback(),
         };
         let mut response = Command::default();

@@ -17,6 +17,7 @@
 //! up with its group, and is not registered yet.
 
 mod members;
+mod schedule;
 mod state;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity, Millis, Moment, millis
 use mqcontainer_remoting::lookup::merge_replicas;
 use tokio::sync::OnceCell;
 
+use self::schedule::Schedule;
 use self::state::RegistrationState;
 use super::calls::EncodedBody;
 use super::{ActingMasterOptions, DuplicateMaster, NameServerStatus, Registration, RegistrationUpdate};
@@ -132,6 +134,8 @@ pub(super) struct RegistrationPlan {
     /// The revision (sequence number) of the latest update of any broker. All brokers use this one counter, so that a
     /// broker that is removed and added again never repeats a revision.
     last_revision: u64,
+    /// Every method that changes a broker's entry or states must mark that broker here.
+    schedule: Schedule,
 }
 
 #[derive(Debug)]
@@ -217,6 +221,7 @@ impl RegistrationPlan {
         // pre-online broker, which must not appear in routes.
         let is_pre_online = broker.is_pre_online();
         self.brokers.insert(identity.clone(), broker);
+        self.schedule.mark_changed(&identity);
         for server in self.servers.values_mut() {
             let state = server.states.entry(identity.clone()).or_insert_with(|| RegistrationState::new(now.monotonic));
             state.pending_unregister = state.pending_unregister.take().filter(|_| is_pre_online);
@@ -228,6 +233,7 @@ impl RegistrationPlan {
     /// Removes a broker and unregisters it wherever it may be registered.
     pub fn remove(&mut self, identity: &BrokerIdentity) {
         let Some(broker) = self.brokers.remove(identity) else { return };
+        self.schedule.mark_changed(identity);
         self.masters.remove(identity);
         self.members.remove(identity);
         self.duplicates.remove(identity);
@@ -252,6 +258,7 @@ impl RegistrationPlan {
             }
         }
         for identity in self.brokers() {
+            self.schedule.mark_changed(&identity);
             self.merge_members(&identity);
         }
     }
@@ -260,6 +267,7 @@ impl RegistrationPlan {
     pub fn set_master_lost(&mut self, identity: &BrokerIdentity, is_master_lost: bool, now: Timestamps) {
         let Some(broker) = self.brokers.get_mut(identity) else { return };
         broker.is_master_lost = is_master_lost;
+        self.schedule.mark_changed(identity);
         let states = self.servers.values_mut().filter_map(|server| server.states.get_mut(identity));
         states.filter(|_| is_master_lost).for_each(|state| state.schedule_now(now.monotonic));
     }
@@ -267,6 +275,7 @@ impl RegistrationPlan {
     /// Makes a member query and a registration due at every NameServer now, because a member has joined or left this
     /// broker's group.
     pub fn schedule_member_query(&mut self, identity: &BrokerIdentity, now: Timestamps) {
+        self.schedule.mark_changed(identity);
         for server in self.servers.values_mut() {
             if let Some(state) = server.states.get_mut(identity) {
                 state.member_poll.schedule_now(now.monotonic);
@@ -280,7 +289,8 @@ impl RegistrationPlan {
     pub fn connection_lost(&mut self, server: &str, now: Timestamps) {
         let Some(server) = self.servers.get_mut(server) else { return };
         server.health.reachable = Some(false);
-        for state in server.states.values_mut() {
+        for (identity, state) in &mut server.states {
+            self.schedule.mark_changed(identity);
             state.on_connection_lost(now.monotonic);
         }
         // The NameServer has dropped all brokers, so pending unregistrations are unnecessary.
@@ -292,9 +302,11 @@ impl RegistrationPlan {
 
     /// Returns the calls to send now. Each stays in flight until [`RegistrationPlan::complete`].
     pub fn take_due_calls(&mut self, now: Timestamps) -> Vec<Call> {
+        let due_brokers = self.schedule.take_due(now.monotonic);
         let mut calls = Vec::new();
         for (address, server) in &mut self.servers {
-            for (identity, state) in &mut server.states {
+            for identity in &due_brokers {
+                let Some(state) = server.states.get_mut(identity) else { continue };
                 let broker = self.brokers.get(identity);
                 for kind in state.take_due(broker, now.monotonic) {
                     let unregister_payload = state.pending_unregister.as_ref().filter(|_| kind == CallKind::Unregister);
@@ -304,16 +316,23 @@ impl RegistrationPlan {
                 }
             }
         }
+        for identity in due_brokers {
+            if let Some(due) = self.next_call_due(&identity) {
+                self.schedule.set(identity, due);
+            }
+        }
         calls
+    }
+
+    /// Returns when a broker's next call to any NameServer is due.
+    fn next_call_due(&self, identity: &BrokerIdentity) -> Option<Duration> {
+        let broker = self.brokers.get(identity)?;
+        self.servers.values().filter_map(|server| server.states.get(identity)?.next_due(broker)).min()
     }
 
     /// Returns when to call [`RegistrationPlan::take_due_calls`] again if no event occurs earlier.
     pub fn next_due(&self) -> Option<Duration> {
-        let earliest_due = |server: &NameServerEntry| {
-            let states = server.states.iter();
-            states.filter_map(|(identity, state)| state.next_due(self.brokers.get(identity)?)).min()
-        };
-        self.servers.values().filter_map(earliest_due).min()
+        self.schedule.next_due()
     }
 
     /// Records the outcome of a call, and returns the event to log, if any. Calls to NameServers that were removed
@@ -329,6 +348,7 @@ impl RegistrationPlan {
         let server = self.servers.get_mut(server)?;
         let state = server.states.get_mut(identity)?;
         let revision = state.complete(kind)?;
+        self.schedule.mark_changed(identity);
         server.health.apply(kind, &outcome, now.wall);
         match kind {
             // Unregistration is tried only once, because a NameServer expires a silent broker anyway.
@@ -463,17 +483,26 @@ impl RegistrationPlan {
 
     /// Returns the status of each NameServer, for /readyz and the table printed at startup.
     pub fn status(&self) -> Vec<NameServerStatus> {
-        let status = |(address, server): (&String, &NameServerEntry)| NameServerStatus {
-            address: address.clone(),
-            reachable: server.health.reachable,
-            last_success: server.health.last_success,
-            last_error: server.health.last_error.clone(),
-            registered: server
-                .states
-                .iter()
-                .filter(|(_, state)| state.registered_revision.is_some())
-                .map(|(identity, _)| identity.clone())
-                .collect(),
+        self.status_from(Vec::new())
+    }
+
+    /// Like [`RegistrationPlan::status`], but takes the identities from a `previous` status instead of copying them all.
+    pub fn status_from(&self, previous: Vec<NameServerStatus>) -> Vec<NameServerStatus> {
+        let mut previous = previous.into_iter().map(|server| server.registered);
+        let status = |(address, server): (&String, &NameServerEntry)| {
+            let mut known = previous.next().unwrap_or_default().into_iter().peekable();
+            let registered = server.states.iter().filter(|(_, state)| state.registered_revision.is_some());
+            let take_or_copy = |identity: &BrokerIdentity| {
+                while known.next_if(|other| other < identity).is_some() {}
+                known.next_if_eq(identity).unwrap_or_else(|| identity.clone())
+            };
+            NameServerStatus {
+                address: address.clone(),
+                reachable: server.health.reachable,
+                last_success: server.health.last_success,
+                last_error: server.health.last_error.clone(),
+                registered: registered.map(|(identity, _)| identity).map(take_or_copy).collect(),
+            }
         };
         self.servers.iter().map(status).collect()
     }

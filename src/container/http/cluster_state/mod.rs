@@ -270,7 +270,7 @@ impl ClusterState {
 
     fn namesrvs(&self) -> Result<Vec<String>, Unavailable> {
         let proxy = self.config.proxy.as_ref();
-        let mut namesrvs: Vec<String> = self.registrar.status().into_iter().map(|server| server.address).collect();
+        let mut namesrvs = self.registrar.addresses();
         if namesrvs.is_empty() {
             namesrvs = proxy.map(|proxy| proxy.namesrv_addrs.clone()).unwrap_or_default();
         }
