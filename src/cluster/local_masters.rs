@@ -128,7 +128,7 @@ pub(crate) fn upstream_for_broker(
     reported: Option<MasterAddresses>,
     current: MasterAddresses,
 ) -> MasterAddresses {
-    if is_configured_master(broker) || broker.uses_elections() {
+    if !is_configured_slave(broker) {
         return current;
     }
     let mut upstream = choose_upstream(local_master, reported, current, broker.group.acting_master);
@@ -171,6 +171,11 @@ fn choose_upstream(
 /// groups find their leader by themselves, and Java's container does not count them as masters either.
 fn is_configured_master(broker: &mqcontainer_config::Broker) -> bool {
     broker.identity.id == BrokerId::MASTER && !broker.uses_elections()
+}
+
+/// Returns whether the broker is a slave that must find its master, as opposed to a master or an elected replica.
+pub(crate) fn is_configured_slave(broker: &mqcontainer_config::Broker) -> bool {
+    !is_configured_master(broker) && !broker.uses_elections()
 }
 
 fn group_key(identity: &BrokerIdentity) -> (String, String) {

@@ -178,11 +178,10 @@ impl DledgerTransport {
         sink: Arc<dyn MemberSink>,
         local_link: &LocalLink,
     ) {
-        self.local_links.send_modify(|local_links| {
-            local_links
-                .entry(Arc::clone(&group_member.group))
-                .or_default()
-                .insert(group_member.member, local_link.clone());
+        self.local_links.send_if_modified(|local_links| {
+            let group = local_links.entry(Arc::clone(&group_member.group)).or_default();
+            group.insert(group_member.member, local_link.clone());
+            group.len() > 1
         });
         self.send_event(Event::MemberStarted { group_member: group_member.clone(), peers, sink }).await;
     }
@@ -194,16 +193,20 @@ impl DledgerTransport {
 
     /// Unregisters a member whose tasks have all ended.
     pub(crate) async fn unregister(&self, group_member: &GroupMemberKey) {
-        self.local_links.send_modify(|local_links| {
-            if let Some(group) = local_links.get_mut(&group_member.group) {
-                group.remove(&group_member.member);
+        self.local_links.send_if_modified(|local_links| {
+            let Some(group) = local_links.get_mut(&group_member.group) else { return false };
+            group.remove(&group_member.member);
+            let has_other_members = !group.is_empty();
+            if !has_other_members {
+                local_links.remove(&group_member.group);
             }
-            local_links.retain(|_, members| !members.is_empty());
+            has_other_members
         });
         self.send_event(Event::MemberStopped { group_member: group_member.clone() }).await;
     }
 
-    /// Returns a receiver that is notified whenever a member of this process starts or stops.
+    /// Returns a receiver that is notified whenever a member starts or stops whose group has another member in this
+    /// process. Notifying it of every member would wake each broker for each other one.
     pub(crate) fn local_links(&self) -> watch::Receiver<LocalLinks> {
         self.local_links.subscribe()
     }

@@ -38,6 +38,8 @@ impl LifecycleTask {
         let mut founding_obstacle = self.spawn_survey(&started);
         self.spawn_slave_search(&started, &members);
         let failure = loop {
+            // The tables of masters change with the start of each broker, which must not wake all the others.
+            let follows_masters = local_masters::is_configured_slave(&self.config);
             tokio::select! {
                 biased;
                 () = self.tasks.cancelled() => break None,
@@ -86,8 +88,8 @@ impl LifecycleTask {
                 Ok(()) = duplicate_masters.changed() => if let Some(reason) = self.check_duplicate_master(0) {
                     break Some(reason);
                 },
-                Ok(()) = reported_masters.changed() => self.update_upstream(),
-                Ok(()) = local_masters.changed() => self.update_upstream(),
+                Ok(()) = reported_masters.changed(), if follows_masters => self.update_upstream(),
+                Ok(()) = local_masters.changed(), if follows_masters => self.update_upstream(),
                 // The broker itself changes `upstream` when a master contacts it.
                 Ok(()) = upstream_changes.changed() => self.update_upstream(),
             }
