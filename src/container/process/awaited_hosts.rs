@@ -57,6 +57,7 @@ impl Start {
     /// Returns the addresses of the peers of all waiting servers, or `None` if the start is complete.
     fn awaited_peers(&self) -> Option<BTreeSet<String>> {
         let brokers = self.supervisor.brokers();
+        let has_waiting_founder = self.supervisor.has_waiting_founder();
         let mut peers = BTreeSet::new();
         for broker in &brokers {
             let Some(config) = self.supervisor.last_config(&broker.identity) else { continue };
@@ -64,7 +65,7 @@ impl Start {
             let is_configured_master = !config.uses_elections() && config.role != Role::Slave;
             let is_waiting = match &broker.state {
                 State::Starting { progress } => is_configured_master && matches!(progress.phase(), Phase::Waiting),
-                State::Failed { .. } => is_configured_master && self.supervisor.has_waiting_founder(),
+                State::Failed { .. } => is_configured_master && has_waiting_founder,
                 state => state.is_joining(),
             };
             if is_waiting {
