@@ -6,6 +6,8 @@
 //! incarnation, a number that changes whenever the member restarts. Times are `Duration`s on the monotonic clock.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer_config::Peer;
@@ -170,6 +172,7 @@ impl TransportPlan {
             // The container that answered may not host the member expected at this address, so schedule another dial as
             // after a failure. That dial is cancelled once a roster lists the member.
             self.back_off(address, now);
+            self.update_dial_targets(now);
         }
         let streams = self.containers.values().filter(|other| other.stream.is_some()).count();
         let known = self.containers.get(&container);
@@ -212,13 +215,18 @@ impl TransportPlan {
         let has_no_stream = |group_member: &GroupMemberKey| self.stream_of(group_member).is_none();
         let members: Vec<GroupMemberKey> =
             self.local_members.iter().filter_map(peer_at_address).filter(has_no_stream).collect();
-        for group_member in members {
+        for group_member in &members {
             if failure == DialError::Refused {
-                self.remove_from_rosters(&group_member, None, actions);
+                self.remove_from_rosters(group_member, None, actions);
             }
-            self.grant_claim(&group_member, actions);
+            self.grant_claim(group_member, actions);
         }
-        self.update_dial_targets(now);
+        // While a host is down, the dial to each of its members fails every second. That changes no target.
+        let is_still_needed =
+            !members.is_empty() && members.iter().all(|group_member| self.next_hop(group_member) == NextHop::None);
+        if !is_still_needed {
+            self.update_dial_targets(now);
+        }
     }
 
     /// Gives a member that has no route to a container that claims it, if there is one.
@@ -380,15 +388,14 @@ impl TransportPlan {
         }
     }
 
-    /// Ends the dial in progress to `address`, and schedules the next one with exponential backoff.
+    /// Ends the dial in progress to `address`, and schedules the next one with exponential backoff. If the target is no
+    /// longer needed, the caller must drop it with `update_dial_targets`.
     fn back_off(&mut self, address: &str, now: Duration) {
         if let Some(target) = self.dial_targets.get_mut(address) {
             target.is_dialing = false;
             target.next_dial_at = now + BACKOFF_MIN.saturating_mul(1 << target.failures.min(8)).min(BACKOFF_MAX);
             target.failures = target.failures.saturating_add(1);
         }
-        // Drop targets that are no longer needed and were kept only until their dial completed.
-        self.update_dial_targets(now);
     }
 
     /// Removes a member from the rosters of all containers but `except`, and reports it as stopped if one listed it.
@@ -409,9 +416,8 @@ impl TransportPlan {
 
     /// Notifies the local peers of `stopped` that it has stopped.
     fn notify_stopped(&self, stopped: &GroupMemberKey, actions: &mut Vec<Action>) {
-        let others = self.local_members.iter().filter(|(group_member, local_member)| {
-            group_member.group == stopped.group
-                && group_member.member != stopped.member
+        let others = self.local_members.range(keys_of_group(&stopped.group)).filter(|(group_member, local_member)| {
+            group_member.member != stopped.member
                 && local_member.peers.iter().any(|peer| peer.member == stopped.member.0)
         });
         actions.extend(others.map(|(to, _)| Action::NotifyStopped { to: to.clone(), member: stopped.member }));
@@ -423,9 +429,8 @@ impl TransportPlan {
         let local_members = &self.local_members;
         let shares_group = |container: &RemoteContainer| {
             container.roster.0.keys().any(|(group, member)| {
-                local_members.iter().any(|(group_member, local_member)| {
-                    group_member.group == *group && local_member.peers.iter().any(|peer| peer.member == member.0)
-                })
+                let mut of_group = local_members.range(keys_of_group(group));
+                of_group.any(|(_, local_member)| local_member.peers.iter().any(|peer| peer.member == member.0))
             })
         };
         self.containers.retain(|_, container| {
@@ -442,6 +447,12 @@ impl TransportPlan {
     fn remove_empty_containers(&mut self) {
         self.containers.retain(|_, container| container.stream.is_some() || !container.roster.0.is_empty());
     }
+}
+
+/// Returns the range that covers all members of a group.
+fn keys_of_group(group: &Arc<str>) -> RangeInclusive<GroupMemberKey> {
+    let key = |member| GroupMemberKey { group: Arc::clone(group), member: MemberId(member) };
+    key(0)..=key(u32::MAX)
 }
 
 #[cfg(test)]
