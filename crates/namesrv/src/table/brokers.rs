@@ -179,7 +179,11 @@ impl Table {
             || (registration.acting_master.is_some() && group.lowest_id() == Some(registration.id));
         if provides_topics {
             let replaces_existing = is_new || known_version != Some(registration.version);
-            self.put_topics(&name, &registration, replaces_existing, rules);
+            // A new group has no queues yet, so the search through all topics would find nothing.
+            if previous_lowest_id.is_some() {
+                self.remove_deleted_topics(&name, &registration, replaces_existing, rules);
+            }
+            self.put_topics(&name, &registration, replaces_existing);
         }
 
         let group = &self.groups[&name];
@@ -354,15 +358,25 @@ impl Table {
         (name, is_new)
     }
 
-    /// Stores the registration's topics under the broker name `name`. Existing entries are replaced only if
-    /// `replaces_existing` is set, which is the case if the broker is new or its topic table has a new version.
-    fn put_topics(&mut self, name: &Arc<str>, registration: &Registration, replaces_existing: bool, rules: &Rules) {
+    /// Removes the topics that the registration no longer lists, if it proves their deletion or `rules` demand that.
+    fn remove_deleted_topics(
+        &mut self,
+        name: &Arc<str>,
+        registration: &Registration,
+        replaces_existing: bool,
+        rules: &Rules,
+    ) {
         // A broker deletes some topics by itself, such as the retry topics of a deleted group, and no tool removes their
         // routes. A slave's table proves no deletion, because it may be out of date.
         let has_new_table = registration.lists_all_topics && registration.id == MASTER && replaces_existing;
         if has_new_table || rules.delete_topic_with_registration && registration.mappings.is_empty() {
             self.retain_topics(name, &registration.topics);
         }
+    }
+
+    /// Stores the registration's topics under the broker name `name`. Existing entries are replaced only if
+    /// `replaces_existing` is set, which is the case if the broker is new or its topic table has a new version.
+    fn put_topics(&mut self, name: &Arc<str>, registration: &Registration, replaces_existing: bool) {
         // The slave with the lowest id acts for an absent master, so its queues are read-only.
         let read_only = registration.id != MASTER && self.groups[name].is_acting_master_enabled;
         for (key, config) in &registration.topics {
