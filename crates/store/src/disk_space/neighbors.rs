@@ -6,6 +6,7 @@
 //! might hang.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -61,8 +62,10 @@ impl DiskShares {
     /// Like [`DiskShares::neighbors`], without looking at the disk.
     pub(super) fn listed_neighbors(&self, own_log_dir: &Path) -> Neighbors {
         let entries = self.0.lock();
-        let others = entries.iter().filter(|(dir, _)| dir.as_path() != own_log_dir);
-        Neighbors(others.map(|(_, entry)| entry.footprint.clone()).collect())
+        // Comparing each path with the store's own would cost more than the rest of the work per neighbor.
+        let before = entries.range::<Path, _>((Unbounded, Excluded(own_log_dir)));
+        let after = entries.range::<Path, _>((Excluded(own_log_dir), Unbounded));
+        Neighbors(before.chain(after).map(|(_, entry)| entry.footprint.clone()).collect())
     }
 
     /// Returns all stores but the one in `own_log_dir`, after forgetting the closed ones whose commit log has been

@@ -165,7 +165,7 @@ impl Store {
         self.shares.recent_deletions.observe(observation, report.log_pool.freeing);
         let footprint = self.footprint(report, retention);
         let mut verdicts = self.shares.judge_disks(report, &footprint, retention);
-        self.limit_first_copy(report, retention, &report.neighbors.on(&footprint, report.log_pool.id));
+        self.limit_first_copy(report, retention, &footprint);
         if self.first_copy.is_running() {
             // A copy that dropped its oldest files would later pass for a complete replica.
             verdicts.values_mut().for_each(|verdict| verdict.bytes_to_free = 0);

@@ -9,8 +9,8 @@ use mqcontainer_protocol::ids::PhysicalOffset;
 
 use super::Store;
 use crate::disk_space::first_copy::{CopyLimit, CopyProgress, small_log_bytes};
+use crate::disk_space::neighbors::Footprint;
 use crate::disk_space::reserve;
-use crate::disk_space::shares::Occupant;
 use crate::error::{AppendError, Error};
 use crate::files::file_names::FIRST_COPY;
 use crate::retention::disk_usage::{DiskReport, MarkerCheck};
@@ -83,8 +83,8 @@ impl Store {
         }
     }
 
-    /// Applies the result of a disk usage check. `neighbors` are the other stores on the commit log's disk.
-    pub(super) fn limit_first_copy(&mut self, report: &DiskReport, retention: &Retention, neighbors: &[Occupant]) {
+    /// Applies the result of a disk usage check. `footprint` is what this store has on its disks.
+    pub(super) fn limit_first_copy(&mut self, report: &DiskReport, retention: &Retention, footprint: &Footprint) {
         if !report.has_first_copy_marker {
             self.end_first_copy();
             self.first_copy = FirstCopy::Done;
@@ -95,13 +95,14 @@ impl Store {
         let remaining = master_end.filter(|_| copied_bytes > 0).map_or(0, |end| end - report.input.written);
         let remaining_bytes = u64::try_from(remaining).unwrap_or(0);
         let is_one_file = master_end.is_some_and(|end| end - self.shared.log.start() < self.shared.log.segment_bytes());
+        let neighbors = report.neighbors.on(footprint, report.log_pool.id);
         let progress = CopyProgress {
             disks: report.disks,
             forced_percent: retention.disk_clean_forcibly_percent,
             copied_bytes,
             remaining_bytes,
             is_reclaimable: retention.clean_forcibly && !is_one_file,
-            neighbors,
+            neighbors: &neighbors,
             unmeasured_count: report.neighbors.unmeasured_count(),
         };
         let limit = progress.limit();
