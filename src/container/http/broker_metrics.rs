@@ -213,13 +213,11 @@ fn add_timers(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
         out.add(family, Some(owner), &LOCAL_DISK, signed_sample(value));
     }
     let [storage_type, medium] = LOCAL_DISK;
-    for (bound, timers) in DUE_BOUNDS_SECONDS.iter().zip(wheel.waiting_by_due_bucket) {
-        out.add(
-            &series::TIMER_MESSAGE_SNAPSHOT,
-            Some(owner),
-            &[storage_type, medium, &bound.to_string()],
-            signed_sample(timers),
-        );
+    if out.wants(&[&series::TIMER_MESSAGE_SNAPSHOT]) {
+        for (bound, timers) in DUE_BOUNDS_SECONDS.iter().zip(wheel.waiting_by_due_bucket) {
+            let labels = [storage_type, medium, &bound.to_string()];
+            out.add(&series::TIMER_MESSAGE_SNAPSHOT, Some(owner), &labels, signed_sample(timers));
+        }
     }
     for (topic, timers) in &snapshot.timers_by_topic {
         let labels = [storage_type, medium, topic];

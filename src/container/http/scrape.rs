@@ -365,6 +365,9 @@ fn add_running_broker_metrics(out: &mut Exposition, owner: &OwnerLabels, serving
 
 /// Adds the durations of the stages through which a request passes, and the sizes of the batches.
 fn add_stage_metrics(out: &mut Exposition, owner: &OwnerLabels, stages: &StageMetrics) {
+    if !out.wants(&[&series::STAGE_SECONDS, &series::BATCH_REQUESTS, &series::BATCH_APPENDS]) {
+        return;
+    }
     let stage_durations =
         [("queue", &stages.mailbox_wait), ("append", &stages.append), ("flush", &stages.flush), ("turn", &stages.turn)];
     for (stage, durations) in stage_durations {
