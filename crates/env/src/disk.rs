@@ -307,8 +307,13 @@ pub trait File: Send + Sync {
     fn size(&self) -> io::Result<u64>;
 
     /// Returns whether the range is known to be a hole, which reads as zeros. Reading a hole would fill the page cache.
-    fn is_hole(&self, _offset: u64, _len: u64) -> bool {
-        false
+    fn is_hole(&self, offset: u64, len: u64) -> bool {
+        len > 0 && self.hole_end(offset) >= offset + len
+    }
+
+    /// Returns the end of the hole at `offset`: `offset` itself if there may be data, and `u64::MAX` if no data follows.
+    fn hole_end(&self, offset: u64) -> u64 {
+        offset
     }
 
     /// Makes a range read as zeros and gives its space back where the file system can. Recovery uses it to erase a

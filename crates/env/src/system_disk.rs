@@ -365,11 +365,11 @@ impl File for SystemFile {
         Ok(self.file.metadata()?.len())
     }
 
-    fn is_hole(&self, offset: u64, len: u64) -> bool {
+    fn hole_end(&self, offset: u64) -> u64 {
         match rustix::fs::seek(&self.file, SeekFrom::Data(offset)) {
-            Ok(next_data) => next_data >= offset + len,
-            // NXIO means that no data follows.
-            Err(errno) => errno == rustix::io::Errno::NXIO,
+            Ok(next_data) => next_data,
+            Err(rustix::io::Errno::NXIO) => u64::MAX,
+            Err(_) => offset,
         }
     }
 

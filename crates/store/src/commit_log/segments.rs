@@ -407,6 +407,6 @@ impl CommitLog {
         let is_hole_in = |file: Arc<dyn File>| {
             file.is_hole(offset, len_in_file) && file.size().is_ok_and(|size| size >= offset + len_in_file)
         };
-        len > 0 && self.contains(position, len) && self.open_segment(base).is_ok_and(is_hole_in)
+        self.contains(position, len) && self.open_segment(base).is_ok_and(is_hole_in)
     }
 }

@@ -10,8 +10,9 @@ use mqcontainer_env::File;
 
 use super::file::{Header, SLOT_BYTES};
 
-/// Blocks start at multiples of this file offset, so the first one includes the header.
-const BLOCK_BYTES: usize = 64 << 10;
+/// Blocks start at multiples of this file offset, so the first one includes the header. Keys are scattered, so a larger
+/// block would mostly hold zeros.
+const BLOCK_BYTES: usize = 4 << 10;
 
 /// The smallest unit in which a file system allocates space.
 const SECTOR_BYTES: usize = 512;
@@ -46,9 +47,13 @@ impl SlotTable {
     /// Replaces all slots of the file, and leaves its header as it is.
     pub(super) fn write(&self, file: &dyn File) -> io::Result<()> {
         let mut buffer = vec![0; BLOCK_BYTES.min(self.end)];
+        let mut hole_end = 0;
         for (start, block) in zip((0..).step_by(BLOCK_BYTES), &self.blocks) {
             let len = BLOCK_BYTES.min(self.end - start);
-            if block.is_none() && file.is_hole(start as u64, len as u64) {
+            if block.is_none() && hole_end <= start as u64 {
+                hole_end = file.hole_end(start as u64);
+            }
+            if block.is_none() && hole_end >= (start + len) as u64 {
                 continue;
             }
             let old = &mut buffer[..len];
