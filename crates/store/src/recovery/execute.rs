@@ -506,14 +506,15 @@ impl Recovery<'_> {
         self.progress.enter(Phase::Finishing);
         self.note_doubtful_truncation(end)?;
         self.quarantine_records_after(end)?;
-        self.erase_after(end)?;
+        let has_erased = self.erase_rest_of_file(end)?;
+        let mut unsynced_from = end;
         if self.disk_state.crashed {
             // A process crash leaves unsynced bytes in the page cache, so rewrite and fsync them. If mqcontainer wrote
             // the checkpoint (only then does it have an `extension`), skip the bytes that it covers. They are already
             // durable, and a rewrite would change the file modification times that retention uses.
             let checkpointed_end =
                 self.disk_state.checkpoint.extension.map(|_| self.disk_state.checkpoint.queues_flushed_up_to.min(end));
-            let unsynced_from = checkpointed_end.map_or(start, |checkpointed_end| checkpointed_end.max(start));
+            unsynced_from = checkpointed_end.map_or(start, |checkpointed_end| checkpointed_end.max(start));
             match self.rewrite_range(unsynced_from, end) {
                 // A copy-on-write file system needs free space even to overwrite.
                 Err(error) if error.is_disk_full() => {
@@ -521,8 +522,11 @@ impl Recovery<'_> {
                 }
                 written => written?,
             }
-            self.log.sync(unsynced_from, end)?;
         }
+        if self.disk_state.crashed || has_erased {
+            self.log.sync(unsynced_from, end + i64::from(has_erased))?;
+        }
+        self.delete_files_after(end)?;
         self.save_durable_offset(end)?;
         self.log.set_written(end);
         self.log.publish_recovered_offsets(end, self.dispatched);
@@ -565,34 +569,34 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Erases everything after the end of the log. It first lowers the checkpoint, then zeroes the rest of the file,
-    /// then deletes later files, newest first.
-    fn erase_after(&mut self, end: PhysicalOffset) -> Result<(), Error> {
+    /// Lowers the checkpoint to the end of the log, and then zeroes the rest of that file. Returns whether the file has
+    /// changed. The caller must then fsync it before it deletes later files.
+    fn erase_rest_of_file(&mut self, end: PhysicalOffset) -> Result<bool, Error> {
         if self.checkpoint.queues_flushed_up_to > end {
             self.lower_checkpoint(end)?;
         }
         durable_offset::lower(self.disk, &durable_offset::path(&self.options.store), end)?;
-        let log = self.log;
-        let base = log.file_start(end);
-        let file_end = base + log.segment_bytes();
-        let has_later_files = file_end < self.disk_state.files_end;
-        if end.0 < self.disk_state.files_end && (self.disk_state.crashed || has_later_files || self.has_data_after(end))
-        {
-            let path = log.path_of(base);
-            let file = log.open_segment(base)?;
-            let file_offset = (end.0 - base).unsigned_abs();
-            let remaining_bytes = (file_end - end.0).unsigned_abs();
-            file.zero(file_offset, remaining_bytes).map_err(Error::io("erase the end of", &path))?;
-            file.sync().map_err(Error::io("sync", &path))?;
+        let (base, file_end) = (self.log.file_start(end), self.log.file_end(end));
+        let has_later_files = file_end.0 < self.disk_state.files_end;
+        let must_erase = end.0 < self.disk_state.files_end
+            && (self.disk_state.crashed || has_later_files || self.has_data_after(end));
+        if must_erase {
+            let erased =
+                self.log.open_segment(base)?.zero((end.0 - base).unsigned_abs(), (file_end - end).unsigned_abs());
+            erased.map_err(Error::io("erase the end of", &self.log.path_of(base)))?;
         }
-        if has_later_files {
-            let mut newest_base = self.disk_state.files_end - log.segment_bytes();
-            while newest_base >= file_end {
-                let path = log.path_of(newest_base);
-                tracing::info!(path = %path.display(), "deleting a commit log file that lies after the end of the log");
-                log.remove_segment(newest_base)?;
-                newest_base -= log.segment_bytes();
-            }
+        Ok(must_erase)
+    }
+
+    /// Deletes the files after the one in which the log ends, newest first.
+    fn delete_files_after(&self, end: PhysicalOffset) -> Result<(), Error> {
+        let log = self.log;
+        let mut newest_base = self.disk_state.files_end - log.segment_bytes();
+        while newest_base > log.file_start(end) {
+            let path = log.path_of(newest_base);
+            tracing::info!(path = %path.display(), "deleting a commit log file that lies after the end of the log");
+            log.remove_segment(newest_base)?;
+            newest_base -= log.segment_bytes();
         }
         Ok(())
     }
