@@ -14,7 +14,7 @@ fn backed_up(mode: Mode) -> Cluster {
     cluster
 }
 
-/// Stops all hosts, restores the named ones and starts all. Returns the notes of the last restore.
+/// Stops all hosts, and restores the named ones. Returns the notes of the last restore.
 fn restore(cluster: &mut Cluster, hosts: &[&str], options: &str) -> String {
     cluster.shell().json_when("broker list", |brokers| {
         brokers.as_array().unwrap().iter().all(|it| it["id"] == 0 || it["replication_lag_bytes"] == 0)
@@ -27,7 +27,6 @@ fn restore(cluster: &mut Cluster, hosts: &[&str], options: &str) -> String {
         notes.clone_from(&restored.stderr);
         restored.ok();
     }
-    cluster.start();
     notes
 }
 
@@ -36,10 +35,14 @@ fn await_report(cluster: &Cluster) {
     await_advice(cluster, &format!("{UNDONE}: it left out a on host c ({}), and", cluster.host("c").broker("a")));
 }
 
-/// Restores two of three hosts, and checks the report before and after a crash of both.
-fn leave_out_one_host(cluster: &mut Cluster, options: &str) {
+fn restore_without_host_c(cluster: &mut Cluster, options: &str) {
     let notes = restore(cluster, &["a", "b"], options);
     assert!(notes.contains("on host a (a) and host c (a) before"), "{notes}");
+}
+
+/// Starts the hosts that are stopped, and checks the report before and after a crash of the restored ones.
+fn check_report(cluster: &mut Cluster) {
+    cluster.start();
     await_report(cluster);
     assert!(cluster.host("b").log().contains(LOGGED));
     for host in ["a", "b"] {
@@ -54,9 +57,16 @@ fn leave_out_one_host(cluster: &mut Cluster, options: &str) {
 #[test]
 fn an_undone_restore_of_a_dledger_group_is_reported_until_it_is_repeated() {
     let mut cluster = backed_up(Mode::Dledger);
-    leave_out_one_host(&mut cluster, "--yes --new-group");
+    restore_without_host_c(&mut cluster, "--yes --new-group");
+    // The restored members could elect one of themselves, unless one of them first learns from c that it lacks data.
+    for host in ["c", "a"] {
+        cluster.host_mut(host).start();
+    }
+    until("a and c wait for b", || cluster.host("c").log().contains("one of its members may lack committed data"));
+    check_report(&mut cluster);
 
     restore(&mut cluster, &["a", "b", "c"], "--yes --new-group");
+    cluster.start();
     assert_serves(&cluster, MESSAGES);
     cluster.await_health(3);
     assert!(!cluster.host("c").log().contains(LOGGED));
@@ -66,10 +76,12 @@ fn an_undone_restore_of_a_dledger_group_is_reported_until_it_is_repeated() {
 fn accept_an_undone_restore(mode: Mode) {
     let mut cluster = backed_up(mode);
     restore(&mut cluster, &["b"], "--yes");
+    cluster.start();
     until("the replica has caught up", || cluster.host("b").log().contains(LOGGED));
     cluster.await_ready(3);
 
-    leave_out_one_host(&mut cluster, "--yes");
+    restore_without_host_c(&mut cluster, "--yes");
+    check_report(&mut cluster);
     cluster.hosts.iter().for_each(Host::await_ready);
     until("all replicas are cleared", || cluster.shell().run("broker clear-findings a").code == 0);
     assert_serves(&cluster, MESSAGES + 1);
