@@ -91,7 +91,7 @@ fn the_old_file_brings_a_removed_broker_back_with_all_messages() {
     hosts[1..].iter().copied().for_each(reload);
     let controller = hosts[0].address("controller.listenPort");
     let known = shell.run(&format!("broker forget a --all --controller {controller} --dry-run")).stderr;
-    assert!(known.contains("would forget replica") || known.contains("is still running"), "{known}");
+    assert!(known.contains("Controller of a forget the replica") || known.contains("is still running"), "{known}");
 
     cluster.edit(&old_file);
     hosts.into_iter().for_each(reload);
