@@ -100,6 +100,7 @@ commands! {
     Cluster clear_findings(name) = "broker clear-findings {name}";
     Cluster resync(name, address) = "broker resync {name} --replica {address}";
     Cluster keep_log(name) = "broker resync {name} --keep ADDRESS";
+    Cluster keep_log_at(name, address) = "broker resync {name} --keep {address}";
     Cluster start_afresh(name) = "broker start-afresh {name}";
     Cluster forget_broker(name) = "broker forget {name}";
     Cluster forget_broker_at(name, controller) = "broker forget {name} --all --controller {controller}";

@@ -72,6 +72,23 @@ fn an_undone_restore_of_a_dledger_group_is_reported_until_it_is_repeated() {
     assert!(!cluster.host("c").log().contains(LOGGED));
 }
 
+#[test]
+fn the_advice_for_a_member_that_a_new_group_has_left_out_completes_the_restore() {
+    let mut cluster = backed_up(Mode::Dledger);
+    restore_without_host_c(&mut cluster, "--yes --new-group");
+    for host in ["a", "b"] {
+        cluster.host_mut(host).start();
+    }
+    let master = cluster.hosts[cluster.master()].broker("a");
+    cluster.start();
+    await_advice(&cluster, "the restore of a as a new group left out a on host c");
+    let command = format!("broker resync a --keep {master}");
+    await_advice(&cluster, &command);
+    cluster.shell().ok(&format!("{command} --yes"));
+    cluster.await_health(3);
+    assert_serves(&cluster, MESSAGES);
+}
+
 /// Also checks that the restore of a single replica is no problem.
 fn accept_an_undone_restore(mode: Mode) {
     let mut cluster = backed_up(mode);

@@ -1,15 +1,39 @@
-//! The rule for a restore that was meant for a whole group, but was undone by a replica that it has left out.
+//! The rules for a restore that was meant for a whole group, but has left out a replica. That replica either undoes the
+//! restore with its newer data, or stops replicating.
 
 use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::findings::RestoreRecord;
+use mqcontainer_protocol::headers::operations::runtime_key;
 
 use super::{Finding, Report, Subject};
 
 /// Checks the replicas of one broker name.
 pub(super) fn check_restore(reports: &[Report]) -> Option<Finding> {
     let restores = Vec::from_iter(reports.iter().map(|report| report.store_findings()?.ok()?.restore));
+    check_undone(reports, &restores).or_else(|| check_diverged(reports, &restores))
+}
+
+/// Explains a replica that waits for an operator because the restored replicas have formed their new group without it.
+fn check_diverged(reports: &[Report], restores: &[Option<RestoreRecord>]) -> Option<Finding> {
+    let (master, restore) = reports.iter().zip(restores).find(|(report, _)| report.broker.is_master())?;
+    let restore = restore.filter(|restore| restore.is_new_group && !restore.is_undone)?;
+    let waits = |report: &Report| report.statistic::<String>(runtime_key::WAITS_FOR).is_some();
+    let is_left_out = |other: &Option<RestoreRecord>| !other.is_some_and(|other| overlap(&restore, &other));
+    let left_out = reports.iter().zip(restores).filter(|(report, other)| waits(report) && is_left_out(other));
+    let left_out = Vec::from_iter(left_out.map(|(report, _)| report.to_string()));
+    let name = &master.broker.name;
+    let description = format!("the restore of {name} as a new group left out {}", left_out.join(" and "));
+    let next_step = format!(
+        "To complete the restore, run {}. That quarantines the log that was left out.",
+        Advice::keep_log_at(name, &master.broker.address)
+    );
+    let finding = Finding::warning(Subject::BrokerName(name.clone()), description);
+    (!left_out.is_empty()).then_some(Finding { next_step: Some(next_step), ..finding })
+}
+
+fn check_undone(reports: &[Report], restores: &[Option<RestoreRecord>]) -> Option<Finding> {
     let expected = reports.iter().filter_map(|report| report.required_replicas().max(report.known_replicas()));
-    let was_included = find_undone_restore(&restores, expected.fold(reports.len(), usize::max))?;
+    let was_included = find_undone_restore(restores, expected.fold(reports.len(), usize::max))?;
     // A replica that does not respond may have been restored too.
     let left_out = reports.iter().zip(was_included).filter(|(report, included)| !included && report.runtime.is_ok());
     let left_out = Vec::from_iter(left_out.map(|(report, _)| report.to_string()));

@@ -93,7 +93,7 @@ fn note_other_hosts(targets: &[Target<'_>], is_new_group: bool, context: &Contex
         };
         out.note(format_args!(
             "{purpose} the same restore must also have run on {} before any replica starts. Otherwise the restored \
-             replicas receive the newer data of the others.",
+             replicas receive the newer data of the others, or the others stop replicating.",
             hosts.join(" and ")
         ));
     }
