@@ -15,6 +15,8 @@ use mqcontainer_env::{Disk, shell_word};
 enum Scope {
     /// It has the same effect wherever it is typed, given the cluster's address.
     Cluster,
+    /// Like `Cluster`, but it needs the cluster file.
+    ClusterFile,
     /// It acts on the files or the container of one host.
     Host,
     /// It needs no configuration.
@@ -140,7 +142,7 @@ commands! {
     Nothing run(path) = "-c {path}";
     Nothing print_built_in() = "check --built-in";
     Nothing doctor_with_file() = "doctor -c FILE";
-    Nothing restart_hosts() = "reload --all --restart -c FILE";
+    ClusterFile restart_hosts() = "reload --all --restart";
     Nothing secure() = "secure";
     Nothing migrate_acl() = "acl migrate FILE";
     Nothing acl_help() = "acl --help";
@@ -175,6 +177,12 @@ impl Advice {
         }
         match self.scope {
             Scope::Cluster => words.extend_from_slice(&invocation.cluster_options),
+            Scope::ClusterFile => {
+                if !invocation.cluster_options.iter().any(|option| option == "-c") {
+                    words.extend(["-c", invocation.file.as_deref().unwrap_or("FILE")].map(str::to_owned));
+                }
+                words.extend_from_slice(&invocation.cluster_options);
+            }
             Scope::Host => {
                 words.extend(invocation.file.iter().flat_map(|file| ["-c", file]).map(str::to_owned));
                 words.extend(host.into_iter().flat_map(|host| ["--host", host]).map(str::to_owned));
