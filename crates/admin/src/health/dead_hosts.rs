@@ -54,9 +54,20 @@ impl Health {
             None => broker.address.clone(),
         };
         let addresses = Vec::from_iter(self.failed_brokers().filter(|it| it.name == *name).map(place));
-        (finding.is_outage && !addresses.is_empty()).then(|| {
-            format!("Read the log of {name} at {}, and start it or replace its host.", addresses.join(" and "))
-        })
+        let is_any_host_down = self.failed_brokers().any(|it| it.name == *name && !self.responds_on(it.host()));
+        let remedy = match is_any_host_down {
+            true => "and start it or replace its host",
+            false => "whose host responds. If it has failed to start, the log and /readyz say why and what to do",
+        };
+        (finding.is_outage && !addresses.is_empty())
+            .then(|| format!("Read the log of {name} at {}, {remedy}.", addresses.join(" and ")))
+    }
+
+    /// Returns whether a host is known to have a NameServer or Controller, and none of its servers responds.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_host_down(&self, host: &str) -> bool {
+        self.servers_on(host).next().is_some() && !self.responds_on(host)
     }
 
     /// Returns the hosts of the servers whose outage a finding reports.

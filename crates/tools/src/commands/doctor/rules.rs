@@ -48,7 +48,10 @@ pub(in crate::commands) fn diagnose(facts: &Facts) -> Report {
     }
     let is_local_cluster = facts.health.namesrvs.iter().all(|namesrv| is_local_only(&namesrv.address));
     for broker in &facts.brokers {
-        check_address(broker, is_local_cluster, &mut report);
+        // Silence from a whole host says nothing against the address of one broker.
+        if !facts.health.is_host_down(broker.broker.host()) {
+            check_address(broker, is_local_cluster, &mut report);
+        }
         if let Some(error) = &broker.error {
             let next_step = "Start the broker, or make it reachable.";
             if !error.is_denial() {
