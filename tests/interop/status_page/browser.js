@@ -149,7 +149,7 @@ const checks = {
     await see('table.topics tr', /^orders2 timers1,200/);
     await openTab('Brokers');
     await see('table.brokers tr', /^a127.*master.*2 timers/);
-    await see('table.brokers tr', /^a#1.*localslave/);
+    await see('table.brokers tr', /^a127.*localslave/);
     await openTab('Overview');
   },
 
