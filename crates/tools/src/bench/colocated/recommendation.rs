@@ -33,17 +33,18 @@ fn choice(resources: [&Answer; 2], neighbour: &[(&str, Answer)]) -> String {
 }
 
 fn savings(memory: &Answer, cpu: &Answer) -> Option<String> {
-    let effect = |answer: &Answer, resource: &str, unit: &str| {
+    let effect = |answer: &Answer, subject: &str, resource: &str, unit: &str| {
         let (shared, separate) = answer.medians()?;
         let percent = 100.0 * (shared / separate - 1.0).abs();
         let values = format!("({} {unit} instead of {})", format_number(shared), format_number(separate));
         Some(match answer.winner {
-            Winner::OneProcess => format!("sharing saves {percent:.0}% of the {resource} {values}"),
-            Winner::ProcessEach => format!("sharing takes {percent:.0}% more {resource} {values}"),
+            Winner::OneProcess => format!("{subject} saves {percent:.0}% of the {resource} {values}"),
+            Winner::ProcessEach => format!("{subject} takes {percent:.0}% more {resource} {values}"),
             Winner::NotClear | Winner::Unknown => format!("the effect on {resource} is not clear"),
         })
     };
-    let (memory_effect, cpu_effect) = (effect(memory, "memory", "MiB")?, effect(cpu, "CPU", "µs per message")?);
+    let memory_effect = effect(memory, "sharing", "memory", "MiB")?;
+    let cpu_effect = effect(cpu, if memory.winner.is_clear() { "it" } else { "sharing" }, "CPU", "µs per message")?;
     let load = memory.scenario.label();
     Some(if memory.winner.is_clear() || cpu.winner.is_clear() {
         format!("At {load}, {memory_effect}, and {cpu_effect}.")
@@ -156,7 +157,7 @@ mod tests {
             (samples(better, better, worse), "its p99 latency is 40.0 ms instead of 10.0 ms."),
             (samples(unclear, worse, better), "**Give each broker its own process.**"),
             (samples(better, worse, unclear), "memory or CPU is scarcer"),
-            (samples(better, worse, unclear), "sharing takes 300% more CPU (40.0 µs per message instead of 10.0)."),
+            (samples(better, worse, unclear), "it takes 300% more CPU (40.0 µs per message instead of 10.0)."),
         ] {
             let text = recommendation(&report(samples));
             assert!(text.contains(expected), "{expected}\n{text}");
