@@ -6,7 +6,7 @@
 //! 4. Only then are `raftLife` and `abort` replaced.
 //!
 //! A start that fails or is killed before step 4 therefore leaves the next one the same report, and a start that cannot
-//! complete step 3 serves nobody. The consequences of a copied store are saved even before step 1, because the store
+//! complete step 3 fails. The consequences of a copied store are saved even before step 1, because the store
 //! needs its new identity in order to open its archive.
 //!
 //! An *epoch* is a range of the commit log that one master wrote. A *pre-online* broker is still catching up with its
