@@ -342,7 +342,7 @@ impl NameServerTask {
             tokio::select! {
                 biased;
                 () = &mut cancelled => break,
-                () = self.writer.complete_write() => {}
+                () = self.writer.advance() => {}
                 running = warm_up::next_event(&mut self.warm_up, &*self.env.clock) => self.await_running_broker(running),
                 () = closed.added.notified() => self = self.on_connections_closed().await,
                 _ = self.scan_timer.tick() => self = self.on_scan_due().await,

@@ -1,12 +1,14 @@
 //! Writes the NameServer's files, one at a time. An operator's change is written before its response is sent. The brokers
 //! are saved in the background, so a registration never waits for the disk.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use mqcontainer_env::{Clock, PoolShare, with_write_access_hint};
 use mqcontainer_remoting::ReplySlot;
+use tokio::time::Sleep;
 
 use super::{clocks, error_response, success_response};
 use crate::Error;
@@ -15,6 +17,11 @@ use crate::files::{File, Files};
 
 /// The minimum delay before the brokers are saved again after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The pause between the starts of two writes of the brokers, per known name. A write takes time for each name, so without
+/// the pause, the start or stop of many brokers would cost the square of their number.
+const PAUSE_PER_BROKER_NAME: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// How long a stopping NameServer waits for a write on which no response depends.
 const BACKGROUND_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,6 +51,11 @@ pub(super) struct Writer {
     current: Option<Write>,
     /// The revision of the brokers when their last write began.
     brokers_revision: u64,
+    /// The revision of the data holders at that time. A change is saved without a pause, because it keeps a replica
+    /// that has lost its disk from starting empty.
+    data_holders_revision: u64,
+    /// Until it ends, other changes of the brokers are not saved.
+    pause: Option<Pin<Box<Sleep>>>,
     /// When to save the brokers again, if their last write has failed.
     retry_at: Option<Duration>,
 }
@@ -58,6 +70,8 @@ impl Writer {
             waiting: Vec::new(),
             current: None,
             brokers_revision: 0,
+            data_holders_revision: 0,
+            pause: None,
             retry_at: None,
         }
     }
@@ -72,13 +86,17 @@ impl Writer {
         if self.current.is_some() {
             return;
         }
-        let revision = core.table().brokers_revision();
-        let are_brokers_due =
-            self.retry_at.map_or(revision != self.brokers_revision, |due| due <= self.clock.monotonic());
+        let table = core.table();
+        let is_change_due = table.data_holders_revision() != self.data_holders_revision
+            || self.pause.is_none() && table.brokers_revision() != self.brokers_revision;
+        let are_brokers_due = self.retry_at.map_or(is_change_due, |due| due <= self.clock.monotonic());
         let awaited_file = self.waiting.first().map(|response| response.file);
         let Some(file) = awaited_file.or(are_brokers_due.then_some(File::Brokers)) else { return };
         if file == File::Brokers {
-            self.brokers_revision = revision;
+            self.brokers_revision = table.brokers_revision();
+            self.data_holders_revision = table.data_holders_revision();
+            let name_count = u32::try_from(table.known_name_count()).unwrap_or(u32::MAX);
+            self.pause = Some(Box::pin(tokio::time::sleep((PAUSE_PER_BROKER_NAME * name_count).min(PAUSE_MAX))));
         }
         let responses = self.waiting.extract_if(.., |response| response.file == file).collect();
         let content = core.file_content(file, self.port, clocks(&*self.clock));
@@ -91,8 +109,19 @@ impl Writer {
         self.current = Some(Write { file, outcome: Box::pin(outcome), responses });
     }
 
+    /// Completes when a write or a pause has ended, so that the next write may begin. It is cancel safe.
+    pub(super) async fn advance(&mut self) {
+        match &mut self.pause {
+            Some(pause) if self.current.is_none() => {
+                pause.as_mut().await;
+                self.pause = None;
+            }
+            _ => self.complete_write().await,
+        }
+    }
+
     /// Waits for the write in progress, and sends its responses. Never completes if there is none. It is cancel safe.
-    pub(super) async fn complete_write(&mut self) {
+    async fn complete_write(&mut self) {
         let Some(write) = &mut self.current else { return std::future::pending().await };
         let failure = (&mut write.outcome).await.err();
         let Some(Write { file, responses, .. }) = self.current.take() else { return };
@@ -121,7 +150,10 @@ impl Writer {
 
     /// Writes what is still unsaved.
     pub(super) async fn finish(&mut self, core: &Core) {
-        while let Some(write) = &self.current {
+        loop {
+            self.pause = None;
+            self.begin_write(core);
+            let Some(write) = &self.current else { return };
             if !write.responses.is_empty() || !self.waiting.is_empty() {
                 self.complete_write().await;
             } else if tokio::time::timeout(BACKGROUND_WRITE_TIMEOUT, self.complete_write()).await.is_err() {
@@ -130,7 +162,64 @@ impl Writer {
                 );
                 return;
             }
-            self.begin_write(core);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use mqcontainer_env::{Disk, IoPool, SystemClock, SystemDisk};
+    use mqcontainer_remoting::ConnectionId;
+
+    use super::*;
+    use crate::settings::Settings;
+    use crate::table::{KvConfig, Limits, Registration, Rules};
+
+    fn register(core: &mut Core, name: &str, holds_data: bool) {
+        let registration = Registration {
+            cluster: "c".into(),
+            name: name.into(),
+            address: name.into(),
+            holds_data,
+            ..Registration::default()
+        };
+        core.table_mut().register(registration, ConnectionId(1), Duration::ZERO, &Rules::default()).unwrap();
+    }
+
+    /// Returns whether a write was due, and completes it.
+    async fn write_if_due(writer: &mut Writer, core: &Core) -> bool {
+        writer.begin_write(core);
+        let is_due = writer.current.is_some();
+        if is_due {
+            writer.advance().await;
+        }
+        is_due
+    }
+
+    #[tokio::test]
+    async fn a_change_waits_for_the_pause_unless_it_is_a_data_holder_or_the_last_one() {
+        let (dir, pool) = (tempfile::tempdir().unwrap(), IoPool::start(1, 16).unwrap());
+        let files = Arc::new(Files::new(dir.path().join("kv.json"), Arc::new(SystemDisk)));
+        let path = files.path(File::Brokers);
+        let is_saved = |text: &str| String::from_utf8(SystemDisk.read(&path).unwrap()).unwrap().contains(text);
+        let mut writer = Writer::new(files, pool.create_share(1, 1), 0, Arc::new(SystemClock::new()));
+        let mut core = Core::new(Settings::default(), KvConfig::default(), BTreeSet::new(), Limits::default());
+
+        register(&mut core, "first", false);
+        assert!(write_if_due(&mut writer, &core).await);
+        register(&mut core, "second", false);
+        assert!(!write_if_due(&mut writer, &core).await);
+        writer.advance().await;
+        assert!(write_if_due(&mut writer, &core).await && is_saved("second"));
+
+        register(&mut core, "first", true);
+        assert!(write_if_due(&mut writer, &core).await && is_saved(r#""dataHolder":"first""#));
+
+        register(&mut core, "last", false);
+        assert!(!write_if_due(&mut writer, &core).await);
+        writer.finish(&core).await;
+        assert!(is_saved("last"));
     }
 }

@@ -124,6 +124,8 @@ pub struct Table {
     elected_masters: elections::ElectedMasters,
     /// For each registered or missing broker name that has held data, the address of a replica that said so.
     data_holders: BTreeMap<Arc<str>, String>,
+    /// Incremented whenever a data holder is recorded.
+    data_holders_revision: u64,
     /// Incremented whenever the brokers have changed in a way that must be saved.
     brokers_revision: u64,
     /// Incremented whenever a route or another query result may have changed.

@@ -137,6 +137,16 @@ impl Table {
         self.brokers_revision
     }
 
+    /// Returns a counter that increases whenever a name gets a new data holder.
+    pub(crate) fn data_holders_revision(&self) -> u64 {
+        self.data_holders_revision
+    }
+
+    /// Returns the number of registered names plus the number of names with a missing replica.
+    pub(crate) fn known_name_count(&self) -> usize {
+        self.groups.len() + self.missing.0.len()
+    }
+
     /// Returns what the NameServer on `port` saves.
     pub(crate) fn saved_brokers(&self, port: u16, now: Clocks) -> SavedBrokers {
         let mut brokers: BTreeMap<String, SavedGroup> = BTreeMap::new();
@@ -227,6 +237,7 @@ impl Table {
         let is_replaced = |holder: &String| registration.id == MASTER && *holder != registration.address;
         if registration.holds_data && self.data_holders.get(name).is_none_or(is_replaced) {
             self.data_holders.insert(Arc::clone(name), registration.address.clone());
+            self.data_holders_revision += 1;
             self.brokers_revision += 1;
         }
     }
