@@ -113,15 +113,15 @@ impl Core {
                 registration.topics.len()
             }
             Request::Broker(BrokerRequest::Register(registration)) => {
-                registration.topics.len() + self.table.topic_count()
+                registration.topics.len() + self.table.topic_count_of(&registration.name)
+            }
+            Request::Broker(BrokerRequest::Unregister(broker)) if !broker.name.is_empty() => {
+                self.table.topic_count_of(&broker.name)
             }
             Request::Broker(BrokerRequest::Unregister(_))
-            | Request::Topics(
-                TopicsRequest::All
-                | TopicsRequest::ByCluster(_)
-                | TopicsRequest::ByUnit(_)
-                | TopicsRequest::SetWritePermission { .. },
-            ) => self.table.topic_count(),
+            | Request::Topics(TopicsRequest::All | TopicsRequest::ByCluster(_) | TopicsRequest::ByUnit(_)) => {
+                self.table.topic_count()
+            }
             _ => 0,
         }
     }

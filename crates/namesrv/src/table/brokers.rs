@@ -179,10 +179,7 @@ impl Table {
             || (registration.acting_master.is_some() && group.lowest_id() == Some(registration.id));
         if provides_topics {
             let replaces_existing = is_new || known_version != Some(registration.version);
-            // A new group has no queues yet, so the search through all topics would find nothing.
-            if previous_lowest_id.is_some() {
-                self.remove_deleted_topics(&name, &registration, replaces_existing, rules);
-            }
+            self.remove_deleted_topics(&name, &registration, replaces_existing, rules);
             self.put_topics(&name, &registration, replaces_existing);
         }
 
@@ -316,6 +313,7 @@ impl Table {
             zone: registration.zone.clone(),
             is_acting_master_enabled,
             members: BTreeMap::new(),
+            topics: BTreeSet::new(),
         });
         let mut has_route_changed = group.cluster != registration.cluster
             || group.zone != registration.zone
@@ -404,39 +402,34 @@ impl Table {
 
     /// Sets a topic's queues on a broker name. Existing queues are replaced only if `overwrite` is true.
     pub(super) fn put_queues(&mut self, topic: &str, broker: &Arc<str>, queues: Queues, overwrite: bool) {
-        let entry = match self.topics.get_mut(topic) {
-            Some(entry) => entry,
-            None => self.topics.entry(topic.into()).or_default(),
-        };
-        match entry.queues.get_mut(broker) {
-            None => {
-                entry.queues.insert(Arc::clone(broker), queues);
-                self.queue_data_count += 1;
+        if let Some(existing) = self.topics.get_mut(topic).and_then(|entry| entry.queues.get_mut(broker)) {
+            if overwrite && *existing != queues {
+                *existing = queues;
                 self.revision += 1;
             }
-            Some(existing) => {
-                if overwrite && *existing != queues {
-                    *existing = queues;
-                    self.revision += 1;
-                }
-            }
+            return;
         }
+        let Some(group) = self.groups.get_mut(broker) else { return };
+        let entry = self.topics.entry(topic.into());
+        group.topics.insert(Arc::clone(entry.key()));
+        entry.or_default().queues.insert(Arc::clone(broker), queues);
+        self.queue_data_count += 1;
+        self.revision += 1;
     }
 
     /// Removes the broker name's queues from every topic that is not in `topics`.
     fn retain_topics(&mut self, name: &Arc<str>, topics: &BTreeMap<String, TopicConfig>) {
-        let listed_topics: BTreeSet<_> = topics.iter().map(|(key, config)| topic_name(key, config)).collect();
-        let count_before = self.queue_data_count;
-        for (topic, entry) in &mut self.topics {
-            if !listed_topics.contains(&**topic) && entry.queues.remove(name).is_some() {
+        let Some(group) = self.groups.get_mut(name).filter(|group| !group.topics.is_empty()) else { return };
+        let listed_topics: BTreeSet<&str> = topics.iter().map(|(key, config)| topic_name(key, config)).collect();
+        let deleted_topics: Vec<Arc<str>> =
+            group.topics.extract_if(.., |topic| !listed_topics.contains(&**topic)).collect();
+        for topic in &deleted_topics {
+            if let Some(entry) = self.topics.get_mut(topic) {
                 entry.mappings.remove(name);
-                self.queue_data_count -= 1;
             }
+            self.remove_queues(topic, name);
         }
-        if self.queue_data_count != count_before {
-            self.topics.retain(|_, entry| !entry.queues.is_empty());
-            self.revision += 1;
-        }
+        self.revision += u64::from(!deleted_topics.is_empty());
     }
 }
 

@@ -8,6 +8,8 @@
 //! removes exactly the brokers whose latest registration arrived over it.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::Included;
+use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -104,8 +106,9 @@ impl Table {
     /// Unregisters a broker (UNREGISTER_BROKER). As in Java, it is matched by address, because a Controller may have
     /// changed its id. A drained broker name whose last replica leaves like this has been retired, and is not missing.
     pub fn unregister(&mut self, cluster: &str, name: &str, address: &str, rules: &Rules) -> RemovedBrokers {
-        let removed = self
-            .remove(rules, |group, member| group.name == name && group.cluster == cluster && member.address == address);
+        let names = (Included(name), Included(name));
+        let removed =
+            self.remove(names, rules, |its_cluster, member| its_cluster == cluster && member.address == address);
         if self.is_unwritable(name) && !removed.brokers.is_empty() {
             self.forget_missing(name);
         }
@@ -123,7 +126,7 @@ impl Table {
         if !self.broker_connections.remove(&connection) {
             return RemovedBrokers::default();
         }
-        self.remove(rules, |_, member| member.connection == connection)
+        self.remove(.., rules, |_, member| member.connection == connection)
     }
 
     /// Removes the brokers whose heartbeat timeout has passed. Their connections stay open, because other brokers may
@@ -131,7 +134,7 @@ impl Table {
     pub(crate) fn expire(&mut self, now: Duration, rules: &Rules) -> RemovedBrokers {
         self.missing.expire(now);
         self.drop_forgotten_data_holders();
-        self.remove(rules, |_, member| member.last_seen.saturating_add(member.timeout) < now)
+        self.remove(.., rules, |_, member| member.last_seen.saturating_add(member.timeout) < now)
     }
 
     /// Returns the earliest time at which a broker expires if no heartbeat arrives.
@@ -141,18 +144,23 @@ impl Table {
         members.map(|member| member.last_seen.saturating_add(member.timeout)).min()
     }
 
-    /// Removes the members that `should_remove` selects, and then the groups that are left empty. A group with
-    /// `enableActingMaster` that is left without a master becomes read-only.
-    fn remove(&mut self, rules: &Rules, should_remove: impl Fn(&GroupName<'_>, &Member) -> bool) -> RemovedBrokers {
+    /// Removes the members of the groups in `names` that `should_remove` selects, and then the groups that are left
+    /// empty. `should_remove` also receives the member's cluster. A group with `enableActingMaster` that is left without
+    /// a master becomes read-only.
+    fn remove(
+        &mut self,
+        names: impl RangeBounds<str>,
+        rules: &Rules,
+        should_remove: impl Fn(&str, &Member) -> bool,
+    ) -> RemovedBrokers {
         let mut removed = RemovedBrokers::default();
         let mut empty_groups: Vec<Arc<str>> = Vec::new();
         let mut masterless_groups: Vec<Arc<str>> = Vec::new();
-        for (name, group) in &mut self.groups {
+        for (name, group) in self.groups.range_mut::<str, _>(names) {
             let previous_lowest_id = group.lowest_id();
-            let group_name = GroupName { cluster: &group.cluster, name };
             let mut departed: Vec<(BrokerId, String)> = Vec::new();
             group.members.retain(|id, member| {
-                let is_leaving = should_remove(&group_name, member);
+                let is_leaving = should_remove(&group.cluster, member);
                 if is_leaving {
                     departed.push((*id, member.address.clone()));
                     self.missing.add(&group.cluster, name, MissingReplica::new(*id, member));
@@ -193,29 +201,24 @@ impl Table {
         if empty_groups.is_empty() {
             return;
         }
+        let mut topics_by_name = BTreeMap::new();
         for name in empty_groups {
-            self.groups.remove(name);
+            let Some(group) = self.groups.remove(name) else { continue };
             self.elected_masters.remove(name);
-        }
-        let mut topics_by_name: BTreeMap<_, _> = empty_groups.iter().map(|name| (name, Vec::new())).collect();
-        for (topic, entry) in &mut self.topics {
-            for (name, topics) in &mut topics_by_name {
-                if entry.queues.remove(*name).is_some() {
-                    self.queue_data_count -= 1;
-                    topics.push(Arc::clone(topic));
-                }
+            for topic in &group.topics {
+                self.remove_queues(topic, name);
             }
+            topics_by_name.insert(name, Vec::from_iter(group.topics));
         }
         self.missing.set_topics(topics_by_name);
-        self.topics.retain(|_, topic| !topic.queues.is_empty());
     }
 
     /// Makes the queues of masterless groups read-only. This is also a precondition for a route to show a slave as
     /// acting master.
     fn wipe_write_permission(&mut self, masterless_groups: &[Arc<str>]) {
         for name in masterless_groups {
-            for topic in self.topics.values_mut() {
-                if let Some(queues) = topic.queues.get_mut(name) {
+            for topic in &self.groups[name].topics {
+                if let Some(queues) = self.topics.get_mut(topic).and_then(|entry| entry.queues.get_mut(name)) {
                     queues.suspend_writes();
                 }
             }
@@ -229,10 +232,4 @@ impl Table {
         let members = self.groups.get(name).into_iter().flat_map(|group| &group.members);
         members.map(|(id, member)| (*id, member.address.clone())).collect()
     }
-}
-
-/// The cluster and broker name of a group.
-struct GroupName<'a> {
-    cluster: &'a str,
-    name: &'a str,
 }

@@ -16,8 +16,8 @@
 //! from the groups, and a static topic's mapping is stored in the topic, so most inconsistencies cannot be represented.
 //!
 //! Invariants (`Table::check_invariants`): every group has members, every queue belongs to a group, every topic has
-//! queues, an address occurs once per group, and the counters match the contents. This module must not know about
-//! frames, JSON, sockets or the clock.
+//! queues, an address occurs once per group, and the counters and each group's list of topics match the contents. This
+//! module must not know about frames, JSON, sockets or the clock.
 
 mod brokers;
 mod elections;
@@ -140,6 +140,9 @@ struct Group {
     /// `enableActingMaster` of the member that registered last.
     is_acting_master_enabled: bool,
     members: BTreeMap<BrokerId, Member>,
+    /// The topics that have queues on this name. Each broker has topics of its own, so a search through all topics
+    /// would take time for every other broker.
+    topics: BTreeSet<Arc<str>>,
 }
 
 #[derive(Clone, Debug)]
@@ -236,6 +239,22 @@ impl Table {
         self.topics.len()
     }
 
+    /// Number of topics that have queues on a broker name.
+    #[must_use]
+    pub(crate) fn topic_count_of(&self, name: &str) -> usize {
+        self.groups.get(name).map_or(0, |group| group.topics.len())
+    }
+
+    /// Removes the queues of a broker name from a topic, and the topic if it has no others. The caller updates the
+    /// group's list of topics.
+    fn remove_queues(&mut self, topic: &str, name: &str) {
+        let Some(entry) = self.topics.get_mut(topic) else { return };
+        self.queue_data_count -= usize::from(entry.queues.remove(name).is_some());
+        if entry.queues.is_empty() {
+            self.topics.remove(topic);
+        }
+    }
+
     /// Panics if the table is inconsistent; tests call it after every step.
     #[cfg(test)]
     fn check_invariants(&self) {
@@ -244,6 +263,8 @@ impl Table {
             let addresses: std::collections::BTreeSet<_> =
                 group.members.values().map(|member| &member.address).collect();
             assert_eq!(addresses.len(), group.members.len(), "{name}: two ids with one address");
+            let topics = self.topics.iter().filter(|(_, entry)| entry.queues.contains_key(name));
+            assert!(topics.map(|(topic, _)| topic).eq(&group.topics), "{name}: wrong list of topics");
         }
         for (topic, entry) in &self.topics {
             assert!(!entry.queues.is_empty(), "{topic} has no queues");

@@ -126,8 +126,12 @@ impl Table {
         let Some(entry) = self.topics.get_mut(topic) else { return };
         let count_before = entry.queues.len();
         entry.queues.retain(|name, _| {
-            let in_cluster = self.groups.get(name).is_some_and(|group| Some(group.cluster.as_str()) == cluster);
-            cluster.is_some() && !in_cluster
+            let Some(group) = self.groups.get_mut(name) else { return false };
+            let is_kept = cluster.is_some_and(|cluster| group.cluster != cluster);
+            if !is_kept {
+                group.topics.remove(topic);
+            }
+            is_kept
         });
         let queues = &entry.queues;
         // `mappings` holds a static topic's queue mappings, by broker name.
@@ -207,7 +211,7 @@ impl Table {
         while self.unwritable.len() > self.limits.members {
             self.unwritable.pop_first();
         }
-        let count = self.topics.values().filter(|topic| topic.queues.contains_key(broker)).count();
+        let count = self.topic_count_of(broker);
         self.revision += u64::from(count > 0);
         count
     }
