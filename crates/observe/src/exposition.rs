@@ -11,7 +11,8 @@
 //! chunk in memory at a time. A chunk may exceed its target size: the process-wide series all go into the first chunk,
 //! and a source is never interrupted.
 
-use std::fmt::Display;
+use std::collections::HashMap;
+use std::fmt::{Display, Write};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -53,8 +54,9 @@ impl OwnerLabels {
     }
 }
 
-/// Adds the samples of one component. It is called once for each family. It may add all its samples each time, because
-/// the `Exposition` keeps only those of the current family.
+/// Adds the samples of one component. A first call, in which no family is wanted, shows which families it offers. It
+/// is then called once for each of those. It may add all its samples each time, because the `Exposition` keeps only
+/// those of the current family.
 pub type MetricsSource = Box<dyn Fn(&mut Exposition) + Send>;
 
 /// The part of a response that is being built ("exposition" is Prometheus's term). It collects the samples of one
@@ -62,6 +64,8 @@ pub type MetricsSource = Box<dyn Fn(&mut Exposition) + Send>;
 #[derive(Debug)]
 pub struct Exposition {
     family: &'static Family,
+    /// During the first call of the sources, the families that the current source has offered.
+    offered: Option<Vec<&'static Family>>,
     /// Whether the family's `# HELP` and `# TYPE` lines are in the output.
     is_header_written: bool,
     /// The short-lived recorder with the series that are not rendered yet, and the number of those series.
@@ -84,7 +88,11 @@ impl Exposition {
     /// Returns whether one of these families is being collected. A source with many samples checks this before it
     /// iterates.
     #[must_use]
-    pub fn wants(&self, families: &[&'static Family]) -> bool {
+    pub fn wants(&mut self, families: &[&'static Family]) -> bool {
+        if let Some(offered) = &mut self.offered {
+            offered.extend_from_slice(families);
+            return false;
+        }
         families.iter().any(|family| std::ptr::eq(*family, self.family))
     }
 
@@ -135,14 +143,36 @@ impl Exposition {
         }
         let (mut text, name, labels) = (self.take_header(), family.name, label_set(&key(family, owner, labels)));
         let bounds = buckets.bounds.iter().map(|bound| bound as &dyn Display).chain([&"+Inf" as &dyn Display]);
+        // The exporter escapes and formats all labels anew for each line, so the buckets share one rendering of them.
+        let mut empty_bucket = String::new();
+        write_metric_line(&mut empty_bucket, name, Some("bucket"), &labels, Some(("le", "")), "", None);
+        let up_to_bound = empty_bucket.strip_suffix("\"} \n").unwrap_or(&empty_bucket);
         let mut total = 0;
         for (bound, count) in bounds.zip(buckets.counts) {
             total += count;
-            write_metric_line(&mut text, name, Some("bucket"), &labels, Some(("le", bound)), total, None);
+            let _write_result = writeln!(text, "{up_to_bound}{bound}\"}} {total}");
         }
         write_metric_line::<&str, _>(&mut text, name, Some("sum"), &labels, None, buckets.sum, None);
         write_metric_line::<&str, _>(&mut text, name, Some("count"), &labels, None, total, None);
         self.output.extend(text.lines());
+    }
+
+    /// Returns the indexes of the sources that offer each family, by the family's name. A source has samples for few
+    /// families, so calling all sources for all of them would take a large part of a scrape.
+    fn survey(&mut self, sources: &[MetricsSource]) -> HashMap<&'static str, Vec<usize>> {
+        let mut sources_by_family: HashMap<&'static str, Vec<usize>> = HashMap::new();
+        self.offered = Some(Vec::new());
+        for (index, source) in sources.iter().enumerate() {
+            source(self);
+            for family in self.offered.iter_mut().flat_map(|offered| offered.drain(..)) {
+                let indexes = sources_by_family.entry(family.name).or_default();
+                if indexes.last() != Some(&index) {
+                    indexes.push(index);
+                }
+            }
+        }
+        self.offered = None;
+        sources_by_family
     }
 
     /// Returns the family's `# HELP` and `# TYPE` lines on the first call, and an empty string afterwards.
@@ -218,8 +248,10 @@ fn open_metrics_line(line: &str) -> Option<String> {
 pub struct ScrapeResponse {
     sources: Vec<MetricsSource>,
     families: std::slice::Iter<'static, &'static Family>,
-    /// Index of the source to call next.
-    next_source: usize,
+    /// The indexes of the sources of each family that is still to come, by the family's name.
+    sources_by_family: HashMap<&'static str, Vec<usize>>,
+    /// The indexes of the sources that have yet to add the current family.
+    next_sources: std::vec::IntoIter<usize>,
     /// The family being rendered, or `None` after the last chunk.
     current: Option<Exposition>,
 }
@@ -231,9 +263,24 @@ impl ScrapeResponse {
         let mut output = Output { format, text: String::new() };
         output.extend(process.render().lines());
         let mut families = catalogue::ALL.iter();
-        let current =
-            families.next().map(|family| Exposition { family, is_header_written: false, slice: None, output });
-        ScrapeResponse { sources, families, next_source: 0, current }
+        let mut current = families.next().map(|family| Exposition {
+            family,
+            offered: None,
+            is_header_written: false,
+            slice: None,
+            output,
+        });
+        let sources_by_family = current.as_mut().map(|current| current.survey(&sources)).unwrap_or_default();
+        let mut response =
+            ScrapeResponse { sources, families, sources_by_family, next_sources: Vec::new().into_iter(), current };
+        if let Some(family) = catalogue::ALL.first() {
+            response.select_sources(family);
+        }
+        response
+    }
+
+    fn select_sources(&mut self, family: &Family) {
+        self.next_sources = self.sources_by_family.remove(family.name).unwrap_or_default().into_iter();
     }
 }
 
@@ -243,9 +290,8 @@ impl Iterator for ScrapeResponse {
     fn next(&mut self) -> Option<Bytes> {
         let mut current = self.current.take()?;
         while current.output.text.len() < CHUNK_BYTES {
-            if let Some(source) = self.sources.get(self.next_source) {
-                source(&mut current);
-                self.next_source += 1;
+            if let Some(index) = self.next_sources.next() {
+                self.sources[index](&mut current);
                 continue;
             }
             current.render_slice();
@@ -253,7 +299,8 @@ impl Iterator for ScrapeResponse {
                 let Output { format, text } = current.output;
                 return Some((if format == Format::OpenMetrics { text + "# EOF\n" } else { text }).into());
             };
-            (current.family, current.is_header_written, self.next_source) = (family, false, 0);
+            (current.family, current.is_header_written) = (family, false);
+            self.select_sources(family);
         }
         let chunk = std::mem::take(&mut current.output.text);
         self.current = Some(current);
@@ -269,6 +316,8 @@ pub fn to_sample(value: u64) -> f64 {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use super::*;
 
     fn owner(name: &str, id: &str) -> OwnerLabels {
@@ -398,6 +447,24 @@ mod tests {
         let second_family_start = out.find("# HELP rocketmq_throughput").unwrap();
         assert!(!out[second_family_start..].contains("\nrocketmq_messages_in_total"));
         assert_eq!(out.lines().count(), 2 * (50 * 100 + 2));
+    }
+
+    #[test]
+    fn a_source_is_called_only_for_the_families_that_it_offers() {
+        let calls = Arc::new(AtomicUsize::new(0));
+        let counted_calls = Arc::clone(&calls);
+        let source: MetricsSource = Box::new(move |out| {
+            counted_calls.fetch_add(1, Ordering::Relaxed);
+            for processor in ["send", "pull"] {
+                out.add(&catalogue::PROCESSOR_WATERMARK, Some(&owner("a", "0")), &[processor], 1.0);
+            }
+            if out.wants(&[&catalogue::LOG_SYNCS]) {
+                out.add(&catalogue::LOG_SYNCS, None, &[], 7.0);
+            }
+        });
+        let out = render_response(Format::Text, vec![source]);
+        assert_eq!(out.lines().filter(|line| !line.starts_with('#')).count(), 3, "{out}");
+        assert_eq!(calls.load(Ordering::Relaxed), 1 + 2);
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! Conversion of a broker's metrics snapshot to Prometheus series, with the names that a Java 5.5.0 broker exports.
 //!
 //! A `MetricsSource` is a callback that adds samples to the `/metrics` response. It is called once for each family
-//! (metric name). In each call, its argument `out` collects only the current family and ignores other samples.
-//! `out.wants` returns whether the current family is one of those given. The `owner` of a sample is the set of labels
-//! that identifies its broker.
+//! (metric name) that it offers. In each call, its argument `out` collects only the current family and ignores other
+//! samples. `out.wants` returns whether the current family is one of those given. The `owner` of a sample is the set of
+//! labels that identifies its broker.
 //!
 //! In a snapshot, `incoming` counts stored messages by topic, and `outgoing` counts delivered messages by topic and
 //! group. Only a limited number of topics and groups get series of their own, and the rest are summed under the label

@@ -1,8 +1,9 @@
 //! Collection of metrics for `/metrics`: takes a snapshot of every broker and combines them with the process's metrics.
 //!
 //! Process-wide metrics go into a long-lived recorder. All others are added by a `MetricsSource`, a callback that runs
-//! once for each family (metric name) while the response is rendered. The `owner` of a sample is the set of labels that
-//! identifies its broker or port. A `guard` is the object that enforces the access control and quotas of a port.
+//! once for each of its families (metric names) while the response is rendered. The `owner` of a sample is the set of
+//! labels that identifies its broker or port. A `guard` is the object that enforces the access control and quotas of a
+//! port.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
