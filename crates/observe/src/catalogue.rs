@@ -344,7 +344,7 @@ families! {
         "Commit log files that were deleted on a full disk although they may have had unarchived messages.";
 
     PORT_CONNECTIONS = "mqcontainer_connections" Gauge Port ["port"]
-        "Connections open on a port: main (listenPort) or fast (listenPort - 2).";
+        "Connections open on a port: main (listenPort), fast (listenPort - 2) or a number from networks.ports.";
     PORT_ACCEPTED = "mqcontainer_connections_accepted_total" Counter Port ["port"]
         "Connections accepted.";
     PORT_REFUSED = "mqcontainer_connections_refused_total" Counter Port ["port"]

@@ -177,7 +177,6 @@ impl Scraper {
                 controller::OWNER => "controller",
                 _ => continue,
             };
-            let is_fast_port = port.address.port() == self.config.container.ports.fast;
             // The labels are `cluster`, `node_type`, `node_id`, `broker_id` and `broker_role`. Here, `port.owner` is
             // the name of the component that listens on the port.
             let owner = OwnerLabels::new(["", node_type, &port.owner, "", ""]);
@@ -186,12 +185,23 @@ impl Scraper {
             if let Some(position) = guards.iter().position(|guard| guard.owner() == &*port.owner) {
                 port_guards.push((owner.clone(), guards.swap_remove(position)));
             }
-            ports.push((owner, if is_fast_port { "fast" } else { "main" }, port.counters));
+            ports.push((owner, self.port_label(&port.owner, port.address.port()), port.counters));
         }
         Box::new(move |out| {
             ports.iter().for_each(|(owner, name, counters)| add_port_metrics(out, owner, name, counters));
             port_guards.iter().for_each(|(owner, guard)| guard.add_metrics(out, owner));
         })
+    }
+
+    /// Returns the `port` label of a port that belongs to no broker. A network may be named `main`, so the
+    /// ports of `networks.ports` go by their numbers.
+    fn port_label(&self, owner: &str, port: u16) -> String {
+        let mut network_ports = self.config.namesrv.iter().flat_map(|namesrv| namesrv.networks.ports());
+        match owner {
+            crate::container::CONTAINER_OWNER if port == self.config.container.ports.fast => "fast".to_owned(),
+            crate::container::NAMESRV_OWNER if network_ports.any(|(_, other)| other == port) => port.to_string(),
+            _ => "main".to_owned(),
+        }
     }
 
     /// Returns the metrics for each NameServer. The list of NameServers can change between scrapes, and the long-lived

@@ -9,6 +9,7 @@ use mqcontainer::container;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 
+use crate::container::metrics::until_metric_is;
 use crate::support::process::Process;
 use crate::support::requests::{command, command_with_body};
 use crate::support::{
@@ -83,6 +84,24 @@ async fn clients_get_the_addresses_of_their_network_and_servers_the_internal_one
     peer.call(&internal, update("networks.addresses=outside=moved.test:3")).await?;
     until_route_is(&peer, &outside, "T", "moved.test:3").await;
     until_route_is(&peer, &running.namesrv, "T", &internal).await;
+    running.stop().await;
+    Ok(())
+}
+
+#[apply(simulated_test!)]
+async fn each_port_of_the_name_server_has_its_own_metrics() -> TestResult<()> {
+    let [admin, namesrv, used, unused] = std::array::from_fn(|_| free_port());
+    let networks = format!("[namesrv]\nnetworks.ports = [\"outside={used}\", \"office={unused}\"]\n");
+    let dir = tempfile::tempdir()?;
+    let text = configuration(dir.path(), admin, namesrv, &broker_table("a", free_port()));
+    let text = text.replace("[namesrv]\n", &networks);
+    let (running, peer) = (TestContainer::from_text(dir, &text, (admin, namesrv), |env| env).await?, TestClient::new());
+    peer.call(&format!("127.0.0.1:{used}"), command(request::GET_BROKER_CLUSTER_INFO, &[])).await?;
+    // The broker registers at the main port.
+    for (port, connections) in [("main".to_owned(), 1.0), (used.to_string(), 1.0), (unused.to_string(), 0.0)] {
+        let labels = format!(r#"node_id="namesrv",broker_id="",broker_role="",port="{port}""#);
+        until_metric_is(&running, "mqcontainer_connections", &labels, &[connections]).await;
+    }
     running.stop().await;
     Ok(())
 }
