@@ -52,7 +52,7 @@ impl MetricsPorts {
     async fn follow_brokers(&mut self) {
         let supervisor = self.routes.scraper.supervisor.clone();
         loop {
-            let wanted: BTreeSet<MetricsAddress> = supervisor.metrics_addresses().into_values().collect();
+            let wanted = supervisor.metrics_addresses();
             self.close_all_except(&wanted).await;
             self.open_missing(wanted).await;
             tokio::select! {

@@ -119,10 +119,7 @@ impl Scraper {
     /// Returns the metrics of the brokers whose metrics port has this address. The series of other brokers and of the
     /// process are left out, because a sum over all scrape targets would count them repeatedly.
     pub(super) async fn render_port(&self, address: &MetricsAddress, format: Format, detail: Detail) -> ScrapeResponse {
-        let addresses = self.supervisor.metrics_addresses();
-        let mut brokers = self.supervisor.brokers();
-        brokers.retain(|broker| addresses.get(&broker.identity) == Some(address));
-        let snapshots = collect_snapshots(brokers, &self.env).await;
+        let snapshots = collect_snapshots(self.supervisor.brokers_with_metrics_at(address), &self.env).await;
         let sources = self.broker_sources(snapshots, &self.sharing.latest_sample(), detail);
         ScrapeResponse::new(format, &ProcessMetrics::default(), sources)
     }

@@ -96,14 +96,14 @@ impl Masters {
         // The lock also keeps an older round from overtaking a newer one.
         let vacated = self.vacated.lock();
         let is_on = self.shared.process_status.maintenance().is_on;
-        let brokers = self.supervisor.brokers();
+        let brokers = self.supervisor.elected_brokers();
         let groups = brokers.iter().filter_map(|broker| {
             let config = self.supervisor.last_config(&broker.identity)?.dledger.clone()?;
             let leader = broker.raft_status().and_then(|status| status.leader);
             Some((broker.identity.name.as_str(), successors::Group { config, leader }))
         });
         let successors = successors::choose(&groups.collect());
-        for broker in brokers.iter().filter(|it| self.is_elected(&it.identity)) {
+        for broker in &brokers {
             let State::Serving(serving) = &broker.state else { continue };
             let placement = Placement {
                 is_in_maintenance: is_on || vacated.contains(&broker.identity),

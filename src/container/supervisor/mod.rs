@@ -27,11 +27,11 @@ mod startup;
 pub(super) mod status;
 pub(super) mod store_dirs;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer_config::Config;
+use mqcontainer_config::{Config, MetricsAddress};
 use mqcontainer_env::Env;
 use mqcontainer_ports::Lane;
 use mqcontainer_protocol::ids::BrokerIdentity;
@@ -74,7 +74,40 @@ struct BrokerTable {
 
 struct BrokerEntry {
     config: Arc<mqcontainer_config::Broker>,
+    /// This and `metrics_address` follow from `config`. They are kept because probes and scrapes need them for all
+    /// brokers.
+    endpoint: String,
+    metrics_address: Option<MetricsAddress>,
     lifecycle: LifecycleHandle,
+}
+
+impl BrokerEntry {
+    fn new(container: &Config, config: Arc<mqcontainer_config::Broker>, lifecycle: LifecycleHandle) -> BrokerEntry {
+        let (endpoint, metrics_address) = (config.client_endpoint(), container.metrics_address(&config));
+        BrokerEntry { config, endpoint, metrics_address, lifecycle }
+    }
+
+    fn status(&self) -> BrokerStatus {
+        let BrokerEntry { config, lifecycle, .. } = self;
+        BrokerStatus {
+            identity: config.identity.clone(),
+            role: config.role,
+            address: std::net::SocketAddr::new(config.addresses.client, config.ports.main),
+            endpoint: self.endpoint.clone(),
+            store: config.store.root.clone(),
+            state: lifecycle.state(),
+            restarts: lifecycle.restarts(),
+            upstream: lifecycle.upstream(),
+            group: config.dledger.as_ref().map(|dledger| dledger.group.as_str().into()),
+            member: display_name::dledger_member_id(config),
+            // `standing` is a DLedger member's role, term and leader.
+            standing: lifecycle.raft_status(),
+        }
+    }
+
+    fn is_running(&self) -> bool {
+        matches!(self.lifecycle.state(), State::Serving(_) | State::Stopping)
+    }
 }
 
 impl Supervisor {
@@ -190,7 +223,7 @@ impl Supervisor {
             policy.quotas().set_limits(&config.access.quotas);
         }
         if let Some(entry) = self.table.lock().brokers.get_mut(&config.identity) {
-            entry.config = config;
+            *entry = BrokerEntry::new(&self.config, config, entry.lifecycle.clone());
         }
     }
 
@@ -278,11 +311,11 @@ impl Supervisor {
         let mut deadline = ShutdownDeadline::new(started_at, pool.completed_jobs());
         loop {
             tokio::time::sleep(SHUTDOWN_POLL_INTERVAL).await;
-            let mut remaining = self.brokers();
-            remaining.retain(|broker| matches!(broker.state, State::Serving(_) | State::Stopping));
-            match deadline.check(clock.monotonic(), pool.completed_jobs(), !remaining.is_empty()) {
+            let has_running_broker = self.table.lock().brokers.values().any(BrokerEntry::is_running);
+            match deadline.check(clock.monotonic(), pool.completed_jobs(), has_running_broker) {
                 Action::Wait => {}
                 Action::Warn => {
+                    let remaining = self.brokers_where(BrokerEntry::is_running);
                     let brokers = remaining.iter().map(BrokerStatus::display_name).collect::<Vec<_>>().join(", ");
                     tracing::warn!(brokers, "brokers are still saving their data; do not kill this process yet");
                 }
@@ -299,28 +332,26 @@ impl Supervisor {
     /// Returns the status of every broker, ordered by identity.
     #[must_use]
     pub fn brokers(&self) -> Vec<BrokerStatus> {
-        let status = |entry: &BrokerEntry| BrokerStatus {
-            identity: entry.config.identity.clone(),
-            role: entry.config.role,
-            address: std::net::SocketAddr::new(entry.config.addresses.client, entry.config.ports.main),
-            endpoint: entry.config.client_endpoint(),
-            store: entry.config.store.root.clone(),
-            state: entry.lifecycle.state(),
-            restarts: entry.lifecycle.restarts(),
-            upstream: entry.lifecycle.upstream(),
-            group: entry.config.dledger.as_ref().map(|dledger| dledger.group.as_str().into()),
-            member: display_name::dledger_member_id(&entry.config),
-            // `standing` is a DLedger member's role, term and leader.
-            standing: entry.lifecycle.raft_status(),
-        };
-        self.table.lock().brokers.values().map(status).collect()
+        self.brokers_where(|_| true)
     }
 
-    /// Returns the address of each broker that has a metrics port.
-    pub(super) fn metrics_addresses(&self) -> BTreeMap<BrokerIdentity, mqcontainer_config::MetricsAddress> {
-        let address =
-            |entry: &BrokerEntry| Some((entry.config.identity.clone(), self.config.metrics_address(&entry.config)?));
-        self.table.lock().brokers.values().filter_map(address).collect()
+    /// Returns the status of the brokers whose role is elected.
+    pub(super) fn elected_brokers(&self) -> Vec<BrokerStatus> {
+        self.brokers_where(|entry| entry.config.uses_elections())
+    }
+
+    /// Returns the status of the brokers whose metrics port has this address.
+    pub(super) fn brokers_with_metrics_at(&self, address: &MetricsAddress) -> Vec<BrokerStatus> {
+        self.brokers_where(|entry| entry.metrics_address.as_ref() == Some(address))
+    }
+
+    fn brokers_where(&self, is_wanted: impl Fn(&BrokerEntry) -> bool) -> Vec<BrokerStatus> {
+        self.table.lock().brokers.values().filter(|entry| is_wanted(entry)).map(BrokerEntry::status).collect()
+    }
+
+    /// Returns the addresses of the brokers' metrics ports.
+    pub(super) fn metrics_addresses(&self) -> BTreeSet<MetricsAddress> {
+        self.table.lock().brokers.values().filter_map(|entry| entry.metrics_address.clone()).collect()
     }
 
     /// Waits until a broker has been added, replaced or removed since the last call. Only one task may call this.
@@ -354,7 +385,7 @@ impl Supervisor {
         broker.limits.open_files = self.allocate_resources(self.config.brokers.len().max(table.brokers.len() + 1));
         let config = Arc::new(broker);
         let lifecycle = LifecycleHandle::spawn(&self.shared, &config, policy, store_roots);
-        let entry = BrokerEntry { config: Arc::clone(&config), lifecycle: lifecycle.clone() };
+        let entry = BrokerEntry::new(&self.config, Arc::clone(&config), lifecycle.clone());
         let replaced = table.brokers.insert(config.identity.clone(), entry);
         assert!(replaced.is_none(), "{} is added once", config.identity);
         self.table_changed.notify_one();
