@@ -15,20 +15,24 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use mqcontainer_broker::MasterAddresses;
 use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity};
 use mqcontainer_replication::link::local::LocalLink;
-use tokio::sync::watch;
+use parking_lot::RwLock;
+
+use super::subscribers::{Subscribers, Subscription};
 
 /// The masters of this process, by cluster and name.
 #[derive(Clone, Debug)]
 pub(crate) struct LocalMasters {
-    by_name: watch::Sender<LocalMasterTable>,
+    by_name: Arc<RwLock<BTreeMap<GroupKey, LocalMaster>>>,
+    subscribers: Subscribers<GroupKey>,
 }
 
-/// Local masters by cluster and broker name.
-pub(crate) type LocalMasterTable = BTreeMap<(String, String), LocalMaster>;
+/// A cluster and a broker name.
+type GroupKey = (String, String);
 
 /// A master of this process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,12 +58,12 @@ pub(crate) struct EscapeTarget {
 
 impl LocalMasters {
     pub(crate) fn new() -> LocalMasters {
-        LocalMasters { by_name: watch::Sender::new(BTreeMap::new()) }
+        LocalMasters { by_name: Arc::default(), subscribers: Subscribers::new() }
     }
 
-    /// Returns a receiver that is notified whenever a master starts, comes online or stops.
-    pub(crate) fn subscribe(&self) -> watch::Receiver<LocalMasterTable> {
-        self.by_name.subscribe()
+    /// Subscribes to the master with this broker's cluster and name, which changes when it starts, comes online or stops.
+    pub(crate) fn subscribe(&self, broker: &BrokerIdentity) -> Subscription<GroupKey> {
+        self.subscribers.subscribe(group_key(broker))
     }
 
     /// Adds or updates a master when it begins to accept replication links, and again when it comes online. Brokers
@@ -78,25 +82,29 @@ impl LocalMasters {
                 advertised_ha_address: broker.ha_endpoint(),
                 is_online,
             };
-            self.by_name.send_modify(|masters| drop(masters.insert(group_key(&broker.identity), master)));
+            let key = group_key(&broker.identity);
+            self.by_name.write().insert(key.clone(), master);
+            self.subscribers.notify(&key);
         }
     }
 
     /// Removes a broker that has stopped.
     pub(crate) fn unregister(&self, broker: &mqcontainer_config::Broker) {
         if is_configured_master(broker) {
-            self.by_name.send_modify(|masters| drop(masters.remove(&group_key(&broker.identity))));
+            let key = group_key(&broker.identity);
+            self.by_name.write().remove(&key);
+            self.subscribers.notify(&key);
         }
     }
 
     /// Returns the master with this broker's cluster and name, if it runs in this process.
     pub(crate) fn master_of(&self, broker: &mqcontainer_config::Broker) -> Option<LocalMaster> {
-        self.by_name.borrow().get(&group_key(&broker.identity)).cloned()
+        self.by_name.read().get(&group_key(&broker.identity)).cloned()
     }
 
     /// Returns the online masters of this process that have the same cluster as `broker` but another broker name.
     pub(crate) fn escape_targets(&self, broker: &BrokerIdentity) -> Vec<EscapeTarget> {
-        let masters = self.by_name.borrow();
+        let masters = self.by_name.read();
         let others = masters
             .iter()
             .filter(|((cluster, name), master)| *cluster == broker.cluster && *name != broker.name && master.is_online);
@@ -178,7 +186,7 @@ pub(crate) fn is_configured_slave(broker: &mqcontainer_config::Broker) -> bool {
     !is_configured_master(broker) && !broker.uses_elections()
 }
 
-fn group_key(identity: &BrokerIdentity) -> (String, String) {
+fn group_key(identity: &BrokerIdentity) -> GroupKey {
     (identity.cluster.clone(), identity.name.clone())
 }
 

@@ -20,3 +20,4 @@ pub(crate) mod dledger_transport;
 pub(crate) mod escape;
 pub(crate) mod local_masters;
 pub mod registration;
+pub(crate) mod subscribers;

@@ -49,8 +49,9 @@ use mqcontainer_env::{Env, ListeningSocket, Stream, TaskKind, Tasks};
 use mqcontainer_protocol::raft::{Content, MemberId, Parcel};
 use mqcontainer_replication::link::local::LocalLink;
 use mqcontainer_replication::link::security::LinkSecurity;
-use tokio::sync::watch;
+use parking_lot::Mutex;
 
+use super::subscribers::{Subscribers, Subscription};
 use actor::{Event, TransportActor};
 use listener::MemberListener;
 
@@ -113,7 +114,8 @@ type LocalLinks = BTreeMap<Arc<str>, BTreeMap<MemberId, LocalLink>>;
 pub(crate) struct DledgerTransport {
     envelope_sender: Sender<Parcel>,
     events: Sender<Event>,
-    local_links: Arc<watch::Sender<LocalLinks>>,
+    local_links: Arc<Mutex<LocalLinks>>,
+    link_subscribers: Subscribers<Arc<str>>,
     counters: Arc<Counters>,
     tasks: Tasks,
     security: LinkSecurity,
@@ -137,6 +139,7 @@ impl DledgerTransport {
             envelope_sender: envelopes,
             events,
             local_links: Arc::default(),
+            link_subscribers: Subscribers::new(),
             counters,
             tasks: env.tasks,
             security: security.clone(),
@@ -178,11 +181,9 @@ impl DledgerTransport {
         sink: Arc<dyn MemberSink>,
         local_link: &LocalLink,
     ) {
-        self.local_links.send_if_modified(|local_links| {
-            let group = local_links.entry(Arc::clone(&group_member.group)).or_default();
-            group.insert(group_member.member, local_link.clone());
-            group.len() > 1
-        });
+        let GroupMemberKey { group, member } = group_member;
+        self.local_links.lock().entry(Arc::clone(group)).or_default().insert(*member, local_link.clone());
+        self.link_subscribers.notify(group);
         self.send_event(Event::MemberStarted { group_member: group_member.clone(), peers, sink }).await;
     }
 
@@ -193,27 +194,28 @@ impl DledgerTransport {
 
     /// Unregisters a member whose tasks have all ended.
     pub(crate) async fn unregister(&self, group_member: &GroupMemberKey) {
-        self.local_links.send_if_modified(|local_links| {
-            let Some(group) = local_links.get_mut(&group_member.group) else { return false };
-            group.remove(&group_member.member);
-            let has_other_members = !group.is_empty();
-            if !has_other_members {
-                local_links.remove(&group_member.group);
-            }
-            has_other_members
-        });
+        self.remove_local_link(group_member);
+        self.link_subscribers.notify(&group_member.group);
         self.send_event(Event::MemberStopped { group_member: group_member.clone() }).await;
     }
 
-    /// Returns a receiver that is notified whenever a member starts or stops whose group has another member in this
-    /// process. Notifying it of every member would wake each broker for each other one.
-    pub(crate) fn local_links(&self) -> watch::Receiver<LocalLinks> {
-        self.local_links.subscribe()
+    fn remove_local_link(&self, GroupMemberKey { group, member }: &GroupMemberKey) {
+        let mut local_links = self.local_links.lock();
+        let Some(links) = local_links.get_mut(group) else { return };
+        links.remove(member);
+        if links.is_empty() {
+            local_links.remove(group);
+        }
+    }
+
+    /// Subscribes to the starts and stops of a group's members in this process.
+    pub(crate) fn subscribe_to_local_links(&self, group: &Arc<str>) -> Subscription<Arc<str>> {
+        self.link_subscribers.subscribe(Arc::clone(group))
     }
 
     /// Returns the local links of the other members of a group in this process.
     pub(crate) fn links_to_local_members(&self, group_member: &GroupMemberKey) -> BTreeMap<MemberId, LocalLink> {
-        let mut others = self.local_links.borrow().get(&group_member.group).cloned().unwrap_or_default();
+        let mut others = self.local_links.lock().get(&group_member.group).cloned().unwrap_or_default();
         others.remove(&group_member.member);
         others
     }

@@ -22,6 +22,7 @@ use super::calls::{self, EncodedBody};
 use super::discovery::Discovery;
 use super::plan::{Call, CallKind, LogEvent, Outcome, RegistrationPayload, RegistrationPlan, Timestamps};
 use super::{DuplicateMaster, NameServerStatus, RegistrationUpdate};
+use crate::cluster::subscribers::{Subscribers, Subscription};
 
 /// Maximum number of events queued for the actor; senders wait when the queue is full.
 const QUEUED_EVENTS_MAX: usize = 1024;
@@ -48,6 +49,8 @@ pub struct Registrar {
     masters: watch::Receiver<BTreeMap<BrokerIdentity, MasterAddresses>>,
     members: watch::Receiver<BTreeMap<BrokerIdentity, Members>>,
     duplicate_masters: watch::Receiver<BTreeMap<BrokerIdentity, DuplicateMaster>>,
+    master_subscribers: Subscribers<BrokerIdentity>,
+    member_subscribers: Subscribers<BrokerIdentity>,
     size_limit_errors: watch::Receiver<SizeLimitErrors>,
     drains: watch::Receiver<Drains>,
     /// With a [`Discovery`], the `namesrvAddr` that a background task turns into the list of NameServers.
@@ -103,6 +106,7 @@ impl Registrar {
         let (duplicates_sender, duplicates) = watch::channel(BTreeMap::new());
         let (size_limit_errors_sender, size_limit_errors) = watch::channel(BTreeMap::new());
         let (drains_sender, drains) = watch::channel(Drains::new());
+        let (master_subscribers, member_subscribers) = (Subscribers::new(), Subscribers::new());
         let actor = RegistrarActor {
             plan,
             clock: Arc::clone(&env.clock),
@@ -118,6 +122,8 @@ impl Registrar {
             masters_sender,
             members_sender,
             duplicates_sender,
+            master_subscribers: master_subscribers.clone(),
+            member_subscribers: member_subscribers.clone(),
             size_limit_errors_sender,
             drains_sender,
             tasks: tasks.clone(),
@@ -130,6 +136,8 @@ impl Registrar {
             masters,
             members,
             duplicate_masters: duplicates,
+            master_subscribers,
+            member_subscribers,
             size_limit_errors,
             drains,
             names_to_resolve: None,
@@ -266,6 +274,16 @@ impl Registrar {
         self.members.clone()
     }
 
+    /// Subscribes to one slave's entry of [`Registrar::masters`].
+    pub(crate) fn subscribe_to_master(&self, identity: &BrokerIdentity) -> Subscription<BrokerIdentity> {
+        self.master_subscribers.subscribe(identity.clone())
+    }
+
+    /// Subscribes to one broker's entry of [`Registrar::members`].
+    pub(crate) fn subscribe_to_members(&self, identity: &BrokerIdentity) -> Subscription<BrokerIdentity> {
+        self.member_subscribers.subscribe(identity.clone())
+    }
+
     /// Watches this container's masters whose registration a NameServer refused because another master with their name
     /// is alive.
     #[must_use]
@@ -341,6 +359,8 @@ struct RegistrarActor {
     masters_sender: watch::Sender<BTreeMap<BrokerIdentity, MasterAddresses>>,
     members_sender: watch::Sender<BTreeMap<BrokerIdentity, Members>>,
     duplicates_sender: watch::Sender<BTreeMap<BrokerIdentity, DuplicateMaster>>,
+    master_subscribers: Subscribers<BrokerIdentity>,
+    member_subscribers: Subscribers<BrokerIdentity>,
     size_limit_errors_sender: watch::Sender<SizeLimitErrors>,
     drains_sender: watch::Sender<Drains>,
     tasks: Tasks,
@@ -370,9 +390,9 @@ impl RegistrarActor {
                 self.spawn_call(call);
             }
             self.status_sender.send_modify(|status| *status = self.plan.status_from(std::mem::take(status)));
-            publish(&self.masters_sender, self.plan.masters());
-            publish(&self.members_sender, self.plan.members());
-            publish(&self.duplicates_sender, self.plan.duplicate_masters());
+            publish(&self.masters_sender, self.plan.masters(), |broker| self.master_subscribers.notify(broker));
+            publish(&self.members_sender, self.plan.members(), |broker| self.member_subscribers.notify(broker));
+            publish(&self.duplicates_sender, self.plan.duplicate_masters(), |_| ());
             // Notify the waiters only after publishing, so that a caller that waits for a removal sees no stale state.
             self.notify_waiters();
         }
@@ -590,15 +610,19 @@ async fn execute_call(client: &Client, compute_pool: &ComputePool, call: &Call) 
     CallResult { outcome, connection: Some(connection), undefined_networks, size_limit_error, is_drained }
 }
 
-/// Publishes a value, waking the watchers only if it has changed.
-fn publish<T: PartialEq + Clone>(sender: &watch::Sender<T>, new: &T) {
-    sender.send_if_modified(|published| {
-        let changed = published != new;
-        if changed {
-            published.clone_from(new);
-        }
-        changed
-    });
+/// Publishes a table if it has changed, and then calls `on_changed` with each broker whose entry has.
+fn publish<T: PartialEq + Clone>(
+    sender: &watch::Sender<BTreeMap<BrokerIdentity, T>>,
+    new: &BTreeMap<BrokerIdentity, T>,
+    on_changed: impl Fn(&BrokerIdentity),
+) {
+    if *sender.borrow() == *new {
+        return;
+    }
+    let old = sender.send_replace(new.clone());
+    let removed = old.keys().filter(|broker| !new.contains_key(*broker));
+    let changed = new.iter().filter(|(broker, entry)| old.get(*broker) != Some(*entry)).map(|(broker, _)| broker);
+    removed.chain(changed).for_each(on_changed);
 }
 
 fn now(clock: &dyn Clock) -> Timestamps {

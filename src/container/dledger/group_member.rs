@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use super::peers;
 use crate::cluster::dledger_transport::{DledgerTransport, GroupMemberKey, HandoffSender, MemberSink, handoff_channel};
+use crate::cluster::subscribers::Subscription;
 
 /// A broker's DLedger membership. It is owned by the broker's lifecycle task, which starts and stops the broker.
 pub(crate) struct DledgerMember {
@@ -28,6 +29,7 @@ pub(crate) struct DledgerMember {
     listener_and_handoff: Option<(ListeningSocket, HandoffSender)>,
     /// Sends the broker its in-process replication links to the other members that run in this container.
     local_links: watch::Sender<LocalLinks>,
+    local_link_changes: Subscription<Arc<str>>,
     peers: Vec<Peer>,
     /// What this member has last written to `raftPeers`.
     saved_peers: String,
@@ -49,12 +51,14 @@ impl DledgerMember {
         let group_member = GroupMemberKey { group: dledger.group.as_str().into(), member: own_id };
         let (handoff_sender, handoff_receiver) = handoff_channel();
         let (local_links, local_links_receiver) = watch::channel(transport.links_to_local_members(&group_member));
+        let local_link_changes = transport.subscribe_to_local_links(&group_member.group);
         let transport = transport.clone();
         let dledger_member = DledgerMember {
             transport,
             group_member,
             listener_and_handoff: Some((port, handoff_sender)),
             local_links,
+            local_link_changes,
             peers: transport_peers(config),
             saved_peers: String::new(),
         };
@@ -77,8 +81,10 @@ impl DledgerMember {
         self.update_peers(env, config).await;
     }
 
-    /// Updates the links to local members after a member has started or stopped in this process.
-    pub(crate) fn refresh_local_links(&self) {
+    /// Waits until a member of the group has started or stopped in this process, and updates the links to the local
+    /// members. It is cancel safe.
+    pub(crate) async fn refresh_local_links(&self) {
+        self.local_link_changes.changed().await;
         let current_links = self.transport.links_to_local_members(&self.group_member);
         self.local_links.send_if_modified(|local_links| {
             let changed = *local_links != current_links;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use mqcontainer_broker::{Members, OnlineStatus, StartedBroker};
 use tokio::sync::watch;
 
@@ -20,16 +20,14 @@ impl LifecycleTask {
     /// Runs until the broker exits or a stop is requested, then releases all its resources.
     pub(super) async fn serve(&mut self, running: RunningBroker) -> StopReason {
         let RunningBroker { mut started, ports, members, mut dledger_member } = running;
-        let (mut reported_masters, mut local_masters) =
-            (self.shared.registrar.masters(), self.shared.masters.subscribe());
+        let reported_master = self.shared.registrar.subscribe_to_master(&self.config.identity);
+        let local_master = self.shared.masters.subscribe(&self.config.identity);
         let mut upstream_changes = self.upstream.subscribe();
-        let mut reported_members = self.shared.registrar.members();
+        let reported_members = self.shared.registrar.subscribe_to_members(&self.config.identity);
         let mut duplicate_masters = self.shared.registrar.duplicate_masters();
-        let mut local_links = self.shared.dledger_transport.local_links();
         // Process any changes that happened while the broker was starting.
         started.raft_status.mark_changed();
         started.is_following.mark_changed();
-        local_links.mark_changed();
         self.shared.placement_changed.notify_one();
         let mut is_online = self.is_online();
         self.update_upstream();
@@ -38,7 +36,6 @@ impl LifecycleTask {
         let mut founding_obstacle = self.spawn_survey(&started);
         self.spawn_slave_search(&started, &members);
         let failure = loop {
-            // The tables of masters change with the start of each broker, which must not wake all the others.
             let follows_masters = local_masters::is_configured_slave(&self.config);
             tokio::select! {
                 biased;
@@ -70,13 +67,9 @@ impl LifecycleTask {
                     }
                 }
                 Ok(()) = founding_obstacle.changed(), if !is_online => is_online = self.try_go_online(&started).await,
-                Ok(()) = local_links.changed() => {
-                    if let Some(member) = &dledger_member {
-                        member.refresh_local_links();
-                    }
-                }
-                Ok(()) = reported_members.changed() => {
-                    let current = reported_members.borrow_and_update().get(&self.config.identity).cloned();
+                Some(()) = OptionFuture::from(dledger_member.as_ref().map(DledgerMember::refresh_local_links)) => {}
+                () = reported_members.changed() => {
+                    let current = self.shared.registrar.members().borrow().get(&self.config.identity).cloned();
                     publish_members(&members, current);
                 }
                 // While a slave has lost the link to its master, the registrar polls the NameServers for the master.
@@ -88,8 +81,8 @@ impl LifecycleTask {
                 Ok(()) = duplicate_masters.changed() => if let Some(reason) = self.check_duplicate_master(0) {
                     break Some(reason);
                 },
-                Ok(()) = reported_masters.changed(), if follows_masters => self.update_upstream(),
-                Ok(()) = local_masters.changed(), if follows_masters => self.update_upstream(),
+                () = reported_master.changed(), if follows_masters => self.update_upstream(),
+                () = local_master.changed(), if follows_masters => self.update_upstream(),
                 // The broker itself changes `upstream` when a master contacts it.
                 Ok(()) = upstream_changes.changed() => self.update_upstream(),
             }
