@@ -5,8 +5,8 @@
 //! container hosts) and envelopes (Raft messages with their group, sender and recipient). A roster gives each member an
 //! incarnation, a number that changes whenever the member restarts. Times are `Duration`s on the monotonic clock.
 
-use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{RangeBounds, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -137,8 +137,15 @@ impl TransportPlan {
     /// Adds a local member that has started.
     pub(super) fn add_member(&mut self, group_member: GroupMemberKey, peers: Vec<Peer>, now: Duration) {
         self.last_incarnation += 1;
+        let group = Arc::clone(&group_member.group);
+        let is_first_of_group = self.local_members.range(keys_of_group(&group)).next().is_none();
         self.local_members.insert(group_member, LocalMember { peers, incarnation: Incarnation(self.last_incarnation) });
-        self.update_dial_targets(now);
+        if is_first_of_group {
+            // Only its own group could have dialed this member, so all targets are still needed.
+            self.add_dial_targets(self.unreachable_addresses(keys_of_group(&group)), now);
+        } else {
+            self.update_dial_targets(now);
+        }
     }
 
     /// Replaces the peers of a local member.
@@ -290,7 +297,7 @@ impl TransportPlan {
             }
         }
         // A member has left a disconnected container that listed it earlier.
-        for (group, member) in roster.0.keys() {
+        for (group, member) in roster.0.keys().filter(|key| !previous_roster.0.contains_key(*key)) {
             self.remove_from_rosters(&GroupMemberKey { group: group.clone(), member: *member }, Some(id), actions);
         }
         self.update_dial_targets(now);
@@ -369,17 +376,27 @@ impl TransportPlan {
 
     /// Keeps a dial target for the address of every peer that is neither in this process nor reachable over a stream.
     fn update_dial_targets(&mut self, now: Duration) {
-        let mut addresses_to_dial = BTreeMap::new();
-        for (group_member, local_member) in &self.local_members {
+        let addresses = self.unreachable_addresses(..);
+        self.dial_targets.retain(|address, target| target.is_dialing || addresses.contains(address));
+        self.add_dial_targets(addresses, now);
+    }
+
+    /// Returns the addresses of the peers of these local members that have no route.
+    fn unreachable_addresses(&self, members: impl RangeBounds<GroupMemberKey>) -> BTreeSet<String> {
+        let mut addresses = BTreeSet::new();
+        for (group_member, local_member) in self.local_members.range(members) {
             for peer in &local_member.peers {
                 let other = GroupMemberKey { group: group_member.group.clone(), member: MemberId(peer.member) };
                 if !peer.address.is_empty() && self.next_hop(&other) == NextHop::None {
-                    addresses_to_dial.insert(peer.address.clone(), ());
+                    addresses.insert(peer.address.clone());
                 }
             }
         }
-        self.dial_targets.retain(|address, target| target.is_dialing || addresses_to_dial.contains_key(address));
-        for address in addresses_to_dial.into_keys() {
+        addresses
+    }
+
+    fn add_dial_targets(&mut self, addresses: BTreeSet<String>, now: Duration) {
+        for address in addresses {
             self.dial_targets.entry(address).or_insert(DialTarget {
                 is_dialing: false,
                 failures: 0,
