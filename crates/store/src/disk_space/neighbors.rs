@@ -5,7 +5,7 @@
 //! broker would make its neighbors delete their messages. A store never inspects another file system than its own, which
 //! might hang.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -41,54 +41,59 @@ impl Footprint {
     }
 }
 
-#[derive(Clone, Default)]
-struct Entry {
-    /// `None` until the store's first disk usage check.
-    footprint: Option<Arc<Footprint>>,
-    is_closed: bool,
+#[derive(Default)]
+struct Table {
+    /// A footprint is `None` until the store's first disk usage check.
+    footprints: BTreeMap<PathBuf, Option<Arc<Footprint>>>,
+    /// The keys of `footprints` whose stores are closed.
+    closed: BTreeSet<PathBuf>,
 }
 
 /// The stores of a container, by the directories of their commit logs. Clones refer to the same table.
 #[derive(Clone, Default)]
-pub struct DiskShares(Arc<Mutex<BTreeMap<PathBuf, Entry>>>);
+pub struct DiskShares(Arc<Mutex<Table>>);
 
 impl DiskShares {
     /// Creates a table that expects the stores with these commit log directories. The first one to open then knows that
     /// the space in use may be that of a neighbor that is still starting.
     pub fn expecting(log_dirs: impl IntoIterator<Item = PathBuf>) -> DiskShares {
-        DiskShares(Arc::new(Mutex::new(log_dirs.into_iter().map(|dir| (dir, Entry::default())).collect())))
+        let footprints = log_dirs.into_iter().map(|dir| (dir, None)).collect();
+        DiskShares(Arc::new(Mutex::new(Table { footprints, closed: BTreeSet::new() })))
     }
 
     /// Like [`DiskShares::neighbors`], without looking at the disk.
     pub(super) fn listed_neighbors(&self, own_log_dir: &Path) -> Neighbors {
-        let entries = self.0.lock();
+        let table = self.0.lock();
         // Comparing each path with the store's own would cost more than the rest of the work per neighbor.
-        let before = entries.range::<Path, _>((Unbounded, Excluded(own_log_dir)));
-        let after = entries.range::<Path, _>((Excluded(own_log_dir), Unbounded));
-        Neighbors(before.chain(after).map(|(_, entry)| entry.footprint.clone()).collect())
+        let before = table.footprints.range::<Path, _>((Unbounded, Excluded(own_log_dir)));
+        let after = table.footprints.range::<Path, _>((Excluded(own_log_dir), Unbounded));
+        Neighbors(before.chain(after).map(|(_, footprint)| footprint.clone()).collect())
     }
 
     /// Returns all stores but the one in `own_log_dir`, after forgetting the closed ones whose commit log has been
     /// removed from `log_pool`. Blocks on disk I/O.
     pub(crate) fn neighbors(&self, disk: &dyn Disk, own_log_dir: &Path, log_pool: PoolId) -> Neighbors {
-        let has_closed_stores = self.0.lock().values().any(|entry| entry.is_closed);
-        if !has_closed_stores {
-            return self.listed_neighbors(own_log_dir);
-        }
-        let mut entries = self.0.lock().clone();
-        let own = entries.remove(own_log_dir).and_then(|entry| entry.footprint);
-        entries.retain(|dir, entry| {
-            let is_here = entry.footprint.as_ref().is_some_and(|other| {
-                other.log_pool == log_pool
-                    || own.as_ref().is_some_and(|own| own.is_same_pool(log_pool, other, other.log_pool))
-            });
-            let is_gone = entry.is_closed && is_here && !disk.exists(dir);
-            if is_gone {
-                self.0.lock().retain(|other_dir, other| other_dir != dir || !other.is_closed);
+        for dir in self.closed_on(own_log_dir, log_pool).into_iter().filter(|dir| !disk.exists(dir)) {
+            let mut table = self.0.lock();
+            // The store may have been opened again meanwhile.
+            if table.closed.remove(&dir) {
+                table.footprints.remove(&dir);
             }
-            !is_gone
-        });
-        Neighbors(entries.into_values().map(|entry| entry.footprint).collect())
+        }
+        self.listed_neighbors(own_log_dir)
+    }
+
+    /// Returns the closed stores whose commit log is on `log_pool`, the pool of the one in `own_log_dir`.
+    fn closed_on(&self, own_log_dir: &Path, log_pool: PoolId) -> Vec<PathBuf> {
+        let table = self.0.lock();
+        let footprint = |dir: &Path| table.footprints.get(dir).cloned().flatten();
+        let own = footprint(own_log_dir);
+        let is_here = |other: Arc<Footprint>| {
+            other.log_pool == log_pool
+                || own.as_ref().is_some_and(|own| own.is_same_pool(log_pool, &other, other.log_pool))
+        };
+        let others = table.closed.iter().filter(|dir| dir.as_path() != own_log_dir);
+        others.filter(|dir| footprint(dir.as_path()).is_some_and(&is_here)).cloned().collect()
     }
 }
 
@@ -116,29 +121,31 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    pub(crate) fn new(table: DiskShares, log_dir: PathBuf) -> Membership {
-        table.0.lock().entry(log_dir.clone()).or_default().is_closed = false;
-        Membership { table, log_dir }
+    pub(crate) fn new(shares: DiskShares, log_dir: PathBuf) -> Membership {
+        let mut table = shares.0.lock();
+        table.closed.remove(&log_dir);
+        table.footprints.entry(log_dir.clone()).or_default();
+        drop(table);
+        Membership { table: shares, log_dir }
     }
 
     pub(crate) fn publish(&self, footprint: Footprint) {
-        self.table
-            .0
-            .lock()
-            .insert(self.log_dir.clone(), Entry { footprint: Some(Arc::new(footprint)), is_closed: false });
+        let mut table = self.table.0.lock();
+        table.closed.remove(&self.log_dir);
+        table.footprints.insert(self.log_dir.clone(), Some(Arc::new(footprint)));
     }
 }
 
 impl Drop for Membership {
     fn drop(&mut self) {
-        let mut entries = self.table.0.lock();
-        if entries.values().filter(|entry| entry.is_closed).count() >= CLOSED_STORES_MAX {
-            entries.remove(&self.log_dir);
-        } else if let Some(entry) = entries.get_mut(&self.log_dir) {
-            entry.is_closed = true;
-            for occupant in
-                entry.footprint.iter_mut().flat_map(|footprint| Arc::make_mut(footprint).by_pool.values_mut())
-            {
+        let mut table = self.table.0.lock();
+        let Table { footprints, closed } = &mut *table;
+        if closed.len() >= CLOSED_STORES_MAX {
+            closed.remove(&self.log_dir);
+            footprints.remove(&self.log_dir);
+        } else if let Some(footprint) = footprints.get_mut(&self.log_dir) {
+            closed.insert(self.log_dir.clone());
+            for occupant in footprint.iter_mut().flat_map(|footprint| Arc::make_mut(footprint).by_pool.values_mut()) {
                 occupant.reclaimable = 0;
                 // No further check would end the wait for this space.
                 occupant.used += std::mem::take(&mut occupant.being_freed);
