@@ -80,14 +80,14 @@ fn store_dirs(disk: &dyn Disk, store: &StoreOptions) -> Vec<StoreDir> {
     };
     let device_and_inode = |path: &Path| (disk.device(path).ok(), disk.inode(path).ok());
     let root = &store.root;
+    let (root_device, root_inode) = device_and_inode(root);
     let (write_marker, check_only) = (true, false);
     let mut store_dirs = vec![store_dir(ROOT, root, root.clone(), write_marker)];
     for (key, dir) in [("storePathCommitLog", &store.commit_log), (ROOT, &store.consume_queue())] {
         let parent = dir.join("..");
         // Skip a directory that does not exist, or that is directly under the root and on the same device.
         if !disk.exists(dir)
-            || device_and_inode(&parent) == device_and_inode(root)
-                && device_and_inode(dir).0 == device_and_inode(root).0
+            || device_and_inode(&parent) == (root_device, root_inode) && disk.device(dir).ok() == root_device
         {
             continue;
         }
@@ -153,16 +153,17 @@ pub fn check_not_restoring(disk: &dyn Disk, store: &StoreOptions) -> Result<(), 
 
 /// Fails with [`Error::ForeignStore`] if a directory belongs to another broker than `opener`.
 pub fn check_owner(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner) -> Result<(), Error> {
-    let read_foreign_marker = |store_dir: StoreDir| {
-        let marker = read_marker(disk, &store_dir.marker_root).filter(|marker| !may_open(Some(marker), opener))?;
-        Some((store_dir, marker))
-    };
-    match store_dirs(disk, store).into_iter().find_map(read_foreign_marker) {
-        None => Ok(()),
-        Some((StoreDir { key, dir, .. }, marker)) => {
-            Err(Error::ForeignStore(Box::new(ForeignStore { dir, key, marker, opener: opener.clone() })))
+    check_markers(disk, &store_dirs(disk, store), opener)
+}
+
+fn check_markers(disk: &dyn Disk, store_dirs: &[StoreDir], opener: &StoreOwner) -> Result<(), Error> {
+    for StoreDir { key, dir, marker_root, .. } in store_dirs {
+        if let Some(marker) = read_marker(disk, marker_root).filter(|marker| !may_open(Some(marker), opener)) {
+            let foreign = ForeignStore { dir: dir.clone(), key, marker, opener: opener.clone() };
+            return Err(Error::ForeignStore(Box::new(foreign)));
         }
     }
+    Ok(())
 }
 
 /// Claims the store for `opener` by marking each directory that is unmarked or was copied. The store must be locked.
@@ -176,12 +177,12 @@ pub(crate) fn check_and_record_owner(
     opener: &StoreOwner,
     new_copy_id: u64,
 ) -> Result<(), Error> {
-    check(disk, store, opener)?;
+    check_not_restoring(disk, store)?;
+    let store_dirs = store_dirs(disk, store);
+    check_markers(disk, &store_dirs, opener)?;
     let path = store.lock();
     let lock_inode = disk.inode(&path).map_err(Error::io("inspect", &path))?;
-    for StoreDir { marker_root, .. } in
-        store_dirs(disk, store).into_iter().filter(|store_dir| store_dir.should_write_marker)
-    {
+    for StoreDir { marker_root, .. } in store_dirs.into_iter().filter(|store_dir| store_dir.should_write_marker) {
         let existing = read_marker(disk, &marker_root);
         let marker = new_marker(existing.as_ref(), opener, lock_inode, new_copy_id);
         if existing.as_ref() == Some(&marker) {

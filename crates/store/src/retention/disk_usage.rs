@@ -115,7 +115,7 @@ pub(crate) fn check_disk(
     // Read the neighbors' sizes before the disk's. A file that one of them deletes in between then does not look like
     // another program's, which would reduce this store's share.
     let neighbors = input.shares.neighbors(disk, log_dir, log_pool.id);
-    let dir_sizes = input.measures_dirs.then(|| store_files::measure(store, queues, disk));
+    let dir_sizes = input.measures_dirs.then(|| store_files::measure(store, queues, queues_pool.id, disk));
     let is_separate_disk = log_pool.id != queues_pool.id;
     if input.commits_deletions {
         commit_deletions(disk, log_dir);

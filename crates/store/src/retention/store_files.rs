@@ -36,11 +36,13 @@ pub(crate) struct DirSize {
 
 /// Measures everything but the commit log and the archive. A directory that is missing or cannot be read is left out,
 /// because too low a size deletes nothing of this store.
-pub(super) fn measure(store: &StoreOptions, queues: &QueueTable, disk: &dyn Disk) -> Vec<DirSize> {
-    let size = |dir: &Path, kind, bytes| Some(DirSize { pool: disk.pool(dir).ok()?.id, kind, bytes });
-    let listed = |dir: &Path, kind, depth| size(dir, kind, tree_bytes(disk, dir, depth));
+pub(super) fn measure(store: &StoreOptions, queues: &QueueTable, queues_pool: PoolId, disk: &dyn Disk) -> Vec<DirSize> {
+    let listed = |dir: &Path, kind, depth| {
+        let pool = disk.pool(dir).ok()?.id;
+        Some(DirSize { pool, kind, bytes: tree_bytes(disk, dir, depth) })
+    };
     let sizes = [
-        size(&store.consume_queue(), FileKind::Derived, queues.file_bytes_in_use()),
+        Some(DirSize { pool: queues_pool, kind: FileKind::Derived, bytes: queues.file_bytes_in_use() }),
         listed(&store.index_dir(), FileKind::Derived, 0),
         listed(&store.root.join(file_names::TIMER_LOG), FileKind::Derived, 0),
         listed(&store.root, FileKind::Fixed, 0),
