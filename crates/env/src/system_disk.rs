@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::thread;
 use std::time::UNIX_EPOCH;
 
@@ -241,9 +241,7 @@ impl Disk for SystemDisk {
     fn volume(&self, path: &Path) -> io::Result<Arc<dyn Volume>> {
         let dir = fs::File::open(path)?;
         let device = dir.metadata()?.dev();
-        let can_replace_file_syncs = is_ext4(device) && syncfs_reports_all_errors();
-        let needs_cache_flush = can_replace_file_syncs && !has_journal(Path::new("/sys"), device);
-        Ok(Arc::new(SystemVolume { dir, can_replace_file_syncs, needs_cache_flush }))
+        Ok(Arc::new(SystemVolume { dir, device, syncfs: OnceLock::new() }))
     }
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
@@ -411,6 +409,22 @@ impl SystemFile {
 /// A mounted file system, represented by an open directory on it.
 struct SystemVolume {
     dir: fs::File,
+    device: u64,
+    /// Found out on first use, because that reads the mount table, and most stores never sync their volume.
+    syncfs: OnceLock<SyncfsBehavior>,
+}
+
+impl SystemVolume {
+    fn syncfs_behavior(&self) -> &SyncfsBehavior {
+        self.syncfs.get_or_init(|| {
+            let can_replace_file_syncs = is_ext4(self.device) && syncfs_reports_all_errors();
+            let needs_cache_flush = can_replace_file_syncs && !has_journal(Path::new("/sys"), self.device);
+            SyncfsBehavior { can_replace_file_syncs, needs_cache_flush }
+        })
+    }
+}
+
+struct SyncfsBehavior {
     /// Whether one `syncfs` is as safe as an fsync of each file.
     can_replace_file_syncs: bool,
     /// Without a journal, the `syncfs` of ext4 flushes the device's cache before it writes the last metadata, such as the
@@ -451,11 +465,11 @@ fn syncfs_reports_all_errors() -> bool {
 impl Volume for SystemVolume {
     fn sync(&self) -> io::Result<()> {
         rustix::fs::syncfs(&self.dir)?;
-        if self.needs_cache_flush { self.dir.sync_data() } else { Ok(()) }
+        if self.syncfs_behavior().needs_cache_flush { self.dir.sync_data() } else { Ok(()) }
     }
 
     fn can_replace_file_syncs(&self) -> bool {
-        self.can_replace_file_syncs
+        self.syncfs_behavior().can_replace_file_syncs
     }
 }
 
