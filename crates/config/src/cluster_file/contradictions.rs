@@ -1,7 +1,7 @@
 //! Values that suit each host alone, but not the hosts together. They typically remain when the file of one container
 //! becomes a cluster file. All are warnings, because port forwarding can make almost any address work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use mqcontainer_protocol::host_port::HostPort;
@@ -173,8 +173,18 @@ impl Review<'_> {
 
     fn check_brokers(&mut self, one: LoadedHost<'_>, other: LoadedHost<'_>) {
         let both = format!("the hosts {} and {}", one.host.name, other.host.name);
+        // Only brokers with the same name or endpoint can contradict each other.
+        let marks = |broker: &Broker| [broker.identity.name.clone(), broker.client_endpoint(), broker.ha_endpoint()];
+        let mut indexes_by_mark: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+        for (index, broker) in other.config.brokers.iter().enumerate() {
+            for mark in marks(broker) {
+                indexes_by_mark.entry(mark).or_default().push(index);
+            }
+        }
         for first in &one.config.brokers {
-            for second in &other.config.brokers {
+            let related: BTreeSet<usize> =
+                marks(first).iter().filter_map(|mark| indexes_by_mark.get(mark)).flatten().copied().collect();
+            for second in related.into_iter().map(|index| &other.config.brokers[index]) {
                 for (key, endpoint) in ADVERTISED_KEYS.into_iter().zip([Broker::client_endpoint, Broker::ha_endpoint]) {
                     if second.values.is_set(key) && endpoint(first) == endpoint(second) {
                         let text = format!("{key}: {both} both advertise {}; {PER_HOST}", endpoint(first));
@@ -194,10 +204,13 @@ impl Review<'_> {
 
     fn check_shared_machine(&mut self, one: LoadedHost<'_>, other: LoadedHost<'_>) {
         let both = format!("the hosts {} and {} share a machine", one.host.name, other.host.name);
+        let used_paths = BTreeSet::from_iter(one.settings(&PATH_KEYS).filter_map(|setting| match setting.value {
+            Value::Path(path) => Some(path),
+            _ => None,
+        }));
         for Setting { key, value, location } in other.settings(&PATH_KEYS) {
             // Each host may have a working directory of its own.
-            let is_absolute = matches!(value, Value::Path(path) if path.is_absolute());
-            if is_absolute && one.settings(&PATH_KEYS).any(|setting| setting.value == value) {
+            if matches!(value, Value::Path(path) if path.is_absolute() && used_paths.contains(path)) {
                 self.warn(location, format!("{key}: {both}, and both use {value}; put ${{host}} into the path"));
             }
         }
