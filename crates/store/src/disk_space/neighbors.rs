@@ -93,7 +93,7 @@ impl DiskShares {
                 || own.as_ref().is_some_and(|own| own.is_same_pool(log_pool, &other, other.log_pool))
         };
         let others = table.closed.iter().filter(|dir| dir.as_path() != own_log_dir);
-        others.filter(|dir| footprint(dir.as_path()).is_some_and(&is_here)).cloned().collect()
+        others.filter(|dir| footprint(dir.as_path()).is_some_and(is_here)).cloned().collect()
     }
 }
 
