@@ -61,7 +61,7 @@ impl LocalMasters {
         LocalMasters { by_name: Arc::default(), subscribers: Subscribers::new() }
     }
 
-    /// Subscribes to the master with this broker's cluster and name, which changes when it starts, comes online or stops.
+    /// Subscribes to the master with this broker's cluster and name: its start, going online and stop.
     pub(crate) fn subscribe(&self, broker: &BrokerIdentity) -> Subscription<GroupKey> {
         self.subscribers.subscribe(group_key(broker))
     }

@@ -1,5 +1,5 @@
-//! Wakes only the brokers that a change concerns. One channel for a table of all brokers would wake each of them for the
-//! start and the stop of every other one.
+//! Wakes only the brokers that a change concerns. One channel for a table of all brokers would wake each of them for
+//! the start and the stop of every other one.
 
 use std::collections::BTreeMap;
 use std::panic::{RefUnwindSafe, UnwindSafe};

@@ -18,8 +18,8 @@ use crate::files::{File, Files};
 /// The minimum delay before the brokers are saved again after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// The pause between the starts of two writes of the brokers, per known name. A write takes time for each name, so without
-/// the pause, the start or stop of many brokers would cost the square of their number.
+/// The pause between the starts of two writes of the brokers, per known name. A write takes time for each name, so
+/// without the pause, the start or stop of many brokers would cost the square of their number.
 const PAUSE_PER_BROKER_NAME: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 

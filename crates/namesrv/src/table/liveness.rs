@@ -145,8 +145,8 @@ impl Table {
     }
 
     /// Removes the members of the groups in `names` that `should_remove` selects, and then the groups that are left
-    /// empty. `should_remove` also receives the member's cluster. A group with `enableActingMaster` that is left without
-    /// a master becomes read-only.
+    /// empty. `should_remove` also receives the member's cluster. A group with `enableActingMaster` that is left
+    /// without a master becomes read-only.
     fn remove(
         &mut self,
         names: impl RangeBounds<str>,

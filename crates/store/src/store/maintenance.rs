@@ -194,8 +194,8 @@ impl Maintenance {
 }
 
 impl Store {
-    /// Leaves the checkpoint after a short replay to the regular interval, so that its fsyncs do not delay the starts of
-    /// other stores. The store is then in the same state as before its crash. Call it before the first job.
+    /// Leaves the checkpoint after a short replay to the regular interval, so that its fsyncs do not delay the starts
+    /// of other stores. The store is then in the same state as before its crash. Call it before the first job.
     pub fn postpone_checkpoint_of_short_replay(&mut self) {
         self.maintenance.follows_short_replay = false;
     }
