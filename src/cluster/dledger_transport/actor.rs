@@ -19,17 +19,17 @@ use mqcontainer_env::{Env, Stream, TaskKind};
 use mqcontainer_protocol::raft::{Content, Greeting, MemberId, Message, Parcel, Roster};
 use mqcontainer_quorum::DUPLICATE_REMEDY;
 use mqcontainer_replication::link::security::LinkSecurity;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::plan::{Action, ContainerId, DialError, NextHop, StreamId, TransportPlan};
 use super::stream::{self, RemoteGreeting, StreamTask};
-use super::{Counters, GroupMemberKey, MemberSink};
+use super::{Counters, ENVELOPES_WAITING_MAX, GroupMemberKey, MemberSink};
 
 /// Maximum number of envelopes queued for one stream; further ones are dropped.
 const QUEUED_ENVELOPES_MAX: usize = 1_024;
 
 /// Maximum number of envelopes from local brokers that the actor takes in one batch.
-const BATCH_MAX: usize = 256;
+pub(super) const BATCH_MAX: usize = 256;
 
 /// How long a heartbeat or its response waits for those of other groups, which are sent on the same tick.
 pub(super) const HEARTBEAT_LINGER: Duration = Duration::from_millis(2);
@@ -60,8 +60,11 @@ pub(super) struct TransportActor {
     roster: watch::Sender<Arc<Roster>>,
     /// The envelopes that the members in this process send.
     envelopes: Receiver<Parcel>,
-    /// Envelopes that wait to be routed together. Between two inputs, there are fewer than `BATCH_MAX`.
+    /// Envelopes that wait to be routed together. Between two inputs, there are fewer than `BATCH_MAX`. While any wait,
+    /// later ones stay in `envelopes`, so that the heartbeat of each group does not wake this task.
     batch: Vec<Parcel>,
+    /// Ends that wait.
+    flush: Arc<Notify>,
     event_receiver: Receiver<Event>,
     events: Sender<Event>,
     counters: Arc<Counters>,
@@ -75,6 +78,7 @@ impl TransportActor {
         security: &LinkSecurity,
         (envelopes, event_receiver): (Receiver<Parcel>, Receiver<Event>),
         events: Sender<Event>,
+        flush: Arc<Notify>,
         counters: Arc<Counters>,
     ) {
         let container_id = ContainerId(u128::from(env.entropy.next_u64()) << 64 | u128::from(env.entropy.next_u64()));
@@ -87,6 +91,7 @@ impl TransportActor {
             roster: watch::Sender::new(Arc::default()),
             envelopes,
             batch: Vec::new(),
+            flush,
             event_receiver,
             events,
             counters,
@@ -110,18 +115,19 @@ impl TransportActor {
                     Some(event) => self.handle(event),
                     None => return,
                 },
-                envelope_count = self.envelopes.recv_many(&mut self.batch, BATCH_MAX - waiting_count) => {
+                envelope_count = self.envelopes.recv_many(&mut self.batch, BATCH_MAX), if waiting_count == 0 => {
                     if envelope_count == 0 {
                         return;
                     }
                     let may_grow = self.members.len() > 1 && self.batch.len() < BATCH_MAX;
-                    if !may_grow || !self.batch[waiting_count..].iter().all(is_periodic) {
-                        self.route_batch();
-                    } else if waiting_count == 0 {
+                    if may_grow && self.batch.iter().all(is_periodic) {
                         linger.set(tokio::time::sleep(HEARTBEAT_LINGER));
+                    } else {
+                        self.route_batch();
                     }
                 }
-                () = &mut linger, if waiting_count > 0 => self.route_batch(),
+                () = self.flush.notified() => self.route_with_queued(BATCH_MAX - waiting_count),
+                () = &mut linger, if waiting_count > 0 => self.route_with_queued(BATCH_MAX - waiting_count),
                 () = sleep_or_pending(until_next_dial) => {}
             }
             let dials = self.plan.take_due_dials(self.now());
@@ -142,10 +148,7 @@ impl TransportActor {
             Event::PeersChanged { group_member, peers } => self.plan.update_peers(&group_member, peers, now),
             Event::MemberStopped { group_member } => {
                 // Route the member's last envelopes before its peers learn that it has stopped.
-                self.route_batch();
-                while let Ok(envelope) = self.envelopes.try_recv() {
-                    self.route_outgoing(envelope);
-                }
+                self.route_with_queued(ENVELOPES_WAITING_MAX);
                 self.members.remove(&group_member);
                 self.plan.remove_member(&group_member, now, &mut actions);
                 self.publish_roster();
@@ -171,6 +174,13 @@ impl TransportActor {
             }
         }
         self.execute(actions);
+    }
+
+    /// Routes the batch, and up to `limit` envelopes that are queued behind it.
+    fn route_with_queued(&mut self, limit: usize) {
+        let queued = std::iter::from_fn(|| self.envelopes.try_recv().ok());
+        self.batch.extend(queued.take(limit));
+        self.route_batch();
     }
 
     fn route_batch(&mut self) {
@@ -308,7 +318,7 @@ impl TransportActor {
     }
 }
 
-fn is_periodic(envelope: &Parcel) -> bool {
+pub(super) fn is_periodic(envelope: &Parcel) -> bool {
     matches!(
         envelope.content,
         Content::Message { message: Message::Heartbeat { .. } | Message::HeartbeatAnswer { .. }, .. }

@@ -23,8 +23,8 @@
 //!   ([`MemberSink::on_peer_stopped`]), after all its messages have been delivered.
 //! - If two connected containers list the same member, the one that listed it first keeps it for as long as it is
 //!   connected. The other's envelopes are dropped, and it is told why once the first has proved to be alive.
-//! - Heartbeats and their responses linger briefly, so that one write carries those of many groups. Any other envelope
-//!   ends the wait.
+//! - Heartbeats and their responses linger briefly, so that one write carries those of many groups. They do not wake the
+//!   actor meanwhile. Any other envelope ends the wait.
 //! - Envelopes are dropped when a queue is full or no route is known. This is safe because Raft retransmits.
 //!
 //! Invariants: one task makes all decisions, which preserves order. An envelope is accepted only from a container whose
@@ -43,6 +43,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use mqcontainer_broker::RaftSender;
 use mqcontainer_config::Peer;
 use mqcontainer_env::mailbox::{self, Receiver, Sender};
 use mqcontainer_env::{Env, ListeningSocket, Stream, TaskKind, Tasks};
@@ -50,9 +51,10 @@ use mqcontainer_protocol::raft::{Content, MemberId, Parcel};
 use mqcontainer_replication::link::local::LocalLink;
 use mqcontainer_replication::link::security::LinkSecurity;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::subscribers::{Subscribers, Subscription};
-use actor::{Event, TransportActor};
+use actor::{BATCH_MAX, Event, TransportActor, is_periodic};
 use listener::MemberListener;
 
 /// Maximum number of envelopes queued for the actor; a broker drops its envelope when the queue is full.
@@ -113,6 +115,8 @@ type LocalLinks = BTreeMap<Arc<str>, BTreeMap<MemberId, LocalLink>>;
 #[derive(Clone)]
 pub(crate) struct DledgerTransport {
     envelope_sender: Sender<Parcel>,
+    /// Makes the actor route the queued envelopes at once.
+    flush: Arc<Notify>,
     events: Sender<Event>,
     local_links: Arc<Mutex<LocalLinks>>,
     link_subscribers: Subscribers<Arc<str>>,
@@ -128,15 +132,18 @@ impl DledgerTransport {
         let (events, event_receiver) = mailbox::bounded(EVENTS_WAITING_MAX);
         let env = Env { tasks: env.tasks.child().urgent(), ..env.clone() };
         let counters = Arc::new(Counters::default());
+        let flush = Arc::new(Notify::new());
         TransportActor::start(
             &env,
             security,
             (envelope_receiver, event_receiver),
             events.clone(),
+            Arc::clone(&flush),
             Arc::clone(&counters),
         );
         DledgerTransport {
             envelope_sender: envelopes,
+            flush,
             events,
             local_links: Arc::default(),
             link_subscribers: Subscribers::new(),
@@ -147,8 +154,16 @@ impl DledgerTransport {
     }
 
     /// Returns the sender for brokers' outgoing envelopes.
-    pub(crate) fn envelope_sender(&self) -> Sender<Parcel> {
-        self.envelope_sender.clone()
+    pub(crate) fn envelope_sender(&self) -> RaftSender {
+        let (queue, flush) = (self.envelope_sender.clone(), Arc::clone(&self.flush));
+        Arc::new(move |envelope: Parcel| {
+            let may_linger = is_periodic(&envelope) && queue.max_capacity() - queue.capacity() < BATCH_MAX;
+            let is_queued = queue.try_send(envelope).is_ok();
+            if !may_linger {
+                flush.notify_one();
+            }
+            is_queued
+        })
     }
 
     pub(crate) fn counters(&self) -> &Counters {

@@ -113,7 +113,8 @@ impl TestMember {
             to: MemberId(to),
             content: Content::Message { message, gossip: Some(Gossip::default()) },
         };
-        self.transport.envelope_sender().try_send(envelope).expect("the envelope queue has capacity");
+        let send = self.transport.envelope_sender();
+        assert!(send(envelope), "the envelope queue is full");
     }
 
     fn received(&self) -> Vec<String> {
@@ -432,6 +433,37 @@ async fn only_periodic_messages_wait_for_a_batch() {
     one.stop().await;
     half_linger().await;
     assert_eq!(zero.received()[4..], ["n1 5", "n1 gone"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lingering_transport_wakes_only_for_another_message_or_a_full_batch() {
+    let container = Container::new();
+    let (mut peers, mut listeners) = bind_group(2).await;
+    peers.iter_mut().for_each(|peer| peer.address.clear());
+    let one = container.join("g", 1, &peers, listeners.remove(1)).await;
+    let zero = container.join("g", 0, &peers, listeners.remove(0)).await;
+    // The paused clock advances once the transport is idle, and never during a yield.
+    tokio::time::sleep(actor::HEARTBEAT_LINGER).await;
+    let respond = async |count: usize| {
+        for _ in 0..count {
+            let membership = MembershipId::default();
+            one.send_message(
+                0,
+                Message::HeartbeatAnswer { term: Term(1), sent: Moment(0), membership, has_room: true },
+            );
+            tokio::task::yield_now().await;
+        }
+    };
+
+    let polls = Tasks::polls_on_this_thread();
+    respond(20).await;
+    assert_eq!((Tasks::polls_on_this_thread() - polls, zero.received().len()), (1, 0));
+    one.send(0, 2);
+    tokio::task::yield_now().await;
+    assert_eq!(zero.received()[19..], ["n1 1", "n1 2"]);
+
+    respond(BATCH_MAX + 2).await;
+    assert!(zero.received().len() >= 21 + BATCH_MAX);
 }
 
 #[tokio::test(start_paused = true)]

@@ -302,7 +302,7 @@ pub async fn start(
         archive: mqcontainer::broker::ArchiveResources::new(&mqcontainer::config::ArchiveOptions::default()),
         disk_shares: mqcontainer::store::DiskShares::default(),
         name_servers: Arc::new(Vec::new),
-        outgoing_raft_messages: envelopes,
+        outgoing_raft_messages: Arc::new(move |parcel: Parcel| envelopes.try_send(parcel).is_ok()),
         local_links,
         access: broker::AccessContext::default(),
     };

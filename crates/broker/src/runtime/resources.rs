@@ -7,7 +7,6 @@ use std::sync::atomic::AtomicBool;
 use mqcontainer_config::Broker;
 use mqcontainer_env::mailbox::{Receiver, Sender};
 use mqcontainer_env::{Device, Env, PoolShare, WaitingThreads};
-use mqcontainer_protocol::raft::Parcel;
 use mqcontainer_remoting::Client;
 use mqcontainer_replication::LinkEvent;
 use mqcontainer_replication::follower_task::LeaderEndpoint;
@@ -28,7 +27,7 @@ use crate::messages::action::RegistrationInfo;
 use crate::runtime::actor::{LocalLinks, TaskResult};
 use crate::runtime::handle::{Control, MailboxRequest};
 use crate::runtime::readers::Readers;
-use crate::runtime::startup::NameServers;
+use crate::runtime::startup::{NameServers, RaftSender};
 use crate::tables::metrics::stages::StageMetrics;
 
 /// Everything through which an actor performs I/O.
@@ -112,7 +111,7 @@ impl ReplicationResources {
 pub(crate) struct RaftResources {
     /// Incoming events from the other members.
     pub(crate) events: Receiver<mqcontainer_raft::Event>,
-    pub(crate) outgoing: Sender<Parcel>,
+    pub(crate) outgoing: RaftSender,
     /// Links to the members that run in this process.
     pub(crate) local_links: watch::Receiver<LocalLinks>,
     pub(crate) state_file: PathBuf,

@@ -107,6 +107,9 @@ pub enum StartError {
 /// A function that returns the NameServer addresses, with responsive ones first.
 pub type NameServers = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 
+/// A function that queues a Raft message without blocking, and returns `false` if it had to drop the message.
+pub type RaftSender = Arc<dyn Fn(Parcel) -> bool + Send + Sync>;
+
 /// The channels through which a broker communicates with other brokers.
 pub struct PeerChannels {
     /// The listener for replication connections.
@@ -127,7 +130,7 @@ pub struct PeerChannels {
     /// The NameServers to query for topic routes.
     pub name_servers: NameServers,
     /// The queue of outgoing Raft messages.
-    pub outgoing_raft_messages: mailbox::Sender<Parcel>,
+    pub outgoing_raft_messages: RaftSender,
     /// In-process links to those members of the broker's DLedger group that run in this container.
     pub local_links: watch::Receiver<LocalLinks>,
     /// The broker's shared table of users and policies, and the credentials with which the broker replicates that

@@ -103,8 +103,8 @@ impl ActorHost {
         let content = Content::Message { message, gossip: Some(member.gossip()) };
         let parcel = Parcel { group: Arc::clone(member.group()), from: member.me(), to, content };
         // Raft tolerates lost messages, so a full queue drops the message instead of blocking the broker.
-        if let Err(error) = self.resources.raft.outgoing.try_send(parcel) {
-            tracing::debug!(broker = %self.resources.broker_label, %to, refused = %error, "dropped a Raft message that could not be queued");
+        if !(self.resources.raft.outgoing)(parcel) {
+            tracing::debug!(broker = %self.resources.broker_label, %to, "dropped a Raft message that could not be queued");
         }
     }
 
