@@ -48,14 +48,22 @@ pub(super) enum Event {
     Closed { stream: StreamId },
 }
 
+/// The outgoing envelopes of one stream.
+struct Outbox {
+    queue: Sender<Parcel>,
+    /// The stream's share of the batch that is being routed. If it were queued between the other streams' envelopes,
+    /// another thread would take over the stream's task and write them one by one.
+    routed: Vec<Parcel>,
+}
+
 pub(super) struct TransportActor {
     container_id: ContainerId,
     task_name: Arc<str>,
     plan: TransportPlan,
     /// The members in this process, each with the sink that receives its messages.
     members: BTreeMap<GroupMemberKey, Arc<dyn MemberSink>>,
-    /// The queue of outgoing envelopes of each open stream.
-    streams: BTreeMap<StreamId, Sender<Parcel>>,
+    /// The outgoing envelopes of each open stream.
+    streams: BTreeMap<StreamId, Outbox>,
     /// Publishes the list of this container's members to the tasks of the streams.
     roster: watch::Sender<Arc<Roster>>,
     /// The envelopes that the members in this process send.
@@ -187,10 +195,16 @@ impl TransportActor {
         let mut batch = std::mem::take(&mut self.batch);
         batch.drain(..).for_each(|envelope| self.route_outgoing(envelope));
         self.batch = batch;
+        for Outbox { queue, routed } in self.streams.values_mut() {
+            for envelope in routed.drain(..) {
+                let is_queued = queue.try_send(envelope).is_ok();
+                Counters::add(if is_queued { &self.counters.sent } else { &self.counters.dropped }, 1);
+            }
+        }
     }
 
-    /// Routes an envelope sent by a member of this process.
-    fn route_outgoing(&self, envelope: Parcel) {
+    /// Delivers an envelope sent by a member of this process, or adds it to the outbox of its stream.
+    fn route_outgoing(&mut self, envelope: Parcel) {
         let Parcel { group, from, to, content } = &envelope;
         let member_of_group = |member| GroupMemberKey { group: Arc::clone(group), member };
         let (sender, recipient) = (member_of_group(*from), member_of_group(*to));
@@ -202,9 +216,9 @@ impl TransportActor {
                 }
                 &self.counters.delivered
             }
-            NextHop::Stream(stream) => match self.streams.get(&stream).map(|queue| queue.try_send(envelope).is_ok()) {
-                Some(true) => &self.counters.sent,
-                _ => &self.counters.dropped,
+            NextHop::Stream(stream) => match self.streams.get_mut(&stream) {
+                Some(outbox) => return outbox.routed.push(envelope),
+                None => &self.counters.dropped,
             },
             NextHop::Local | NextHop::None => &self.counters.dropped,
         };
@@ -236,7 +250,7 @@ impl TransportActor {
         if refusal_count == 1 {
             tracing::error!(group = %sender.group, member = %sender.member, "two running processes have the id of this member, and the later one is refused; {DUPLICATE_REMEDY}");
         }
-        if let Some(queue) = self.streams.get(&stream) {
+        if let Some(Outbox { queue, .. }) = self.streams.get(&stream) {
             let refusal = Parcel { group: sender.group, from: recipient, to: sender.member, content: Content::Refusal };
             // The sender's next envelope is refused again.
             let _send_result = queue.try_send(refusal);
@@ -288,7 +302,7 @@ impl TransportActor {
     ) {
         let Some(id) = id else { return };
         let (queue, envelopes) = mailbox::bounded(QUEUED_ENVELOPES_MAX);
-        self.streams.insert(id, queue);
+        self.streams.insert(id, Outbox { queue, routed: Vec::new() });
         let roster = self.roster.subscribe();
         let stream_task = StreamTask {
             id,
