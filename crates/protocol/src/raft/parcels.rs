@@ -152,12 +152,13 @@ impl Parcel {
     /// Appends as many frames as `parcels` need. A parcel with an invalid group name is dropped.
     pub fn encode_frames(parcels: &[Parcel], out: &mut Vec<u8>) {
         for chunk in parcels.chunks(PARCELS_MAX) {
-            let mut body = Vec::new();
-            let count: u16 = chunk.iter().map(|parcel| u16::from(parcel.encode(&mut body))).sum();
-            out.extend_from_slice(&u32::try_from(body.len() + 4).unwrap_or(u32::MAX).to_be_bytes());
-            out.extend_from_slice(&PARCELS_MARKER);
-            out.extend_from_slice(&count.to_be_bytes());
-            out.append(&mut body);
+            let start = out.len();
+            out.extend_from_slice(&[0; 8]);
+            let count: u16 = chunk.iter().map(|parcel| u16::from(parcel.encode(out))).sum();
+            let length = u32::try_from(out.len() - start - 4).unwrap_or(u32::MAX);
+            out[start..start + 4].copy_from_slice(&length.to_be_bytes());
+            out[start + 4..start + 6].copy_from_slice(&PARCELS_MARKER);
+            out[start + 6..start + 8].copy_from_slice(&count.to_be_bytes());
         }
     }
 
@@ -174,7 +175,10 @@ impl Parcel {
             return Err(EnvelopeError::Count(count));
         }
         let mut configured = ConfiguredDecoder::default();
-        let parcels = (0..count).map(|_| Parcel::decode(&mut reader, &mut configured)).collect::<Result<_, _>>()?;
+        let mut parcels = Vec::with_capacity(count.into());
+        for _ in 0..count {
+            parcels.push(Parcel::decode(&mut reader, &mut configured)?);
+        }
         match reader.0.len() {
             0 => Ok(Some(parcels)),
             trailing_bytes => Err(MessageError::Long(trailing_bytes).into()),
