@@ -21,7 +21,7 @@ use mqcontainer_replication::epochs::Epochs;
 use mqcontainer_replication::slaves_file::SlavesFile;
 use mqcontainer_store::{AppendError, Arrival, ReadMode, View};
 
-use super::housekeeping::HOUSEKEEPING_INTERVAL_MILLIS;
+use super::housekeeping::{HOUSEKEEPING_INTERVAL_MILLIS, HOUSEKEEPING_TICK_MILLIS};
 use crate::basics::context::BrokerContext;
 use crate::basics::error::Error;
 use crate::basics::request::{RequestId, ok};
@@ -389,7 +389,7 @@ impl Core {
     #[must_use]
     pub fn next_deadline(&self) -> Moment {
         let deadlines = [
-            Some(self.last_housekeeping.plus(HOUSEKEEPING_INTERVAL_MILLIS)),
+            Some(self.last_housekeeping.plus(HOUSEKEEPING_INTERVAL_MILLIS - 1).next_tick(HOUSEKEEPING_TICK_MILLIS)),
             Some(self.stats.next_deadline()),
             self.consumer_state.pending_pulls.next_deadline(),
             self.consumer_state.throttles.next_deadline(),

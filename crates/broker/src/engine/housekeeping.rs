@@ -4,6 +4,8 @@ use super::core::Core;
 use crate::messages::action::Action;
 
 pub(super) const HOUSEKEEPING_INTERVAL_MILLIS: i64 = 10_000;
+/// If no turn does the due housekeeping earlier, it runs on this tick, so that one wake-up serves many brokers.
+pub(super) const HOUSEKEEPING_TICK_MILLIS: i64 = 1_000;
 
 impl Core {
     pub(super) fn run_housekeeping(&mut self, actions: &mut Vec<Action>) {

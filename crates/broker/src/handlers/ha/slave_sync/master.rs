@@ -7,6 +7,7 @@
 
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::slave::{OFFSET_RESETS_FIELD, WatchTablesRequest, WatchTablesResponse};
+use mqcontainer_protocol::ids::Moment;
 use mqcontainer_protocol::requests::Requirement;
 
 use crate::basics::context::BrokerContext;
@@ -22,6 +23,8 @@ use crate::tables::offsets::ConsumerOffsets;
 
 /// The longest time for which a watch request is held.
 const WATCH_MILLIS_MAX: i64 = 30_000;
+/// A watch ends on the last of these ticks within its time, so that many watches share a wake-up.
+const TICKS_PER_WATCH: i64 = 10;
 
 /// Handles a slave's WATCH_TABLES request (an mqcontainer extension), a long poll that completes when a metadata
 /// table changes.
@@ -49,7 +52,7 @@ pub(crate) fn watch_tables(
     } else {
         Revisions::default()
     };
-    let deadline = context.time.steady.plus(header.wait_millis.clamp(0, WATCH_MILLIS_MAX));
+    let deadline = watch_deadline(context.time.steady, header.wait_millis);
     let wants_offsets_after = command.ext.get(WITH_OFFSETS_FIELD).map(|_| slave_revisions.consumer_offsets);
     let watcher = TableWatcher { request_id, wants_offsets_after };
     if !responses.slave_sync.add_watch(context.time.steady, watcher, header.broker_id, slave_revisions, deadline) {
@@ -57,6 +60,12 @@ pub(crate) fn watch_tables(
         actions.push(Action::Reply { to: request_id, response: revisions_response(ha, context, current) });
     }
     Ok(())
+}
+
+fn watch_deadline(now: Moment, wait_millis: i64) -> Moment {
+    let wait_millis = wait_millis.clamp(0, WATCH_MILLIS_MAX);
+    let tick_millis = (wait_millis / TICKS_PER_WATCH).max(1);
+    now.plus(wait_millis - tick_millis).next_tick(tick_millis)
 }
 
 /// Responds to the watches whose tables have changed or whose deadline has passed.
@@ -113,5 +122,16 @@ fn revisions_from_header(header: &WatchTablesRequest, offset_resets: u64) -> Rev
         consumer_offsets: header.consumer_offsets.cast_unsigned(),
         delay_offsets: header.delay_offsets.cast_unsigned(),
         offset_resets,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn watches_end_together_and_never_late() {
+        assert_eq!([0, 1, 999].map(|now| watch_deadline(Moment(now), 10_000)), [Moment(10_000); 3]);
+        assert_eq!([-1, 0, 5, i64::MAX].map(|wait| watch_deadline(Moment(7), wait).0), [7, 7, 12, 30_000]);
     }
 }
