@@ -56,7 +56,7 @@ struct Budgets {
 fn budgets(mode: Mode) -> Budgets {
     match mode {
         Mode::Dledger => Budgets {
-            idle: Work { messages: 14.6, wake_ups: 54.0, io_jobs: 0.6 },
+            idle: Work { messages: 14.6, wake_ups: 50.0, io_jobs: 0.6 },
             send: Work { messages: 6.5, wake_ups: 14.0, io_jobs: 0.2 },
             low_rate_send: Work { messages: 7.0, wake_ups: 16.8, io_jobs: 0.4 },
             durable_send: Work { messages: 6.5, wake_ups: 21.0, io_jobs: 3.2 },
