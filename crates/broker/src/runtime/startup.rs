@@ -157,7 +157,6 @@ pub async fn start(
     let (mut store, mut core, device) = open_on_pool(&config, env, &io_share, progress, peers.archive.clone()).await?;
     let archive_stop = connect_archive_to_peers(&mut store, &core, &peers);
     store.share_disks(peers.disk_shares);
-    store.postpone_checkpoint_of_short_replay();
     core.ha.set_may_found(false);
     core.context.ha_fallback = ha_fallback::offer(&config, &peers.listener, env);
     io_share.set_device(&device);
