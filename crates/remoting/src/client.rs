@@ -18,7 +18,7 @@ use super::driver::Driver;
 use super::inbound::Stage;
 use super::local::{self, Endpoint};
 use super::lookup::LateServers;
-use super::open_set::{OpenConnections, SweepTimer};
+use super::open_set::OpenConnections;
 use super::request::{Request, Service};
 use super::transport::Transport;
 use super::{CallError, Connection, Counters};
@@ -462,13 +462,13 @@ impl ConnectBackoff {
 /// Periodically closes the connections that have timed out. Once `tasks` is cancelled, it lets the connections finish
 /// their responses and closes them.
 async fn run_timeout_sweeps(connections: Arc<OpenConnections>, transport: Arc<Transport>, tasks: Tasks) {
-    let mut timer = SweepTimer::new(transport.limits());
+    let mut interval = OpenConnections::sweep_timer(transport.limits());
     let cancelled = tasks.cancelled();
     tokio::pin!(cancelled);
     loop {
         tokio::select! {
             () = &mut cancelled => break,
-            () = timer.tick(&connections) => {
+            _ = interval.tick() => {
                 connections.sweep(&transport);
                 connections.sweep_silent_servers(transport.limits());
             }

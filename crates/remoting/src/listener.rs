@@ -17,7 +17,7 @@ use super::driver::Driver;
 use super::greeting::Greeter;
 use super::inbound::Stage;
 use super::local_ports::PortRegistration;
-use super::open_set::{OpenConnections, SweepTimer};
+use super::open_set::OpenConnections;
 use super::request::Service;
 use super::transport::Transport;
 
@@ -109,14 +109,14 @@ impl Port {
         if greeter.is_none() {
             acceptor = acceptor.with_fallback_limit(self.transport.server_reserve());
         }
-        let mut sweep = SweepTimer::new(self.transport.limits());
+        let mut sweep = OpenConnections::sweep_timer(self.transport.limits());
         let cancelled = self.tasks.cancelled();
         tokio::pin!(cancelled);
         loop {
             tokio::select! {
                 biased;
                 () = &mut cancelled => break,
-                () = sweep.tick(&self.open_connections) => self.open_connections.sweep(&self.transport),
+                _ = sweep.tick() => self.open_connections.sweep(&self.transport),
                 accept_result = acceptor.next() => match accept_result {
                     Ok(accepted) => match &greeter {
                         Some(greeter) => self.greet(accepted, Arc::clone(greeter)),

@@ -32,36 +32,6 @@ pub(super) struct OpenConnections {
     entries: Mutex<HashMap<ConnectionId, Entry>>,
     /// Notified when the last connection is removed.
     emptied: Notify,
-    /// Notified when the first connection is added.
-    filled: Notify,
-}
-
-/// Times the sweeps of a set. It pauses after a sweep of an empty set, because most ports of replicas have no connections.
-pub(super) struct SweepTimer {
-    interval: Interval,
-    is_paused: bool,
-}
-
-impl SweepTimer {
-    /// Missed sweeps are not made up for. Timeouts are counted in sweeps, so a burst of sweeps after a pause of the whole
-    /// process would close healthy connections.
-    pub(super) fn new(limits: &Limits) -> SweepTimer {
-        let mut interval = tokio::time::interval(limits.sweep_interval());
-        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        SweepTimer { interval, is_paused: true }
-    }
-
-    /// Waits until the next sweep of `connections` is due. The wait may be cancelled and repeated.
-    pub(super) async fn tick(&mut self, connections: &OpenConnections) {
-        if self.is_paused {
-            // A sweep follows even if that connection has closed by then, because it also renews the log's rate limit.
-            connections.filled.notified().await;
-            self.is_paused = false;
-            self.interval.reset();
-        }
-        self.interval.tick().await;
-        self.is_paused = connections.entries.lock().is_empty();
-    }
 }
 
 #[derive(Debug)]
@@ -159,11 +129,7 @@ pub(super) fn sweep_count(time: Duration, interval: Duration) -> u32 {
 impl OpenConnections {
     pub(super) fn insert(&self, connection: Connection) {
         let entry = Entry { connection, history: SweepHistory::default() };
-        let mut entries = self.entries.lock();
-        entries.insert(entry.connection.id(), entry);
-        if entries.len() == 1 {
-            self.filled.notify_one();
-        }
+        self.entries.lock().insert(entry.connection.id(), entry);
     }
 
     pub(super) fn remove(&self, connection: ConnectionId) {
@@ -174,6 +140,14 @@ impl OpenConnections {
             entries.shrink_to_fit();
             self.emptied.notify_waiters();
         }
+    }
+
+    /// Creates the sweep timer. Missed sweeps are not made up for. Timeouts are counted in sweeps, so a burst of sweeps
+    /// after a pause of the whole process would close healthy connections.
+    pub(super) fn sweep_timer(limits: &Limits) -> Interval {
+        let mut interval = tokio::time::interval(limits.sweep_interval());
+        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        interval
     }
 
     /// Checks every connection once, and ends the connections and forwarded calls that have timed out.
@@ -348,17 +322,6 @@ mod tests {
         assert_timeout(RULES, trickling(), Some((9, CloseReason::SlowFrame)));
         let low_memory = SweepRules { partial_frame_memory_low: true, ..RULES };
         assert_timeout(low_memory, trickling(), Some((3, CloseReason::SlowFrame)));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_empty_set_is_swept_only_once_after_its_last_connection() {
-        let (connections, limits) = (OpenConnections::default(), Limits::default());
-        let (mut timer, interval) = (SweepTimer::new(&limits), limits.sweep_interval());
-        assert!(tokio::time::timeout(10 * interval, timer.tick(&connections)).await.is_err());
-        connections.filled.notify_one();
-        for (wait, is_due) in [(interval / 2, false), (interval, true), (10 * interval, false)] {
-            assert_eq!(tokio::time::timeout(wait, timer.tick(&connections)).await.is_ok(), is_due);
-        }
     }
 
     #[test]
