@@ -36,7 +36,7 @@ const LARGE_PULL_CONF: &str = "maxTransferCountOnMessageInMemory=1024\nmaxTransf
 const DEFAULT_PULL_CONF: &str = "maxTransferCountOnMessageInMemory=32\nmaxTransferBytesOnMessageInMemory=262144\n";
 /// The number of queues that `mqcontainer bench` gives a topic.
 const QUEUES: u32 = 8;
-/// Each check of the registrations transfers and parses the list of all brokers. The pause between checks grows by
+/// Each check of the registrations transfers the list of all brokers. The pause between checks grows by
 /// `POLL_INTERVAL` for this many brokers, so that the checks take no larger share of the CPU from a larger start.
 const BROKERS_PER_POLL_INTERVAL: usize = 128;
 
@@ -216,7 +216,7 @@ impl Cluster {
     /// Starts the brokers, which reuse their stores after a stop or a kill.
     pub fn start_brokers(&self) -> Result {
         // Earlier registrations would make the new brokers seem ready.
-        self.await_registrations(|info| info.broker_addr_table.is_empty())?;
+        self.await_registrations(0, |info| info.broker_addr_table.is_empty())?;
         let commands: Vec<Command> =
             (0..self.plan.processes).map(|index| self.command(index)).collect::<Result<_>>()?;
         let started_at = Instant::now();
@@ -328,7 +328,7 @@ impl Cluster {
     }
 
     pub(super) fn await_brokers(&self) -> Result {
-        self.await_registrations(|info| {
+        self.await_registrations(self.plan.brokers, |info| {
             info.broker_addr_table.values().map(|group| group.broker_addrs.len()).sum::<usize>() == self.plan.brokers
                 && (0..self.plan.groups()).all(|group| self.has_planned_master(info, group))
                 && (self.controllers.is_empty()
@@ -346,14 +346,18 @@ impl Cluster {
         self.plan.preferred_leader(group).is_none_or(|id| *master == loopback(ports[id]))
     }
 
-    fn await_registrations(&self, condition: impl Fn(&ClusterInfo) -> bool) -> Result {
+    /// Waits until the NameServer lists at least `brokers_min` brokers and `condition` holds.
+    fn await_registrations(&self, brokers_min: usize, condition: impl Fn(&ClusterInfo) -> bool) -> Result {
         let interval = POLL_INTERVAL * u32::try_from(self.plan.brokers.div_ceil(BROKERS_PER_POLL_INTERVAL))?;
         wait_with_interval(interval, "the brokers' registrations", || {
             self.namesrv_process.ensure_running()?;
             self.brokers.ensure_running()?;
             let Ok(mut namesrv) = Connection::open(&self.namesrv) else { return Ok(false) };
             let response = namesrv.call(&request_with_fields(request::GET_BROKER_CLUSTER_INFO, &[]))?;
-            Ok(condition(&json::from_java(&response.body.to_bytes())?))
+            let body = response.body.to_bytes();
+            // Parsing every incomplete list would take CPU from the start that is being measured.
+            let address_count = std::str::from_utf8(&body)?.matches("127.0.0.1:").count();
+            Ok(address_count >= brokers_min && condition(&json::from_java(&body)?))
         })
     }
 
