@@ -43,9 +43,6 @@ use crate::write_tails::{TAIL_UNITS_MAX, write_tails};
 const WINDOW_BYTES_MIN: usize = 8 << 10;
 const WINDOW_BYTES_MAX: usize = 4 << 20;
 
-/// Up to this length, a replay is so cheap to repeat that its checkpoint may wait for the regular interval.
-const SHORT_REPLAY_BYTES_MAX: i64 = 4 << 20;
-
 /// The log that recovery replays, and the parts that it loads and brings up to date.
 pub(crate) struct RecoveryTarget<'a> {
     pub(crate) options: &'a Options,
@@ -77,8 +74,6 @@ pub(crate) struct RecoveredStore {
     pub(crate) first_lost_position: Option<PhysicalOffset>,
     /// Whether the previous run ended with a machine crash or power loss.
     pub(crate) has_lost_power: bool,
-    /// Whether recovery has only replayed a little intact log from the checkpoint on.
-    pub(crate) is_short_replay: bool,
 }
 
 /// State of a running recovery.
@@ -182,17 +177,6 @@ pub(crate) fn execute(
     // Dispatch lists these gaps again, unless a repair has closed them by then.
     let is_undispatched_gap = |it: &DamagedRange| it.kind == DamageKind::Gap && it.range.end >= recovery.dispatched;
     log.damage.all().into_iter().filter(is_undispatched_gap).for_each(|gap| log.damage.dismiss(gap.id));
-    let checkpointed_end = disk_state.checkpoint.queues_flushed_up_to;
-    let is_ordinary = !disk_state.power_lost
-        && !is_from_java
-        && committed.is_none()
-        && recovery.checkpoint == disk_state.checkpoint
-        && recovery.first_lost_position.is_none()
-        && log.damage.all().is_empty();
-    let is_short_replay = is_ordinary
-        && plan.start == checkpointed_end
-        && recovery.dispatched > checkpointed_end
-        && end - checkpointed_end <= SHORT_REPLAY_BYTES_MAX;
     Ok(RecoveredStore {
         end,
         dispatched: recovery.dispatched,
@@ -204,7 +188,6 @@ pub(crate) fn execute(
         index_gaps: recovery.index_gaps,
         first_lost_position: recovery.first_lost_position,
         has_lost_power: disk_state.power_lost,
-        is_short_replay,
     })
 }
 

@@ -61,8 +61,6 @@ pub(super) struct Maintenance {
     /// The checkpoint that is on disk.
     checkpoint: Checkpoint,
     is_checkpoint_requested: bool,
-    /// Like `is_checkpoint_requested`, for the request that [`Store::postpone_checkpoint_of_short_replay`] withdraws.
-    follows_short_replay: bool,
     /// Whether to check disk usage as soon as the next checkpoint is saved.
     check_disk_after_checkpoint: bool,
     /// Whether writing the queues or the checkpoint failed because the disk is full.
@@ -111,7 +109,6 @@ impl Maintenance {
         now: Moment,
         unsynced_files: Vec<QueueFile>,
         unsynced_index_files: Vec<u64>,
-        is_short_replay: bool,
     ) -> Maintenance {
         let tail_units = queues.entries_in_memory();
         let has_rebuilt_queues = tail_units > 0 || !unsynced_files.is_empty();
@@ -126,8 +123,7 @@ impl Maintenance {
             checkpoint,
             // Checkpoint soon, so that the next recovery does not replay the same data. `has_rebuilt_queues` covers the
             // case that the queue files were deleted: recovery then replayed data that the checkpoint marks as durable.
-            is_checkpoint_requested: !is_short_replay && (checkpoint.queues_flushed_up_to < end || has_rebuilt_queues),
-            follows_short_replay: is_short_replay,
+            is_checkpoint_requested: checkpoint.queues_flushed_up_to < end || has_rebuilt_queues,
             check_disk_after_checkpoint: false,
             is_out_of_space: false,
             checkpoint_target: None,
@@ -194,12 +190,6 @@ impl Maintenance {
 }
 
 impl Store {
-    /// Leaves the checkpoint after a short replay to the regular interval, so that its fsyncs do not delay the starts
-    /// of other stores. The store is then in the same state as before its crash. Call it before the first job.
-    pub fn postpone_checkpoint_of_short_replay(&mut self) {
-        self.maintenance.follows_short_replay = false;
-    }
-
     /// Takes the next maintenance job that is due. Deletions come before writes, so that the files of a recreated topic
     /// are not deleted.
     pub(super) fn take_maintenance_work(&mut self, now: Now) -> Option<Work> {
@@ -252,8 +242,7 @@ impl Store {
         let uncheckpointed_bytes = self.reput.dispatched() - self.maintenance.checkpoint.queues_flushed_up_to;
         let is_due_by_size_or_time =
             self.exceeds_checkpoint_bytes(uncheckpointed_bytes) || now >= self.checkpoint_deadline();
-        let is_requested = self.maintenance.is_checkpoint_requested || self.maintenance.follows_short_replay;
-        is_requested || uncheckpointed_bytes > 0 && is_due_by_size_or_time
+        self.maintenance.is_checkpoint_requested || uncheckpointed_bytes > 0 && is_due_by_size_or_time
     }
 
     fn exceeds_checkpoint_bytes(&self, uncheckpointed_bytes: i64) -> bool {
@@ -313,7 +302,6 @@ impl Store {
         let checkpoint_work = with_checkpoint.then(|| {
             self.maintenance.last_checkpoint = now.steady;
             self.maintenance.is_checkpoint_requested = false;
-            self.maintenance.follows_short_replay = false;
             self.maintenance.next_queues_with_files = self.shared.queues.created_count();
             let planned = self.maintenance.checkpoint_target.take();
             CheckpointWork {

@@ -202,7 +202,6 @@ impl Store {
                 now,
                 unsynced_files,
                 unsynced_index_files,
-                recovered.is_short_replay,
             ),
             timers: TimerScheduler::new(&shared.options, &shared.queues, &shared.timers),
             repair: RepairState::default(),

@@ -137,34 +137,6 @@ fn checksums_are_remembered_after_a_crash_and_without_the_derived_files() {
 }
 
 #[test]
-fn only_the_checkpoint_of_a_short_replay_can_be_postponed() {
-    let dir = tempfile::tempdir().unwrap();
-    let root = dir.path();
-    let restart = || {
-        let mut store = open(root, OFF);
-        store.postpone_checkpoint_of_short_replay();
-        run_jobs(&mut store);
-        store
-    };
-    let is_checkpointed = |store: &Store| store.maintenance.checkpoint().queues_flushed_up_to == store.written();
-    append(&mut restart(), 1);
-    let mut store = restart();
-    assert!(!is_checkpointed(&store));
-    run_jobs_at(&mut store, 60_000);
-    assert!(is_checkpointed(&store));
-    append(&mut store, 2);
-    drop(store);
-
-    assert!(!is_checkpointed(&restart()));
-    HostDisk.replace(&root.join(ABORT), b"1\nan earlier boot", None).unwrap();
-    assert!(is_checkpointed(&restart()), "after a power loss");
-
-    append(&mut restart(), 3);
-    HostDisk.remove_dir(&root.join(CONSUME_QUEUES)).unwrap();
-    assert!(is_checkpointed(&restart()), "after a rebuild of the queues");
-}
-
-#[test]
 fn a_store_without_checksums_has_no_trace_of_them() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = open(dir.path(), OFF);
