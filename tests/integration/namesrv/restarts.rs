@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use mqcontainer::admin::AdminClient;
 use mqcontainer::env::Clock;
 use mqcontainer::namesrv::Settings;
-use mqcontainer::protocol::codes::{request as code, response};
+use mqcontainer::protocol::codes::{language, request as code, response, version};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::namesrv::route_query;
 use mqcontainer::remoting::lookup::Lookup;
@@ -17,7 +17,7 @@ use mqcontainer::remoting::{Limits, Transport};
 use tempfile::TempDir;
 
 use super::harness::{DEADLINE, Harness, NameServer, registration_body, request};
-use crate::support::remoting::{Server, until};
+use crate::support::remoting::{Peer, Server, until};
 
 #[derive(Default)]
 struct ManualClock {
@@ -106,6 +106,45 @@ async fn answers_that_would_lack_a_broker_wait_for_its_registration() {
         let answer = answer.await;
         assert!(answer.starts_with("0 |") && answer.contains(expected), "{answer}");
     }
+}
+
+fn java_route_query(topic: &str) -> Command {
+    Command { language: language::JAVA, version: version::CURRENT, ..route_query(topic) }
+}
+
+/// Sends `query`, and returns once the NameServer holds it.
+async fn send_held(client: &mut Peer, query: &Command) {
+    client.send(query).await;
+    client.send(&request(code::GET_NAMESRV_CONFIG, &[])).await;
+    assert_eq!(client.receive().await.unwrap().code, response::SUCCESS);
+}
+
+#[apply(simulated_test!)]
+async fn a_client_is_refused_before_it_times_out_and_then_disconnected() {
+    let restarted = Restarted::start().await;
+    let mut client = Peer::connect(restarted.server.address).await;
+    send_held(&mut client, &java_route_query("T")).await;
+    restarted.advance_to(2).await;
+    assert_eq!(client.receive().await.unwrap().code, response::SYSTEM_BUSY);
+    client.send(&java_route_query("b")).await;
+    assert_eq!(client.receive().await.unwrap().code, response::SYSTEM_BUSY, "its next topic is not held");
+    restarted.advance_to(3).await;
+    client.expect_closed().await;
+}
+
+#[apply(simulated_test!)]
+async fn a_refused_broker_keeps_its_connection() {
+    let restarted = Restarted::start().await;
+    let mut broker = Peer::connect(restarted.server.address).await;
+    broker.send(&registration("c", &restarted.broker)).await;
+    assert_eq!(broker.receive().await.unwrap().code, response::SUCCESS);
+    send_held(&mut broker, &java_route_query("T")).await;
+    restarted.advance_to(2).await;
+    assert_eq!(broker.receive().await.unwrap().code, response::SYSTEM_BUSY);
+    restarted.advance_to(3).await;
+    restarted.advance_to(4).await;
+    broker.send(&java_route_query("c")).await;
+    assert_eq!(broker.receive().await.unwrap().code, response::SUCCESS);
 }
 
 #[apply(simulated_test!)]

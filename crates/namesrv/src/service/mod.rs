@@ -385,7 +385,7 @@ impl NameServerTask {
         for _ in 0..BATCH_MAX {
             let Some(queued) = first.take().or_else(|| self.requests.try_recv().ok()) else { break };
             if let Some(warm_up) = self.warm_up.as_mut().filter(|_| queued.request.needs_all_brokers()) {
-                warm_up.hold(queued);
+                warm_up.hold(queued, self.env.clock.monotonic());
                 continue;
             }
             let topic_count = self.core.topics_visited_by(&queued.request);

@@ -1,24 +1,40 @@
 //! The time after a restart in which the NameServer awaits the brokers that it had (`table/saved.rs`).
 //!
-//! Queries are held rather than refused. The wait is usually shorter than a client's timeout, so even a client without
-//! a route sees no error. One whose query does time out keeps its routes.
+//! Queries are held, because brokers usually return at once, but never until their sender times out: a timeout or a
+//! closed connection makes the start of a Java consumer fail. After an error response, Java's and Go's clients keep
+//! their routes. Go's then asks the next NameServer, but Java's does so only once its connection has closed.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use mqcontainer_env::Clock;
-use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::command::Command;
-use mqcontainer_remoting::Client;
+use mqcontainer_remoting::{Client, Connection, ConnectionId};
 
 use super::{NameServerTask, QueuedRequest, error_response};
 use crate::Error;
+use crate::request::Request;
 use crate::table::{Origin, Table};
 
 /// Maximum number of held requests; further ones get SYSTEM_BUSY. They count against the port's admission limit, which
 /// must leave room for registrations.
 const HELD_REQUESTS_MAX: usize = 1024;
+
+/// How long a client's route query is held. Java's client waits 3 s, and Go's 6 s.
+const CLIENT_HOLD_MAX: Duration = Duration::from_secs(2);
+
+/// How long any other request is held. Admin tools wait 5 s. It outlasts the wait for a broker that has died.
+const TOOL_HOLD_MAX: Duration = Duration::from_millis(4_500);
+
+/// How long a client's connection stays open after its first refusal. A client asks for all of its topics in a row, and
+/// the close must not meet one of these queries.
+const CLOSE_DELAY: Duration = Duration::from_millis(500);
+
+/// The remark of the response to a request that cannot be held any longer.
+const REFUSAL: &str = "the NameServer has restarted and still awaits brokers; try again, or ask another NameServer";
 
 /// How long after its start the NameServer contacts the brokers that have not registered by themselves.
 const CONTACT_DELAY: Duration = Duration::from_secs(1);
@@ -33,11 +49,23 @@ pub(super) struct WarmUp {
     started_at: Duration,
     /// When `advance_warm_up` has work to do, unless a broker registers earlier.
     due_at: Duration,
-    held: Vec<QueuedRequest>,
+    held: Vec<HeldRequest>,
+    /// The connections of refused clients, with the time at which each is closed. `limits.connections` bounds them.
+    refused: BTreeMap<ConnectionId, (Connection, Duration)>,
     /// A client of its own, because a duplicate-master check would take its connection backoff for a dead master.
     client: Client,
     /// The results of `contact`. `None` until `CONTACT_DELAY` has passed.
     contacts: Option<BoxStream<'static, Option<String>>>,
+}
+
+struct HeldRequest {
+    queued: QueuedRequest,
+    expires_at: Duration,
+}
+
+/// Only the route queries of clients, not those of mqcontainer itself, keep former masters.
+fn is_from_client(request: &Request) -> bool {
+    matches!(request, Request::Route { keeps_former_masters: true, .. })
 }
 
 impl WarmUp {
@@ -48,17 +76,56 @@ impl WarmUp {
             started_at: now,
             due_at: now,
             held: Vec::new(),
+            refused: BTreeMap::new(),
             client: new_client(),
             contacts: None,
         })
     }
 
-    pub(super) fn hold(&mut self, queued: QueuedRequest) {
-        if self.held.len() < HELD_REQUESTS_MAX {
-            self.held.push(queued);
-        } else {
-            queued.reply.respond(error_response(&Error::Busy { limit: HELD_REQUESTS_MAX }));
+    pub(super) fn hold(&mut self, queued: QueuedRequest, now: Duration) {
+        if self.held.len() >= HELD_REQUESTS_MAX {
+            return queued.reply.respond(error_response(&Error::Busy { limit: HELD_REQUESTS_MAX }));
         }
+        let hold = match is_from_client(&queued.request) {
+            true if self.refused.contains_key(&queued.connection.id()) => Duration::ZERO,
+            true => CLIENT_HOLD_MAX,
+            false => TOOL_HOLD_MAX,
+        };
+        self.held.push(HeldRequest { queued, expires_at: now + hold });
+    }
+
+    /// Removes and returns the route queries that need not wait any longer, because their answers lack only slaves.
+    fn release_routes(&mut self, table: &Table, now: Duration) -> Vec<HeldRequest> {
+        if now < self.started_at + CLIENT_HOLD_MAX || table.awaits_a_master(now) {
+            return Vec::new();
+        }
+        self.held.extract_if(.., |held| matches!(held.queued.request, Request::Route { .. })).collect()
+    }
+
+    /// Refuses the requests that have been held for too long, and closes the connections of refused clients.
+    fn refuse_expired(&mut self, table: &Table, now: Duration) {
+        for HeldRequest { queued, .. } in self.held.extract_if(.., |held| held.expires_at <= now) {
+            if is_from_client(&queued.request) {
+                self.refused.entry(queued.connection.id()).or_insert((queued.connection, now + CLOSE_DELAY));
+            }
+            queued.reply.respond(Command {
+                code: response::SYSTEM_BUSY,
+                remark: Some(REFUSAL.to_owned()),
+                ..Command::default()
+            });
+        }
+        for (id, (connection, _)) in self.refused.extract_if(.., |_, (_, closes_at)| *closes_at <= now) {
+            // A Java broker asks for routes on the connection of its registration, which would end with it.
+            if !table.has_broker_on(&[id]) {
+                connection.close("this NameServer still awaits brokers, so the client should ask another one");
+            }
+        }
+    }
+
+    /// Iterates over the times at which `refuse_expired` has work to do.
+    fn deadlines(&self) -> impl Iterator<Item = Duration> {
+        let closes = self.refused.values().map(|(_, closes_at)| *closes_at);
+        self.held.iter().map(|held| held.expires_at).chain(closes)
     }
 }
 
@@ -98,12 +165,12 @@ async fn contact(client: Client, address: String, origin: Origin) -> Option<Stri
 impl NameServerTask {
     pub(super) fn await_running_broker(&mut self, address: Option<String>) {
         if let (Some(address), Some(warm_up)) = (address, &self.warm_up) {
-            tracing::info!(address, "holding route queries until this running broker has registered again");
+            tracing::info!(address, "waiting for this running broker to register again");
             self.core.table_mut().await_periodic_registration(&address, warm_up.started_at);
         }
     }
 
-    /// Contacts the awaited brokers when that is due, and answers the held requests once none is awaited.
+    /// Contacts the awaited brokers when that is due, and answers or refuses the held requests.
     pub(super) async fn advance_warm_up(mut self) -> NameServerTask {
         let Some(mut warm_up) = self.warm_up.take() else { return self };
         let (table, now) = (self.core.table(), self.env.clock.monotonic());
@@ -115,9 +182,12 @@ impl NameServerTask {
                 let contacts = stream::iter(Vec::from_iter(contacts)).buffer_unordered(CONCURRENT_CONTACTS_MAX);
                 warm_up.contacts = Some(contacts.boxed());
             }
-            warm_up.due_at = if warm_up.contacts.is_none() { contact_at } else { next_expiry };
+            let released = warm_up.release_routes(table, now);
+            warm_up.refuse_expired(table, now);
+            let next_step_at = if warm_up.contacts.is_none() { contact_at } else { next_expiry };
+            warm_up.due_at = warm_up.deadlines().fold(next_step_at, Duration::min);
             self.warm_up = Some(warm_up);
-            return self;
+            return self.answer_held(released).await;
         }
         for replica in table.awaited(warm_up.started_at) {
             let (name, address) = (replica.name, replica.address);
@@ -128,7 +198,11 @@ impl NameServerTask {
             );
         }
         self.core.table_mut().end_waits();
-        for queued in warm_up.held {
+        self.answer_held(warm_up.held).await
+    }
+
+    async fn answer_held(mut self, held: Vec<HeldRequest>) -> NameServerTask {
+        for HeldRequest { queued, .. } in held {
             let topic_count = self.core.topics_visited_by(&queued.request);
             self = self.run_step(topic_count, |task| task.process(queued)).await;
         }

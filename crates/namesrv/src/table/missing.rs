@@ -176,7 +176,8 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::{Registration, Rules};
+    use crate::table::{Clocks, Embedding, Registration, Rules};
+    use mqcontainer_protocol::ids::Millis;
     use mqcontainer_remoting::ConnectionId;
 
     /// Registers a broker at the address `connection`, over the connection with that number.
@@ -215,6 +216,22 @@ mod tests {
         assert!(!table.forget_missing("a"));
         register(&mut table, "a", 3, 9, Duration::ZERO);
         assert_eq!(missing_addresses(&table), [""; 0]);
+    }
+
+    #[test]
+    fn routes_await_only_the_masters() {
+        let mut table = Table::default();
+        for id in 0..3 {
+            register(&mut table, "a", id, id.unsigned_abs(), Duration::ZERO);
+        }
+        let now = Clocks { monotonic: Duration::ZERO, wall: Millis(0) };
+        let mut restarted = Table::default();
+        restarted.restore(table.saved_brokers(0, now), &Embedding::default(), now);
+        for (id, awaits_a_master) in [(1, true), (0, false)] {
+            register(&mut restarted, "a", id, id.unsigned_abs(), Duration::ZERO);
+            assert_eq!(restarted.awaits_a_master(Duration::ZERO), awaits_a_master);
+        }
+        assert_eq!(restarted.awaited(Duration::ZERO).count(), 1);
     }
 
     #[test]

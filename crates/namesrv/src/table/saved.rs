@@ -217,6 +217,11 @@ impl Table {
         })
     }
 
+    /// Returns whether a broker name with an awaited replica has no registered master.
+    pub(crate) fn awaits_a_master(&self, now: Duration) -> bool {
+        self.awaited(now).any(|replica| self.groups.get(replica.name).is_none_or(|group| !group.has_master()))
+    }
+
     /// Awaits the running replica at `address` until its next periodic registration.
     pub(crate) fn await_periodic_registration(&mut self, address: &str, started_at: Duration) {
         let replicas = self.missing.0.values_mut().flat_map(|group| &mut group.replicas);
