@@ -13,6 +13,10 @@ pub(super) const RELAY_MILLIS: i64 = 120_000;
 /// How long after the loss of its master a replica holds requests for the next one.
 const HOLD_MILLIS: i64 = 5_000;
 
+/// The longest time that a link holds requests. Java's client waits 3 s for a send, including its attempts at other
+/// brokers, and a send that is relayed after that would be stored although it has failed.
+const HOLD_MILLIS_MAX: i64 = 2_500;
+
 /// The shortest time that a new link gets to reach a master.
 const HOLD_MILLIS_MIN: i64 = 1_000;
 
@@ -36,7 +40,10 @@ impl Scope {
     /// followed one. If that is long ago, the wait is short, so that consumers and tools can read from this replica.
     pub(super) fn hold_end(self, now: Moment, master_seen_at: Option<Moment>) -> Moment {
         match self {
-            Scope::Messaging => master_seen_at.unwrap_or(now).plus(HOLD_MILLIS).max(now.plus(HOLD_MILLIS_MIN)),
+            Scope::Messaging => {
+                let end = master_seen_at.unwrap_or(now).plus(HOLD_MILLIS);
+                end.clamp(now.plus(HOLD_MILLIS_MIN), now.plus(HOLD_MILLIS_MAX))
+            }
             Scope::Creation => now.plus(CREATION_HOLD_MILLIS),
         }
     }
@@ -200,8 +207,17 @@ mod tests {
     }
 
     #[test]
+    fn no_request_is_held_until_a_java_client_times_out() {
+        for scope in [Scope::Messaging, Scope::Creation] {
+            for master_seen_at in [None, Some(Moment(0))] {
+                assert!(scope.hold_end(Moment(0), master_seen_at) < Moment(3_000), "{scope:?}");
+            }
+        }
+    }
+
+    #[test]
     fn a_new_client_waits_only_briefly_for_a_master_that_is_long_gone() {
-        assert_eq!(Scope::Messaging.hold_end(Moment(10), Some(Moment(0))), Moment(HOLD_MILLIS));
+        assert_eq!(Scope::Messaging.hold_end(Moment(3_000), Some(Moment(0))), Moment(HOLD_MILLIS));
         assert_eq!(Scope::Messaging.hold_end(Moment(60_000), Some(Moment(0))), Moment(60_000 + HOLD_MILLIS_MIN));
     }
 
