@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use chrono::DateTime;
 use mqcontainer_config::advice::Advice;
+use mqcontainer_protocol::body::condition::Participation;
 use mqcontainer_protocol::body::controller::{ReplicaIdentity, ReplicasInfo};
 use mqcontainer_protocol::headers::operations::runtime_key;
 use mqcontainer_protocol::ids::Millis;
@@ -20,6 +21,8 @@ use crate::{Broker, Error, WritePermissions};
 const CONNECTIONS_PERCENT_MAX: i64 = 90;
 /// A certificate is reported this long before it expires, as by the alert `CertificateExpiring`.
 const CERTIFICATE_DAYS_MIN: i64 = 30;
+/// The default of `haMaxGapNotInSync`, for a master that does not show its configuration.
+const DEFAULT_GAP_BYTES_MAX: i64 = 256 << 20;
 
 impl Report {
     pub(super) fn setting<T: FromStr>(&self, key: &str) -> Option<T> {
@@ -177,7 +180,13 @@ pub(super) fn all_replicas(controlled: &ReplicasInfo) -> impl Iterator<Item = &R
 /// Checks that a master replicates to all its registered `slaves`.
 fn check_replication(master @ Report { broker, replication, .. }: &Report, slaves: &[Report]) -> Option<Finding> {
     let replication = replication.as_ref()?;
-    let in_sync = replication.ha_connection_info.iter().filter(|slave| slave.in_sync).count();
+    let links = &replication.ha_connection_info;
+    // A master never calls a learner in sync, and does not say which link is whose.
+    let gap_max = master.setting("haMaxGapNotInSync").unwrap_or(DEFAULT_GAP_BYTES_MAX);
+    let is_learner = |slave: &&Report| slave.condition().is_some_and(|it| it.participation == Participation::Excluded);
+    let close_links = links.iter().filter(|link| !link.in_sync && link.diff < gap_max).count();
+    let learners_in_sync = slaves.iter().filter(is_learner).count().min(close_links);
+    let in_sync = links.iter().filter(|link| link.in_sync).count() + learners_in_sync;
     if !replication.master {
         Some(Finding::problem(broker, format!("{master} is registered as a master but acts as a slave")))
     } else if in_sync < slaves.len() {

@@ -116,6 +116,21 @@ fn a_slave_that_is_catching_up_is_a_problem_although_its_master_counts_it_as_in_
 }
 
 #[test]
+fn a_learner_is_healthy_while_it_is_connected_and_has_caught_up() {
+    let problems = |lags: &[i64], is_catching_up| {
+        let mut master = master_report(&[true], &[("haMaxGapNotInSync", "100")]);
+        let links = lags.iter().map(|lag| HaConnectionRuntimeInfo { diff: *lag, ..Default::default() });
+        master.replication.as_mut().unwrap().ha_connection_info.extend(links);
+        let learner = Report { config: table(&[("asyncLearner", "true")]), ..report(2, "0") };
+        problems_of_group(&[master, report(1, "0"), reporting(runtime_key::IS_CATCHING_UP, is_catching_up, learner)])
+    };
+    assert_eq!(problems(&[99], "false"), [""; 0]);
+    assert_eq!(problems(&[99], "true"), ["a (host:2) has not caught up with its master"]);
+    assert_eq!(problems(&[100], "false"), ["only 1 of the 2 slaves of a are in sync"]);
+    assert_eq!(problems(&[], "false"), ["only 1 of the 2 slaves of a are in sync"]);
+}
+
+#[test]
 fn without_a_master_a_slave_is_compared_with_the_longest_log() {
     let lags = |log_ends: &[(i64, &str)]| {
         let reports = log_ends.iter().map(|(id, end)| reporting("commitLogMaxOffset", end, report(*id, "0")));
