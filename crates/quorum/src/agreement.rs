@@ -115,6 +115,29 @@ impl Agreement {
         now: Moment,
     ) -> Option<MemberChange> {
         let previous_commit = std::mem::replace(&mut self.previous_commit, raft.committed());
+        let is_requested = self.requested_in == Some(raft.term());
+        let group = self.group(raft, me, dropped, now, previous_commit)?;
+        group.learner_change(is_requested).or_else(|| group.voter_change().filter(|_| raft.knows_running_members(now)))
+    }
+
+    /// Returns the voters to which the leader `me` should hand over, because it is to become a learner.
+    pub(super) fn successors_if_demoted(&self, raft: &Raft, me: MemberId, now: Moment) -> Vec<MemberId> {
+        // This runs periodically, so the usual case allocates nothing.
+        if self.own.as_ref().is_none_or(|own| !own.learners.contains(&me)) {
+            return Vec::new();
+        }
+        let group = self.group(raft, me, &[], now, self.previous_commit);
+        group.map(|group| group.successors_if_demoted()).unwrap_or_default()
+    }
+
+    fn group<'a>(
+        &'a self,
+        raft: &'a Raft,
+        me: MemberId,
+        dropped: &[Peer],
+        now: Moment,
+        previous_commit: PhysicalOffset,
+    ) -> Option<Group<'a>> {
         let own = self.own.as_ref()?;
         let mut running = BTreeMap::from([(me, Report { configured: Some(Arc::clone(own)), has_caught_up: true })]);
         for (member, progress) in raft.progress().filter(|(member, _)| raft.is_running(now, *member)) {
@@ -126,8 +149,7 @@ impl Agreement {
         let is_known = |member: MemberId| own.contains(member) || dropped.iter().any(|peer| peer.member == member.0);
         let mut untouched = self.overruled.clone();
         untouched.extend(raft.membership().members().filter(|member| !is_requested && !is_known(*member)));
-        let group = Group { membership: raft.membership(), me, own, running, untouched };
-        group.learner_change(is_requested).or_else(|| group.voter_change().filter(|_| raft.knows_running_members(now)))
+        Some(Group { membership: raft.membership(), me, own, running, untouched })
     }
 }
 
@@ -173,6 +195,20 @@ impl Group<'_> {
         promoted.map(MemberChange::AddVoter).or(removed.map(MemberChange::RemoveVoter))
     }
 
+    /// A leader does not take its own vote away; its successor does. The leader's file alone is no reason, because a
+    /// member that joined as a learner may still have that file. A successor's own file must let it stay the leader.
+    fn successors_if_demoted(&self) -> Vec<MemberId> {
+        let demotes = |list: Option<&ConfiguredMembers>| list.is_some_and(|it| it.learners.contains(&self.me));
+        if !demotes(Some(self.own)) || !self.has_majority(self.me, demotes) {
+            return Vec::new();
+        }
+        let is_successor = |voter: &MemberId| {
+            let list = self.running.get(voter).and_then(|report| report.configured.as_deref());
+            demotes(list) && list.is_some_and(|it| it.voters.contains(voter))
+        };
+        self.membership.voters.iter().copied().filter(is_successor).collect()
+    }
+
     /// All running voters must list the learner, because they could not follow it otherwise.
     fn should_promote(&self, learner: MemberId) -> bool {
         let agrees = |list: Option<&ConfiguredMembers>| list.is_some_and(|it| it.voters.contains(&learner));
@@ -213,6 +249,15 @@ mod tests {
     }
 
     fn change_except(untouched: BTreeSet<MemberId>, current: &str, files: &[&str]) -> Option<MemberChange> {
+        with_group(untouched, current, files, |group| group.learner_change(false).or(group.voter_change()))
+    }
+
+    fn with_group<T>(
+        untouched: BTreeSet<MemberId>,
+        current: &str,
+        files: &[&str],
+        decide: impl FnOnce(&Group<'_>) -> T,
+    ) -> T {
         let ConfiguredMembers { voters, learners } = members(current);
         let membership = Membership { learners, ..Membership::initial(voters) };
         let report = |file: &str| Report {
@@ -223,7 +268,22 @@ mod tests {
         let running = running.map(|(number, file)| (MemberId(number), report(file))).collect();
         let own = members(files[0]);
         let group = Group { membership: &membership, me: MemberId(0), own: &own, running, untouched };
-        group.learner_change(false).or(group.voter_change())
+        decide(&group)
+    }
+
+    #[test]
+    fn a_leader_hands_over_if_a_majority_of_the_files_makes_it_a_learner() {
+        let successors = |untouched: &[u32], files: &[&str]| {
+            let untouched = untouched.iter().copied().map(MemberId).collect();
+            with_group(untouched, "012", files, |group| group.successors_if_demoted())
+        };
+        assert_eq!(successors(&[], &["12+0"; 3]), [MemberId(1), MemberId(2)]);
+        assert_eq!(successors(&[], &["2+01"; 3]), [MemberId(2)]);
+        for other in ["012", "12", "down", "older release"] {
+            assert!(successors(&[], &["12+0", "12+0", other]).is_empty(), "{other}");
+        }
+        assert!(successors(&[], &["012", "12+0", "12+0"]).is_empty());
+        assert!(successors(&[0], &["12+0"; 3]).is_empty(), "a request has made it a voter");
     }
 
     #[test]

@@ -432,7 +432,8 @@ impl Member {
     }
 
     /// On the leader, periodically adjusts the members to their configurations. If they need no change, transfers
-    /// leadership to a requested or preferred leader, or away from this member if it is not fit to lead.
+    /// leadership to a requested or preferred leader, or away from this member if it is not fit to lead or is to
+    /// become a learner.
     pub(super) fn reconcile(&mut self, log_end: LogEnd, config: &Dledger, dropped: &[Peer], effects: &mut Vec<Effect>) {
         self.preferences.record(self.me, config.preferred.iter().copied().map(MemberId));
         self.agreement.set_own(config);
@@ -495,6 +496,11 @@ impl Member {
             && available.contains(&to)
         {
             return vec![to];
+        }
+        let willing = self.agreement.successors_if_demoted(&self.raft, self.me, self.now);
+        if available.iter().any(|member| willing.contains(member)) {
+            available.retain(|member| willing.contains(member));
+            return available;
         }
         if self.is_fit_to_lead {
             return self.preferences.successors_of(self.me, &available);

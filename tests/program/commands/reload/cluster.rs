@@ -77,6 +77,24 @@ async fn a_member_that_is_listed_before_it_runs_costs_no_majority() -> TestResul
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_the_file_turns_into_a_learner_hands_over() -> TestResult<()> {
+    let ports = [free_port(), free_port()];
+    let members = dledger_tables("d", &ports, Path::new("DIR"));
+    let file = |line: &str| Vec::from_iter(members.iter().map(|table| format!("{table}\n{line}\n"))).concat();
+    let site = Site::start(&file("")).await?;
+    let status = site.await_healthy(2);
+    let leader = status["brokers"][0]["replica"].as_str().unwrap();
+    site.reload(&file(&format!("raft.learners = '{leader}'")), "--yes").ok();
+    let line = format!("learners={leader}");
+    until("the former leader is a learner", || async {
+        std::fs::read_to_string(site.running.file("d-0/raftState")).unwrap().lines().any(|it| it == line)
+    })
+    .await;
+    site.running.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_members_that_start_too_early_form_no_second_group() -> TestResult<()> {
     let ports = [free_port(), free_port(), free_port()];
     let members = |count: usize| dledger_tables("d", &ports[..count], Path::new("DIR"));
