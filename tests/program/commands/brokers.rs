@@ -201,6 +201,7 @@ async fn a_lost_replica_is_reported_until_it_is_forgotten_and_lost_controllers_a
     shell.run(&format!("broker elect g --id {slave} --dry-run")).expect(0, "Nothing was changed");
     assert_eq!(cluster.master_and_slave(3)[0], master);
     shell.ok(&format!("broker elect g --id {slave} --yes"));
+    shell.ok("status");
     assert_eq!(cluster.master_and_slave(3)[0], slave);
 
     let controller = &cluster.controller_addresses[2];

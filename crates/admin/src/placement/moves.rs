@@ -14,6 +14,9 @@ use crate::{AdminClient, Error, ReplicaGroup};
 /// How long a successor may take to register as the master.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// How long a command waits for the registration of a master that is already elected.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
+
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often a rebalance tries a move. A refusal may be outdated by the next heartbeat, as after a maintenance.
@@ -65,6 +68,23 @@ impl AdminClient {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
+    }
+
+    /// Waits until the NameServers list the master that was elected at `address`, and its predecessor as a slave. The
+    /// election is over by then, so this gives up without an error.
+    #[doc(hidden)]
+    pub async fn await_registrations(&self, name: &str, address: &str) {
+        let deadline = self.clock.monotonic() + REGISTRATION_TIMEOUT;
+        while let Ok(group) = self.replica_group(name).await
+            && self.clock.monotonic() < deadline
+        {
+            if group.master().is_ok_and(|master| master.address == address) {
+                // A survey waits for the former master.
+                let _survey = self.survey_group(name).await;
+                return;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     async fn has_moved(&self, planned: Move<'_>) -> bool {

@@ -98,6 +98,7 @@ pub(super) async fn elect_member(
             return Ok(());
         }
         admin.move_master(Move { group, from, to }).await?;
+        admin.await_registrations(name, address).await;
     }
     let leader = json!({ "id": id, "address": address, "is_master": true, "is_in_sync": true, "is_alive": true });
     out.show(&leader, |out| out.line(format!("Member n{id} ({address}) is the leader of {name}.")))

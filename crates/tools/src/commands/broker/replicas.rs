@@ -222,6 +222,7 @@ pub(super) async fn elect(
             return Ok(());
         }
         group.controller.elect(&group.cluster, name, id).await?;
+        admin.await_registrations(name, address).await;
     }
     let master = Replica { is_master: true, ..replica.clone() };
     out.show(&master, |out| out.line(format!("The replica at {address} is the master of {name}.")))
