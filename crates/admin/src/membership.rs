@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use mqcontainer_protocol::body::route::ExtendedClusterInfo;
 use mqcontainer_protocol::codes::{own, request, response};
 use mqcontainer_protocol::command::Command;
-use mqcontainer_protocol::headers::namesrv::{BrokerNameRequest, MissingBrokersRequest};
+use mqcontainer_protocol::headers::namesrv::{BrokerNameRequest, ForgetReplicaRequest, MissingBrokersRequest};
 
 use super::brokers::replica_groups;
 use super::client::{command, concurrently};
@@ -51,6 +51,11 @@ impl Membership {
         let is_registered = |name: &String| self.groups.binary_search_by(|group| group.primary.name.cmp(name)).is_ok();
         let last_replicas = self.missing_replicas.values().filter_map(|replicas| replicas.first());
         last_replicas.filter(move |replica| !is_registered(&replica.name))
+    }
+
+    /// Returns all replicas of the broker names that have no registered one.
+    pub(super) fn replicas_of_missing_names(&self) -> Vec<&Broker> {
+        self.missing_names().flat_map(|last| &self.missing_replicas[&last.name]).collect()
     }
 
     /// Returns an error for each broker name that has no registered replica.
@@ -130,8 +135,19 @@ impl AdminClient {
         self.make_namesrvs_forget(own::CLEAR_DATA_HOLDER, name).await
     }
 
+    /// Makes the NameServers forget the missing replica at `address`. Returns the errors of those that may still remember
+    /// it.
+    #[doc(hidden)]
+    pub async fn forget_missing_replica(&self, name: &str, address: &str) -> Vec<Error> {
+        let header = ForgetReplicaRequest { broker_name: name, broker_address: address };
+        self.tell_namesrvs(command(own::FORGET_REPLICA, |ext| header.encode(ext))).await
+    }
+
     async fn make_namesrvs_forget(&self, code: i32, name: &str) -> Vec<Error> {
-        let forget = command(code, |ext| BrokerNameRequest { broker_name: name }.encode(ext));
+        self.tell_namesrvs(command(code, |ext| BrokerNameRequest { broker_name: name }.encode(ext))).await
+    }
+
+    async fn tell_namesrvs(&self, forget: Command) -> Vec<Error> {
         let calls = self.namesrvs().iter().map(|address| self.call_namesrv(address, forget.clone()));
         let results = concurrently(calls.collect()).await.into_iter();
         results.filter_map(|result| none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, result).err()).collect()

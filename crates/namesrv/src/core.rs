@@ -163,6 +163,13 @@ impl Core {
                 }
                 Ok(Response::default())
             }
+            Request::ForgetReplica { name, address } => {
+                if self.table.forget_replica(&name, &address) {
+                    effects.log_lines.push(format!("replica forgotten on request: {name} at {address}"));
+                    effects.persist = Some(File::Brokers);
+                }
+                Ok(Response::default())
+            }
             Request::BrokerRecord(name) => Ok(Response::json(&self.table.broker_record(&name))),
             Request::ClearDataHolder(name) => {
                 if self.table.clear_data_holder(&name) {

@@ -46,6 +46,13 @@ pub enum Request {
     },
     /// FORGET_BROKER, with the broker name.
     ForgetBroker(String),
+    /// FORGET_REPLICA.
+    ForgetReplica {
+        /// The broker name.
+        name: String,
+        /// The replica's address.
+        address: String,
+    },
     /// GET_BROKER_RECORD, with the broker name.
     BrokerRecord(String),
     /// CLEAR_DATA_HOLDER, with the broker name.
@@ -70,6 +77,7 @@ impl Request {
             Request::Route { topic, .. } => !topic.starts_with(topic_name::SYNC_BROKER_MEMBER_PREFIX),
             Request::Topics(TopicsRequest::Register { .. } | TopicsRequest::Delete { .. })
             | Request::ForgetBroker(_)
+            | Request::ForgetReplica { .. }
             | Request::BrokerRecord(_)
             | Request::ClearDataHolder(_)
             | Request::Broker(_)
@@ -184,6 +192,7 @@ pub(crate) fn affected_broker_name(command: &Command) -> Option<&str> {
         code::REGISTER_BROKER
         | code::UNREGISTER_BROKER
         | own::FORGET_BROKER
+        | own::FORGET_REPLICA
         | own::CLEAR_DATA_HOLDER
         | code::WIPE_WRITE_PERM_OF_BROKER
         | code::ADD_WRITE_PERM_OF_BROKER => command.ext.get("brokerName"),
@@ -223,6 +232,11 @@ pub fn parse(command: &Command) -> Result<Request, Error> {
             return Ok(Request::Clusters { includes_missing, topic: header.topic.map(str::to_owned) });
         }
         own::FORGET_BROKER => return parse_broker_name(command).map(Request::ForgetBroker),
+        own::FORGET_REPLICA => {
+            let header = header::ForgetReplicaRequest::decode(&command.ext)?;
+            let (name, address) = (header.broker_name.to_owned(), header.broker_address.to_owned());
+            return Ok(Request::ForgetReplica { name, address });
+        }
         own::GET_BROKER_RECORD => return parse_broker_name(command).map(Request::BrokerRecord),
         own::CLEAR_DATA_HOLDER => return parse_broker_name(command).map(Request::ClearDataHolder),
         code::UPDATE_NAMESRV_CONFIG => {

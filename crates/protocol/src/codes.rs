@@ -68,6 +68,8 @@ pub mod own {
     pub const GET_BROKER_RECORD: i32 = 990_442;
     /// Makes a NameServer forget that a broker name has held data (namesrv/table/saved.rs).
     pub const CLEAR_DATA_HOLDER: i32 = 990_443;
+    /// Makes a NameServer forget one missing replica of a broker name (namesrv/table/missing.rs).
+    pub const FORGET_REPLICA: i32 = 990_447;
     /// Makes a replica stop reporting its current damage and losses (body/findings.rs).
     pub const CLEAR_FINDINGS: i32 = 990_461;
 

@@ -394,6 +394,7 @@ table! {
         ADD_WRITE_PERM_OF_BROKER           | ClusterUpdate;
         own::FORGET_BROKER                 | ClusterUpdate;
         own::CLEAR_DATA_HOLDER             | ClusterUpdate;
+        own::FORGET_REPLICA                | ClusterUpdate;
         PUT_KV_CONFIG                      | ClusterUpdate;
         GET_KV_CONFIG                      | ClusterGet;
         DELETE_KV_CONFIG                   | ClusterUpdate;

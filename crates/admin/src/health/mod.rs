@@ -15,6 +15,7 @@ mod missing;
 mod names;
 mod placement;
 mod restore;
+mod retired;
 mod rules;
 mod security;
 mod sharing;
@@ -318,7 +319,7 @@ impl AdminClient {
         let count_brokers = |view: &Membership| view.registered().count();
         let merged = ExtendedClusterInfo::merge(answers.iter().flatten().cloned().collect());
         let namesrv_views: Vec<_> = answers.into_iter().map(|answer| answer.map(Membership::from)).collect();
-        let Some(membership) = merged.map(Membership::from) else {
+        let Some(mut membership) = merged.map(Membership::from) else {
             return Err(super::client::namesrv_error(namesrv_views.into_iter().filter_map(Result::err).collect()));
         };
         let mut health = Health::default();
@@ -333,10 +334,11 @@ impl AdminClient {
         }
         let reports = concurrently(membership.registered().map(|broker| self.fetch_report(broker)).collect());
         // If no replica is registered, only these can name the Controllers and the hosts.
-        let unregistered =
-            Vec::from_iter(membership.missing_names().flat_map(|it| &membership.missing_replicas[&it.name]));
+        let unregistered = membership.replicas_of_missing_names();
         let (reports, mut waiting) = tokio::join!(reports, self.fetch_waiting_replicas(&unregistered));
-        health.listings = self.fetch_listings(&Vec::from_iter(reports.iter().chain(&waiting))).await;
+        let all_reports = Vec::from_iter(reports.iter().chain(&waiting));
+        health.listings = self.fetch_listings(&all_reports).await;
+        retired::drop_retired_replicas(&mut membership, &all_reports, &health.listings);
         // The loss of a NameServer is reported above.
         let permissions = self.write_permissions().await.value;
         let mut replicas = BTreeMap::new();
@@ -357,7 +359,7 @@ impl AdminClient {
             health.add_brokers(reports, Some(is_drained));
             health.add_missing_replicas(reports, missing, replicas.get(name));
         }
-        health.add_unseen_replicas(&unregistered, &replicas);
+        health.add_unseen_replicas(&membership.replicas_of_missing_names(), &replicas);
         waiting.extend(self.fetch_waiting_replicas(&Vec::from_iter(health.absent_brokers())).await);
         health.add_waiting_replicas(&waiting);
         for reports in reports.chunk_by(|a, b| a.broker.name == b.broker.name) {

@@ -348,6 +348,31 @@ fn remembered_replicas_are_listed_only_as_far_as_their_name_lacks_them() {
 }
 
 #[test]
+fn a_replica_that_has_left_the_configuration_is_not_missed_in_an_outage() {
+    // Only the slave on `host` is registered. The retired replica has left after one of those that are down.
+    let missed = |config: &[(&str, &str)], listed_hosts: &[&str]| {
+        let at = |host: &str| Broker { address: format!("{host}:1"), ..report(1, "0").broker };
+        let slave = Report { config: table(config), ..report(1, "0") };
+        let mut membership = Membership {
+            groups: vec![crate::ReplicaGroup { primary: slave.broker.clone(), others: Vec::new() }],
+            missing_replicas: [("a".to_owned(), vec![at("b"), at("retired"), at("d")])].into(),
+        };
+        let listing = |host: &&str| {
+            let replicas = table(&[("a", at(host).address.as_str())]);
+            let host = ListedHost { name: (*host).to_owned(), address: (*host).to_owned(), replicas };
+            hosts::Listing { cluster: "c".into(), host }
+        };
+        retired::drop_retired_replicas(&mut membership, &[&slave], &Vec::from_iter(listed_hosts.iter().map(listing)));
+        Vec::from_iter(membership.missing_replicas["a"].iter().map(Broker::host)).join(" ")
+    };
+    let dledger = |peers| [("enableDLegerCommitLog", "true"), ("dLegerPeers", peers)];
+    assert_eq!(missed(&dledger("n0-host:7;n1-b:7;n3-d:7"), &[]), "b d");
+    assert_eq!(missed(&[("enableControllerMode", "true")], &["host", "b", "d"]), "b d");
+    assert_eq!(missed(&dledger("n0-p:7;n1-q:7;n2-r:7;n3-s:7"), &[]), "b retired d", "other addresses prove nothing");
+    assert_eq!(missed(&[], &[]), "b retired d");
+}
+
+#[test]
 fn a_disk_is_judged_by_the_verdict_or_else_the_thresholds_of_its_own_replica() {
     let level = |runtime: &[(&str, &str)], config: &[(&str, &str)]| {
         let runtime = Ok(RuntimeInfo(table(&[&[("commitLogDiskRatio", "0.74")], runtime].concat())));

@@ -161,6 +161,16 @@ impl Table {
         brokers
     }
 
+    /// Forgets a missing replica (FORGET_REPLICA), and returns whether it did. The last trace of a name stays, because
+    /// only FORGET_BROKER may end the report that its messages are unavailable.
+    pub(crate) fn forget_replica(&mut self, name: &str, address: &str) -> bool {
+        let has_others =
+            self.groups.contains_key(name) || self.missing.0.get(name).is_some_and(|group| group.replicas.len() > 1);
+        let is_forgotten = has_others && self.missing.remove_address(name, address);
+        self.brokers_revision += u64::from(is_forgotten);
+        is_forgotten
+    }
+
     /// Forgets a broker name, unless a replica of it is registered (FORGET_BROKER). Returns whether it was missing.
     pub(crate) fn forget_missing(&mut self, name: &str) -> bool {
         let was_missing = !self.groups.contains_key(name) && self.missing.forget(name);
@@ -232,6 +242,20 @@ mod tests {
             assert_eq!(restarted.awaits_a_master(Duration::ZERO), awaits_a_master);
         }
         assert_eq!(restarted.awaited(Duration::ZERO).count(), 1);
+    }
+
+    #[test]
+    fn a_forgotten_replica_does_not_return_in_an_outage() {
+        let mut table = Table::default();
+        for id in 0..2 {
+            register(&mut table, "a", id, id.unsigned_abs(), Duration::ZERO);
+        }
+        assert!(!table.forget_replica("a", "1"), "it is registered");
+        close(&mut table, 1);
+        assert!(table.forget_replica("a", "1"));
+        close(&mut table, 0);
+        assert!(!table.forget_replica("a", "0"), "it is the last one");
+        assert_eq!(missing_addresses(&table), ["0"]);
     }
 
     #[test]

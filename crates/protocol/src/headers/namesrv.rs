@@ -208,6 +208,16 @@ header! {
 }
 
 header! {
+    /// Makes a NameServer forget a missing replica (990447 FORGET_REPLICA).
+    ForgetReplicaRequest<'a> = "ForgetReplicaRequest" {
+        /// The broker name.
+        broker_name: &'a str => "brokerName",
+        /// The address under which the replica was registered.
+        broker_address: &'a str => "brokerAddr",
+    }
+}
+
+header! {
     /// Response to 205 WIPE_WRITE_PERM_OF_BROKER.
     WipeWritePermResponse = "WipeWritePermOfBrokerResponseHeader" {
         /// The number of topics changed.

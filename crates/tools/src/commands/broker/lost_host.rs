@@ -11,7 +11,7 @@ use mqcontainer_protocol::codes::response;
 use serde_json::json;
 
 use super::Confirmation;
-use super::replicas::DEFAULT_CLUSTER;
+use super::replicas::{DEFAULT_CLUSTER, forget_replicas_at_namesrvs};
 use crate::commands::{Error, Output, format};
 
 #[derive(Args)]
@@ -62,9 +62,15 @@ Advice::show_broker(name), Advice::forget_replica(name, "ID")
     if !lost.is_empty() && !confirmation.allows(&action, out)? {
         return Ok(());
     }
+    let mut addresses = Vec::new();
     for (name, ids) in &lost {
-        forget_replicas(name, &names[*name], ids, admin).await?;
+        let controlled = &names[*name];
+        forget_replicas(name, controlled, ids, admin).await?;
+        let replicas = controlled.known.in_sync_replicas.iter().chain(&controlled.known.not_in_sync_replicas);
+        let replicas = replicas.filter(|replica| ids.contains(&replica.broker_id));
+        addresses.extend(replicas.map(|replica| (name.as_str(), replica.broker_address.as_str())));
     }
+    forget_replicas_at_namesrvs(&addresses, admin, out).await;
     let forgotten = Vec::from_iter(lost.iter().map(|(name, ids)| json!({ "name": name, "ids": ids })));
     out.show(&forgotten, |out| out.line(format!("Forgot {count} on {address}.")))
 }

@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 
 use clap::{Args, value_parser};
+use futures_util::future::join_all;
 use mqcontainer_admin::placement::Mode;
 use mqcontainer_admin::{AdminClient, Broker, Controller, LogEnd, NamedReplica, ReplicaGroup};
 use mqcontainer_protocol::body::controller::ReplicaIdentity;
@@ -300,6 +301,9 @@ pub(super) async fn forget(arguments: Forget, admin: &AdminClient, out: &mut Out
     group.controller.forget(&group.cluster, name, &ids, includes_living).await?;
     if forgets_name {
         forget_at_namesrvs(name, admin, out).await?;
+    } else {
+        let replicas = Vec::from_iter(selected.iter().map(|replica| (name.as_str(), replica.address.as_str())));
+        forget_replicas_at_namesrvs(&replicas, admin, out).await;
     }
     out.show(&selected, |out| out.line(format!("The Controller of {name} has forgotten {list}.")))
 }
@@ -344,6 +348,9 @@ async fn forget_slaves(
     for id in &ids {
         admin.forget_slave(master, *id).await?;
     }
+    let slaves = known.iter().filter(|replica| ids.contains(&replica.broker.id));
+    let slaves = Vec::from_iter(slaves.map(|replica| (name.as_str(), replica.broker.address.as_str())));
+    forget_replicas_at_namesrvs(&slaves, admin, out).await;
     out.show(&json!({ "name": name, "ids": ids }), |out| {
         out.line(format!("The master of {name} no longer expects {list}."))
     })
@@ -399,6 +406,15 @@ async fn describe_key_release(name: &str, admin: &AdminClient) -> String {
         topics => format!(
             ", and move the message groups of {topics} to other queues, where new messages can overtake unconsumed ones"
         ),
+    }
+}
+
+/// Keeps `replicas`, each a broker name and an address, out of the report of a later outage. A failure is only noted,
+/// because a lost host's own NameServer never responds.
+pub(super) async fn forget_replicas_at_namesrvs(replicas: &[(&str, &str)], admin: &AdminClient, out: &mut Output) {
+    let requests = Vec::from_iter(replicas.iter().map(|(name, address)| admin.forget_missing_replica(name, address)));
+    if let Some(error) = join_all(requests).await.into_iter().flatten().next() {
+        out.note(format_args!("A NameServer may remember the forgotten replicas for up to a week: {error}"));
     }
 }
 
