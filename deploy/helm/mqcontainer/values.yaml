@@ -133,6 +133,11 @@ resources:
     cpu: 500m
     memory: 1Gi
 
+rollout:
+  # A change replaces only the pods from this number on. On Kubernetes 1.37 and later, use it to try a change on the last
+  # pod first, and then set it back to 0; see docs/deployment/kubernetes-upgrades.md.
+  partition: 0
+
 # The pods of the Jobs that check a change and apply the definitions. Use the labels and annotations, for example, to
 # exclude them from a service mesh.
 hooks:

@@ -75,8 +75,16 @@ drain_removed_brokers() {
   done
 }
 
-# Kubernetes replaces the last pod as soon as the template changes, whatever the state of the others, and goes on
-# downwards whenever a pod is ready. That is safe unless a ready pod comes after one that is not.
+# Kubernetes 1.37 replaces all unready pods of the partition at once, so a bad change could reach every replica before it
+# has run on one. A rollback may do that, because it is the repair. $1 is the readiness of the pods.
+check_unready_pods() {
+  [[ -n $REPLACES_ALL_UNREADY && ${1:PARTITION} = *N*N* ]] && ((REVISION > $(last_upgrade 0))) || return 0
+  fail "Kubernetes would replace several unready pods at once, so nothing was changed. Repeat the upgrade with" \
+    "rollout.partition=$((${#1} - 1)), check the last pod, and then upgrade with rollout.partition=0."
+}
+
+# Kubernetes replaces the last pod as soon as the template changes, in most versions whatever the state of the others,
+# and goes on downwards whenever a pod is ready. That is safe unless a ready pod comes after one that is not.
 await_safe_rollout() {
   local state previous='' since=0 needed
   # The file is missing in an install, and in releases of older charts, which lack the Services.
@@ -95,7 +103,10 @@ await_safe_rollout() {
       previous=$state
       since=$SECONDS
     fi
-    [[ $state = *NR* ]] || ((SECONDS - since < needed)) || return 0
+    if [[ $state != *NR* ]] && ((SECONDS - since >= needed)); then
+      check_unready_pods "$state"
+      return 0
+    fi
     # Only a safe state that began in time may outlast the timeout.
     [[ $state != *NR* ]] || since=$SECONDS
     ((since < ROLLOUT_TIMEOUT_SECONDS)) ||

@@ -9,6 +9,8 @@
   "DRAIN_TIMEOUT" (dig "brokerRemoval" "timeout" "2m" $values)
   "POD_CHECKSUM" (include "mqcontainer.serverPod" . | sha256sum)
   "READY_ADDRESSES" (include "mqcontainer.readyAddresses" .)
+  "PARTITION" (dig "rollout" "partition" 0 $values | int)
+  "REPLACES_ALL_UNREADY" (semverCompare ">=1.37.0-0" .Capabilities.KubeVersion.Version | ternary "true" "")
   "STEADY_SECONDS" 30
   "MAINTENANCE_SECONDS" 45
   "ROLLOUT_TIMEOUT_SECONDS" (dig "hooks" "rolloutTimeoutSeconds" 240 $values | int)

@@ -26,8 +26,15 @@ metadata:
 spec:
   serviceName: {{ $name }}-pods
   replicas: {{ include "mqcontainer.podCount" . }}
-  # No pod becomes ready until a majority of the Controllers runs. Updates still replace one pod at a time.
+  # No pod becomes ready until a majority of the Controllers runs. Updates still replace one ready pod at a time.
   podManagementPolicy: Parallel
+  {{- /* Without a partition, the strategy is left out, so that Helm keeps an operator's OnDelete. */}}
+  {{- with dig "rollout" "partition" 0 .Values.AsMap | int }}
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate:
+      partition: {{ . }}
+  {{- end }}
   {{- if eq .Values.topology "colocated" }}
   # If a pod becomes ready just as the check Job ends, Helm's change arrives before the rollout takes the next pod.
   minReadySeconds: 10

@@ -15,7 +15,13 @@ impl Release {
     /// `values` has the format of `--set`.
     #[track_caller]
     pub fn render(values: &str) -> Release {
-        Release::parse(&run(Command::new("helm").args(["template", "mq", "--set", values]).arg(repository_path(CHART))))
+        Release::on_kubernetes("1.34.0", values)
+    }
+
+    #[track_caller]
+    pub fn on_kubernetes(version: &str, values: &str) -> Release {
+        let arguments = ["template", "mq", "--kube-version", version, "--set", values];
+        Release::parse(&run(Command::new("helm").args(arguments).arg(repository_path(CHART))))
     }
 
     #[track_caller]

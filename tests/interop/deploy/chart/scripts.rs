@@ -113,6 +113,34 @@ fn slow_the_check_refuses_new_pods_while_a_ready_pod_comes_after_an_unready_one(
 }
 
 #[test]
+fn slow_the_check_lets_an_upgrade_replace_only_one_unready_pod_at_once() {
+    if !is_installed("helm", "version") {
+        return;
+    }
+    let pod = Pod::new();
+    pod.mount("installed", Release::render("topology=colocated").server_files());
+    let check = |version: &str, partition: u32, state: &str| {
+        let values = format!("topology=colocated,config.defaults.fileReservedTime=100h,rollout.partition={partition}");
+        let release = Release::on_kubernetes(version, &values);
+        let strategy = &release.named("StatefulSet", "mq-mqcontainer")["spec"]["updateStrategy"];
+        assert_eq!(strategy["rollingUpdate"]["partition"], json!((partition > 0).then_some(partition)));
+        let services = ReadyServices::new(state);
+        let mut command = pod.job(&release, "check");
+        command.env("READY_ADDRESSES", &services.addresses).env("MAINTENANCE_SECONDS", "0");
+        exit_of(command.env("STEADY_SECONDS", "0").env("ROLLOUT_TIMEOUT_SECONDS", "0"))
+    };
+    for (partition, state) in [(0, "RNN"), (0, "NNN"), (1, "NNN")] {
+        check("1.37.0", partition, state).expect(1, "rollout.partition=2");
+    }
+    for (version, partition, state) in [("1.37.0", 0, "RRN"), ("1.37.0", 2, "NNN"), ("1.36.0", 0, "NNN")] {
+        check(version, partition, state).ok();
+    }
+    // The Job of a rollback belongs to an earlier revision.
+    pod.mount("last-upgrade", &json!({ "revision": "2" }));
+    check("1.37.0", 0, "NNN").ok();
+}
+
+#[test]
 fn slow_a_stopping_pod_waits_only_while_exactly_one_other_is_ready() {
     if !is_installed("helm", "version") {
         return;
