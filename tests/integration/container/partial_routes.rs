@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mqcontainer::admin::AdminClient;
 use mqcontainer::cluster::registration::{ActingMasterOptions, Registrar, Registration};
-use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::ids::{BrokerId, BrokerIdentity};
 use mqcontainer::proxy::api::QueryRouteResponse;
 use serde_json::json;
@@ -168,6 +168,18 @@ async fn a_proxy_routes_both_protocols_to_all_brokers() -> TestResult<()> {
         route.message_queues.len() == 2 && client.route(&format!("127.0.0.1:{port}"), "T").await.unwrap().len() == 2
     })
     .await;
+    Ok(())
+}
+
+#[apply(simulated_test!)]
+async fn a_proxy_refuses_a_route_query_before_its_client_times_out() -> TestResult<()> {
+    let (silent, port) = (std::net::TcpListener::bind("127.0.0.1:0")?, free_port());
+    let table = proxy_table(&format!("namesrvAddr = \"{}\"", silent.local_addr()?))
+        .replace("remotingListenPort = 0", &format!("remotingListenPort = {port}"));
+    let _proxy = launch(&table).await?;
+    let query = command(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", "T")]);
+    let answer = TestClient::new().call_any_code(&format!("127.0.0.1:{port}"), query).await?;
+    assert_eq!(answer.code, response::SYSTEM_BUSY, "{:?}", answer.remark);
     Ok(())
 }
 

@@ -49,6 +49,10 @@ const QUERIES_MAX: usize = 256;
 /// client's request time out.
 const BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The longest wait for a client's route. Java's client waits 3 s, and the start of its consumer fails on a timeout, but
+/// not on an error response.
+const ROUTE_TIMEOUT: Duration = Duration::from_millis(2_500);
+
 /// How long the brokers of a consumer group (those that have its subscribed topics) are cached. Finding them takes a
 /// route lookup for each of these topics, and a rebalancing client would repeat the whole search once per topic.
 const GROUP_BROKERS_MAX_AGE: Duration = Duration::from_secs(1);
@@ -420,10 +424,15 @@ impl Relay {
     /// Fetches a route and replaces its broker addresses with the Proxy's. This bypasses the cache, because clients
     /// cache routes themselves and query only when they need a fresh one.
     async fn fetch_and_rewrite_route(&self, command: Command) -> ResponseResult {
-        let route = match self.shared.access.signs_route_queries() {
-            true => self.shared.routes.look_up(&command).await,
-            false => self.shared.routes.forward_lookup(&command).await,
+        let lookup = async {
+            match self.shared.access.signs_route_queries() {
+                true => self.shared.routes.look_up(&command).await,
+                false => self.shared.routes.forward_lookup(&command).await,
+            }
         };
+        let route = tokio::time::timeout(ROUTE_TIMEOUT, lookup)
+            .await
+            .map_err(|_| error_response(response::SYSTEM_BUSY, "no NameServer has answered in time; try again"))?;
         let mut route: TopicRouteData = route.map_err(|error| match error {
             crate::Error::Broker { code, remark } => Command { code, remark: Some(remark), ..Command::default() },
             error => error_response(response::SYSTEM_ERROR, error),
