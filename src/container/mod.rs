@@ -268,6 +268,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         access: access.clone(),
         archive: mqcontainer_broker::ArchiveResources::new(&config.archive),
         disk_shares: DiskShares::expecting(config.brokers.iter().map(|it| it.store.commit_log.clone())),
+        neighbors: mqcontainer_broker::Neighbors::default(),
         bind: config.container.bind,
         process_status: Arc::clone(&process_status),
         sharing: sharing::Sharing::new(env, &transport, &config.container, host_env.cores),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mqcontainer_admin::AdminClient;
 use mqcontainer_auth::SharedAccessTable;
-use mqcontainer_broker::{AccessContext, ArchiveResources};
+use mqcontainer_broker::{AccessContext, ArchiveResources, Neighbors};
 use mqcontainer_config::{Broker, Security};
 use mqcontainer_env::{Env, Tasks};
 use mqcontainer_ports::PortTable;
@@ -50,6 +50,8 @@ pub(crate) struct Shared {
     pub(crate) archive: ArchiveResources,
     /// What the brokers use of each disk.
     pub(crate) disk_shares: DiskShares,
+    /// The running brokers, which pass reply messages to each other.
+    pub(crate) neighbors: Neighbors,
     /// The IP address to which all broker ports bind.
     pub(crate) bind: IpAddr,
     /// Describes the process to admin tools.

@@ -64,5 +64,6 @@ pub use runtime::handle::{Exit, Handle, StartedBroker};
 pub use runtime::live_settings::{Duty, LiveState};
 pub use runtime::open::{open, open_with_archive};
 pub use runtime::replication_tasks::link_options;
+pub use runtime::requesters::Neighbors;
 pub use runtime::startup::{NameServers, PeerChannels, RaftSender, StartError, start};
 pub use tables::metrics::snapshot::Snapshot;

@@ -54,6 +54,10 @@ pub mod own {
     pub const RESTORE_ENTRIES: i32 = 990_110;
     /// A former master dedicates a connection to the requests that it relays for one client (protocol/forwarded.rs).
     pub const OPEN_RELAY: i32 = 990_462;
+    /// A broker asks another whether the requester of a reply message is connected to it (headers/send.rs).
+    pub const FIND_REQUESTER: i32 = 990_324;
+    /// A broker makes another push a reply message to its requester (headers/send.rs).
+    pub const PASS_REPLY: i32 = 990_326;
 
     /// Removes a topic's oldest messages, or all of them (headers/topic_admin.rs).
     pub const PURGE_TOPIC: i32 = 990_430;

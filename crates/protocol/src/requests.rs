@@ -345,6 +345,10 @@ broker_table! {
         AUTH_LIST_ACL                            | ClusterGet    | Control | Nothing  | Local;
         own::SYNC_USERS                          | ClusterUpdate | Control | Nothing  | Local;
 
+        // Reply messages that another broker has received
+        own::FIND_REQUESTER                      | ClusterGet    | Control | Nothing  | Local;
+        own::PASS_REPLY                          | ClusterUpdate | Send    | Nothing  | Local;
+
         // Requests from other brokers of the replica group, and from the NameServer
         GET_ALL_TOPIC_CONFIG                     | List          | Control | Source   | Local;
         GET_ALL_SUBSCRIPTIONGROUP_CONFIG         | List          | Control | Source   | Local;

@@ -27,6 +27,7 @@ mod proxy_headers;
 mod proxy_remoting;
 mod quotas;
 mod replicated_users;
+mod replies;
 mod revocation;
 mod rolling_closure;
 mod secure_command;

@@ -301,6 +301,7 @@ pub async fn start(
         escapes: mailbox::bounded(1).0,
         archive: mqcontainer::broker::ArchiveResources::new(&mqcontainer::config::ArchiveOptions::default()),
         disk_shares: mqcontainer::store::DiskShares::default(),
+        neighbors: broker::Neighbors::default(),
         name_servers: Arc::new(Vec::new),
         outgoing_raft_messages: Arc::new(move |parcel: Parcel| envelopes.try_send(parcel).is_ok()),
         local_links,

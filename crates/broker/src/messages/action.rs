@@ -34,7 +34,7 @@ use crate::features::pop::assignment::AssignmentPlan;
 use crate::features::pull::long_poll::Pull;
 use crate::features::retention::PendingPurge;
 use crate::features::send::fast_path::AcceptedSend;
-use crate::features::send::reply::PendingReply;
+use crate::features::send::reply::{PendingReply, Requester};
 use crate::features::send::result::SendResponseDraft;
 use crate::features::transactions::{PreparedHalf, TransactionWrite};
 use crate::tables::metadata::snapshot::RegisteredTopics;
@@ -136,8 +136,8 @@ pub enum Action {
     },
     /// Pushes a reply message (request-reply messaging) to the requesting client. The result is `Event::ReplyPushed`.
     PushReply {
-        /// The client's connection.
-        to: ConnectionId,
+        /// The client.
+        to: Requester,
         /// The request that carries the reply message to the client.
         command: Command,
         /// The reply message, whose handling continues after the push.

@@ -30,7 +30,7 @@ use crate::features::retention::FloorSearched;
 use crate::features::retry::send_back::SendBack;
 use crate::features::scheduled::delay::reader::DelayedEntry;
 use crate::features::scheduled::timer::recall::{Recall, TimerStatus};
-use crate::features::send::reply::PendingReply;
+use crate::features::send::reply::{PendingReply, PushFailure};
 use crate::features::transactions::TransactionReadResult;
 use crate::tables::clients::heartbeat::DecodedHeartbeat;
 use crate::tables::metadata::persistence::MetadataFile;
@@ -109,7 +109,7 @@ pub enum Event {
         /// The reply.
         reply: Box<PendingReply>,
         /// The client's response, or the error.
-        response: Result<Command, String>,
+        response: Result<Command, PushFailure>,
     },
     /// A read of a delay level's queue finished.
     DelayQueueRead {

@@ -29,6 +29,7 @@ use crate::features::send::fast_path::FastPathSend;
 use crate::messages::action::RegistrationInfo;
 use crate::runtime::access::UserService;
 use crate::runtime::metrics_collector::{MetricsCollector, SnapshotStart};
+use crate::runtime::requesters::RequesterQuery;
 use crate::tables::metrics::snapshot::{SnapshotChunk, SnapshotCursor};
 use crate::tables::metrics::stages::StageMetrics;
 
@@ -132,6 +133,8 @@ pub(crate) enum Control {
     GroupView(oneshot::Sender<ReplicaGroupView>),
     /// Runs a short, read-only function on the broker's state.
     Inspect(Box<dyn FnOnce(&Core) + Send>),
+    /// Another broker of the container looks for the requester of a reply message.
+    FindRequester(RequesterQuery),
     ConnectionClosed(Connection),
 }
 

@@ -4,8 +4,8 @@
 //! `startup.rs` opens the store (`open.rs`) and starts the actor (`actor/`), the task that owns the broker's state. `handle.rs`
 //! passes requests and control messages to the actor. `readers.rs` reads the store outside the actor, and
 //! `replication_tasks.rs` runs the connections to other replicas. `inventory.rs` lists topics and clients for the
-//! status page. `metadata_files.rs` loads the tables. `access/`, `slave_sync.rs`, `master_offset_poller.rs` and
-//! `metrics_collector.rs` are the tasks of single features.
+//! status page. `metadata_files.rs` loads the tables. `access/`, `slave_sync.rs`, `master_offset_poller.rs`,
+//! `requesters.rs` and `metrics_collector.rs` are the tasks of single features.
 //!
 //! Invariant: `broker/engine/` decides how each request is handled. The runtime only carries out the engine's actions
 //! and reports their results as events.
@@ -25,6 +25,7 @@ pub(crate) mod open;
 pub(crate) mod readers;
 mod replicas;
 pub(crate) mod replication_tasks;
+pub(crate) mod requesters;
 pub(crate) mod resources;
 pub(crate) mod slave_sync;
 pub(crate) mod startup;

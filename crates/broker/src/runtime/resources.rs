@@ -27,6 +27,7 @@ use crate::messages::action::RegistrationInfo;
 use crate::runtime::actor::{LocalLinks, TaskResult};
 use crate::runtime::handle::{Control, MailboxRequest};
 use crate::runtime::readers::Readers;
+use crate::runtime::requesters::Neighbors;
 use crate::runtime::startup::{NameServers, RaftSender};
 use crate::tables::metrics::stages::StageMetrics;
 
@@ -70,6 +71,7 @@ pub(crate) struct PeerResources {
     pub(crate) members: watch::Receiver<Option<Members>>,
     /// The queue of messages to forward to other masters (Java: `EscapeBridge`).
     pub(crate) escapes: Sender<EscapeRequest>,
+    pub(crate) neighbors: Neighbors,
 }
 
 /// The actor's side of commit log replication, in every HA mode.

@@ -27,6 +27,7 @@ use super::handle::{ActorSenders, Exit, Handle, StartedBroker};
 use super::open::open_with_archive;
 use super::readers::{ReaderThreads, Readers};
 use super::replication_tasks::ReplicationTaskSpawner;
+use super::requesters::Neighbors;
 use crate::engine::core::Core;
 use crate::engine::machine::Machine;
 use crate::features::access::{AccessContext, LoadError};
@@ -140,6 +141,8 @@ pub struct PeerChannels {
     pub archive: ArchiveResources,
     /// What the container's brokers use of each disk.
     pub disk_shares: DiskShares,
+    /// The container's brokers, at which the requester of a reply message may be connected.
+    pub neighbors: Neighbors,
 }
 
 /// Starts a broker. `progress` reports how far the recovery of its store has come. The broker stands in no first
@@ -185,6 +188,7 @@ pub async fn start(
             name_servers: peers.name_servers,
             members: peers.members,
             escapes: peers.escapes,
+            neighbors: peers.neighbors,
         },
         replication: ReplicationResources::new(&config, &core, &store, link_event_receiver, peers.upstream),
         raft: RaftResources {
@@ -212,6 +216,7 @@ pub async fn start(
         fallback: core.context.ha_fallback,
     };
     let local_link = replication.spawn_all(store.view(), &users, peers.listener);
+    resources.peers.neighbors.join(&config, control.clone());
     let senders = ActorSenders { mailbox: requests, control, raft_events };
     let disk_percent = store.view().full_disk_percent();
     let identity = config.identity.clone();

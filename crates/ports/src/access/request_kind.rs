@@ -82,6 +82,8 @@ fn is_routine(code: i32) -> bool {
             | GET_MIN_OFFSET
             // A former master to its successor, for each client
             | own::OPEN_RELAY
+            // A broker to the others, for a reply message
+            | own::FIND_REQUESTER
             // Clients and brokers to NameServers and Controllers
             | GET_ROUTEINFO_BY_TOPIC
             | GET_BROKER_CLUSTER_INFO

@@ -117,6 +117,18 @@ header! {
 }
 
 header! {
+    /// Names the requester of a reply that another broker has received (990324 FIND_REQUESTER). 990326 PASS_REPLY also
+    /// has the fields of [`PushReplyRequest`].
+    #[doc(hidden)]
+    RequesterRequest<'a> = "RequesterRequest" {
+        /// The requester's client id.
+        client_id: &'a str => "clientId",
+        /// Whether the broker that has received the reply has access control.
+        has_access_control: bool => "accessControl",
+    }
+}
+
+header! {
     /// Sends a message back to the broker for a retry after its consumption failed (36 CONSUMER_SEND_MSG_BACK).
     SendBackRequest<'a> = "ConsumerSendMsgBackRequestHeader" {
         /// The commit log offset of the message.

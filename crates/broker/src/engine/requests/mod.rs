@@ -38,6 +38,7 @@ use crate::handlers::offsets::deferred_queries::{
 };
 use crate::handlers::offsets::{max_offset, min_offset, query_consumer_offset, queue_ends, update_consumer_offset};
 use crate::handlers::scheduled::timer::recall::recall;
+use crate::handlers::send::reply::serve_other_broker;
 use crate::handlers::{lite, transactions};
 use crate::messages::action::Action;
 use crate::messages::outcome::{Outcome, deferred};
@@ -128,6 +129,7 @@ impl Core {
                 }
                 return Ok(Outcome::Deferred);
             }
+            own::FIND_REQUESTER | own::PASS_REPLY => return serve_other_broker(clients, context, to, command, actions),
             _ if lite::is_lite_request(command) => {
                 return self.lite_handler().handle_request(to, client.connection, command, actions);
             }
@@ -172,9 +174,7 @@ impl Core {
             request::GET_MAX_OFFSET => max_offset(context, command),
             request::GET_MIN_OFFSET => min_offset(context, command),
             // A query for the max offsets of all queues.
-            own::QUEUE_ENDS => {
-                return Ok(Outcome::Compute(queue_ends(metadata, consumer_state, context, command)));
-            }
+            own::QUEUE_ENDS => return Ok(Outcome::Compute(queue_ends(metadata, consumer_state, context, command))),
             // A returning master asks this slave to stop acting as master.
             own::STEP_DOWN => self.acting_master_step_down().handle_request(actions),
             own::READ_LOG => return deferred(ha.read_log(context, to, command, actions)),

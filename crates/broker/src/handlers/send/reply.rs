@@ -9,15 +9,18 @@
 //! not depend on it. A stored reply is as durable as any other message by the time the replier receives a success
 //! response.
 //!
+//! Unlike Java, a broker without a connection to the requester uses that of another broker (`runtime/requesters.rs`).
+//! The reply is checked and stored only by the broker that has received it.
+//!
 //! `Action::Reply` is unrelated to reply messages: it sends the ordinary response to a request.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use mqcontainer_auth::RecordScope;
-use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::codes::{own, request, response};
 use mqcontainer_protocol::command::Command;
-use mqcontainer_protocol::headers::send::{PushReplyRequest, SendRequest, SendResponse};
+use mqcontainer_protocol::headers::send::{PushReplyRequest, RequesterRequest, SendRequest, SendResponse};
 use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer_protocol::message_id;
 use mqcontainer_protocol::properties::{self, Directives, key};
@@ -34,16 +37,17 @@ use crate::features::ha::HaState;
 use crate::features::responses::{GatedReply, GatedResponse, ResponseGate};
 use crate::features::scheduled::timer::enqueue;
 use crate::features::send::light_queues;
-use crate::features::send::reply::PendingReply;
+use crate::features::send::reply::{PendingReply, PushFailure, Requester};
 use crate::handlers::scheduled::delay::apply_delay_level;
 use crate::messages::action::{Action, AfterAppend};
+use crate::messages::outcome::Outcome;
 use crate::tables::clients::Clients;
 use crate::tables::filter::retry::check_may_store;
 use crate::tables::metrics::stats::Stats;
 
 impl SendHandler<'_> {
-    /// Validates a reply and returns the action that pushes it to the requester. If there is no requester, it only
-    /// stores the reply.
+    /// Validates a reply and returns the action that pushes it to the requester. If it cannot have a requester, it
+    /// only stores the reply.
     pub(crate) fn handle_reply_message(
         &mut self,
         now: Millis,
@@ -92,7 +96,7 @@ impl SendHandler<'_> {
             waits_for_store: directives.waits_for_store,
             message,
         });
-        match requester_connection(self.clients, client_properties) {
+        match requester_of(self.clients, client_properties) {
             Ok(requester) => Ok(Some(Action::PushReply { to: requester, command: push, reply })),
             Err(error) => {
                 store_reply(self.ha, self.stats, self.context, reply, Err(error), actions);
@@ -137,7 +141,7 @@ pub(crate) fn on_reply_pushed(
     stats: &mut Stats,
     context: &BrokerContext,
     reply: Box<PendingReply>,
-    response: Result<Command, String>,
+    response: Result<Command, PushFailure>,
     actions: &mut Vec<Action>,
 ) {
     ha.term_state.pending_writes.remove(&reply.request_id);
@@ -189,11 +193,16 @@ fn on_reply_store_failed(
     response_to_replier(context, push_result, reply.queue, None)
 }
 
-/// Returns the connection of the requester named in the reply's properties.
-fn requester_connection(clients: &Clients, properties: &str) -> Result<ConnectionId, Error> {
+/// Returns the requester that the reply's properties name.
+fn requester_of(clients: &Clients, properties: &str) -> Result<Requester, Error> {
     let name = key::MESSAGE_REPLY_TO_CLIENT;
     let client = properties::get(properties, name)
         .ok_or_else(|| Error::Failed { reason: format!("reply message properties[{name}] is null") })?;
+    let connection = producer_connection(clients, client)?;
+    Ok(connection.map_or_else(|| Requester::Elsewhere(client.to_owned()), Requester::Connected))
+}
+
+fn producer_connection(clients: &Clients, client: &str) -> Result<Option<ConnectionId>, Error> {
     if clients.producers.is_claimed_by_several_users(client) {
         let reason = format!(
             "push reply message fail, several users are connected with the client id <{client}>; give each client its \
@@ -201,10 +210,45 @@ fn requester_connection(clients: &Clients, properties: &str) -> Result<Connectio
         );
         return Err(Error::Failed { reason });
     }
-    clients
-        .producers
-        .connection_of(client)
-        .ok_or_else(|| Error::Failed { reason: format!("push reply message fail, channel of <{client}> not found.") })
+    Ok(clients.producers.connection_of(client))
+}
+
+/// Returns the connection on which this broker would push a reply that another broker has received. The error is
+/// `Error::ConsumerNotOnline` if it has none.
+pub(crate) fn connection_for_other_broker(
+    clients: &Clients,
+    context: &BrokerContext,
+    request: &RequesterRequest<'_>,
+) -> Result<ConnectionId, Error> {
+    let client = request.client_id;
+    let connection = producer_connection(clients, client)?
+        .ok_or_else(|| Error::ConsumerNotOnline { reason: format!("channel of <{client}> not found") })?;
+    // Otherwise a client without credentials could send replies to the users of a broker, or receive theirs.
+    if request.has_access_control != context.config.access.is_enabled() {
+        let reason = "replies do not pass between brokers with and without access control".to_owned();
+        return Err(Error::Failed { reason });
+    }
+    Ok(connection)
+}
+
+/// Handles FIND_REQUESTER and PASS_REPLY. Neither involves a further broker.
+pub(crate) fn serve_other_broker(
+    clients: &Clients,
+    context: &BrokerContext,
+    request_id: RequestId,
+    command: &Command,
+    actions: &mut Vec<Action>,
+) -> Result<Outcome, Error> {
+    let requester = connection_for_other_broker(clients, context, &RequesterRequest::decode(&command.ext)?)?;
+    if command.code == own::FIND_REQUESTER {
+        return Ok(ok().into());
+    }
+    // The header is built anew, so that the client never sees the other broker's signature.
+    let mut push =
+        Command { code: request::PUSH_REPLY_MESSAGE_TO_CLIENT, body: command.body.clone(), ..Command::default() };
+    PushReplyRequest::decode(&command.ext)?.encode(&mut push.ext);
+    actions.push(Action::CallClient { to: requester, command: push, reply_to: request_id });
+    Ok(Outcome::Deferred)
 }
 
 /// Builds the request that pushes the reply to the requester.
@@ -235,14 +279,19 @@ fn build_push_request(context: &BrokerContext, header: &SendRequest<'_>, client:
 
 /// Converts the requester's response to the result of the push. The reply's `properties` supply the client id for the
 /// error.
-fn to_push_result(properties: &[u8], response: Result<Command, String>) -> Result<(), Error> {
+fn to_push_result(properties: &[u8], response: Result<Command, PushFailure>) -> Result<(), Error> {
+    let client = || properties::get_stored(properties, key::MESSAGE_REPLY_TO_CLIENT).unwrap_or_default();
     let reason = match response {
         Ok(response) if response.code == response::SUCCESS => return Ok(()),
         Ok(response) => response.remark.unwrap_or_else(|| format!("the client responded with code {}", response.code)),
-        Err(error) => error,
+        Err(PushFailure::NoResponse(error)) => error,
+        Err(PushFailure::NotFound { obstacle }) => {
+            let obstacle = obstacle.map(|obstacle| format!(" It may be connected to {obstacle}")).unwrap_or_default();
+            let reason = format!("push reply message fail, channel of <{}> not found.{obstacle}", client());
+            return Err(Error::Failed { reason });
+        }
     };
-    let client = properties::get_stored(properties, key::MESSAGE_REPLY_TO_CLIENT).unwrap_or_default();
-    Err(Error::Failed { reason: format!("push reply message to {client} fail: {reason}") })
+    Err(Error::Failed { reason: format!("push reply message to {} fail: {reason}", client()) })
 }
 
 /// Builds the response to the replier: the result of the push and, if the reply was stored, its position.

@@ -60,6 +60,7 @@ use crate::handlers::metrics::topic_group_count;
 use crate::messages::event::{Event, PullCompleted};
 use crate::runtime::access::{UserService, group_view};
 use crate::runtime::metrics_collector::SnapshotStart;
+use crate::runtime::requesters::Requesters;
 use crate::tables::metadata::persistence::MetadataFile;
 use crate::tables::metadata::snapshot::TableSnapshot;
 use batching::RecentConnections;
@@ -71,6 +72,7 @@ use time_slice::{TURN_BYTES_MAX, TURN_REQUESTS_MAX, TimeSlice};
 pub(crate) use crate::runtime::resources::{
     ActorResources, PeerResources, RaftResources, ReplicationResources, StatusSenders,
 };
+pub(super) use client_calls::CLIENT_RESPONSE_TIMEOUT;
 pub use dledger::LocalLinks;
 pub(super) use fast_failure::is_send;
 
@@ -135,6 +137,7 @@ struct ActorHost {
     connections: HashMap<ConnectionId, Connection>,
     backpressure: Backpressure,
     relay: relay::Relay,
+    requesters: Arc<Requesters>,
     next_request_id: u64,
     /// Tracks whether recent requests came from many connections, in which case yielding may enlarge a batch.
     recent_connections: RecentConnections,
@@ -188,6 +191,7 @@ impl Actor {
             metadata_save_waiter: None,
             snapshot_waiter: None,
             relay: relay::Relay::new(&machine.core, &resources),
+            requesters: Arc::new(Requesters::new(&machine.core.context.config, &resources)),
             resources,
             users,
             reply_slots: HashMap::new(),
@@ -410,6 +414,7 @@ impl Actor {
             Control::SetPlacement(placement) => self.machine.core.ha.set_placement(placement),
             Control::SetMayFound(may_found) => self.machine.core.ha.set_may_found(may_found),
             Control::Inspect(inspect) => inspect(&self.machine.core),
+            Control::FindRequester(query) => self.host.answer_neighbor(&self.machine.core, query),
             Control::ConnectionClosed(connection) => self.on_connections_closed(&[connection.id()]),
         }
     }

@@ -1,6 +1,8 @@
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Set;
+import java.util.TreeSet;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutorService;
@@ -34,6 +36,7 @@ final class Reply {
         s.add("reply.too_late", Reply::tooLate);
         s.add("reply.asker_gone", Reply::askerGone);
         s.add("reply.many_askers", Reply::manyAskers);
+        s.add("passed_reply", Reply::passed);
     }
 
     /** A consumer that answers "re: " and the question, as soon as it may. */
@@ -99,6 +102,21 @@ final class Reply {
             PullResult found = reader.pull(result.getMessageQueue(), "*", result.getQueueOffset(), 1);
             return found.getPullStatus() == PullStatus.FOUND && Env.body(found.getMsgFoundList().get(0)).equals("re: how much?");
         });
+    }
+
+    /** The asker knows only the broker of its topic, while the replier takes all brokers in turn. */
+    private static void passed(Env env) throws Exception {
+        String topic = env.topicOnOne("reply-passed", 1);
+        Answerer answerer = new Answerer(env, topic);
+        answerer.replier.setRetryTimesWhenSendFailed(0);
+        answerer.may.countDown();
+        DefaultMQProducer asker = asker(env);
+        Set<String> receivers = new TreeSet<>();
+        for (int i = 0; i < 2 * env.masters().size(); i++) {
+            env.equal("answer", "re: " + i, ask(env, asker, topic, String.valueOf(i)));
+            receivers.add(answerer.result().getMessageQueue().getBrokerName());
+        }
+        env.equal("brokers that received answers", env.masters().keySet(), receivers);
     }
 
     /** Who has given up gets nothing of it, and the next answer is that to the next question. */

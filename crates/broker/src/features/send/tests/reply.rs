@@ -1,19 +1,20 @@
 //! Tests of reply messages in request-reply messaging. The replier sends a reply to the broker, which pushes it to the
 //! requester (the producer of the request message), stores it and responds to the replier.
 //!
-//! Response codes: 0 SUCCESS, 1 SYSTEM_ERROR, 10 FLUSH_DISK_TIMEOUT, 14 SERVICE_NOT_AVAILABLE. Request 326 is
-//! PUSH_REPLY_MESSAGE_TO_CLIENT. Header field `f` is the `sysFlag`, in which 12 means a rolled back transaction.
-//! `heartbeat(n, ..)` registers `client-n` on connection `n`, and `send_from(n, ..)` sends a request over that
-//! connection.
+//! Response codes: 0 SUCCESS, 1 SYSTEM_ERROR, 10 FLUSH_DISK_TIMEOUT, 14 SERVICE_NOT_AVAILABLE, 206 CONSUMER_NOT_ONLINE.
+//! Request 326 is PUSH_REPLY_MESSAGE_TO_CLIENT. Header field `f` is the `sysFlag`, in which 12 means a rolled back
+//! transaction. `heartbeat(n, ..)` registers `client-n` on connection `n`, and `send_from(n, ..)` sends a request over
+//! that connection.
 
+use mqcontainer_protocol::codes::own;
 use mqcontainer_protocol::codes::request::*;
 use mqcontainer_protocol::command::Command;
-use mqcontainer_protocol::headers::send::PushReplyRequest;
+use mqcontainer_protocol::headers::send::{PushReplyRequest, RequesterRequest};
 use mqcontainer_protocol::ids::QueueId;
 use mqcontainer_protocol::properties;
 use mqcontainer_remoting::ConnectionId;
 
-use crate::features::send::reply::PendingReply;
+use crate::features::send::reply::{PendingReply, PushFailure, Requester};
 use crate::messages::action::Action;
 use crate::messages::event::Event;
 use crate::testing::{START, TestBroker, command, response_parts, send_fields};
@@ -27,11 +28,15 @@ fn reply_request() -> Command {
 }
 
 /// Removes and returns the most recent push of a reply to a client.
-fn take_pushed_reply(broker: &mut TestBroker) -> (ConnectionId, Command, Box<PendingReply>) {
+fn take_pushed_reply(broker: &mut TestBroker) -> (Requester, Command, Box<PendingReply>) {
     match broker.recorded_actions.pop() {
         Some(Action::PushReply { to, command, reply }) => (to, command, reply),
         other => panic!("{other:?}"),
     }
+}
+
+fn no_answer() -> PushFailure {
+    PushFailure::NoResponse("no answer".to_owned())
 }
 
 fn stored_count(broker: &TestBroker) -> i64 {
@@ -46,7 +51,10 @@ fn the_requester_receives_the_reply() {
     }
     let id = broker.send_from(1, reply_request());
     let (to, command, reply) = take_pushed_reply(&mut broker);
-    assert_eq!((to, command.code, command.body.to_bytes().as_ref()), (ConnectionId(2), 326, &b"yes"[..]));
+    assert_eq!(
+        (to, command.code, command.body.to_bytes().as_ref()),
+        (Requester::Connected(ConnectionId(2)), 326, &b"yes"[..])
+    );
     let header = PushReplyRequest::decode(&command.ext).unwrap();
     let client_properties = header.properties.unwrap();
     let values =
@@ -97,26 +105,85 @@ fn a_leaving_master_waits_for_a_reply_that_is_being_pushed() {
 fn a_failed_push_is_reported_to_the_replier() {
     let mut broker = TestBroker::new();
     let without_requester = command(SEND_REPLY_MESSAGE, &send_fields(TOPIC, "0", ""), "yes");
-    for (command, remark) in [
-        (without_requester, "reply message properties[REPLY_TO_CLIENT] is null"),
-        (reply_request(), "push reply message fail, channel of <client-2> not found."),
-    ] {
-        let id = broker.send(command);
-        assert_eq!(response_parts(&broker.take_response(id).unwrap()), (1, remark.to_owned(), String::new()));
+    let id = broker.send(without_requester);
+    let remark = "reply message properties[REPLY_TO_CLIENT] is null";
+    assert_eq!(response_parts(&broker.take_response(id).unwrap()), (1, remark.to_owned(), String::new()));
+    for (obstacle, addition) in [(None, ""), (Some("b:1: busy".to_owned()), " It may be connected to b:1: busy")] {
+        let id = broker.send(reply_request());
+        let (_, _, reply) = take_pushed_reply(&mut broker);
+        broker.handle_event(Event::ReplyPushed { reply, response: Err(PushFailure::NotFound { obstacle }) });
+        let remark = format!("push reply message fail, channel of <client-2> not found.{addition}");
+        assert_eq!(response_parts(&broker.take_response(id).unwrap()), (1, remark, String::new()));
     }
     broker.heartbeat(2, "g", &["t"]);
     let rejection = Command { code: 1, remark: Some("process reply message fail".to_owned()), ..Command::default() };
-    for (response, why) in [(Ok(rejection), "process reply message fail"), (Err("no answer".to_owned()), "no answer")] {
+    for (response, why) in [(Ok(rejection), "process reply message fail"), (Err(no_answer()), "no answer")] {
         let id = broker.send(reply_request());
         let (_, _, reply) = take_pushed_reply(&mut broker);
         broker.handle_event(Event::ReplyPushed { reply, response });
         let remark = format!("push reply message to client-2 fail: {why}");
         assert_eq!(response_parts(&broker.take_response(id).unwrap()), (1, remark, String::new()));
     }
-    assert_eq!(stored_count(&broker), 4, "a reply is stored even if its push fails");
+    assert_eq!(stored_count(&broker), 5, "a reply is stored even if its push fails");
+}
+
+#[test]
+fn a_reply_for_a_requester_without_a_connection_is_pushed_elsewhere_and_stored_here() {
+    let mut broker = TestBroker::new();
+    broker.heartbeat(2, "g", &["t"]);
     broker.handle_event(Event::ConnectionClosed(ConnectionId(2)));
     let id = broker.send(reply_request());
-    assert_eq!(broker.take_response(id).unwrap().code, 1);
+    let (to, _, reply) = take_pushed_reply(&mut broker);
+    assert_eq!(to, Requester::Elsewhere("client-2".to_owned()));
+    broker.handle_event(Event::ReplyPushed { reply, response: Ok(Command::default()) });
+    assert_eq!((broker.take_response(id).unwrap().code, stored_count(&broker)), (0, 1));
+}
+
+/// Returns the push that a broker builds for `reply_request`, and the request with this `code` that passes it on.
+fn passed_reply(code: i32, has_access_control: bool) -> (Command, Command) {
+    let mut origin = TestBroker::new();
+    origin.send(reply_request());
+    let (_, push, _) = take_pushed_reply(&mut origin);
+    let mut passed = Command { code, ..push.clone() };
+    RequesterRequest { client_id: "client-2", has_access_control }.encode(&mut passed.ext);
+    passed.ext.set_text("Signature", "of the other broker");
+    (push, passed)
+}
+
+#[test]
+fn a_passed_reply_is_pushed_without_its_signature_and_is_not_stored() {
+    for config in ["", "brokerRole = \"SLAVE\"\nbrokerId = 1"] {
+        let mut broker = TestBroker::with_config(config);
+        broker.heartbeat(2, "g", &["t"]);
+        let query = broker.send(passed_reply(own::FIND_REQUESTER, false).1);
+        assert_eq!(broker.take_response(query).unwrap().code, 0);
+        let (push, passed) = passed_reply(own::PASS_REPLY, false);
+        let id = broker.send(passed);
+        let call = broker.recorded_actions.drain(..).find(|action| matches!(action, Action::CallClient { .. }));
+        let Some(Action::CallClient { to, command, reply_to }) = call else { panic!("the reply was not pushed") };
+        assert_eq!((to, command, reply_to, stored_count(&broker)), (ConnectionId(2), push, id, 0));
+    }
+}
+
+#[test]
+fn a_passed_reply_goes_no_further() {
+    let mut broker = TestBroker::new();
+    for code in [own::FIND_REQUESTER, own::PASS_REPLY] {
+        let id = broker.send(passed_reply(code, false).1);
+        assert_eq!(broker.take_response(id).unwrap().code, 206);
+    }
+    assert!(!broker.recorded_actions.iter().any(|action| matches!(action, Action::PushReply { .. })));
+}
+
+#[test]
+fn a_broker_without_access_control_takes_no_reply_from_one_with_it() {
+    let mut broker = TestBroker::new();
+    broker.heartbeat(2, "g", &["t"]);
+    for code in [own::FIND_REQUESTER, own::PASS_REPLY] {
+        let id = broker.send(passed_reply(code, true).1);
+        let (code, remark, _) = response_parts(&broker.take_response(id).unwrap());
+        assert_eq!((code, remark.as_str()), (1, "replies do not pass between brokers with and without access control"));
+    }
 }
 
 #[test]
@@ -140,7 +207,7 @@ fn a_flush_timeout_does_not_hide_a_failed_push() {
     broker.handle_event(Event::ReplyPushed { reply: first, response: Ok(Command::default()) });
     let failed_request = broker.send(reply_request());
     let (_, _, second) = take_pushed_reply(&mut broker);
-    broker.handle_event(Event::ReplyPushed { reply: second, response: Err("no answer".to_owned()) });
+    broker.handle_event(Event::ReplyPushed { reply: second, response: Err(no_answer()) });
     assert_eq!((broker.take_response(pushed_request), broker.take_response(failed_request).unwrap().code), (None, 1));
     broker.advance_millis(5_000);
     assert_eq!(broker.take_response(pushed_request).unwrap().code, 10);
