@@ -1,15 +1,17 @@
 //! GET_BROKER_RUNTIME_INFO (28), the statistics shown by `mqadmin brokerStatus`, `mqadmin clusterList` and the
 //! dashboard (Java: `AdminBrokerProcessor.prepareRuntimeInfo`, `StoreStatsService`).
 //!
-//! The table has every key that a Java 5.5.0 broker reports. Java thread pools that this broker does not have are
-//! reported with an empty queue, and other values without an equivalent here are constants. In key and metric names,
-//! "put" means storing a message, as in Java.
+//! The table has every key that a Java 5.5.0 broker reports, and two of earlier releases without which
+//! rocketmq-exporter drops all its broker metrics. Java thread pools that this broker does not have are reported with an
+//! empty queue, and other values without an equivalent here are constants. In key and metric names, "put" means storing
+//! a message, as in Java.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use mqcontainer_protocol::body::findings::StoreFindings;
 use mqcontainer_protocol::body::stats::KvTable;
+use mqcontainer_protocol::codes::version;
 use mqcontainer_protocol::command::ExtFields;
 use mqcontainer_protocol::headers::operations::{HeldExpiryFields, PendingWorkFields, runtime_key};
 use mqcontainer_protocol::topic_name;
@@ -105,6 +107,7 @@ fn add_own_keys(ha: &HaState, context: &BrokerContext, status: &OwnStatus<'_>, t
 
 fn add_identity_keys(context: &BrokerContext, table: &mut RuntimeInfoTable) {
     table.insert("brokerActive", true);
+    table.insert("brokerVersion", version::CURRENT);
     table.insert("brokerVersionDesc", VERSION);
     table.insert("bootTimestamp", context.started.wall);
     // Java has no such key. The `mqcontainer doctor` command compares it with its own clock.
@@ -130,7 +133,10 @@ fn add_counter_keys(stats: &Stats, context: &BrokerContext, table: &mut RuntimeI
         "getTotalTps",
         format_rates(stats.rates(now, |totals: &Totals| totals.pulls_found + totals.pulls_missed)),
     );
-    table.insert("getTransferredTps", format_rates(stats.rates(now, |totals: &Totals| totals.delivered)));
+    // The second is the spelling of RocketMQ 4, and the only one that older exporters know.
+    for key in ["getTransferredTps", "getTransferedTps"] {
+        table.insert(key, format_rates(stats.rates(now, |totals: &Totals| totals.delivered)));
+    }
     table.insert("putMessageTimesTotal", stats.stored.total());
     table.insert("putMessageFailedTimes", stats.put_failed);
     table.insert("putMessageSizeTotal", stats.put_bytes);

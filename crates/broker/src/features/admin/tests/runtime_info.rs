@@ -91,3 +91,38 @@ fn runtime_info_has_every_key_that_admin_tools_read() {
         assert!(table.contains_key(key), "{key}");
     }
 }
+
+/// The exporter drops all these metrics if it cannot parse one. It also reads them from slaves.
+#[test]
+fn runtime_info_has_what_every_release_of_the_exporter_parses() {
+    const WHOLE_NUMBERS: &str = "bootTimestamp commitLogMaxOffset commitLogMinOffset dispatchBehindBytes \
+        dispatchMaxBuffer earliestMessageTimeStamp getMessageEntireTimeMax msgGetTotalTodayMorning msgGetTotalTodayNow \
+        msgGetTotalYesterdayMorning msgPutTotalTodayMorning msgPutTotalTodayNow msgPutTotalYesterdayMorning \
+        pageCacheLockTimeMills pullThreadPoolQueueCapacity pullThreadPoolQueueHeadWaitTimeMills pullThreadPoolQueueSize \
+        putMessageEntireTimeMax putMessageSizeTotal putMessageTimesTotal queryThreadPoolQueueCapacity \
+        queryThreadPoolQueueHeadWaitTimeMills queryThreadPoolQueueSize remainTransientStoreBufferNumbs \
+        sendThreadPoolQueueCapacity sendThreadPoolQueueHeadWaitTimeMills sendThreadPoolQueueSize \
+        startAcceptSendRequestTimeStamp";
+    // Each has the positions of the numbers among the words of its value.
+    const FRACTIONS: [(&str, &[usize]); 4] = [
+        ("commitLogDiskRatio consumeQueueDiskRatio putLatency99 putLatency999 putMessageAverageSize", &[0]),
+        ("getFoundTps getMissTps getTotalTps getTransferedTps getTransferredTps putTps", &[0, 1, 2]),
+        ("remainHowManyDataToFlush", &[0]),
+        ("commitLogDirCapacity", &[2, 6]),
+    ];
+    for config in ["", "brokerRole = \"SLAVE\"\nbrokerId = 1"] {
+        let response = TestBroker::with_config(config).call(GET_BROKER_RUNTIME_INFO, &[], "");
+        let table = json::from_java::<KvTable>(&response.body.to_bytes()).unwrap().table;
+        let value = |key: &str| table.get(key).unwrap_or_else(|| panic!("{key} is missing")).clone();
+        assert_eq!(value("brokerVersion").parse(), Ok(mqcontainer_protocol::codes::version::V5_5_0));
+        for key in WHOLE_NUMBERS.split(' ') {
+            assert!(value(key).parse::<i64>().is_ok(), "{key}");
+        }
+        for (keys, positions) in FRACTIONS {
+            for key in keys.split(' ') {
+                let is_number: Vec<bool> = value(key).split(' ').map(|word| word.parse::<f64>().is_ok()).collect();
+                assert!(positions.iter().all(|position| is_number[*position]), "{key}");
+            }
+        }
+    }
+}
