@@ -195,3 +195,16 @@ async fn users_of_the_configuration_are_created_once() -> TestResult<()> {
     running.stop().await;
     Ok(())
 }
+
+/// Java's client returns null for a response without a body, and the dashboard does not expect that.
+#[apply(simulated_test!)]
+async fn a_broker_without_users_lists_them_as_an_empty_array() -> TestResult<()> {
+    let port = free_port();
+    let running = TestContainer::start(&broker_table("a", port)).await?;
+    for code in [request::AUTH_LIST_USER, request::AUTH_LIST_ACL] {
+        let response = UserAdmin::anonymous().call(&format!("127.0.0.1:{port}"), command(code, &[])).await?;
+        assert_eq!(response.body.to_bytes(), "[]");
+    }
+    running.stop().await;
+    Ok(())
+}

@@ -17,7 +17,6 @@ use mqcontainer_protocol::headers::access::{
     AclRequest, ListAclsRequest, ListUsersRequest, OldPasswordSupport, UserLookup, UserRequest,
 };
 use mqcontainer_protocol::ids::Millis;
-use serde::Serialize;
 
 use super::master::CONFIRM_TIMEOUT;
 use super::role::{RoleSession, SyncRole, stopping_error};
@@ -66,11 +65,12 @@ impl UserService {
                 let user = table.user_of_subject(AclRequest::decode(&command.ext)?.subject)?;
                 Ok(User::to_acl_info(user).map_or_else(ok, |acl| ok_json(&acl)))
             }
+            // Java sends no body for an empty list. Its client then returns null, on which the dashboard fails.
             request::AUTH_LIST_USER => {
                 let filter = ListUsersRequest::decode(&command.ext)?.filter.unwrap_or_default().to_owned();
                 let container_credentials = container_credentials.clone();
                 let pending_response = self.storage.read(move |table| {
-                    list_response(
+                    ok_json(
                         &table
                             .list_users(&filter, Caller::identify(&command, table, &container_credentials).is_super()),
                     )
@@ -83,7 +83,7 @@ impl UserService {
             request::AUTH_LIST_ACL => {
                 let ListAclsRequest { subject_filter, resource_filter } = ListAclsRequest::decode(&command.ext)?;
                 let [subject, resource] = [subject_filter, resource_filter].map(|text| text.unwrap_or("").to_owned());
-                self.storage.read(move |table| list_response(&table.list_acls(&subject, &resource))).await
+                self.storage.read(move |table| ok_json(&table.list_acls(&subject, &resource))).await
             }
             _ => self.handle_change(command).await,
         }
@@ -142,9 +142,4 @@ impl UserService {
             }
         }
     }
-}
-
-/// Builds the response for a list. As in Java, the response has no body if the list is empty.
-fn list_response<T: Serialize>(items: &[T]) -> Command {
-    if items.is_empty() { ok() } else { ok_json(&items) }
 }

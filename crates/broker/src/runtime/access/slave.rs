@@ -244,7 +244,7 @@ impl UserService {
     }
 }
 
-/// Decodes the response to AUTH_LIST_USER or AUTH_LIST_ACL, which has no body if the list is empty.
+/// Decodes the response to AUTH_LIST_USER or AUTH_LIST_ACL, to which Java gives no body if the list is empty.
 fn decode_list<T: DeserializeOwned>(response: &Command) -> Option<Vec<T>> {
     if response.body.is_empty() { Some(Vec::new()) } else { json::from_java(&response.body.to_bytes()).ok() }
 }
