@@ -1,45 +1,30 @@
-//! The user's command, and the signals that stop it.
+//! The user's command, and the processes that it starts.
+//!
+//! In a terminal, the command stays in the process group of `dev`, like a command of a shell script. The user's shell
+//! gives the terminal to that group, so input, Ctrl-C, Ctrl-Z and pipelines work as they would without `dev`. Otherwise
+//! the command leads a group of its own, so that it does not receive a signal both from its sender and from `dev`.
 
-use std::future::poll_fn;
-use std::io::{self, IsTerminal};
-use std::os::unix::process::ExitStatusExt;
-use std::process::{Child, Command, ExitCode, ExitStatus};
-use std::task::Poll;
+use std::io;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Command, ExitCode, ExitStatus};
 use std::time::Duration;
 
-use mqcontainer_env::ignores_hangup;
+use mqcontainer_env::descendants;
 use mqcontainer_observe::logs;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper, wait};
 use tokio::signal::unix::{self, SignalKind};
 
-/// How long the command may take to exit after a stop signal. The broker still serves during that time.
+use super::signals::StopSignals;
+
+/// How long the command's processes may take to exit after a stop signal. The broker still serves during that time.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 // The exit codes of a POSIX shell.
 const NOT_EXECUTABLE: u8 = 126;
 const NOT_FOUND: u8 = 127;
 const SIGNAL_BASE: i32 = 128;
-
-/// The signals that would otherwise end the process before it has removed its store.
-pub(super) struct StopSignals(Vec<(Signal, unix::Signal)>);
-
-impl StopSignals {
-    pub fn listen() -> io::Result<StopSignals> {
-        let hangup = (!ignores_hangup()).then_some(Signal::HUP);
-        let listen = |signal: Signal| Ok((signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?));
-        let signals = [Signal::INT, Signal::TERM, Signal::QUIT].into_iter().chain(hangup);
-        signals.map(listen).collect::<io::Result<_>>().map(StopSignals)
-    }
-
-    pub async fn recv(&mut self) -> Signal {
-        poll_fn(|context| {
-            let received =
-                self.0.iter_mut().find_map(|(signal, stream)| stream.poll_recv(context).is_ready().then_some(*signal));
-            received.map_or(Poll::Pending, Poll::Ready)
-        })
-        .await
-    }
-}
 
 /// Returns the exit code that a shell reports for a process with this `status`.
 fn exit_code(status: ExitStatus) -> ExitCode {
@@ -54,40 +39,116 @@ pub(super) fn interrupted_by(signal: Signal) -> ExitCode {
 
 /// Runs `command` to its end, and returns its exit code.
 pub(super) async fn run(command: &mut Command, signals: &mut StopSignals) -> io::Result<ExitCode> {
-    let mut exits = unix::signal(SignalKind::child())?;
-    let mut child = match command.spawn() {
-        Ok(child) => child,
+    let exits = unix::signal(SignalKind::child())?;
+    let mut job = match Job::start(command, exits) {
+        Ok(job) => job,
         Err(error) => {
             logs::print_error(&format_args!("cannot run {:?}: {error}", command.get_program()));
-            return Ok(ExitCode::from(if error.kind() == io::ErrorKind::NotFound {
-                NOT_FOUND
-            } else {
-                NOT_EXECUTABLE
-            }));
+            let code = if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
+            return Ok(ExitCode::from(code));
         }
     };
+    // The terminal sends its keys to the command too, which decides what they mean.
     let signal = tokio::select! {
-        code = wait(&mut child, &mut exits) => return code,
-        signal = signals.recv() => signal,
+        biased;
+        signal = signals.recv_except_keys() => signal,
+        status = job.wait_for_command() => return status.map(exit_code),
     };
-    // A terminal has sent these to the command too, and many test runners skip their cleanup at a second one.
-    let is_from_keyboard = [Signal::INT, Signal::QUIT].contains(&signal) && io::stdin().is_terminal();
-    if !is_from_keyboard {
-        kill_process(Pid::from_child(&child), signal)?;
-    }
-    if let Ok(code) = tokio::time::timeout(STOP_TIMEOUT, wait(&mut child, &mut exits)).await {
-        return code;
-    }
-    logs::print_warning(&format_args!("killing the command, which has not exited {STOP_TIMEOUT:?} after the signal"));
-    child.kill()?;
-    wait(&mut child, &mut exits).await
+    job.stop(signal).await.map(exit_code)
 }
 
-async fn wait(child: &mut Child, exits: &mut unix::Signal) -> io::Result<ExitCode> {
-    loop {
-        if let Some(status) = child.try_wait()? {
-            return Ok(exit_code(status));
+fn has_controlling_terminal() -> bool {
+    rustix::fs::open("/dev/tty", OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty()).is_ok()
+}
+
+/// A command with everything that it has started.
+struct Job {
+    command: Pid,
+    has_own_group: bool,
+    /// Set once the command has been reaped. Another process may then get its id.
+    status: Option<ExitStatus>,
+    /// The children that `dev` has inherited through `exec`, such as the `tee` of `> >(tee log)`.
+    bystanders: Vec<Pid>,
+    /// SIGCHLD.
+    exits: unix::Signal,
+}
+
+impl Job {
+    fn start(command: &mut Command, exits: unix::Signal) -> io::Result<Job> {
+        // A process whose parent exits then remains a descendant. Emulators may refuse this, and the command still works.
+        let _is_subreaper = set_child_subreaper(Some(getpid())).is_ok();
+        let bystanders = descendants(&[]).iter().map(|process| process.pid).collect();
+        let has_own_group = !has_controlling_terminal();
+        if has_own_group {
+            command.process_group(0);
         }
-        exits.recv().await;
+        let child = command.spawn()?;
+        Ok(Job { command: Pid::from_child(&child), has_own_group, status: None, bystanders, exits })
+    }
+
+    async fn wait_for_command(&mut self) -> io::Result<ExitStatus> {
+        loop {
+            if let Some(status) = self.reap()? {
+                return Ok(status);
+            }
+            self.exits.recv().await;
+        }
+    }
+
+    /// Ends all processes, and returns the command's status.
+    async fn stop(&mut self, signal: Signal) -> io::Result<ExitStatus> {
+        self.send(signal);
+        // A suspended process would not handle the signal.
+        self.send(Signal::CONT);
+        if let Ok(status) = tokio::time::timeout(STOP_TIMEOUT, self.wait_for_all(None)).await {
+            return status;
+        }
+        logs::print_warning(&format_args!("killing what is left of the command {STOP_TIMEOUT:?} after the signal"));
+        let result = tokio::time::timeout(STOP_TIMEOUT, self.wait_for_all(Some(Signal::KILL))).await;
+        result.unwrap_or_else(|_| Err(io::Error::other("one of its processes could not be killed")))
+    }
+
+    /// Waits until no process is left. `signal` is repeated, so that it also reaches a process that has just been forked.
+    async fn wait_for_all(&mut self, signal: Option<Signal>) -> io::Result<ExitStatus> {
+        loop {
+            if let Some(status) = self.reap()?
+                && descendants(&self.bystanders).is_empty()
+            {
+                return Ok(status);
+            }
+            if let Some(signal) = signal {
+                self.send(signal);
+            }
+            self.exits.recv().await;
+        }
+    }
+
+    /// Reaps the children that have exited, including adopted ones, and returns the command's status if it has one.
+    fn reap(&mut self) -> io::Result<Option<ExitStatus>> {
+        loop {
+            match wait(WaitOptions::NOHANG) {
+                Ok(Some((pid, status))) if pid == self.command && self.status.is_none() => {
+                    self.status = Some(ExitStatus::from_raw(status.as_raw()));
+                }
+                Ok(Some(_)) => {}
+                Ok(None) | Err(Errno::CHILD) => return Ok(self.status),
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Sends `signal` once to each process. Failures are ignored, because a process may have exited meanwhile.
+    fn send(&self, signal: Signal) {
+        let mut others = descendants(&self.bystanders);
+        if self.status.is_none() && self.has_own_group {
+            others.retain(|process| process.group != Some(self.command));
+            let _kill_result = kill_process_group(self.command, signal);
+        } else if self.status.is_none() {
+            others.retain(|process| process.pid != self.command);
+            let _kill_result = kill_process(self.command, signal);
+        }
+        for process in others {
+            let _kill_result = kill_process(process.pid, signal);
+        }
     }
 }

@@ -8,6 +8,7 @@ mod addresses;
 mod child;
 mod definitions;
 mod preset;
+mod signals;
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -21,8 +22,8 @@ use mqcontainer_observe::logs;
 
 use self::addresses::Addresses;
 pub(crate) use self::addresses::enclosing_config;
-use self::child::StopSignals;
 use self::preset::Ports;
+use self::signals::StopSignals;
 use crate::container::{Container, NotReady, StartError};
 
 /// Few threads suffice, and many instances may run at once.

@@ -1,8 +1,9 @@
 //! Tests of `mqcontainer dev`.
 
 use std::fs;
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use mqcontainer::protocol::ids::Millis;
@@ -10,13 +11,14 @@ use mqcontainer::proxy::api::{
     ClientType, Code, FilterType, LiteSubscriptionAction, MessageType, SyncLiteSubscriptionRequest,
     TransactionResolution,
 };
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::support::grpc::{self, Client, GROUP, HOUR, TOPIC, message_with, simple_poll};
 use crate::support::process::{Process, isolated};
 use crate::support::shell::{Exited, Shell};
+use crate::support::watchdog::Watchdog;
 use crate::support::{TestResult, free_port, paths};
 
 /// A working directory with a `TMPDIR`, in which another instance has left its store.
@@ -35,11 +37,17 @@ impl Machine {
         fs::write(self.0.path().join(name), text).unwrap();
     }
 
-    fn dev(&self, options: &str) -> Command {
+    fn command(&self, words: &[&str]) -> Command {
         // The tests may run under nohup, which would make the program ignore SIGHUP.
         let mut command = isolated("env");
-        command.args(["--default-signal", paths::program(), "dev"]).args(options.split_whitespace());
+        command.arg("--default-signal").args(words);
         command.current_dir(&self.0).stdin(Stdio::null()).env("TMPDIR", "tmp").env("MQ", paths::program());
+        command
+    }
+
+    fn dev(&self, options: &str) -> Command {
+        let mut command = self.command(&[paths::program(), "dev"]);
+        command.args(options.split_whitespace());
         command
     }
 
@@ -158,6 +166,77 @@ fn the_command_decides_the_exit_code_and_receives_the_stop_signal() -> TestResul
         let (process, _) = Process::start_until_output(&mut command, "started")?;
         process.signal(Signal::TERM)?;
         assert_eq!(process.wait_for_exit()?.code(), Some(code));
+    }
+    machine.assert_clean();
+    Ok(())
+}
+
+/// Returns the process ids in the last line of `output`, which begins with a label.
+fn pids_in(output: &str) -> Vec<Pid> {
+    let words = output.lines().last().unwrap().split_whitespace().skip(1);
+    words.map(|word| Pid::from_raw(word.parse().unwrap()).unwrap()).collect()
+}
+
+fn exists(pid: Pid) -> bool {
+    Path::new(&format!("/proc/{}", pid.as_raw_pid())).exists()
+}
+
+#[test]
+fn a_stop_signal_ends_all_that_the_command_has_started_and_nothing_else() -> TestResult<()> {
+    let machine = Machine::new();
+    // The orphan has left the command's session, and must be killed because it ignores the signal.
+    let script = r#"orphan=$(setsid sh -c 'trap "" TERM; sleep 600 >/dev/null & echo $!')
+        sh -c 'echo pids $BYSTANDER $1 $$; exec sleep 600' sh $orphan
+        echo done"#;
+    machine.write("command.sh", script);
+    let line = "sleep 600 >/dev/null 2>&1 & export BYSTANDER=$!; exec setsid \"$MQ\" dev -- sh command.sh";
+    let (process, output) = Process::start_until_output(&mut machine.command(&["sh", "-c", line]), "pids")?;
+    process.signal(Signal::TERM)?;
+    assert_eq!(process.wait_for_exit()?.code(), Some(128 + 15));
+    let pids = pids_in(&output);
+    let survivors: Vec<Pid> = pids.iter().copied().filter(|pid| exists(*pid)).collect();
+    survivors.iter().try_for_each(|pid| kill_process(*pid, Signal::KILL))?;
+    assert_eq!(survivors, pids[..1]);
+    machine.assert_clean();
+    Ok(())
+}
+
+#[test]
+fn in_a_terminal_the_command_reads_input_and_decides_what_ctrl_c_means() -> TestResult<()> {
+    const CTRL_C: &[u8] = b"\x03";
+    let machine = Machine::new();
+    let script = r#"trap 'echo interrupted' INT
+        echo prompt
+        until read -r line; do :; done
+        echo "got $line"
+        trap - INT
+        sh -c 'echo pids $1 $$; exec sleep 600' sh $PPID
+        echo done"#;
+    machine.write("command.sh", script);
+    for (signal, code) in [(None, 128 + 2), (Some(Signal::INT), 128 + 2), (Some(Signal::TERM), 128 + 15)] {
+        // script(1) provides the terminal, and types what it reads.
+        let mut command = machine.command(&["script", "-qec", "exec \"$MQ\" dev -- sh command.sh", "/dev/null"]);
+        let mut terminal = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let _watchdog = Watchdog::start(&terminal);
+        let (mut keys, mut screen) = (terminal.stdin.take().unwrap(), BufReader::new(terminal.stdout.take().unwrap()));
+        let mut read_until = |text: &str| {
+            let mut output = String::new();
+            while !output.contains(text) {
+                assert_ne!(screen.read_line(&mut output).unwrap(), 0, "{text} is not in {output}");
+            }
+            output
+        };
+        read_until("prompt");
+        keys.write_all(&[CTRL_C, b"hello\n".as_slice()].concat())?;
+        let output = read_until("pids");
+        assert!(output.matches("interrupted").count() == 1 && output.contains("got hello"), "{output}");
+        let [dev, grandchild] = pids_in(&output)[..] else { panic!("{output}") };
+        match signal {
+            Some(signal) => kill_process(dev, signal)?,
+            None => keys.write_all(CTRL_C)?,
+        }
+        assert_eq!(terminal.wait()?.code(), Some(code));
+        assert!(signal.is_none() || !exists(grandchild));
     }
     machine.assert_clean();
     Ok(())

@@ -36,6 +36,7 @@ mod operator_file;
 mod output;
 mod pool;
 mod private_files;
+mod process_tree;
 mod program;
 mod resolver;
 mod rotated_file;
@@ -80,6 +81,7 @@ pub use pool::{Device, IoPool, Job, JobLength, PoolError, PoolFull, PoolShare, R
 pub use pool::{IoTotals, IoUsage};
 pub use private_files::other_owner_if_root;
 pub use private_files::{create_private_dir, create_private_file, is_shared_dir};
+pub use process_tree::{Descendant, descendants};
 pub use program::{Program, Trial, TrialResult};
 pub use resolver::{Resolver, ResolverStats};
 pub use rotated_file::RotatedFile;
