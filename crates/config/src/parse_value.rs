@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use mqcontainer_auth::{AddressList, Secret};
 use mqcontainer_protocol::host_port::HostPort;
+use mqcontainer_protocol::typed_text::{boolean, keyword, list_items};
 
 use super::checked::{DelayLevels, Peer, parse_member_number};
 use super::keys::Kind;
@@ -26,21 +27,16 @@ impl Kind {
         match *self {
             Kind::Bool => match raw {
                 RawValue::Bool(value) => Some(Value::Bool(*value)),
-                RawValue::Text(text) if text.eq_ignore_ascii_case("true") => Some(Value::Bool(true)),
-                RawValue::Text(text) if text.eq_ignore_ascii_case("false") => Some(Value::Bool(false)),
+                RawValue::Text(text) => boolean(text).map(Value::Bool),
                 _ => None,
             },
             Kind::Int { .. } | Kind::Bytes { .. } | Kind::Time { .. } => {
                 let (min, max, number) = self.bounds_and_number(raw)?;
                 (min..=max).contains(&number).then_some(Value::Int(number))
             }
-            Kind::List(separator) => parse_list(raw, separator),
-            // Commas are accepted too: users often write them instead of Java's semicolons, and no address contains a
-            // comma.
-            Kind::Addresses => match raw {
-                RawValue::Text(text) => parse_validated_list(&RawValue::Text(text.replace(',', ";")), is_host_and_port),
-                other => parse_validated_list(other, is_host_and_port),
-            },
+            Kind::List(';') => parse_list(raw),
+            Kind::List(separator) => parse_list_with_only(separator, raw),
+            Kind::Addresses => parse_validated_list(raw, is_host_and_port),
             Kind::Peers => parse_validated_list(raw, |text| Peer::parse(text).is_some()),
             // A list of DLedger member ids such as `n0`.
             Kind::Members => parse_validated_list(raw, |text| parse_member_number(text).is_some()),
@@ -48,12 +44,12 @@ impl Kind {
             Kind::Span { min, max } => parse_time_range(min, max, raw),
             Kind::HoursOfDay => match raw {
                 RawValue::Int(hour) => parse_hours(&hour.to_string()),
-                other => parse_hours(as_text(other)?),
+                other => parse_hours(&other.texts().join(";")),
             },
             Kind::Networks => parse_validated_list(raw, |text| AddressList::parse([text]).is_ok()),
             Kind::Rates => match raw {
                 RawValue::Int(rate) => self.read(&RawValue::Text(rate.to_string())),
-                other => parse_validated_list(other, |text| parse_rate(text).is_some()),
+                other => parse_list_with_only(';', other).filter(|list| has_only(list, |it| parse_rate(it).is_some())),
             },
             _ => self.parse_text(as_text(raw)?),
         }
@@ -95,8 +91,7 @@ impl Kind {
 
     fn parse_text(&self, text: &str) -> Option<Value> {
         match *self {
-            // The value must be exactly one of the allowed words.
-            Kind::Words(words) => words.contains(&text).then(|| Value::Text(text.to_owned())),
+            Kind::Words(words) => keyword(text, words).map(|word| Value::Text(word.to_owned())),
             Kind::Name => is_name(text).then(|| Value::Text(text.to_owned())),
             Kind::Text => Some(Value::Text(text.to_owned())),
             Kind::Path => (!text.is_empty()).then(|| Value::Path(PathBuf::from(text))),
@@ -130,7 +125,14 @@ fn parse_number(raw: &RawValue, parse: impl Fn(&str) -> Option<i64>) -> Option<i
     }
 }
 
-fn parse_list(raw: &RawValue, separator: char) -> Option<Value> {
+/// Parses a list that may have any of the usual separators. It is written with `;`, as Java does.
+fn parse_list(raw: &RawValue) -> Option<Value> {
+    let items = raw.texts().iter().flat_map(|text| list_items(text)).map(str::to_owned);
+    matches!(raw, RawValue::Text(_) | RawValue::List(_)).then(|| Value::List(items.collect(), ';'))
+}
+
+/// Parses a list in which the other separators belong to an item, such as a path or a user's name.
+fn parse_list_with_only(separator: char, raw: &RawValue) -> Option<Value> {
     let texts: Vec<&str> = match raw {
         RawValue::Text(text) => text.split(separator).collect(),
         RawValue::List(texts) => texts.iter().map(String::as_str).collect(),
@@ -141,16 +143,16 @@ fn parse_list(raw: &RawValue, separator: char) -> Option<Value> {
     Some(Value::List(texts.collect(), separator))
 }
 
-/// Parses a list separated by `;`. Returns `None` unless every element satisfies `is_valid`.
 fn parse_validated_list(raw: &RawValue, is_valid: impl Fn(&str) -> bool) -> Option<Value> {
-    parse_list(raw, ';').filter(|value| match value {
-        Value::List(texts, _) => texts.iter().all(|text| is_valid(text)),
-        _ => false,
-    })
+    parse_list(raw).filter(|list| has_only(list, is_valid))
+}
+
+fn has_only(list: &Value, is_valid: impl Fn(&str) -> bool) -> bool {
+    matches!(list, Value::List(texts, _) if texts.iter().all(|text| is_valid(text)))
 }
 
 fn parse_time_range(min: i64, max: i64, raw: &RawValue) -> Option<Value> {
-    let Value::List(texts, separator) = parse_list(raw, ';')? else { return None };
+    let Value::List(texts, separator) = parse_list(raw)? else { return None };
     let times: Option<Vec<i64>> = texts.iter().map(|text| parse_time(text, TimeUnit::Millis)).collect();
     match *times? {
         [shorter, longer] if min <= shorter && shorter <= longer && longer <= max => {
@@ -198,12 +200,8 @@ fn is_name(text: &str) -> bool {
 }
 
 fn parse_hours(text: &str) -> Option<Value> {
-    let hours = text
-        .split(';')
-        .map(str::trim)
-        .filter(|hour| !hour.is_empty())
-        .map(|hour| hour.parse().ok().filter(|hour: &u8| *hour < 24))
-        .collect::<Option<Vec<u8>>>()?;
+    let hours = list_items(text).map(|hour| hour.parse().ok().filter(|hour: &u8| *hour < 24));
+    let hours = hours.collect::<Option<Vec<u8>>>()?;
     (!hours.is_empty()).then_some(Value::Hours(hours))
 }
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mqcontainer_env::{ClientAuth, TlsMode};
+use mqcontainer_protocol::typed_text::is_keyword;
 
 use super::Tls;
 use super::checked::{Container, Proxy};
@@ -60,7 +61,7 @@ pub(crate) fn document_from_json(
 
 /// Returns whether the Proxy's `table` asks for a broker in the same process.
 pub(crate) fn is_local_mode(table: &RawTable) -> bool {
-    text_value(table, "proxyMode").is_some_and(|mode| mode.eq_ignore_ascii_case("local"))
+    text_value(table, "proxyMode").is_some_and(|mode| is_keyword(mode, "local"))
 }
 
 /// Adds the contents of a Proxy's JSON file to `document`. The keys of `[security]` and `[archive]` go to those

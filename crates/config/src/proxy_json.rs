@@ -58,9 +58,6 @@ fn raw_value(key: Option<&Key>, value: &Json) -> Option<RawValue> {
     Some(match (key.map(|key| key.kind), value) {
         (Some(Kind::Bool), _) if matches!(text.as_str(), "1" | "Y") => RawValue::Bool(true),
         (Some(Kind::Bool), _) if matches!(text.as_str(), "0" | "N") => RawValue::Bool(false),
-        _ if key.is_some_and(|key| key.name == "proxyMode") && !text.contains("${") => {
-            RawValue::Text(text.to_ascii_uppercase())
-        }
         // Java expects credentials as JSON within a string. A plain object is accepted too, because that is the
         // obvious way to write them.
         (Some(Kind::Secret), Json::Object(_))

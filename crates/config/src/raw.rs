@@ -33,6 +33,17 @@ pub enum RawValue {
     Other(String),
 }
 
+impl RawValue {
+    /// Returns the string, or the strings of a list.
+    pub(crate) fn texts(&self) -> &[String] {
+        match self {
+            RawValue::Text(text) => std::slice::from_ref(text),
+            RawValue::List(texts) => texts,
+            _ => &[],
+        }
+    }
+}
+
 impl fmt::Display for RawValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use mqcontainer_protocol::typed_text::is_keyword;
+
 use super::checked::parse_member_number;
 use super::data_dirs::STORE_DIR;
 use super::error::{Error, Errors, SourceLocation, Warnings};
@@ -186,7 +188,7 @@ fn is_written_as(value: &RawValue, text: &str) -> bool {
 pub(super) fn equals_keyword(value: &RawValue, word: &str) -> bool {
     match value {
         RawValue::Bool(value) => value.to_string() == word,
-        RawValue::Text(text) => text.eq_ignore_ascii_case(word),
+        RawValue::Text(text) => is_keyword(text, word),
         _ => false,
     }
 }

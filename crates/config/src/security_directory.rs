@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use super::error::{SourceLocation, Warnings};
 use super::host_env::HostEnv;
 use super::raw::{Document, RawEntry, RawTable, RawValue};
+use super::resolve::equals_keyword;
 
 /// The user name (access key) with which an mqcontainer process signs its own requests.
 pub const CONTAINER_USER: &str = "container";
@@ -136,8 +137,8 @@ pub(super) fn expand(document: &Document, host_env: &HostEnv, warnings: &mut War
     let mut expanded = document.clone();
     let Some(RawEntry { value: RawValue::Text(path), location, .. }) = entry("directory") else { return expanded };
     let stage = match entry("stage").map(|entry| &entry.value) {
-        Some(RawValue::Text(word)) if word.trim() == "prepare" => Stage::Prepare,
-        Some(RawValue::Text(word)) if word.trim() == "servers" => Stage::Servers,
+        Some(value) if equals_keyword(value, "prepare") => Stage::Prepare,
+        Some(value) if equals_keyword(value, "servers") => Stage::Servers,
         _ => Stage::Complete,
     };
     let directory = Directory { path: path.trim().into(), location, host_env };

@@ -113,12 +113,11 @@ pub(super) fn properties_entry(key: &str, value: &str, location: SourceLocation)
 }
 
 /// Removes `tls.` from an entry's key, and trims its value unless it is a password. Returns `None` if the key lacks the
-/// prefix or the value is blank. As in Java, the mode of client authentication may be in any letter case.
+/// prefix or the value is blank.
 fn without_prefix(entry: RawEntry) -> Option<RawEntry> {
     let key = entry.key.strip_prefix(PREFIX)?.to_owned();
     let value = match entry.value {
         RawValue::Text(text) if text.trim().is_empty() => return None,
-        RawValue::Text(text) if key.ends_with("need.client.auth") => RawValue::Text(text.trim().to_ascii_lowercase()),
         RawValue::Text(text) if !key.ends_with("Password") => RawValue::Text(text.trim().to_owned()),
         other => other,
     };

@@ -65,12 +65,7 @@ fn expand_text(text: &str, host_env: &HostEnv) -> String {
 
 /// Returns the name of the first variable that has not been expanded in `value`.
 pub(super) fn first_unexpanded(value: &RawValue) -> Option<&str> {
-    let texts = match value {
-        RawValue::Text(text) => std::slice::from_ref(text),
-        RawValue::List(texts) => texts.as_slice(),
-        _ => return None,
-    };
-    texts.iter().find_map(|text| Some(text.split_once(PLACEHOLDER_START)?.1.split_once('}')?.0))
+    value.texts().iter().find_map(|text| Some(text.split_once(PLACEHOLDER_START)?.1.split_once('}')?.0))
 }
 
 /// Returns whether the line at `location` has `${env:NAME}` or `env:NAME`, so that its value depends on the machine.

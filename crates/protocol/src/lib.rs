@@ -62,3 +62,5 @@ pub mod sys_flag;
 pub mod timer;
 pub mod topic_name;
 pub mod trace_record;
+#[doc(hidden)]
+pub mod typed_text;

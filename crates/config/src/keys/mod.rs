@@ -293,7 +293,7 @@ pub enum Kind {
         /// Maximum value, in `unit`s.
         max: i64,
     },
-    /// One of these words.
+    /// One of these words, in any letter case.
     Words(&'static [&'static str]),
     /// The name of a cluster or broker: at most 127 letters, digits and characters from `_-.|%@`.
     Name,
@@ -311,7 +311,7 @@ pub enum Kind {
     Address,
     /// Several `host:port` addresses, as a list or as one string separated by `;`.
     Addresses,
-    /// Several strings, as a list or as one string with this separator.
+    /// Several strings, as a list or as one string with this separator. With `;`, commas separate them too.
     List(char),
     /// Several `n0-host:port` peers, as a list or as one string separated by `;`.
     Peers,

@@ -43,7 +43,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new(
         "proxyMode",
-        Kind::Words(&["CLUSTER", "LOCAL", "cluster", "local"]),
+        Kind::Words(&["CLUSTER", "LOCAL"]),
         "CLUSTER",
         "In an rmq-proxy.json passed with -c, LOCAL also runs the broker in brokerConfigPath. Elsewhere the two \
          modes are equivalent.",

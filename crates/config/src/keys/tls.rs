@@ -1,7 +1,7 @@
 //! Keys of `[tls]`: Java's `tls.*` system properties (`TlsSystemConfig`) without their prefix.
 //!
 //! Each entry has a name, a type, a default and a description. In `Key::with_derived_default`, the default is not a
-//! value but a text that says how the value is determined. `Kind::Words` accepts exactly one of the listed words.
+//! value but a text that says how the value is determined. `Kind::Words` accepts one of the listed words.
 
 use super::{Key, Kind, millis};
 
@@ -95,8 +95,8 @@ pub(super) const KEYS: &[Key] = &[
         "false",
         "Also require that a server's certificate names the host or IP address that was dialed. Java never does.",
     ),
-    Key::new("protocols", Kind::List(','), "", "Allowed versions, of TLSv1.2 and TLSv1.3. If empty, both."),
-    Key::new("ciphers", Kind::List(','), "", "Allowed cipher suites, by IANA or OpenSSL name. If empty, all."),
+    Key::new("protocols", Kind::List(';'), "", "Allowed versions, of TLSv1.2 and TLSv1.3. If empty, both."),
+    Key::new("ciphers", Kind::List(';'), "", "Allowed cipher suites, by IANA or OpenSSL name. If empty, all."),
     Key::with_derived_default(
         "config.file",
         Kind::Path,

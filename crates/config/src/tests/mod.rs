@@ -14,6 +14,7 @@ mod loading;
 mod name_servers;
 mod proxy;
 mod tls;
+mod typed_forms;
 mod updates;
 mod variables;
 
