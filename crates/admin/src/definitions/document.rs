@@ -9,8 +9,10 @@ use mqcontainer_protocol::body::topic::TopicConfig;
 use mqcontainer_protocol::json;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+use toml::de::{DeTable, DeValue};
 
 use super::diff::changed_fields;
+use super::lenient::{self, Invalid};
 use super::model::{Definition, Definitions, Key, Kind, Snapshot, User};
 use crate::Broker;
 use crate::topic_kind::is_internal;
@@ -58,27 +60,25 @@ impl Document {
         if !text.trim_start().starts_with('{') {
             mqcontainer_config::check_toml_memory(text)?;
             let text = &*plain_toml(text);
-            return Document::from_table(text.parse().map_err(|error: toml::de::Error| {
-                let before = text.bytes().take(error.span().map_or(0, |span| span.start));
-                format!(
-                    "line {}: {}",
-                    1 + before.filter(|byte| *byte == b'\n').count(),
-                    explain_toml_error(text, &error)
-                )
-            })?);
+            let table = text.parse().map_err(|error: toml::de::Error| {
+                let line = line_at(text, error.span().map_or(0, |span| span.start));
+                format!("line {line}: {}", explain_toml_error(text, &error))
+            })?;
+            return Document::from_table(table, Some(text));
         }
         let text = &*plain_json(text);
         let tables: JavaTables = json::from_java(text.as_bytes()).map_err(|error| error.to_string())?;
         if tables.topic_config_table.is_some() || tables.subscription_group_table.is_some() {
             return Document::from_java(tables);
         }
-        Document::from_table(serde_json::from_str(text).map_err(|error| error.to_string())?)
+        Document::from_table(serde_json::from_str(text).map_err(|error| error.to_string())?, None)
     }
 
-    fn from_table(mut table: toml::Table) -> Result<Document, String> {
+    /// `toml_text` is the source of `table`, unless that is JSON.
+    fn from_table(mut table: toml::Table, toml_text: Option<&str>) -> Result<Document, String> {
         let mut document = Document::default();
         if let Some(kinds) = table.remove("kinds") {
-            document.kinds = kinds.try_into().map_err(|error| format!("kinds: {}", one_line(&error)))?;
+            document.kinds = lenient::read(kinds).map_err(|error| format!("kinds: {error}"))?;
         }
         for (name, entries) in table {
             let Some(kind) = Kind::ALL.into_iter().find(|kind| kind.name() == name) else {
@@ -87,13 +87,18 @@ impl Document {
             let entries: Vec<toml::Table> =
                 entries.try_into().map_err(|_| format!("{name} must be an array of tables; write [[{name}]]"))?;
             document.kinds.insert(kind);
-            for (number, entry) in (1..).zip(entries) {
+            for (index, entry) in entries.into_iter().enumerate() {
                 let label = match entry.get("name").and_then(toml::Value::as_str) {
                     Some(entry_name) => format!("{name} {entry_name}"),
-                    None => format!("{name} number {number}"),
+                    None => format!("{name} number {}", index + 1),
                 };
-                let added = parse_variant(kind, entry).and_then(|variant| document.add(variant));
-                added.map_err(|reason| format!("{label}: {reason}"))?;
+                let added = parse_variant(kind, entry).and_then(|variant| document.add(variant).map_err(Invalid::from));
+                added.map_err(|error| {
+                    match toml_text.and_then(|text| line_of_entry(text, &name, index, error.field.as_deref())) {
+                        Some(line) => format!("line {line}: {label}: {error}"),
+                        None => format!("{label}: {error}"),
+                    }
+                })?;
             }
         }
         Ok(document)
@@ -248,32 +253,42 @@ impl Document {
     }
 }
 
-fn parse_variant(kind: Kind, mut entry: toml::Table) -> Result<Variant, String> {
-    let brokers = match entry.remove("brokers").map(toml::Value::try_into::<BTreeSet<String>>) {
+fn parse_variant(kind: Kind, mut entry: toml::Table) -> Result<Variant, Invalid> {
+    let is_name = |name: &String| !name.trim().is_empty();
+    let brokers = match entry.remove("brokers").map(lenient::read::<BTreeSet<String>>) {
         None => None,
-        Some(Ok(brokers)) if !brokers.is_empty() => Some(brokers),
-        Some(_) => return Err("brokers must list at least one name; leave it out to select all brokers".to_owned()),
-    };
-    let definition = match kind {
-        Kind::Topic => entry.try_into().map(Definition::Topic),
-        Kind::Group => entry.try_into().map(Definition::Group),
-        Kind::RequestMode => entry.try_into().map(Definition::RequestMode),
-        Kind::ForbiddenTopic => entry.try_into().map(Definition::ForbiddenTopic),
-        Kind::Policy => entry.try_into().map(Definition::Policy),
-        Kind::User => {
-            let password = match entry.remove("password") {
-                None => None,
-                Some(toml::Value::String(text)) => Some(Secret::new(text)),
-                Some(_) => return Err("the password must be in quotes".to_owned()),
-            };
-            entry.try_into().map(|user| Definition::User(User { password, ..user }))
+        Some(Ok(brokers)) if brokers.iter().any(is_name) => Some(brokers),
+        Some(_) => {
+            return Err("brokers must list at least one name; leave it out to select all brokers".to_owned().into());
         }
     };
-    Ok(Variant { definition: definition.map_err(|error| one_line(&error))?.checked()?, brokers })
+    let password = match (kind == Kind::User).then(|| entry.remove("password")).flatten() {
+        None => None,
+        Some(toml::Value::String(text)) => Some(Secret::new(text)),
+        Some(_) => return Err("the password must be in quotes".to_owned().into()),
+    };
+    let entry = toml::Value::Table(entry);
+    let definition = match kind {
+        Kind::Topic => Definition::Topic(lenient::read(entry)?),
+        Kind::Group => Definition::Group(lenient::read(entry)?),
+        Kind::RequestMode => Definition::RequestMode(lenient::read(entry)?),
+        Kind::ForbiddenTopic => Definition::ForbiddenTopic(lenient::read(entry)?),
+        Kind::Policy => Definition::Policy(lenient::read(entry)?),
+        Kind::User => Definition::User(User { password, ..lenient::read::<User>(entry)? }),
+    };
+    Ok(Variant { definition: definition.checked()?, brokers })
 }
 
-fn one_line(error: &toml::de::Error) -> String {
-    error.to_string().trim_end().replace('\n', " ")
+fn line_at(text: &str, offset: usize) -> usize {
+    1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
+}
+
+/// Returns the line of the entry at `index` of the array `table` in a TOML text, or that of the entry's `field`.
+fn line_of_entry(text: &str, table: &str, index: usize, field: Option<&str>) -> Option<usize> {
+    let root = DeValue::Table(DeTable::parse(text).ok()?.into_inner());
+    let entry = root.get(table)?.get_ref().get(index)?;
+    let value = field.and_then(|field| entry.get_ref().get(field)).unwrap_or(entry);
+    Some(line_at(text, value.span().start))
 }
 
 #[cfg(test)]
@@ -370,6 +385,51 @@ pub(super) mod tests {
         ] {
             let error = Document::parse(text).unwrap_err();
             assert!(error.contains(reason) && !error.contains("7654321"), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn values_may_have_the_forms_that_the_configuration_accepts() {
+        let typed = "kinds = 'Topic，GROUP'
+            topic = [{ name = 't', queues = ' 4', write_queues = '2', type = ' FIFO ', readable = 'False', \
+                       retention = 'None', brokers = 'a；b', attributes = { 'reserve.time' = 72 } }]
+            group = [{ name = 'g', max_rate = '10', retry_delays_ms = ['1000', 2000] }, { name = 'h', retry_delays_ms = 5 }]
+            request_mode = [{ group = 'g', topic = 't', mode = 'POP' }]
+            policy = [{ user = 'u', resource = 'Topic:t', entries = [{ actions = 'pub, sub', source_ips = ['::1、::2'] }] }]";
+        let exact = "kinds = ['topic', 'group']
+            topic = [{ name = 't', queues = 4, write_queues = 2, type = 'fifo', readable = false, \
+                       brokers = ['a', 'b'], attributes = { 'reserve.time' = '72' } }]
+            group = [{ name = 'g', max_rate = 10, retry_delays_ms = [1000, 2000] }, { name = 'h', retry_delays_ms = [5] }]
+            request_mode = [{ group = 'g', topic = 't', mode = 'pop' }]
+            [[policy]]
+            user = 'u'
+            resource = 'Topic:t'
+            entries = [{ actions = ['Pub', 'Sub'], source_ips = ['::1', '::2'] }]";
+        assert_eq!(Document::parse(typed).unwrap(), Document::parse(exact).unwrap());
+    }
+
+    #[test]
+    fn an_invalid_value_is_reported_with_its_line() {
+        for (field, expected) in [
+            ("max_retries = 'many'", "line 5: group g: max_retries: expected a whole number, not \"many\""),
+            ("max_retries = 4294967296", "line 5: group g: max_retries: 4294967296 is out of range"),
+            ("paused = 'yes'", "line 5: group g: paused: expected true or false"),
+            ("retry_delays_ms = '1,500'", "line 5: group g: retry_delays_ms: expected a whole number"),
+            ("pausd = true", "line 5: group g: unknown field `pausd`"),
+            ("max_rate = 0", "line 3: group g: max_rate must be"),
+            ("brokers = ''", "line 3: group g: brokers must list"),
+        ] {
+            let error = Document::parse(&format!("[[group]]\nname = 'f'\n[[group]]\nname = 'g'\n{field}")).unwrap_err();
+            assert!(error.starts_with(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_blank_text_does_not_open_a_policy_to_every_address() {
+        for sources in ["''", "','", "['']"] {
+            let entry = format!("{{ actions = ['Sub'], source_ips = {sources} }}");
+            let error = Document::parse(&format!("policy = [{{ user = 'u', resource = '*', entries = [{entry}] }}]"));
+            assert!(error.unwrap_err().contains("is not an IP address"), "{sources}");
         }
     }
 

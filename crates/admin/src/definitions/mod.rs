@@ -22,6 +22,7 @@ mod diff;
 mod document;
 mod drift;
 mod fetch;
+mod lenient;
 mod model;
 mod order;
 mod plan;

@@ -20,6 +20,7 @@ use mqcontainer_protocol::metadata_rules::apply_topic_attribute_changes;
 use mqcontainer_protocol::retention::{FORMER_RETENTION, RETENTION_BYTES, RETENTION_MILLIS};
 use mqcontainer_protocol::sys_flag::perm;
 use mqcontainer_protocol::topic_name;
+use mqcontainer_protocol::typed_text::keyword;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -281,9 +282,10 @@ impl Topic {
         if self.queues < 0 || self.write_queue_count() < 0 {
             return Err("the number of queues is negative".to_owned());
         }
-        if !MESSAGE_TYPES.iter().any(|known| known.eq_ignore_ascii_case(&self.message_type)) {
+        let Some(message_type) = keyword(&self.message_type, &MESSAGE_TYPES) else {
             return Err(format!("type is {:?}, expected one of {}", self.message_type, MESSAGE_TYPES.join(", ")));
-        }
+        };
+        message_type.clone_into(&mut self.message_type);
         if self.attributes.contains_key(MESSAGE_TYPE) {
             return Err(format!("set type instead of the attribute {MESSAGE_TYPE}"));
         }
