@@ -141,7 +141,7 @@ impl Command {
 /// Runs `mqcontainer` with the arguments of this process and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
-    let matches = help::with_grouped_commands(Arguments::command()).try_get_matches();
+    let matches = help::with_grouped_commands(help::with_any_letter_case(Arguments::command())).try_get_matches();
     let matches = matches.unwrap_or_else(|error| help::add_typing_hint(add_config_hint(error)).exit());
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let host = arguments.host.as_deref().map_or(HostChoice::Local, HostChoice::Named);

@@ -6,6 +6,7 @@ use mqcontainer_admin::definitions::{Document, Plan, PlanOptions};
 use mqcontainer_admin::{AdminClient, Scope};
 use mqcontainer_observe::logs;
 use mqcontainer_protocol::topic_name::AUTO_CREATE;
+use mqcontainer_protocol::typed_text::split_list;
 use mqcontainer_tools::commands::{escape, read_definitions};
 use serde_json::json;
 
@@ -19,7 +20,7 @@ const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub(super) fn read(arguments: &Arguments) -> Result<Vec<Document>, Error> {
     let mut documents = Vec::new();
     if !arguments.topics.is_empty() {
-        let entries = arguments.topics.iter().map(|topic| {
+        let entries = arguments.topics.iter().flat_map(|list| split_list(list)).map(|topic| {
             let (name, kind) = topic.split_once([':', '=']).unwrap_or((topic, "normal"));
             json!({ "name": name.trim(), "type": kind.trim() })
         });

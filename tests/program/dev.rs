@@ -119,7 +119,8 @@ fn definitions_exist_when_it_is_ready_and_the_page_shows_messages() -> TestResul
     let machine = Machine::new();
     machine.write("app.toml", "[[topic]]\nname = 'invoices'\n[[group]]\nname = 'billing'\nordered = true\n");
     let port = free_port();
-    let instance = machine.start(&format!("--topic orders,payments:FIFO --definitions app.toml --http-port {port}"));
+    let instance =
+        machine.start(&format!("--topic orders,refunds，payments:FIFO --definitions app.toml --http-port {port}"));
     let exported = instance.shell().ok("definitions export --without-users");
     for expected in ["orders", "payments", "type = \"fifo\"", "invoices", "ordered = true"] {
         assert!(exported.contains(expected), "{expected}: {exported}");

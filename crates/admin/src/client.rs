@@ -17,6 +17,7 @@ use mqcontainer_protocol::headers::namesrv::route_query;
 use mqcontainer_protocol::host_port::HostPort;
 use mqcontainer_protocol::ids::Millis;
 use mqcontainer_protocol::json;
+use mqcontainer_protocol::typed_text::list_items;
 use mqcontainer_remoting::lookup::{Answer, Answers, Cause, Failure, Lookup};
 use mqcontainer_remoting::{CallError, Client, Limits, PushError, Transport};
 use parking_lot::Mutex;
@@ -376,7 +377,7 @@ pub(super) fn parse_addresses(list: &str, default_port: u16) -> Vec<String> {
         true => address.to_owned(),
         false => format!("{address}:{default_port}"),
     };
-    list.split([';', ',']).map(str::trim).filter(|address| !address.is_empty()).map(with_port).collect()
+    list_items(list).map(with_port).collect()
 }
 
 /// A broker rejects these as busy after an election, during a repair and while it loads its archive. Pulls are not
@@ -487,5 +488,6 @@ mod tests {
     #[test]
     fn addresses_may_lack_a_port_and_be_separated_by_commas() {
         assert_eq!(parse_addresses("a, b:1;[::1];[::1]:2,", 9), ["a:9", "b:1", "[::1]:9", "[::1]:2"]);
+        assert_eq!(parse_addresses("a；b:1，c", 9), ["a:9", "b:1", "c:9"]);
     }
 }

@@ -7,6 +7,7 @@ use mqcontainer_protocol::command::ExtFields;
 use mqcontainer_protocol::headers::operations::RetentionSettings;
 use mqcontainer_protocol::retention::{RESERVE_TIME, RETENTION_MILLIS, RetentionAttributes, TopicRetention};
 use mqcontainer_protocol::topic_name;
+use mqcontainer_protocol::typed_text::is_keyword;
 use serde::Serialize;
 
 use super::topic_kind::{MESSAGE_TYPE, is_internal};
@@ -19,7 +20,7 @@ const NO_LIMIT: &str = "none";
 pub fn parse_retention(text: &str) -> Result<String, String> {
     match parse_duration(text) {
         Some(age) if !age.is_zero() => Ok(age.as_millis().to_string()),
-        _ if text == NO_LIMIT => Ok(String::new()),
+        _ if is_keyword(text, NO_LIMIT) => Ok(String::new()),
         _ => Err("expected a positive number with a unit: ms, s, m, h or d, as in 1h30m".to_owned()),
     }
 }
@@ -28,7 +29,7 @@ pub fn parse_retention(text: &str) -> Result<String, String> {
 pub fn parse_max_size(text: &str) -> Result<String, String> {
     match parse_bytes(text) {
         Some(bytes) if bytes > 0 && text.trim_end().ends_with(char::is_alphabetic) => Ok(bytes.to_string()),
-        _ if text == NO_LIMIT => Ok(String::new()),
+        _ if is_keyword(text, NO_LIMIT) => Ok(String::new()),
         _ => Err("expected a positive number with a unit: KiB, MiB, GiB or TiB, as in 50GiB".to_owned()),
     }
 }

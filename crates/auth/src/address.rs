@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use ipnet::{IpNet, Ipv4Net};
+use mqcontainer_protocol::typed_text::list_items;
 
 /// IP addresses and CIDR ranges, such as `10.0.0.7` and `fd00::/8`. Host names are not accepted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,7 +71,7 @@ impl FromStr for AddressList {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<AddressList, AddressError> {
-        AddressList::parse(text.split(|c: char| c == ',' || c == ';' || c.is_whitespace()).filter(|s| !s.is_empty()))
+        AddressList::parse(list_items(text).flat_map(str::split_whitespace))
     }
 }
 

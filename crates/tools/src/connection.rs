@@ -14,6 +14,7 @@ use mqcontainer_auth::{Credentials, Secret};
 use mqcontainer_config::pasted_text::plain_yaml;
 use mqcontainer_config::security_directory::{CA_CERTIFICATE_FILE, CONTAINER_SECRET_FILE, CONTAINER_USER};
 use mqcontainer_config::{HostEnv, decode_yaml_text};
+use mqcontainer_protocol::typed_text::boolean;
 use mqcontainer_remoting::{TlsClient, TlsClientOptions, TlsIdentity, Transport, address_server};
 
 use super::conflicts::Conflicts;
@@ -340,11 +341,7 @@ impl AccessOptions {
         options.trusted = path(&self.tls_ca, "MQCONTAINER_TLS_CA", &file.tls_ca);
         options.verifies_host_name = self.tls_verify_host_name || file.tls_verify_host_name;
         let is_enabled_by_env_or_file = match env_var(host, "MQCONTAINER_TLS") {
-            Some(text) => text
-                .trim()
-                .to_ascii_lowercase()
-                .parse()
-                .map_err(|_| invalid("MQCONTAINER_TLS must be true or false"))?,
+            Some(text) => boolean(&text).ok_or_else(|| invalid("MQCONTAINER_TLS must be true or false"))?,
             None => file.tls,
         };
         // Any TLS option, such as a CA file, also enables TLS.

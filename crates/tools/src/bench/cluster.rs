@@ -19,6 +19,7 @@ use mqcontainer_protocol::headers::client::UnregisterClientRequest;
 use mqcontainer_protocol::ids::{BrokerId, QueueId};
 use mqcontainer_protocol::json;
 use mqcontainer_protocol::sys_flag::perm;
+use mqcontainer_protocol::typed_text::split_list;
 use mqcontainer_remoting::Transport;
 use tokio::sync::watch;
 
@@ -82,7 +83,8 @@ impl Cluster {
             .with_credentials(credentials.clone())
             .with_timeout(CALL_TIMEOUT)
             .tolerating_slow_dns();
-        let proxies = common.proxy.iter().map(|address| watch::Sender::new(address.as_str().into())).collect();
+        let addresses = common.proxy.iter().flat_map(|list| split_list(list));
+        let proxies = addresses.map(|address| watch::Sender::new(address.into())).collect();
         Cluster { env: env.clone(), owner, admin, credentials, tls, proxies, worker_tasks: env.tasks.child() }
     }
 

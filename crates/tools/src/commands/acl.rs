@@ -12,6 +12,7 @@ use mqcontainer_auth::{AddressList, Effect, PlainAcl, PolicyType, Resource, Reso
 use mqcontainer_config::decode_yaml_text;
 use mqcontainer_env::{Disk, SystemDisk};
 use mqcontainer_protocol::headers::access::ExplainRequest;
+use mqcontainer_protocol::typed_text::split_list;
 use serde_json::json;
 
 use super::output::Table;
@@ -160,7 +161,8 @@ async fn put(arguments: Entry, mode: PutMode, admin: &AdminClient, out: &mut Out
     {
         return Err(Error::Failed(format!("{resource} matches nothing: give one name, with * only at its end")));
     }
-    let sources = AddressList::parse(&source_ips).map_err(|error| Error::Failed(format!("--source-ip: {error}")))?;
+    let sources = AddressList::parse(source_ips.iter().flat_map(|list| split_list(list)));
+    let sources = sources.map_err(|error| Error::Failed(format!("--source-ip: {error}")))?;
     let entry = AclEntry {
         policy: policy.to_string(),
         resource: resource.to_string(),

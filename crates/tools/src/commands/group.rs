@@ -9,6 +9,7 @@ use mqcontainer_admin::{
 use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::delivery_limit::RATE_MAX;
 use mqcontainer_protocol::topic_name;
+use mqcontainer_protocol::typed_text::is_keyword;
 
 use super::output::Table;
 use super::position::{PositionOption, parse_position};
@@ -186,7 +187,7 @@ Advice::resume_group(&group)
 
 fn parse_max_rate(text: &str) -> Result<LimitChange, String> {
     match text.parse() {
-        _ if text == "none" => Ok(LimitChange::MaxRate(None)),
+        _ if is_keyword(text, "none") => Ok(LimitChange::MaxRate(None)),
         Ok(rate @ 1..=RATE_MAX) => Ok(LimitChange::MaxRate(Some(rate))),
         _ => Err(format!("expected a number from 1 to {RATE_MAX}, or none; to deliver nothing, use group pause")),
     }

@@ -62,7 +62,7 @@ impl PositionOption {
 }
 
 pub(crate) fn parse_position(text: &str) -> Result<PositionOption, String> {
-    Ok(match text {
+    Ok(match text.trim().to_ascii_lowercase().as_str() {
         "first" | "earliest" => PositionOption::Absolute(Position::First),
         "last" | "latest" => PositionOption::Absolute(Position::Last),
         "now" => PositionOption::Ago(Duration::ZERO),
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn positions_are_names_or_ages() {
         assert_eq!(["first", "earliest"].map(position), [Some(Position::First); 2]);
-        assert_eq!(["last", "latest"].map(position), [Some(Position::Last); 2]);
+        assert_eq!(["last", "latest", "LAST"].map(position), [Some(Position::Last); 3]);
         assert_eq!(position("now"), Some(Position::Time(NOW)));
         assert_eq!(position("1h30m"), Some(Position::Time(NOW.plus(-5_400_000))));
         assert_eq!(position("99999d"), Some(Position::Time(Millis(0))));

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use mqcontainer_protocol::typed_text;
+
 /// Parses `true` or `false` in any letter case, and rejects every other word. Java takes other words as false, so its
 /// `updateSubGroup -s yes` disables consumption for the group.
 pub(super) fn boolean(text: &str) -> Result<bool, String> {
-    text.to_ascii_lowercase().parse().map_err(|_| "expected true or false".to_owned())
+    typed_text::boolean(text).ok_or_else(|| "expected true or false".to_owned())
 }
 
 /// Changes of a topic's or group's attributes. A key is `+name` with the new value, or `-name` with an empty value.

@@ -17,6 +17,7 @@ use mqcontainer_config::security_directory::{
     SERVER_CERTIFICATE_FILE, SERVER_KEY_FILE,
 };
 use mqcontainer_env::{Disk, SystemDisk, SystemEntropy, create_private_dir, create_private_file};
+use mqcontainer_protocol::typed_text::split_list;
 
 use certificates::Authority;
 
@@ -110,7 +111,8 @@ pub fn run(
     // The path goes into the printed settings, where `${` would start a placeholder.
     let dir_text = dir.to_str().filter(|text| !text.contains(char::is_control) && !text.contains("${"));
     let instructions = instructions::text(dir_text.ok_or_else(|| Error::Path(dir.clone()))?.trim_end_matches('/'));
-    let hosts = certificates::host_names(&arguments.host, local_address)?;
+    let listed = Vec::from_iter(arguments.host.iter().flat_map(|list| split_list(list)).map(str::to_owned));
+    let hosts = certificates::host_names(&listed, local_address)?;
     let mut files = new_credentials(&dir)?;
     if both_files_exist(&dir, [SERVER_CERTIFICATE_FILE, SERVER_KEY_FILE])? {
         log(&format!(
