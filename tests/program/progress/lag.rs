@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::*;
 
 impl Cluster {
-    async fn until_page_shows(&self, group: &str, lag: i64) {
+    pub(super) async fn until_page_shows(&self, group: &str, lag: i64) {
         until(&format!("the page shows a lag of {lag}"), || async {
             let body = self.running.http_get("/api/v1/cluster/groups").await.unwrap().1;
             let page: Value = serde_json::from_str(&body).unwrap_or_default();

@@ -1,5 +1,6 @@
 //! Where a consumer group stands: where it starts in a queue, and the lag that the tools and the metrics report.
 
+mod all_views;
 mod lag;
 mod random_changes;
 mod start;
@@ -57,19 +58,28 @@ impl Group {
 
 impl Cluster {
     async fn start(broker_count: usize) -> TestResult<Cluster> {
+        Cluster::start_with(broker_count, EXPIRING_LOG).await
+    }
+
+    async fn start_with(broker_count: usize, settings: &str) -> TestResult<Cluster> {
         let ports: Vec<u16> = (0..broker_count).map(|_| free_port()).collect();
         let tables: String =
-            NAMES.iter().zip(&ports).map(|(name, port)| broker_table(name, *port) + EXPIRING_LOG).collect();
+            NAMES.iter().zip(&ports).map(|(name, port)| broker_table(name, *port) + settings).collect();
         let running = TestContainer::start(&tables).await?;
+        Ok(Cluster::of(running, ports.iter().map(|port| format!("127.0.0.1:{port}")).collect()))
+    }
+
+    /// Waits until the brokers at these addresses are healthy.
+    fn of(running: TestContainer, addresses: Vec<String>) -> Cluster {
         let shell = Shell::new(&running.namesrv);
-        shell.ok(&format!("status --wait 60s --brokers {broker_count}"));
-        Ok(Cluster {
-            addresses: ports.iter().map(|port| format!("127.0.0.1:{port}")).collect(),
+        shell.ok(&format!("status --wait 60s --brokers {}", addresses.len()));
+        Cluster {
+            addresses,
             client: TestClient::new(),
             admin: AdminClient::new(&running.namesrv).with_timeout(DEADLINE),
             running,
             shell,
-        })
+        }
     }
 
     async fn call(&self, broker: usize, mut command: Command, fields: &[(&str, &str)]) -> Command {
@@ -265,6 +275,13 @@ impl Cluster {
         assert_eq!(self.lag(group).await, expected, "the lag of {group}");
         self.until_metric("rocketmq_consumer_lag_messages", group, expected).await;
     }
+}
+
+/// Returns the seeds of a property test, and prints how to repeat each.
+fn seeds() -> impl Iterator<Item = u64> {
+    let setting = |name, default: u64| std::env::var(name).map_or(default, |value| value.parse().unwrap());
+    let first = setting("LAG_FROM", 0);
+    (first..first + setting("LAG_SEEDS", 2)).inspect(|seed| println!("LAG_FROM={seed} LAG_SEEDS=1"))
 }
 
 #[track_caller]

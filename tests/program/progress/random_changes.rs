@@ -111,10 +111,7 @@ impl World<'_> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_reported_lag_is_what_a_group_then_receives() -> TestResult<()> {
-    let setting = |name, default| std::env::var(name).map_or(default, |value| value.parse().unwrap());
-    let first_seed: u64 = setting("LAG_FROM", 0);
-    for seed in first_seed..first_seed + setting("LAG_SEEDS", 2) {
-        println!("LAG_FROM={seed} LAG_SEEDS=1");
+    for seed in seeds() {
         let cluster = Cluster::start(NAMES.len()).await?;
         cluster.set_topic(0, "t", 2, "").await;
         let mut world = World {

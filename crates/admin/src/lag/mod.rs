@@ -16,7 +16,7 @@ use mqcontainer_protocol::body::MessageQueue;
 use mqcontainer_protocol::body::connection::ConsumerConnection;
 use mqcontainer_protocol::body::group::SubscriptionGroupConfig;
 use mqcontainer_protocol::body::heartbeat::{ConsumeType, MessageModel, SubscriptionData};
-use mqcontainer_protocol::body::progress::ConsumeStats;
+use mqcontainer_protocol::body::progress::{ConsumeStats, WITH_UNSTARTED_FIELD};
 use mqcontainer_protocol::body::topic::TopicList;
 use mqcontainer_protocol::codes::{request, response};
 use mqcontainer_protocol::delivery_limit::DeliveryLimit;
@@ -309,14 +309,16 @@ impl AdminClient {
         config: SubscriptionGroupConfig,
     ) -> Result<GroupOnBroker<'a>, Error> {
         let group = config.group_name.as_str();
+        let with_unstarted = true;
         let (connected_consumers, consumed) =
-            tokio::try_join!(self.consumers(broker, group), self.consumed_topics(broker, group))?;
+            tokio::try_join!(self.consumers(broker, group), self.topics_of_group(broker, group, with_unstarted))?;
         let mut topics: BTreeSet<String> =
             consumed.iter().map(|topic| lite::parent_or_self(topic).to_owned()).collect();
         match &connected_consumers {
             // Report no queues for broadcasting consumers. The broker may have offsets for them, stored by an offset
             // reset, but these consumers never advance those offsets.
             Some(connected) if connected.message_model == MessageModel::Broadcasting => topics.clear(),
+            // Java brokers and older releases list only the topics with offsets.
             Some(connected) => topics.extend(connected.subscription_table.keys().cloned()),
             None => {}
         }
@@ -340,7 +342,18 @@ impl AdminClient {
 
     /// Returns the topics in which a group has consumer offsets.
     pub(super) async fn consumed_topics(&self, broker: &Broker, group: &str) -> Result<BTreeSet<String>, Error> {
-        let query = command(request::QUERY_TOPICS_BY_CONSUMER, |ext| GroupRequest { group }.encode(ext));
+        let with_unstarted = false;
+        self.topics_of_group(broker, group, with_unstarted).await
+    }
+
+    async fn topics_of_group(
+        &self,
+        broker: &Broker,
+        group: &str,
+        with_unstarted: bool,
+    ) -> Result<BTreeSet<String>, Error> {
+        let mut query = command(request::QUERY_TOPICS_BY_CONSUMER, |ext| GroupRequest { group }.encode(ext));
+        query.ext.set_some(WITH_UNSTARTED_FIELD, with_unstarted.then_some(true));
         match none_if_rejected_with(response::REQUEST_CODE_NOT_SUPPORTED, self.call_json(broker, query).await)? {
             Some(TopicList { topic_list, .. }) => Ok(topic_list),
             None => Box::pin(self.consumed_topics_from_table(broker, group)).await,

@@ -5,14 +5,12 @@
 //! topics and pairs get their own series, and the rest are summed under the label `(others)`. "Incoming" counts are of
 //! stored messages, and "outgoing" counts are of delivered ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mqcontainer_protocol::body::topic::TopicConfig;
 use mqcontainer_protocol::ids::{Moment, QueueId, QueueOffset};
-use mqcontainer_protocol::pop::Source;
 use mqcontainer_protocol::sys_flag::perm;
-use mqcontainer_protocol::topic_name::RETRY_PREFIX;
 use mqcontainer_protocol::{lite, topic_name};
 
 use crate::basics::context::BrokerContext;
@@ -124,16 +122,8 @@ impl ChunkCollector<'_> {
         let mut last = None;
         for (pair, _) in offsets.iter_after(after).take(CHUNK_SIZE_MAX) {
             last = Some(pair.clone());
-            let group = clients.consumers.last_known(&pair.group);
-            // A group that now subscribes only to other topics has unsubscribed from the pair's topic. An empty
-            // subscription list does not mean that, because a consumer with manually assigned queues subscribes to
-            // nothing. A group's retries count whatever its consumers subscribe to.
-            let has_unsubscribed = group.is_some_and(|group| {
-                let topic = Source::popped_topic(lite::parent_or_self(&pair.topic), &pair.group);
-                let is_own_retry_topic = topic.strip_prefix(RETRY_PREFIX) == Some(&*pair.group);
-                !is_own_retry_topic && !group.subscriptions.is_empty() && !group.subscriptions.contains_key(topic)
-            });
-            if !has_unsubscribed && (group.is_some() || metadata.groups.get(&pair.group).is_some()) {
+            // A deleted group may have kept its offsets.
+            if clients.consumers.last_known(&pair.group).is_some() || metadata.groups.get(&pair.group).is_some() {
                 progress.extend(self.measured_pair(pair.clone()));
             }
         }
@@ -145,19 +135,18 @@ impl ChunkCollector<'_> {
     /// offsets. Returns the last group visited, or `None` if no groups remain.
     fn collect_consumers(&mut self, after: Option<&Arc<str>>, chunk: &mut SnapshotChunk) -> Option<Arc<str>> {
         let ConsumerView { metadata, clients, offsets, context, .. } = self.consumer_view;
+        // A slave serves groups that are not in its table.
+        let registered = clients.consumers.last_known_after(after).map(|(name, _)| name).take(CHUNK_SIZE_MAX);
+        let names: BTreeSet<_> = metadata.groups.names_after(after).take(CHUNK_SIZE_MAX).chain(registered).collect();
         let mut last = None;
-        for (name, group) in clients.consumers.last_known_after(after).take(CHUNK_SIZE_MAX) {
+        for name in names.into_iter().take(CHUNK_SIZE_MAX) {
             last = Some(Arc::clone(name));
-            chunk.consumers.extend(consumer_connections(name, group));
-            if !self.ha.reports_lag(context) {
-                continue;
+            if let Some(group) = clients.consumers.get(name) {
+                chunk.consumers.extend(consumer_connections(name, group));
             }
-            for topic in group.subscriptions.keys() {
-                let Some((topic, _)) = metadata.topics.get(topic) else { continue };
-                let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(name) };
-                if !offsets.contains(&pair) {
-                    chunk.progress.extend(self.measured_pair(pair));
-                }
+            if self.ha.reports_lag(context) {
+                let pairs = self.consumer_view.pairs_without_offsets(name);
+                chunk.progress.extend(pairs.into_iter().filter_map(|pair| self.measured_pair(pair)));
             }
         }
         preregister_pairs(offsets, self.stats, context, &chunk.progress);

@@ -16,6 +16,11 @@ use crate::json::object_keys;
 /// the field too. Java brokers and those up to 0.1.1 ignore it.
 pub const WITH_LAG_FIELD: &str = "withLag";
 
+/// A field of QUERY_TOPICS_BY_CONSUMER that also asks for the topics that the group reads without having an offset in
+/// them. Java brokers and those up to 0.1.4 ignore it.
+#[doc(hidden)]
+pub const WITH_UNSTARTED_FIELD: &str = "withUnstarted";
+
 /// An optional field of GET_GROUP_PROGRESS, with further topics separated by `;`.
 pub const TOPIC_LIST_FIELD: &str = "topicList";
 

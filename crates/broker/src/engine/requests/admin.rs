@@ -213,7 +213,7 @@ impl Core {
             request::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => topics::system_topic_list(metadata).into(),
             request::QUERY_TOPIC_CONSUME_BY_WHO => topics::groups_of_topic(clients, consumer_state, command)?.into(),
             request::QUERY_TOPICS_BY_CONSUMER => {
-                Outcome::Compute(topics::topics_of_group(consumer_state, context, command)?)
+                Outcome::Compute(stats::topics_of_group(self.consumer_view(), command)?)
             }
             request::QUERY_SUBSCRIPTION_BY_CONSUMER => topics::subscription_of_group(clients, command)?.into(),
             request::QUERY_CONSUME_TIME_SPAN => {

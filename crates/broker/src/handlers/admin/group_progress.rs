@@ -56,10 +56,10 @@ impl GroupProgressQuery {
     }
 }
 
-/// Handles GET_GROUP_PROGRESS for the topics in which the group has offsets, to which it subscribes, or that the field
-/// `topicList` names. It never creates the group.
+/// Handles GET_GROUP_PROGRESS for the topics that the group reads, or that the field `topicList` names. It never
+/// creates the group.
 pub(crate) fn build_query(consumer_view: ConsumerView<'_>, stats: &Stats, command: &Command) -> Result<Query, Error> {
-    let ConsumerView { metadata, clients, offsets, .. } = consumer_view;
+    let ConsumerView { metadata, clients, .. } = consumer_view;
     let group = GroupRequest::decode(&command.ext)?.group;
     let mut names = listed_topics(command.ext.get(progress::TOPIC_LIST_FIELD));
     // A group that is asked about by topic consumes on other brokers, and need not have reached this one yet.
@@ -69,12 +69,11 @@ pub(crate) fn build_query(consumer_view: ConsumerView<'_>, stats: &Stats, comman
         Err(_) => 0,
     };
     let scope = RecordScope::of(command);
-    names.extend(offsets.topics_of(group).map(ToString::to_string));
+    names.extend(consumer_view.topics_of(group));
     names.retain(|topic| scope.allows_topic_of_group(topic, group));
     let mut consumers = connected_consumers(clients, group).filter(|it| !it.connection_set.is_empty());
     if let Some(consumers) = &mut consumers {
         consumers.subscription_table.retain(|topic, _| scope.allows_topic_of_group(topic, group));
-        names.extend(consumers.subscription_table.keys().cloned());
         // Broadcasting consumers never advance the broker's offsets.
         if consumers.message_model == MessageModel::Broadcasting {
             names.clear();

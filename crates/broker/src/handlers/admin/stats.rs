@@ -7,14 +7,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use mqcontainer_env::Computation;
 use mqcontainer_protocol::body::connection::{
     Connection, ConsumerConnection, ProducerConnection, ProducerInfo, ProducerTable,
 };
-use mqcontainer_protocol::body::progress::WITH_LAG_FIELD;
-use mqcontainer_protocol::body::topic::{TopicOffset, TopicStatsTable};
+use mqcontainer_protocol::body::progress::{WITH_LAG_FIELD, WITH_UNSTARTED_FIELD};
+use mqcontainer_protocol::body::topic::{TopicList, TopicOffset, TopicStatsTable};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::client::ConsumerGroupRequest;
-use mqcontainer_protocol::headers::group_admin::{ConsumeStatsRequest, ProducerGroupRequest};
+use mqcontainer_protocol::headers::group_admin::{ConsumeStatsRequest, GroupRequest, ProducerGroupRequest};
 use mqcontainer_protocol::headers::operations::ArchivedRetentionFields;
 use mqcontainer_protocol::headers::stats_admin::{BrokerConsumeStatsRequest, BrokerStatsRequest};
 use mqcontainer_protocol::headers::topic_admin::{ConsumeTimeSpanRequest, TopicRequest};
@@ -37,7 +38,7 @@ use crate::tables::clients::Clients;
 use crate::tables::clients::registry::{ClientsByConnection, Member};
 use crate::tables::metadata::Metadata;
 use crate::tables::metrics::stats::{Stats, name};
-use crate::tables::offsets::{ConsumerOffsets, TopicGroup};
+use crate::tables::offsets::TopicGroup;
 
 /// Handles GET_TOPIC_STATS_INFO.
 pub(crate) fn topic_stats(
@@ -66,13 +67,12 @@ pub(crate) fn topic_stats(
     }))))
 }
 
-/// Handles GET_CONSUME_STATS. Reports the requested topics or, by default, all topics for which the group has offsets.
-/// Without an explicit topic list, an online group is reported only for topics that it subscribes to.
+/// Handles GET_CONSUME_STATS. Reports the requested topics or, by default, all topics that the group reads.
 pub(crate) fn consume_stats(consumer_view: ConsumerView<'_>, stats: &Stats, command: &Command) -> Result<Query, Error> {
-    let ConsumerView { metadata, clients, offsets, context, .. } = consumer_view;
+    let ConsumerView { metadata, offsets, context, .. } = consumer_view;
     let header = ConsumeStatsRequest::decode(&command.ext)?;
     let group = header.consumer_group;
-    let names = topics_to_report(clients, offsets, &header);
+    let names = topics_to_report(consumer_view, &header);
     if command.ext.get(WITH_LAG_FIELD).is_some() {
         let query = GroupProgressQuery::new(consumer_view, stats, group, &names);
         return Ok(Query::Stats(StatsQuery::GroupProgress(Box::new(query))));
@@ -90,21 +90,37 @@ pub(super) fn listed_topics(list: Option<&str>) -> BTreeSet<String> {
     list.unwrap_or_default().split(';').map(str::trim).filter(|topic| !topic.is_empty()).map(str::to_owned).collect()
 }
 
-fn topics_to_report(
-    clients: &Clients,
-    offsets: &ConsumerOffsets,
-    header: &ConsumeStatsRequest<'_>,
-) -> BTreeSet<String> {
+fn topics_to_report(consumer_view: ConsumerView<'_>, header: &ConsumeStatsRequest<'_>) -> BTreeSet<String> {
     let group = header.consumer_group;
     let listed = listed_topics(header.topic_list);
     if !listed.is_empty() {
         return listed;
     }
-    let candidates: BTreeSet<String> = match header.topic.filter(|topic| !topic.trim().is_empty()) {
-        Some(topic) => [topic.to_owned()].into_iter().collect(),
-        None => offsets.topics_of(group).map(ToString::to_string).collect(),
+    let Some(topic) = header.topic.filter(|topic| !topic.trim().is_empty()) else {
+        return consumer_view.topics_of(group);
     };
-    candidates.into_iter().filter(|topic| is_subscribed_or_offline(clients, group, topic)).collect()
+    // As in Java, a query for one topic also shows where an offline group would start in it.
+    let is_reported =
+        is_subscribed_or_offline(consumer_view.clients, group, topic) || consumer_view.topics_of(group).contains(topic);
+    is_reported.then(|| topic.to_owned()).into_iter().collect()
+}
+
+/// Handles QUERY_TOPICS_BY_CONSUMER: returns the topics in which the group has consumer offsets or, on request, all
+/// topics that it reads.
+pub(crate) fn topics_of_group(
+    consumer_view: ConsumerView<'_>,
+    command: &Command,
+) -> Result<Computation<Command>, Error> {
+    let group = GroupRequest::decode(&command.ext)?.group.to_owned();
+    let broker_addr = Some(consumer_view.context.store_host().to_string());
+    let unstarted = match command.ext.get(WITH_UNSTARTED_FIELD) {
+        Some(_) => consumer_view.unstarted_topics(&group),
+        None => Vec::new(),
+    };
+    Ok(consumer_view.offsets.compute_on_snapshot(move |offsets| {
+        let topic_list = offsets.topics_of(&group).map(ToString::to_string).chain(unstarted).collect();
+        ok_json(&TopicList { broker_addr, topic_list })
+    }))
 }
 
 /// Handles GET_BROKER_CONSUME_STATS: reports every group's progress on all topics, or only on ordered topics.
@@ -116,12 +132,12 @@ pub(crate) fn broker_consume_stats(
     stats: &Stats,
     command: &Command,
 ) -> Result<Query, Error> {
-    let ConsumerView { metadata, clients, offsets, context, .. } = consumer_view;
+    let ConsumerView { metadata, offsets, context, .. } = consumer_view;
     let header = BrokerConsumeStatsRequest::decode(&command.ext)?;
     let groups = metadata.groups.iter().map(|(group, _)| {
-        let topics = offsets.topics_of(group).filter_map(|topic| {
-            let (topic, config) = metadata.topic_or_lmq(context, topic).ok()?;
-            let is_reported = (config.order || !header.is_order) && is_subscribed_or_offline(clients, group, &topic);
+        let topics = consumer_view.topics_of(group).into_iter().filter_map(|topic| {
+            let (topic, config) = metadata.topic_or_lmq(context, &topic).ok()?;
+            let is_reported = config.order || !header.is_order;
             let pair = TopicGroup { topic, group: Arc::clone(group) };
             is_reported.then(|| reported_topic(consumer_view, stats, pair, config.write_queue_nums))
         });
@@ -179,7 +195,7 @@ pub(super) fn connected_consumers(clients: &Clients, group: &str) -> Option<Cons
         consume_from_where: group.consume_from_where,
         consume_type: group.consume_type,
         message_model: group.message_model,
-        subscription_table: (*group.subscriptions).clone(),
+        subscription_table: group.current_subscriptions(),
     })
 }
 

@@ -196,7 +196,7 @@ impl Tracer<'_> {
             Some(group) if self.is_lite_group(group, &scan.topic) => {}
             Some(group) => {
                 let consumers = self.clients.consumers.last_known(group);
-                facts.subscription = consumers.and_then(|it| it.subscriptions.get(&*scan.topic)).cloned();
+                facts.subscription = consumers.and_then(|it| it.last_subscription(&scan.topic)).cloned();
             }
         }
         facts.copies.extend(copies.into_iter().filter_map(|found| {

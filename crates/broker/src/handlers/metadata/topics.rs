@@ -14,7 +14,7 @@ use mqcontainer_protocol::body::topic::{
 };
 use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
-use mqcontainer_protocol::headers::group_admin::{GroupRequest, QuerySubscriptionRequest};
+use mqcontainer_protocol::headers::group_admin::QuerySubscriptionRequest;
 use mqcontainer_protocol::headers::slave::{AFTER_NAME_FIELD, WITH_RECORDS_FIELD};
 use mqcontainer_protocol::headers::topic_admin::{
     AllTopicConfigRequest, AllTopicConfigResponse, CreateTopicRequest, TopicConfigRequest, TopicRequest,
@@ -223,24 +223,12 @@ pub(crate) fn groups_of_topic(
     Ok(ok_json(&GroupList { group_list: groups.map(ToString::to_string).collect() }))
 }
 
-/// QUERY_TOPICS_BY_CONSUMER: returns the topics for which the group has consumer offsets.
-pub(crate) fn topics_of_group(
-    consumer_state: &ConsumerState,
-    context: &BrokerContext,
-    command: &Command,
-) -> Result<Computation<Command>, Error> {
-    let group = GroupRequest::decode(&command.ext)?.group.to_owned();
-    let broker_addr = Some(context.store_host().to_string());
-    Ok(consumer_state.offsets.compute_on_snapshot(move |offsets| {
-        ok_json(&TopicList { broker_addr, topic_list: offsets.topics_of(&group).map(ToString::to_string).collect() })
-    }))
-}
-
 /// QUERY_SUBSCRIPTION_BY_CONSUMER.
 pub(crate) fn subscription_of_group(clients: &Clients, command: &Command) -> Result<Command, Error> {
     let header = QuerySubscriptionRequest::decode(&command.ext)?;
     let group = clients.consumers.get(header.group);
-    let subscription = header.topic.and_then(|topic| group?.subscriptions.get(topic));
+    let subscription =
+        header.topic.and_then(|topic| group.filter(|it| it.subscribes_to(topic))?.last_subscription(topic));
     Ok(ok_json(&QuerySubscription {
         group: header.group.to_owned(),
         subscription_data: subscription.cloned(),

@@ -1,8 +1,12 @@
-//! Collects what the features know of a group's consumption of a topic.
+//! Decides which topics a group reads, and collects what the features know of its consumption of each.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use mqcontainer_protocol::body::heartbeat::{ConsumeFromWhere, ConsumeType, MessageModel};
 use mqcontainer_protocol::filter::{self, TagFilter};
-use mqcontainer_protocol::lite;
+use mqcontainer_protocol::ids::QueueId;
+use mqcontainer_protocol::{lite, topic_name};
 
 use crate::basics::context::BrokerContext;
 use crate::features::lite::Lite;
@@ -10,6 +14,7 @@ use crate::features::pop::PopState;
 use crate::handlers::lite::admin::consumes_lite_topics;
 use crate::handlers::pull::tag_filter_of;
 use crate::tables::clients::Clients;
+use crate::tables::filter::retry::has_pop_consumers;
 use crate::tables::metadata::Metadata;
 use crate::tables::offsets::progress::{GroupProgress, Tracking};
 use crate::tables::offsets::start::Start;
@@ -27,6 +32,44 @@ pub(crate) struct ConsumerView<'a> {
 }
 
 impl ConsumerView<'_> {
+    /// Returns the topics that a group reads. Every report of its lag covers these.
+    ///
+    /// A topic in which the group has an offset always counts, because the member that reads it may only be away. A lite
+    /// group has very many of those, so callers that cover it may visit the offset table and
+    /// [`ConsumerView::pairs_without_offsets`] separately.
+    pub(crate) fn topics_of(&self, group: &str) -> BTreeSet<String> {
+        self.offsets.topics_of(group).map(ToString::to_string).chain(self.unstarted_topics(group)).collect()
+    }
+
+    /// Returns the topics that a group reads although it has no offset in them: those to which any member has
+    /// subscribed since this broker started, and its retry topic if that holds messages.
+    pub(crate) fn pairs_without_offsets(&self, group: &str) -> BTreeSet<TopicGroup> {
+        let retry_topic = topic_name::retry_topic(group);
+        let has_retries = self.metadata.topics.get(&retry_topic).is_some_and(|(topic, config)| {
+            let mut ranges = (0..config.read_queue_nums).map(|id| self.context.view.queue_range(topic, QueueId(id)));
+            // The messages of a shared retry topic may all be another group's.
+            ranges.any(|range| range.min < range.max) && !has_pop_consumers(self.offsets, topic)
+        });
+        let subscribed =
+            self.clients.consumers.last_known(group).into_iter().flat_map(|it| it.last_subscribed_topics());
+        let pairs = subscribed.chain(has_retries.then_some(&retry_topic)).filter_map(|name| {
+            let (topic, _) = self.metadata.topic_or_lmq(self.context, name).ok()?;
+            Some(TopicGroup { topic, group: Arc::from(group) })
+        });
+        pairs.filter(|pair| !self.offsets.contains(pair)).collect()
+    }
+
+    /// Returns the topics of [`ConsumerView::pairs_without_offsets`] in which the group can have a lag.
+    pub(crate) fn unstarted_topics(&self, group: &str) -> Vec<String> {
+        let is_connected = self.clients.consumers.get(group).is_some();
+        let can_have_lag = |pair: &TopicGroup| match self.tracking(pair) {
+            Tracking::Offsets(_) => true,
+            Tracking::Deliveries => is_connected || self.offsets.pull_offsets(pair).is_some(),
+            Tracking::Untracked => self.reads_lite_topics(pair),
+        };
+        self.pairs_without_offsets(group).into_iter().filter(can_have_lag).map(|pair| pair.topic.to_string()).collect()
+    }
+
     /// Returns whether a group reads the lite topics of `topic` instead of its queues.
     pub(crate) fn reads_lite_topics(&self, pair: &TopicGroup) -> bool {
         let consumers = self.clients.consumers.last_known(&pair.group);
@@ -45,7 +88,7 @@ impl ConsumerView<'_> {
         let Some(consumers) = self.clients.consumers.last_known(&pair.group) else {
             return Tracking::Offsets(Start::End);
         };
-        let reads_all_queues = || consumers.subscriptions.contains_key(&*pair.topic) && self.offsets.contains(pair);
+        let reads_all_queues = || consumers.last_subscription(&pair.topic).is_some() && self.offsets.contains(pair);
         match (consumers.message_model, consumers.consume_type, consumers.consume_from_where) {
             (MessageModel::Broadcasting, _, _) => Tracking::Untracked,
             (_, ConsumeType::ConsumeActively, _) if !reads_all_queues() => Tracking::Deliveries,
@@ -57,10 +100,10 @@ impl ConsumerView<'_> {
         }
     }
 
-    /// Returns the tag filter of the group's waiting pops, or else that of its last heartbeat.
+    /// Returns the tag filter of the group's waiting pops, or else that of its newest subscription.
     fn tags(&self, pair: &TopicGroup) -> TagFilter {
         let subscribed = || {
-            let subscription = self.clients.consumers.last_known(&pair.group)?.subscriptions.get(&*pair.topic)?;
+            let subscription = self.clients.consumers.last_known(&pair.group)?.last_subscription(&pair.topic)?;
             filter::is_tag_type(Some(&subscription.expression_type)).then(|| tag_filter_of(subscription))
         };
         self.pop.tags_of_waiting_polls(pair).or_else(subscribed).unwrap_or(TagFilter::All)

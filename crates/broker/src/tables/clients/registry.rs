@@ -173,8 +173,10 @@ pub struct ConsumerGroup {
     pub message_model: MessageModel,
     /// Where the group starts in a queue for which it has no consumer offset.
     pub consume_from_where: ConsumeFromWhere,
-    /// The subscriptions of the latest heartbeat, which stand for the group in reports. They do not filter pulls.
+    /// The subscriptions of the latest heartbeat. They do not filter pulls.
     pub subscriptions: Arc<Subscriptions>,
+    /// The subscriptions of other and former members that have further topics, newest first.
+    pub(super) earlier_subscriptions: Vec<Arc<Subscriptions>>,
     /// How each of `members` consumes.
     pub(crate) consumption: BTreeMap<ConnectionId, Consumption>,
     /// The connected members.
@@ -232,13 +234,14 @@ impl Consumers {
         if !self.groups.contains_key(group) && self.groups.len() >= GROUPS_MAX {
             return false;
         }
-        self.offline.remove(group);
+        let offline = self.offline.remove(group);
         let data = heartbeat.data;
         let consumer_group = self.groups.entry(Arc::clone(group)).or_insert_with(|| ConsumerGroup {
             consume_type: data.consume_type,
             message_model: data.message_model,
             consume_from_where: data.consume_from_where,
             subscriptions: Arc::default(),
+            earlier_subscriptions: offline.map(ConsumerGroup::into_subscription_history).unwrap_or_default(),
             consumption: BTreeMap::new(),
             members: ClientsByConnection::new(),
             client_ids: ClientIds::default(),
@@ -260,15 +263,19 @@ impl Consumers {
         own.consume_type = data.consume_type;
         let Some(listed) = heartbeat.subscriptions else { return joined };
         let topics_changed = !listed.by_topic.keys().eq(consumer_group.subscriptions.keys());
-        consumer_group.subscriptions = Arc::clone(&listed.by_topic);
         if listed.changes_filter_of(&own.subscriptions) {
             own.changed_by = Some(request_id);
             self.filter_changes.push(FilterChange { group: Arc::clone(group), connection, heartbeat: request_id });
         }
+        let replaces_own = Arc::ptr_eq(&own.subscriptions.by_topic, &consumer_group.subscriptions);
+        let latest = Arc::clone(&listed.by_topic);
         self.subscription_bytes -= own.subscriptions.bytes;
         let fits = self.subscription_bytes + listed.bytes <= SUBSCRIPTION_BYTES_MAX;
         own.subscriptions = if fits { listed } else { SubscriptionList::default() };
         self.subscription_bytes += own.subscriptions.bytes;
+        // Only a group's sole member can unsubscribe for all.
+        let keeps_previous = !replaces_own || consumer_group.members.len() > 1;
+        consumer_group.set_latest_subscriptions(latest, keeps_previous);
         joined || topics_changed
     }
 
@@ -287,7 +294,8 @@ impl Consumers {
         if Arc::ptr_eq(&departed.by_topic, &group.subscriptions)
             && let Some(newest) = remaining.find(|subscriptions| !subscriptions.is_empty())
         {
-            group.subscriptions = Arc::clone(newest);
+            let (latest, keeps_previous) = (Arc::clone(newest), true);
+            group.set_latest_subscriptions(latest, keeps_previous);
         }
         if group.members.is_empty() {
             let emptied = self.groups.remove_entry(name);
@@ -403,7 +411,7 @@ impl Consumers {
 
     /// Returns the online groups that subscribe to a topic.
     pub(crate) fn groups_subscribed_to<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
-        self.groups.iter().filter(move |(_, group)| group.subscriptions.contains_key(topic)).map(|(name, _)| name)
+        self.groups.iter().filter(move |(_, group)| group.subscribes_to(topic)).map(|(name, _)| name)
     }
 }
 

@@ -17,6 +17,9 @@ use crate::basics::request::RequestId;
 /// The memory for the subscriptions of all members. Those of further members count as unknown.
 pub(super) const SUBSCRIPTION_BYTES_MAX: usize = 256 << 20;
 
+/// The number of subscription lists with different topics that a group remembers besides the latest one.
+const EARLIER_LISTS_MAX: usize = 16;
+
 /// The version in a pull that does not identify its subscription. Go's push consumer always sends it, together with the
 /// expression type TAG, even if it filters by SQL92.
 const NO_VERSION: i64 = 0;
@@ -123,6 +126,47 @@ impl ConsumerGroup {
     /// Returns whether any member subscribes to a topic.
     pub(crate) fn subscribes_to(&self, topic: &str) -> bool {
         self.subscriptions.contains_key(topic) || self.subscribers_of(topic).next().is_some()
+    }
+
+    /// Returns the newest subscription to a topic that any member has reported, even one that has left since.
+    pub(crate) fn last_subscription(&self, topic: &str) -> Option<&SubscriptionData> {
+        self.subscription_history().find_map(|list| list.get(topic))
+    }
+
+    /// Iterates over the topics of [`ConsumerGroup::last_subscription`]. A topic may appear several times.
+    pub(crate) fn last_subscribed_topics(&self) -> impl Iterator<Item = &String> {
+        self.subscription_history().flat_map(|list| list.keys())
+    }
+
+    /// Returns the newest subscription to each topic to which a connected member subscribes.
+    pub(crate) fn current_subscriptions(&self) -> Subscriptions {
+        let mut current = (*self.subscriptions).clone();
+        for (topic, subscription) in self.earlier_subscriptions.iter().flat_map(|list| list.iter()) {
+            if !current.contains_key(topic) && self.subscribes_to(topic) {
+                current.insert(topic.clone(), subscription.clone());
+            }
+        }
+        current
+    }
+
+    /// With `keeps_previous`, the group remembers the replaced subscriptions if they have further topics.
+    pub(super) fn set_latest_subscriptions(&mut self, latest: Arc<Subscriptions>, keeps_previous: bool) {
+        let previous = std::mem::replace(&mut self.subscriptions, Arc::clone(&latest));
+        let has_further_topics = |list: &Arc<Subscriptions>| list.keys().any(|topic| !latest.contains_key(topic));
+        self.earlier_subscriptions.retain(has_further_topics);
+        if keeps_previous && has_further_topics(&previous) {
+            self.earlier_subscriptions.insert(0, previous);
+            self.earlier_subscriptions.truncate(EARLIER_LISTS_MAX);
+        }
+    }
+
+    /// Returns the subscriptions that an offline group passes on to its next members.
+    pub(super) fn into_subscription_history(self) -> Vec<Arc<Subscriptions>> {
+        self.subscription_history().filter(|list| !list.is_empty()).take(EARLIER_LISTS_MAX).cloned().collect()
+    }
+
+    fn subscription_history(&self) -> impl Iterator<Item = &Arc<Subscriptions>> {
+        std::iter::once(&self.subscriptions).chain(&self.earlier_subscriptions)
     }
 
     /// Returns whether the member on `connection` has changed a filter since it sent `request`.

@@ -10,7 +10,7 @@ use mqcontainer_remoting::ConnectionId;
 use super::snapshot::{GroupTotals, MessageKind, OVERFLOW_LABEL, TOPIC_GROUP_SERIES_MAX, TOPIC_SERIES_MAX};
 use super::stats::Stats;
 use crate::messages::event::Event;
-use crate::testing::{TestBroker, command};
+use crate::testing::{TestBroker, command, response_parts};
 
 /// `(group, topic, is_retry, messages, ages)`. `messages` counts the unconsumed, in-flight and undelivered messages.
 /// `ages` holds the ages in milliseconds of the oldest unconsumed and the oldest undelivered message.
@@ -97,18 +97,58 @@ fn offline_group_without_commits_has_lag() {
 }
 
 #[test]
-fn group_has_no_lag_in_unsubscribed_topics() {
+fn a_topic_keeps_its_lag_while_only_members_with_other_topics_are_connected() {
+    for has_offset in [true, false] {
+        let mut broker = TestBroker::new();
+        for topic in ["orders", "refunds"] {
+            broker.create_topic(topic);
+            broker.produce(topic, 0, "x", "");
+        }
+        let both = ["orders", "refunds"].map(|topic| expected_lag(topic, [1, 0, 1], [0; 2]));
+        heartbeat(&mut broker, 1, "g", &["orders"], CLUSTERING_PUSH);
+        if has_offset {
+            broker.commit_offset("orders", "g", 0);
+        }
+        heartbeat(&mut broker, 2, "g", &["refunds"], CLUSTERING_PUSH);
+        for connection in [1, 2] {
+            assert_eq!(lags(&mut broker), both);
+            broker.handle_event(Event::ConnectionClosed(ConnectionId(connection)));
+        }
+        assert_eq!(lags(&mut broker), both);
+        heartbeat(&mut broker, 3, "g", &["refunds"], CLUSTERING_PUSH);
+        assert_eq!(lags(&mut broker), both);
+    }
+}
+
+#[test]
+fn a_topic_without_offsets_has_no_lag_once_the_only_member_unsubscribes() {
     let mut broker = TestBroker::new();
     for topic in ["old", "new"] {
         broker.create_topic(topic);
         broker.produce(topic, 0, "x", "");
+        heartbeat(&mut broker, 1, "g", &[topic], CLUSTERING_PUSH);
     }
-    heartbeat(&mut broker, 1, "g", &["old"], CLUSTERING_PUSH);
-    broker.commit_offset("old", "g", 0);
-    assert_eq!(lags(&mut broker), [expected_lag("old", [1, 0, 1], [0; 2])]);
-    broker.handle_event(Event::ConnectionClosed(ConnectionId(1)));
-    heartbeat(&mut broker, 2, "g", &["new"], CLUSTERING_PUSH);
     assert_eq!(lags(&mut broker), [expected_lag("new", [1, 0, 1], [0; 2])]);
+}
+
+#[test]
+fn a_members_filter_and_topic_outlast_the_heartbeat_of_another_member() {
+    let mut broker = TestBroker::new();
+    broker.create_topic("t");
+    broker.produce("t", 0, "x", "TAGS\u{1}b\u{2}");
+    let filtering = r#"{"clientID":"c","consumerDataSet":[{"groupName":"g",
+        "subscriptionDataSet":[{"topic":"t","subString":"a","tagsSet":["a"],"codeSet":[97]}]}]}"#;
+    assert_eq!(broker.call(HEART_BEAT, &[], filtering).code, 0);
+    heartbeat(&mut broker, 2, "g", &["u"], CLUSTERING_PUSH);
+    assert_eq!(lags(&mut broker), [expected_lag("t", [0; 3], [0; 2])]);
+    let lists_topic = |broker: &mut TestBroker| {
+        let connections = broker.call(GET_CONSUMER_CONNECTION_LIST, &[("consumerGroup", "g")], "");
+        let groups = broker.call(QUERY_TOPIC_CONSUME_BY_WHO, &[("topic", "t")], "");
+        [response_parts(&connections).2.contains(r#""topic":"t""#), response_parts(&groups).2.contains(r#""g""#)]
+    };
+    assert_eq!(lists_topic(&mut broker), [true; 2]);
+    broker.handle_event(Event::ConnectionClosed(ConnectionId(1)));
+    assert_eq!(lists_topic(&mut broker), [false; 2]);
 }
 
 #[test]

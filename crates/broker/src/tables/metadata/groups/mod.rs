@@ -8,6 +8,7 @@ mod limits;
 mod replication;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use mqcontainer_env::Computation;
@@ -389,6 +390,11 @@ impl Groups {
     /// Iterates over all groups in name order.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<SubscriptionGroupConfig>)> {
         self.table.iter()
+    }
+
+    /// Iterates in order over the names that sort after `after`, or over all if it is `None`.
+    pub(crate) fn names_after<'a>(&'a self, after: Option<&Arc<str>>) -> impl Iterator<Item = &'a Arc<str>> + use<'a> {
+        self.table.range::<Arc<str>, _>((after.cloned().map_or(Unbounded, Excluded), Unbounded)).map(|(name, _)| name)
     }
 
     /// Returns the number of groups.
