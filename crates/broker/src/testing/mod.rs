@@ -39,6 +39,7 @@ use crate::tables::metadata::persistence::MetadataFile;
 use crate::tables::metadata::table::Table as _;
 use crate::tables::metrics::lag::SeriesSlots;
 use crate::tables::metrics::snapshot::Snapshot;
+use crate::tables::offsets::added_queues::ConsumersElsewhere;
 
 /// An arbitrary wall-clock time at which tests start.
 pub(super) const START: Millis = Millis(1_700_000_000_000);
@@ -348,6 +349,12 @@ impl TestBroker {
     pub(super) fn create_topic(&mut self, topic: &str) {
         let response = self.call(request::UPDATE_AND_CREATE_TOPIC, &topic_fields(topic), "");
         assert_eq!(response.code, 0, "{:?}", response.remark);
+    }
+
+    /// Reports that no other broker has consumers of a new topic.
+    pub(super) fn finish_search_for_consumers(&mut self, topic: &str) {
+        let found = ConsumersElsewhere { topic: topic.into(), groups: [].into(), is_complete: true };
+        self.handle_event(Event::ConsumersFound(vec![found]));
     }
 
     /// Creates a consumer group with an admin request.

@@ -16,9 +16,10 @@ use mqcontainer_protocol::ids::{QueueId, QueueOffset};
 
 use crate::basics::context::BrokerContext;
 use crate::basics::error::Error;
-use crate::basics::request::{ok, ok_json};
+use crate::basics::request::{Client, ok, ok_json};
 use crate::features::pull::consumer_state::ConsumerState;
 use crate::handlers::ha::condition::incomplete_error;
+use crate::handlers::offsets::progress::ConsumerView;
 use crate::tables::metadata::Metadata;
 use crate::tables::offsets::start::QueueHistory;
 use crate::tables::offsets::{ConsumerOffsets, TOPIC_GROUPS_MAX};
@@ -31,13 +32,12 @@ use crate::tables::offsets::{ConsumerOffsets, TOPIC_GROUPS_MAX};
 /// client with CONSUME_FROM_LAST_OFFSET goes on to query the max offset, and skips any message that arrives between its
 /// two requests.
 pub(crate) fn query_consumer_offset(
-    metadata: &Metadata,
-    consumer_state: &ConsumerState,
-    context: &BrokerContext,
+    ConsumerView { metadata, clients, offsets, added_queues, context, .. }: ConsumerView<'_>,
+    client: &Client,
     command: &Command,
 ) -> Result<Command, Error> {
     let header = QueryConsumerOffsetRequest::decode(&command.ext)?;
-    if let Some(offset) = consumer_state.offsets.get(header.topic, header.consumer_group, header.queue_id) {
+    if let Some(offset) = offsets.get(header.topic, header.consumer_group, header.queue_id) {
         return Ok(offset_response(offset));
     }
     if header.set_zero_if_not_found == Some(false) {
@@ -48,8 +48,15 @@ pub(crate) fn query_consumer_offset(
     }
     let exists = context.view.queue_range(header.topic, header.queue_id).max.0 > 0
         || is_readable_queue(metadata, header.topic, header.queue_id);
-    let offer = QueueHistory::of(&context.view, header.topic, header.queue_id).offer().filter(|_| exists);
+    let history = QueueHistory::of(&context.view, header.topic, header.queue_id);
+    let skips_history =
+        clients.consumers.get(header.consumer_group).is_some_and(|it| it.starts_at_time(client.connection));
+    let offer = match skips_history && !added_queues.awaits_groups(header.topic, header.queue_id) {
+        true => history.offer_without_history(),
+        false => history.offer(),
+    };
     offer
+        .filter(|_| exists)
         .map(offset_response)
         .ok_or_else(|| not_found("Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first"))
 }
@@ -141,7 +148,38 @@ fn not_found(reason: &str) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{TestBroker, command};
+    use mqcontainer_protocol::codes::request;
     use mqcontainer_protocol::ids::Millis;
+
+    fn join(broker: &mut TestBroker, connection: u64, from: &str) {
+        let body = format!(r#"{{"clientID":"c","consumerDataSet":[{{"groupName":"g","consumeFromWhere":"{from}"}}]}}"#);
+        broker.send_from(connection, command(request::HEART_BEAT, &[], body));
+    }
+
+    fn offer(broker: &mut TestBroker, connection: u64, topic: &str, queue: &str) -> Option<i64> {
+        let fields = [("consumerGroup", "g"), ("topic", topic), ("queueId", queue)];
+        let id = broker.send_from(connection, command(request::QUERY_CONSUMER_OFFSET, &fields, ""));
+        broker.take_response(id).unwrap().ext.get("offset").map(|offset| offset.parse().unwrap())
+    }
+
+    #[test]
+    fn a_member_that_starts_at_a_time_is_offered_no_history() {
+        let mut broker = TestBroker::new();
+        broker.create_topic("t");
+        join(&mut broker, 1, "CONSUME_FROM_TIMESTAMP");
+        for topic in ["t", "%RETRY%g"] {
+            assert_eq!(broker.produce(topic, 0, "x", "").code, 0);
+        }
+        assert_eq!(offer(&mut broker, 1, "t", "0"), Some(0), "the group may consume this topic on another broker");
+        broker.finish_search_for_consumers("t");
+        assert_eq!(offer(&mut broker, 1, "t", "0"), None);
+        assert_eq!(offer(&mut broker, 1, "t", "1"), Some(0), "this queue is empty");
+        assert_eq!(offer(&mut broker, 1, "%RETRY%g", "0"), Some(0));
+        assert_eq!(offer(&mut broker, 3, "t", "0"), None, "all members ask for a time");
+        join(&mut broker, 2, "CONSUME_FROM_LAST_OFFSET");
+        assert_eq!([1, 2, 3].map(|connection| offer(&mut broker, connection, "t", "0")), [None, Some(0), Some(0)]);
+    }
 
     #[test]
     fn an_ignored_commit_reports_a_full_table_unless_a_reset_is_pending() {

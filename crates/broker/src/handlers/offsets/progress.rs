@@ -16,6 +16,7 @@ use crate::handlers::pull::tag_filter_of;
 use crate::tables::clients::Clients;
 use crate::tables::filter::retry::has_pop_consumers;
 use crate::tables::metadata::Metadata;
+use crate::tables::offsets::added_queues::AddedQueues;
 use crate::tables::offsets::progress::{GroupProgress, Tracking};
 use crate::tables::offsets::start::Start;
 use crate::tables::offsets::{ConsumerOffsets, TopicGroup};
@@ -26,6 +27,7 @@ pub(crate) struct ConsumerView<'a> {
     pub metadata: &'a Metadata,
     pub clients: &'a Clients,
     pub offsets: &'a ConsumerOffsets,
+    pub added_queues: &'a AddedQueues,
     pub pop: &'a PopState,
     pub lite: &'a Lite,
     pub context: &'a BrokerContext,

@@ -261,6 +261,7 @@ impl Consumers {
         }
         let own = consumer_group.consumption.entry(connection).or_default();
         own.consume_type = data.consume_type;
+        own.consume_from_where = data.consume_from_where;
         let Some(listed) = heartbeat.subscriptions else { return joined };
         let topics_changed = !listed.by_topic.keys().eq(consumer_group.subscriptions.keys());
         if listed.changes_filter_of(&own.subscriptions) {

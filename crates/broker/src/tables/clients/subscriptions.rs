@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mqcontainer_protocol::body::heartbeat::{ConsumeType, SubscriptionData};
+use mqcontainer_protocol::body::heartbeat::{ConsumeFromWhere, ConsumeType, SubscriptionData};
 use mqcontainer_protocol::filter;
 use mqcontainer_remoting::ConnectionId;
 
@@ -68,6 +68,7 @@ fn is_same_filter(one: &SubscriptionData, other: &SubscriptionData) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Consumption {
     pub(crate) consume_type: ConsumeType,
+    pub(super) consume_from_where: ConsumeFromWhere,
     /// Empty until a heartbeat on this connection has listed them.
     pub(crate) subscriptions: SubscriptionList,
     /// The last heartbeat that has changed one of the member's filters.
@@ -167,6 +168,13 @@ impl ConsumerGroup {
 
     fn subscription_history(&self) -> impl Iterator<Item = &Arc<Subscriptions>> {
         std::iter::once(&self.subscriptions).chain(&self.earlier_subscriptions)
+    }
+
+    /// Returns whether the member on `connection` starts at a time. A client may also ask over a connection without
+    /// heartbeats, such as one to the fast port, and then all members must agree.
+    pub(crate) fn starts_at_time(&self, connection: ConnectionId) -> bool {
+        let asks_for_time = |member: &Consumption| member.consume_from_where == ConsumeFromWhere::ConsumeFromTimestamp;
+        self.consumption.get(&connection).map_or_else(|| self.consumption.values().all(asks_for_time), asks_for_time)
     }
 
     /// Returns whether the member on `connection` has changed a filter since it sent `request`.

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use mqcontainer_protocol::ids::QueueId;
+
 /// The number of topics in one search. Only one search runs at a time.
 const TOPICS_PER_SEARCH_MAX: usize = 64;
 
@@ -51,6 +53,11 @@ impl AddedQueues {
         let queue_ids = earlier.start.min(queue_ids.start)..earlier.end.max(queue_ids.end);
         self.wanted.insert(Arc::clone(&topic), Wanted { queue_ids, failures: 0, pause: 0 });
         self.due.insert(topic);
+    }
+
+    /// Returns whether a queue is new, and a group of another broker may still lack its offset there.
+    pub(crate) fn awaits_groups(&self, topic: &str, queue: QueueId) -> bool {
+        self.wanted.get(topic).is_some_and(|wanted| wanted.queue_ids.contains(&queue.0))
     }
 
     /// Returns the new queues of each topic whose search has not succeeded yet.

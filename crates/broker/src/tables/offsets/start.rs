@@ -2,7 +2,8 @@
 //!
 //! The broker decides as long as it can offer the whole queue from the commit log: the group then starts at offset 0,
 //! because the queue may be newer than the group. Otherwise the group starts where its client asks. `added_queues.rs`
-//! gives the groups of a topic an offset in each new queue, so that they do not depend on this rule for long.
+//! gives the groups of a topic an offset in each new queue, so that they do not depend on this rule for long. From then
+//! on, a group that asks for a time gets no offer that would replay a topic's history.
 
 use mqcontainer_protocol::ids::{QueueId, QueueOffset};
 use mqcontainer_protocol::topic_name;
@@ -45,6 +46,11 @@ impl QueueHistory {
         let is_whole_in_log = self.range.min.0 == 0 && !self.is_first_archived;
         // A retry topic holds only messages that its group has yet to consume.
         (is_whole_in_log || self.is_retry).then_some(self.range.min)
+    }
+
+    /// Like `offer`, for a group that must not receive a topic's history unless its client asks for it.
+    pub(crate) fn offer_without_history(self) -> Option<QueueOffset> {
+        self.offer().filter(|_| self.is_retry || self.range.max.0 == 0)
     }
 
     /// Returns the offset at which a group without one would start now.

@@ -119,16 +119,24 @@ final class Consume {
         env.equal("bodies", expected, received.distinct());
     }
 
-    /** As above for a new group; the timestamp counts only when the broker answers "not found". */
+    /** A Java broker ignores the time while the queue's first message is in memory, as it ignores the end above. */
     private static void fromTimestamp(Env env) throws Exception {
-        String topic = env.topic("consume-timestamp", 2);
+        String topic = env.topicOnOne("consume-timestamp", 1);
         env.sendMany(topic, "old", 10);
+        // The client's time has whole seconds.
+        long start = (System.currentTimeMillis() / 1000 + 2) * 1000;
+        env.eventually("the time has come", 60, () -> System.currentTimeMillis() > start);
+        env.sendMany(topic, "new", 10);
         DefaultMQPushConsumer consumer = env.push(env.unique("g-timestamp"), ConsumeFromWhere.CONSUME_FROM_TIMESTAMP);
-        consumer.setConsumeTimestamp(UtilAll.timeMillisToHumanString3(System.currentTimeMillis() + 60_000));
+        consumer.setConsumeTimestamp(UtilAll.timeMillisToHumanString3(start));
         Received received = new Received();
         received.start(consumer, topic, "*");
-        env.sendMany(topic, "new", 10);
-        env.eventually("young queues are read from their start", 60, () -> received.count() >= 20);
+        TreeSet<String> expected = Send.expected("new", 10);
+        if ("java".equals(System.getenv("INTEROP_PEER"))) {
+            expected.addAll(Send.expected("old", 10));
+        }
+        env.eventually("all received", 60, () -> received.distinct().containsAll(expected));
+        env.equal("bodies", expected, received.distinct());
     }
 
     /** Bodies larger than one pull answer may carry are still delivered, one by one. */
