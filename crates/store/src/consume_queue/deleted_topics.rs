@@ -15,6 +15,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use mqcontainer_env::Disk;
 use mqcontainer_protocol::ids::{Millis, PhysicalOffset};
+use mqcontainer_protocol::topic_name::is_retry;
 use parking_lot::Mutex;
 
 use crate::error::Error;
@@ -65,7 +66,10 @@ impl DeletedTopics {
         state.topics.insert(topic.to_owned(), DeletionPoint { end, newest_store_time: time });
         state.is_dirty = true;
         if state.topics.len() > TOPICS_MAX {
-            let oldest = state.topics.iter().min_by_key(|(_, deletion)| deletion.end).map(|(topic, _)| topic.clone());
+            // The retry topics of expiring groups come and go all the time, and must not displace all other topics.
+            let drops_retry_topic = state.topics.keys().filter(|topic| is_retry(topic)).count() > TOPICS_MAX / 2;
+            let candidates = state.topics.iter().filter(|(topic, _)| !drops_retry_topic || is_retry(topic));
+            let oldest = candidates.min_by_key(|(_, deletion)| deletion.end).map(|(topic, _)| topic.clone());
             state.topics.retain(|topic, _| Some(topic) != oldest.as_ref());
         }
     }
@@ -175,6 +179,16 @@ mod tests {
         deletions.add("a", PhysicalOffset(100), Millis(7));
         deletions.truncate(PhysicalOffset(50));
         assert_eq!([49, 50].map(|at| is_deleted(&deletions, "a", at, 7)), [true, false]);
+    }
+
+    #[test]
+    fn retry_topics_do_not_displace_other_topics() {
+        let deletions = DeletedTopics::load(&SystemDisk, PathBuf::from("/nowhere")).unwrap();
+        deletions.add("orders", PhysicalOffset(1), Millis(7));
+        (0..TOPICS_MAX)
+            .zip(2..)
+            .for_each(|(n, end)| deletions.add(&format!("%RETRY%{n}"), PhysicalOffset(end), Millis(7)));
+        assert_eq!(["orders", "%RETRY%0", "%RETRY%1"].map(|topic| deletions.end_of(topic).0), [1, 0, 3]);
     }
 
     #[test]
