@@ -5,6 +5,8 @@
 use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
 
+use mqcontainer_protocol::topic_name;
+
 use super::checked::{Broker, ClientNetworks, Config, Peer, parse_member_number, parse_network_addresses};
 use super::error::{Error, Errors, PathCollision, SourceLocation, Warnings};
 use super::host_env::HostEnv;
@@ -27,6 +29,16 @@ pub(crate) fn check_broker(values: &Values, errors: &mut Errors) {
     check_addresses(values, errors);
     check_store_paths(values, errors);
     check_store_size(values, errors);
+    check_group_prefixes(values, errors);
+}
+
+/// A prefix that no group can have, such as `live-*`, would silently match nothing.
+fn check_group_prefixes(values: &Values, errors: &mut Errors) {
+    const KEY: &str = "groups.expiring_prefixes";
+    for error in values.list(KEY).iter().filter_map(|prefix| topic_name::check_group(prefix).err()) {
+        let what = format!("{KEY} takes the beginnings of group names, without wildcards: {error}");
+        errors.push(Error::Contradiction { place: values.location(KEY), what });
+    }
 }
 
 /// The cluster's name is part of POP's revive topic, whose offsets are saved under the key `topic@group`.

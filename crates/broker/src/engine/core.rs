@@ -283,6 +283,7 @@ impl Core {
                 self.respond(lookup.request_id, response, actions);
             }
             Event::ConsumersFound(found) => added_queues::on_consumers_found(metadata, consumer_state, context, &found),
+            Event::GroupsSurveyed(survey) => self.on_groups_surveyed(survey, actions),
             Event::Flushed(flushed) => self.on_flushed(flushed, actions),
             Event::MessagesArrived(arrivals) => self.on_messages_arrived(now, arrivals, actions),
             Event::TermStateRead(read) => self.on_term_state_read(read, actions),
@@ -342,9 +343,10 @@ impl Core {
         self.tick_controller_replica(actions);
         self.process_deferred_queries(now, actions);
         let Core { context, metadata, clients, transactions, consumer_state, ha, .. } = self;
-        added_queues::start_groups(metadata, consumer_state, context, actions);
+        added_queues::start_groups(metadata, consumer_state, clients, context, actions);
         transactions::maintain(transactions, &mut consumer_state.offsets, clients, ha, context, actions);
         self.maintain_pop(actions);
+        self.maintain_expiring_groups(actions);
         self.lite_handler().tick(actions);
         self.consumer_state.throttles.refund_unused_grants();
         self.retention_handler().tick(actions);
@@ -412,6 +414,7 @@ impl Core {
             self.ha.metadata_replay.as_ref().and_then(|replay| replay.next_deadline()),
             self.transactions.next_deadline(&self.context),
             self.lite.next_deadline(),
+            self.expiring_groups_deadline(),
             self.retention_sweeps.next_deadline(&self.metadata, &self.context),
             self.ha.controller_replica().and_then(|replica| replica.next_deadline(self.context.view.log_range().1)),
             deferred_queries_deadline(&self.ha, &self.deferred_queries, &self.context),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use mqcontainer_protocol::body::group::GroupDeletions;
 use mqcontainer_protocol::ids::{Millis, PhysicalOffset};
+use mqcontainer_protocol::topic_name;
 
 use super::core::Core;
 use crate::basics::request::{RequestId, ok};
@@ -117,30 +118,46 @@ impl Core {
         deletions: &GroupDeletions,
         actions: &mut Vec<Action>,
     ) -> Outcome {
-        let clean_offset = deletions.clean_offset;
-        for group in deletions.group_name_list.iter().map(String::as_str) {
-            let keeps_offsets = groups::keeps_offsets(&self.metadata, group, clean_offset);
-            self.lite_handler().delete_group(group, actions);
-            // `RetryTopics` updates the group's pending retries and returns the retry topics to delete with it.
-            for topic in self.retry_topics().before_group_deletion(&group.into(), keeps_offsets) {
-                self.remove_retry_topic(now, topic, actions);
-            }
-            if self.metadata.groups.remove(now, group) {
-                tracing::info!(broker = %self.context.label, group, clean_offset, "group deleted");
-            }
-            if !keeps_offsets {
-                self.consumer_state.offsets.remove_group(now, group);
-            }
+        for group in &deletions.group_name_list {
+            self.delete_group(now, group, deletions.clean_offset, actions);
             self.consumer_state.recent_changes.record_offsets_replaced_or_deleted(request_id, Some(group), None);
-            self.clear_group_state(group);
         }
         GatedResponse::after_metadata_change(MetadataFile::Groups, ok()).into()
+    }
+
+    /// Deletes a group with its offsets and all retry topics, as the two requests of `group delete` do.
+    pub(super) fn delete_group_and_retries(&mut self, now: Millis, group: &str, actions: &mut Vec<Action>) {
+        let clean_offset = true;
+        self.delete_group(now, group, clean_offset, actions);
+        let retry_topic: Arc<str> = topic_name::retry_topic(group).into();
+        if self.metadata.topics.get(&retry_topic).is_some() {
+            for topic in self.retry_topics().prepare_topics_to_delete(&retry_topic) {
+                self.remove_retry_topic(now, topic, actions);
+            }
+        }
+    }
+
+    fn delete_group(&mut self, now: Millis, group: &str, clean_offset: bool, actions: &mut Vec<Action>) {
+        let keeps_offsets = groups::keeps_offsets(&self.metadata, group, clean_offset);
+        self.lite_handler().delete_group(group, actions);
+        // `RetryTopics` updates the group's pending retries and returns the retry topics to delete with it.
+        for topic in self.retry_topics().before_group_deletion(&group.into(), keeps_offsets) {
+            self.remove_retry_topic(now, topic, actions);
+        }
+        if self.metadata.groups.remove(now, group) {
+            tracing::info!(broker = %self.context.label, group, clean_offset, "group deleted");
+        }
+        if !keeps_offsets {
+            self.consumer_state.offsets.remove_group(now, group);
+        }
+        self.clear_group_state(group);
     }
 
     /// Clears the state of a deleted group that is not replicated. A slave has such state too, because clients send it
     /// heartbeats and may pull from it.
     pub(crate) fn clear_group_state(&mut self, group: &str) {
         self.clients.consumers.remove_offline_group(group);
+        self.clients.idle_groups.forget(group);
         self.stats.remove_group(group);
         // A master keeps or removes its pull offsets together with the consumer offsets.
         if self.context.is_slave() {

@@ -16,6 +16,7 @@
 //! metadata_records.rs   DLedger's metadata records   metrics.rs       the broker-wide metrics
 //! housekeeping.rs       expiry of inactive clients   requests/        routing requests to handlers
 //! ha/                   elections and replication    term_state.rs    passing state on to the next master
+//! expiring_groups/      deleting idle groups
 //! ```
 //!
 //! Invariant: actions are carried out in the order in which they were produced.
@@ -24,6 +25,7 @@ mod appends;
 mod borrows;
 pub mod core;
 mod deletions;
+mod expiring_groups;
 mod filter_changes;
 pub mod ha;
 mod housekeeping;

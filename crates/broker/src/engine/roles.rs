@@ -121,9 +121,11 @@ impl Core {
         // Lite topics drop the rest themselves when the broker starts or stops serving, as it also does as acting master.
         lite.snapshot_to_restore = None;
         // Clients stay connected to a slave.
-        let Clients { locks, lock_votes, producers: _, consumers: _, notifier: _, deferred_requests: _ } = clients;
+        let Clients { locks, lock_votes, idle_groups, producers: _, consumers: _, notifier: _, deferred_requests: _ } =
+            clients;
         locks.clear();
         lock_votes.cancel_all();
+        idle_groups.restart();
         // The delivery of timers checks the role itself.
         let ScheduledMessages { delays, timers: _, topic: _, group: _ } = schedule;
         delays.rewind_to_durable();

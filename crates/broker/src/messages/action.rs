@@ -106,6 +106,12 @@ pub enum Action {
         /// The topics.
         topics: Vec<Arc<str>>,
     },
+    /// Asks all other replicas and brokers of the cluster whether these idle groups are in use there. The result is an
+    /// `Event::GroupsSurveyed`.
+    SurveyGroups {
+        /// The groups.
+        groups: Vec<Arc<str>>,
+    },
     /// Runs a scan: a store read that a feature, such as POP, defines for its own use. The result is the event that the
     /// scan returns.
     Scan(Arc<dyn Scan<Event>>),

@@ -33,6 +33,7 @@ use crate::features::scheduled::timer::recall::{Recall, TimerStatus};
 use crate::features::send::reply::{PendingReply, PushFailure};
 use crate::features::transactions::TransactionReadResult;
 use crate::tables::clients::heartbeat::DecodedHeartbeat;
+use crate::tables::clients::idle_groups::GroupSurvey;
 use crate::tables::metadata::persistence::MetadataFile;
 use crate::tables::metadata::snapshot::Differences;
 use crate::tables::offsets::added_queues::ConsumersElsewhere;
@@ -124,6 +125,8 @@ pub enum Event {
     OffsetsFound(OffsetsFound),
     /// The other brokers have been asked which groups consume some topics.
     ConsumersFound(Vec<ConsumersElsewhere>),
+    /// The other replicas and brokers have been asked whether some idle groups are in use there.
+    GroupsSurveyed(GroupSurvey),
     /// The commit log is flushed up to this offset.
     Flushed(PhysicalOffset),
     /// New messages have become readable.

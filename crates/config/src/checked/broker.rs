@@ -54,6 +54,9 @@ pub struct Broker {
     pub controller_mode: Option<ControllerMode>,
     /// Options for automatically created topics and groups.
     pub topics: Topics,
+    /// The groups that are deleted when they are idle.
+    #[doc(hidden)]
+    pub expiring_groups: ExpiringGroups,
     /// Options for transaction check-backs.
     pub transactions: Transactions,
     /// Options for POP consumption.
@@ -242,6 +245,7 @@ impl Broker {
             dledger,
             controller_mode,
             topics: Topics::from_values(&values),
+            expiring_groups: ExpiringGroups::from_values(&values),
             transactions: Transactions::from_values(&values),
             pop: Pop::from_values(&values),
             lite: Lite::from_values(&values),
@@ -365,6 +369,23 @@ impl Topics {
             trace_topic: values.bool("traceTopicEnable"),
             trace_topic_name: values.text("msgTraceTopicName").to_owned(),
         }
+    }
+}
+
+/// The consumer groups that are deleted when they are idle.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExpiringGroups {
+    /// `groups.expiring_prefixes`. None of them is empty.
+    pub prefixes: Vec<String>,
+    /// `groups.idle_timeout`.
+    pub idle_timeout: Duration,
+}
+
+impl ExpiringGroups {
+    fn from_values(values: &Values) -> ExpiringGroups {
+        let prefixes = values.list("groups.expiring_prefixes");
+        ExpiringGroups { prefixes, idle_timeout: values.duration("groups.idle_timeout") }
     }
 }
 

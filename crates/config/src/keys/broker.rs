@@ -96,6 +96,21 @@ pub(super) const KEYS: &[Key] = &[
     Key::new("autoCreateSubscriptionGroup", Kind::Bool, "true", "Create an unknown consumer group on first use.")
         .reloadable(),
     Key::new(
+        "groups.expiring_prefixes",
+        Kind::List(';'),
+        "",
+        "Consumer groups whose names start with one of these prefixes are created on first use, start at the end of \
+         their topics, and are deleted with their offsets and retries after groups.idle_timeout.",
+    )
+    .reloadable(),
+    Key::new(
+        "groups.idle_timeout",
+        millis(1_000, 365 * 24 * HOUR_MILLIS),
+        "600000",
+        "Time without a consumer after which a group with one of groups.expiring_prefixes is deleted.",
+    )
+    .reloadable(),
+    Key::new(
         "defaultTopicQueueNums",
         int(1, 65_535),
         "8",

@@ -494,3 +494,13 @@ fn an_invalid_value_of_a_key_that_0_1_1_ignored_is_only_a_warning() {
         assert!(matches!(&lines[..], [line] if line.starts_with("warning: ") && line.contains(key)), "{lines:?}");
     }
 }
+
+#[test]
+fn the_prefixes_of_expiring_groups_are_plain_names() {
+    let load_prefixes = |prefixes: &str| {
+        let text = format!("[[broker]]\nbrokerName = 'a'\ngroups.expiring_prefixes = {prefixes}\n");
+        load(&text, &fake_host(&[], &[])).map(|(config, _)| config.brokers[0].expiring_groups.prefixes.clone())
+    };
+    assert_eq!(load_prefixes("['live-', '', ' ns%cache_']").unwrap(), ["live-", "ns%cache_"]);
+    assert!(load_prefixes("'live-*'").unwrap_err().to_string().contains("without wildcards"));
+}

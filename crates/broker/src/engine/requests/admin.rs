@@ -219,7 +219,7 @@ impl Core {
             request::QUERY_CONSUME_TIME_SPAN => {
                 stats::consume_time_span(metadata, consumer_state, context, command)?.into()
             }
-            request::GET_CONSUMER_CONNECTION_LIST => stats::consumer_connection(clients, command)?.into(),
+            request::GET_CONSUMER_CONNECTION_LIST => self.consumer_connection(command)?.into(),
             request::GET_PRODUCER_CONNECTION_LIST => stats::producer_connection(clients, command)?.into(),
             request::GET_ALL_PRODUCER_INFO => stats::producer_table(clients).into(),
             request::VIEW_BROKER_STATS_DATA => stats::broker_stats(stats, command)?.into(),

@@ -59,6 +59,7 @@ impl Core {
             forwarded::mark(&mut command, client.remote.ip());
             return actions.push(Action::ForwardToMaster { command, reply_to: to });
         }
+        self.record_group_activity(&command);
         if let Some(creation_kind) = creation_kind(&self.metadata, &command) {
             self.metadata.creation_latency.on_request(self.context.time.steady, to, creation_kind);
         }

@@ -16,6 +16,7 @@ use super::inflight::{Checkpoint, CheckpointKey, Cursor, GroupQueue, Lease, orde
 use super::revive_log_reader::DEFAULT_REVIVE_QUEUE;
 use super::service::PopService;
 use super::{AdminChange, Context};
+use crate::tables::metadata::groups::is_expiring;
 use crate::tables::offsets::TopicGroup;
 use crate::tables::offsets::start::{QueueHistory, Start};
 
@@ -35,7 +36,13 @@ impl PopService {
         }
         if self.leases.cursor(queue).is_none() {
             let accepts_offer = cx.broker.config.pop.begins_with_recent;
-            let requested = if from_oldest { Start::First } else { Start::LastMessage { accepts_offer } };
+            let skips_history = is_expiring(&cx.broker.config, &topic_group.group)
+                && !cx.added_queues.awaits_groups(&topic_group.topic, *id);
+            let requested = match (from_oldest, skips_history) {
+                (true, _) => Start::First,
+                (false, true) => Start::NextMessage,
+                (false, false) => Start::LastMessage { accepts_offer },
+            };
             let cursor = self.leases.cursor_mut(queue);
             cursor.committed = committed;
             cursor.next = committed

@@ -24,6 +24,7 @@ use crate::tables::clients::Clients;
 use crate::tables::clients::heartbeat::{DecodedHeartbeat, DeferredClientRequests, Heartbeat, OffloadedHeartbeat};
 use crate::tables::clients::registry::{GroupHeartbeat, Member};
 use crate::tables::metadata::Metadata;
+use crate::tables::metadata::groups::is_expiring;
 
 /// Handles HEART_BEAT or UNREGISTER_CLIENT. A large heartbeat is decoded outside the actor first.
 pub(crate) fn handle(
@@ -117,6 +118,9 @@ fn register(
             continue;
         };
         create_retry_topic(metadata, context, &group, settings.retry_queue_nums, &group_heartbeat);
+        if is_expiring(&context.config, &group) {
+            clients.idle_groups.on_heartbeat(&group, context.time.steady);
+        }
         let has_changed =
             clients.consumers.register(&group, group_heartbeat, request_id, client.connection, member.clone());
         let needs_rebalance = has_changed && !is_replay;

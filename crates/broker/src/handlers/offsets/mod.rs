@@ -21,6 +21,7 @@ use crate::features::pull::consumer_state::ConsumerState;
 use crate::handlers::ha::condition::incomplete_error;
 use crate::handlers::offsets::progress::ConsumerView;
 use crate::tables::metadata::Metadata;
+use crate::tables::metadata::groups::is_expiring;
 use crate::tables::offsets::start::QueueHistory;
 use crate::tables::offsets::{ConsumerOffsets, TOPIC_GROUPS_MAX};
 
@@ -49,8 +50,8 @@ pub(crate) fn query_consumer_offset(
     let exists = context.view.queue_range(header.topic, header.queue_id).max.0 > 0
         || is_readable_queue(metadata, header.topic, header.queue_id);
     let history = QueueHistory::of(&context.view, header.topic, header.queue_id);
-    let skips_history =
-        clients.consumers.get(header.consumer_group).is_some_and(|it| it.starts_at_time(client.connection));
+    let skips_history = is_expiring(&context.config, header.consumer_group)
+        || clients.consumers.get(header.consumer_group).is_some_and(|it| it.starts_at_time(client.connection));
     let offer = match skips_history && !added_queues.awaits_groups(header.topic, header.queue_id) {
         true => history.offer_without_history(),
         false => history.offer(),

@@ -16,6 +16,7 @@ use crate::handlers::pull::tag_filter_of;
 use crate::tables::clients::Clients;
 use crate::tables::filter::retry::has_pop_consumers;
 use crate::tables::metadata::Metadata;
+use crate::tables::metadata::groups::is_expiring;
 use crate::tables::offsets::added_queues::AddedQueues;
 use crate::tables::offsets::progress::{GroupProgress, Tracking};
 use crate::tables::offsets::start::Start;
@@ -87,14 +88,18 @@ impl ConsumerView<'_> {
         if self.reads_lite_topics(pair) {
             return Tracking::Untracked;
         }
+        let is_expiring = is_expiring(&self.context.config, &pair.group);
         let Some(consumers) = self.clients.consumers.last_known(&pair.group) else {
-            return Tracking::Offsets(Start::End);
+            return Tracking::Offsets(if is_expiring { Start::NextMessage } else { Start::End });
         };
         let reads_all_queues = || consumers.last_subscription(&pair.topic).is_some() && self.offsets.contains(pair);
         match (consumers.message_model, consumers.consume_type, consumers.consume_from_where) {
             (MessageModel::Broadcasting, _, _) => Tracking::Untracked,
             (_, ConsumeType::ConsumeActively, _) if !reads_all_queues() => Tracking::Deliveries,
             (_, _, ConsumeFromWhere::ConsumeFromFirstOffset) => Tracking::Offsets(Start::First),
+            (_, _, from) if is_expiring && from != ConsumeFromWhere::ConsumeFromTimestamp => {
+                Tracking::Offsets(Start::NextMessage)
+            }
             (_, ConsumeType::ConsumePop, _) => {
                 Tracking::Offsets(Start::LastMessage { accepts_offer: self.context.config.pop.begins_with_recent })
             }

@@ -90,6 +90,7 @@ impl Host for ActorHost {
             Action::FindConsumersElsewhere { topics } => {
                 self.find_consumers_elsewhere(core.context.identity.name.clone(), topics)
             }
+            Action::SurveyGroups { groups } => self.survey_groups(core.context.identity.clone(), groups),
             Action::Scan(scan) => self.scan(scan),
             Action::NotifyClient { to, command } => self.notify_client(to, command),
             Action::CheckTransaction { producers, recipient_index, command } => {

@@ -21,6 +21,7 @@ mod consumers_elsewhere;
 mod controller_mode;
 pub(crate) mod dledger;
 pub(crate) mod fast_failure;
+mod group_survey;
 mod host;
 mod io_jobs;
 mod live_update;

@@ -6,6 +6,7 @@
 
 pub mod client_ids;
 pub mod heartbeat;
+pub mod idle_groups;
 pub mod lock_quorum;
 pub mod locks;
 pub mod notifier;
@@ -21,6 +22,7 @@ use mqcontainer_remoting::ConnectionId;
 
 use crate::basics::request::RequestId;
 use heartbeat::DeferredClientRequests;
+use idle_groups::IdleGroups;
 use lock_quorum::LockVotes;
 use locks::Locks;
 use notifier::ChangeNotifier;
@@ -33,6 +35,8 @@ pub struct Clients {
     pub producers: Producers,
     /// The registered consumers.
     pub consumers: Consumers,
+    /// How long each expiring group has been without consumers.
+    pub(crate) idle_groups: IdleGroups,
     /// The schedule for notifying consumers that their group has changed.
     pub notifier: ChangeNotifier,
     /// For each connection whose heartbeat is being decoded outside the actor, the later HEART_BEAT and

@@ -8,12 +8,18 @@ use mqcontainer_protocol::sys_flag::perm;
 use mqcontainer_protocol::topic_name;
 
 use super::Metadata;
+use super::groups::is_expiring;
 use super::topics::TOPICS_MAX;
 use crate::basics::context::BrokerContext;
 use crate::basics::error::Error;
 
 /// The error for a topic table that has reached its limit.
 pub const TOPICS_FULL: Error = Error::TableFull { what: "topics", limit: TOPICS_MAX };
+
+/// Returns whether a client's first use creates a group.
+fn may_create_group(context: &BrokerContext, name: &str) -> bool {
+    context.config.topics.auto_create_group || is_expiring(&context.config, name)
+}
 
 impl Metadata {
     /// Returns a topic with its interned name.
@@ -88,7 +94,7 @@ impl Metadata {
             let is_exempt = context.is_slave()
                 || context.serves_lmq_group(name)
                 || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
-            !is_exempt && context.config.topics.auto_create_group && self.groups.get(name).is_none()
+            !is_exempt && may_create_group(context, name) && self.groups.get(name).is_none()
         })?;
         self.get_or_create_group_despite_low_memory(context, name)
     }
@@ -119,7 +125,7 @@ impl Metadata {
         if context.serves_lmq_group(name) {
             return self.group_or_lmq_group(context, name).ok();
         }
-        let auto_create = context.config.topics.auto_create_group;
+        let auto_create = may_create_group(context, name);
         match context.is_slave() || self.uncommitted.is_full() {
             true => self.groups.find_or_default(name, auto_create),
             false => self.groups.find_or_create(context.time.wall, name, auto_create),

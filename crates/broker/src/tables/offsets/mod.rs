@@ -289,6 +289,11 @@ impl ConsumerOffsets {
         self.committed.topics_of(group)
     }
 
+    /// Returns the first group with offsets that sorts after `after`.
+    pub(crate) fn group_after(&self, after: &str) -> Option<&Arc<str>> {
+        self.committed.group_after(after)
+    }
+
     /// Returns the groups that have offsets for a topic.
     pub(crate) fn groups_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
         self.pairs_of_topic(topic).map(|(key, _)| &key.group)

@@ -81,6 +81,13 @@ impl OffsetsByTopicGroup {
         self.by_group.range(first..).take_while(move |(other, _)| **other == *group).map(|(_, topic)| topic)
     }
 
+    /// Returns the first group with a pair that sorts after `after`.
+    pub(super) fn group_after(&self, after: &str) -> Option<&Arc<str>> {
+        // No name lies between `after` and this one.
+        let first: (Arc<str>, Arc<str>) = (format!("{after}\0").into(), "".into());
+        self.by_group.range(first..).next().map(|(group, _)| group)
+    }
+
     /// Adds a pair or replaces its offsets.
     pub(super) fn insert(&mut self, pair: TopicGroup, queues: QueueOffsets) {
         if !self.offsets.contains_key(&pair) {

@@ -3,7 +3,7 @@
 //! The broker decides as long as it can offer the whole queue from the commit log: the group then starts at offset 0,
 //! because the queue may be newer than the group. Otherwise the group starts where its client asks. `added_queues.rs`
 //! gives the groups of a topic an offset in each new queue, so that they do not depend on this rule for long. From then
-//! on, a group that asks for a time gets no offer that would replay a topic's history.
+//! on, a group that expires or asks for a time gets no offer that would replay a topic's history.
 
 use mqcontainer_protocol::ids::{QueueId, QueueOffset};
 use mqcontainer_protocol::topic_name;
@@ -16,6 +16,8 @@ pub(crate) enum Start {
     First,
     /// The end of the queue, unless the broker offers an offset.
     End,
+    /// The end of the queue, even if the broker has all of it. Expiring groups start there.
+    NextMessage,
     /// The newest message, as a pop with `initMode` 1 does. `accepts_offer` is `initPopOffsetByCheckMsgInMem`.
     LastMessage { accepts_offer: bool },
 }
@@ -59,6 +61,7 @@ impl QueueHistory {
         let (offer, requested) = match start {
             Start::First => (None, min),
             Start::End => (self.offer(), max),
+            Start::NextMessage => (self.offer_without_history(), max),
             Start::LastMessage { accepts_offer } => {
                 let last = if self.is_last_archived { max } else { min.max(max + -1) };
                 (self.offer().filter(|_| accepts_offer || self.is_retry), last)
@@ -79,16 +82,17 @@ mod tests {
             Start::End,
             Start::LastMessage { accepts_offer: true },
             Start::LastMessage { accepts_offer: false },
+            Start::NextMessage,
         ];
-        // The queue, the number of its messages that are archived, whether it holds retries, and the four results.
+        // The queue, the number of its messages that are archived, whether it holds retries, and the five results.
         let table = [
-            (0..0, 0, false, [0, 0, 0, 0]),
-            (0..9, 0, false, [0, 0, 0, 8]),
-            (0..9, 4, false, [0, 9, 8, 8]),
-            (0..9, 9, false, [0, 9, 9, 9]),
-            (3..9, 0, false, [3, 9, 8, 8]),
-            (9..9, 0, false, [9, 9, 9, 9]),
-            (3..9, 0, true, [3, 3, 3, 3]),
+            (0..0, 0, false, [0, 0, 0, 0, 0]),
+            (0..9, 0, false, [0, 0, 0, 8, 9]),
+            (0..9, 4, false, [0, 9, 8, 8, 9]),
+            (0..9, 9, false, [0, 9, 9, 9, 9]),
+            (3..9, 0, false, [3, 9, 8, 8, 9]),
+            (9..9, 0, false, [9, 9, 9, 9, 9]),
+            (3..9, 0, true, [3, 3, 3, 3, 3]),
         ];
         for (offsets, archived, is_retry, expected) in table {
             let history = QueueHistory {

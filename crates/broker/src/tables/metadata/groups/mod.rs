@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
+use mqcontainer_config::Broker;
 use mqcontainer_env::Computation;
 use mqcontainer_protocol::body::data_version::DataVersion;
 use mqcontainer_protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupTable};
@@ -501,6 +502,14 @@ fn is_built_in(name: &str) -> bool {
 /// Returns whether brokers or tools depend on a group, which therefore cannot be limited.
 pub(crate) fn is_system(name: &str) -> bool {
     is_built_in(name) || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX)
+}
+
+/// Returns whether a group has one of `groups.expiring_prefixes`. System groups and `%LMQ%` groups never do.
+pub(crate) fn is_expiring(config: &Broker, name: &str) -> bool {
+    config.expiring_groups.prefixes.iter().any(|prefix| name.starts_with(prefix.as_str()))
+        && !is_system(name)
+        && !topic_name::is_lmq(name)
+        && topic_name::check_group(name).is_ok()
 }
 
 fn default_config(name: &str) -> SubscriptionGroupConfig {
