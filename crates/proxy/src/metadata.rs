@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mqcontainer_auth::Right;
-use mqcontainer_protocol::body::group::SubscriptionGroupConfig;
+use mqcontainer_protocol::body::group::{EXPIRING_FIELD, SubscriptionGroupConfig};
 use mqcontainer_protocol::body::heartbeat::{ConsumeType, ConsumerData, HeartbeatData};
 use mqcontainer_protocol::body::topic::TopicConfig;
 use mqcontainer_protocol::codes::{request, response};
@@ -50,6 +50,7 @@ pub(super) struct MetadataCache {
 /// The configuration of a consumer group.
 pub(super) struct Group {
     pub(super) config: SubscriptionGroupConfig,
+    is_expiring: bool,
 }
 
 impl Group {
@@ -104,6 +105,11 @@ pub(super) async fn group(
         .groups
         .get(name, shared.monotonic_now(), max_age, || Box::pin(load_group(shared, requester, name, route)))
         .await
+}
+
+/// Returns whether a cached group is an expiring one, which starts where its topics end when its consumer registers.
+pub(super) fn is_expiring_group(shared: &Shared, name: &str) -> bool {
+    shared.metadata.groups.peek(name).is_some_and(|group| group.is_expiring)
 }
 
 /// Creates a topic on the brokers that allow automatic topic creation, and waits for its route. As with a remoting
@@ -193,7 +199,9 @@ async fn load_group(
     if is_unknown(&response) {
         return Err(Error::NoGroup(name.to_owned()));
     }
-    Ok(Arc::new(Group { config: decode_body(response?)? }))
+    let response = response?;
+    let is_expiring = response.ext.get(EXPIRING_FIELD).is_some();
+    Ok(Arc::new(Group { config: decode_body(response)?, is_expiring }))
 }
 
 /// Joins and then leaves a group, which makes a broker with `autoCreateSubscriptionGroup` create it. Java brokers do

@@ -8,6 +8,10 @@ use super::data_version::DataVersion;
 use super::heartbeat::SubscriptionData;
 use crate::json::enum_or_default;
 
+/// A field of the response to GET_SUBSCRIPTIONGROUP_CONFIG that marks an expiring group.
+#[doc(hidden)]
+pub const EXPIRING_FIELD: &str = "expiring";
+
 /// Java: `SubscriptionGroupConfig`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -125,6 +125,7 @@ async fn on_client_command(
             outcome => break outcome.map_err(settings_error)?,
         }
     });
+    Box::pin(session.register_expiring_group(shared)).await;
     session.heartbeat_if_due(shared, shared.monotonic_now());
     command.status = Some(Code::Ok.into());
     responses.send(&*command).await.map(|()| None)

@@ -37,6 +37,9 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 /// The delay before a failed heartbeat is retried.
 const HEARTBEAT_RETRY_DELAY: Duration = Duration::from_secs(3);
 
+/// How long the start of an expiring group's consumer waits for its brokers. Clients allow three seconds in all.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The maximum number of a client's topics that are reported to brokers.
 const TOPICS_MAX: usize = 1_024;
 
@@ -190,6 +193,16 @@ impl Session {
         }
         (state.is_sending_heartbeat, state.next_heartbeat) = (true, now + HEARTBEAT_INTERVAL);
         shared.spawn(TaskKind::Proxy, Arc::clone(self).send_heartbeats(Arc::clone(shared), state.profile.clone()));
+    }
+
+    /// Registers the consumer of an expiring group with its brokers, and waits for them. Its group starts at that moment,
+    /// and must receive what is sent once the client has started.
+    pub(crate) async fn register_expiring_group(self: &Arc<Self>, shared: &Arc<Shared>) {
+        let group = self.state.lock().profile.group.clone();
+        if group.is_some_and(|group| metadata::is_expiring_group(shared, &group)) {
+            let heartbeats = Arc::clone(self).send_heartbeats(Arc::clone(shared), self.profile());
+            let _timeout_result = tokio::time::timeout(REGISTRATION_TIMEOUT, heartbeats).await;
+        }
     }
 
     async fn send_heartbeats(self: Arc<Self>, shared: Arc<Shared>, profile: ClientProfile) {

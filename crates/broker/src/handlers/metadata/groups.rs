@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use mqcontainer_env::Computation;
 use mqcontainer_protocol::body::group::{
-    GroupDeletions, GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList,
+    EXPIRING_FIELD, GroupDeletions, GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList,
 };
 use mqcontainer_protocol::body::progress::CorrectionOffsets;
 use mqcontainer_protocol::codes::request;
@@ -32,7 +32,7 @@ use crate::features::responses::GatedResponse;
 use crate::handlers::retry::admin::RetryTopics;
 use crate::tables::clients::Clients;
 use crate::tables::metadata::Metadata;
-use crate::tables::metadata::groups::{GROUPS_MAX, is_system};
+use crate::tables::metadata::groups::{GROUPS_MAX, is_expiring, is_system};
 use crate::tables::metadata::persistence::MetadataFile;
 use crate::tables::metadata::request_modes::RequestModes;
 use crate::tables::metadata::snapshot::Page;
@@ -146,7 +146,9 @@ pub(crate) fn group_config(
     let group = GroupRequest::decode(&command.ext)?.group;
     // With `existing_only`, a field that only mqcontainer defines, the query never creates the group.
     if GroupLookup::decode(&command.ext)?.existing_only {
-        return Ok(ok_json(&*metadata.group_or_lmq_group(context, group)?.1));
+        let mut response = ok_json(&*metadata.group_or_lmq_group(context, group)?.1);
+        response.ext.set_some(EXPIRING_FIELD, is_expiring(&context.config, group).then_some(true));
+        return Ok(response);
     }
     Ok(ok_json(&*metadata.get_or_create_group(context, group)?.1))
 }
