@@ -10,6 +10,7 @@ mod certificates;
 mod client_certificates;
 mod closed_cluster;
 mod every_request;
+mod expiring_groups;
 mod explain;
 mod forwarded_creation;
 mod handover;

@@ -27,7 +27,7 @@ async fn table(client: &TestClient, broker: &str, code: i32) -> TestResult<Value
 }
 
 /// Waits for a master and `count - 1` other replicas, and returns their addresses with the master's first.
-async fn replicas(running: &TestContainer, count: usize) -> Vec<String> {
+pub(super) async fn replicas(running: &TestContainer, count: usize) -> Vec<String> {
     let client = TestClient::new();
     let registered = async || {
         let route = client.route_data(&running.namesrv, "TBW102").await.ok()?;

@@ -16,6 +16,7 @@ mod dledger;
 mod dledger_copies;
 mod duplicate_master;
 mod expired_queues;
+mod expiring_groups;
 mod fault_isolation;
 mod findings;
 pub mod fleet;
