@@ -47,6 +47,9 @@ pub(crate) struct Arguments {
     /// Create the topics and groups of this file first; it has the format of "definitions export"
     #[arg(long, value_name = "FILE")]
     definitions: Option<PathBuf>,
+    /// Start groups with this prefix at the end, and delete them when idle; can be repeated
+    #[arg(long, value_name = "PREFIX", value_delimiter = ',', value_parser = preset::group_prefix)]
+    expiring_groups: Vec<String>,
     /// Print the addresses as one line of JSON when the broker is ready
     #[arg(long)]
     json: bool,
@@ -100,7 +103,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Error> {
         // The command may change its working directory.
         let dir = std::path::absolute(temporary.path().join("data")).map_err(Error::Store)?;
         let ports = Ports::reserve(arguments).map_err(Error::Ports)?;
-        let addresses = Addresses::new(&ports, preset::write(&dir, &ports).map_err(Error::Store)?);
+        let addresses = Addresses::new(&ports, preset::write(&dir, &ports, arguments).map_err(Error::Store)?);
         let container = Container::launch(preset::load(&addresses.config)?).await?;
         let result = serve(&container, arguments, &documents, &addresses, &mut signals).await;
         // A running broker could create files while the directory is being removed.

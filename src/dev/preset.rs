@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use mqcontainer_config::{HostChoice, HostEnv};
 use mqcontainer_env::{create_private_dir, create_private_file};
+use mqcontainer_protocol::topic_name::{self, NameError};
 use tokio::net::TcpSocket;
 
 use super::{Arguments, Error};
@@ -86,8 +87,13 @@ impl Reservations {
     }
 }
 
+/// Parses a value of `--expiring-groups`.
+pub(super) fn group_prefix(text: &str) -> Result<String, NameError> {
+    topic_name::check_group(text).map(|()| text.to_owned())
+}
+
 /// Writes the configuration of a container whose files are all in the new directory `dir`, and returns its path.
-pub(super) fn write(dir: &Path, ports: &Ports) -> io::Result<PathBuf> {
+pub(super) fn write(dir: &Path, ports: &Ports, arguments: &Arguments) -> io::Result<PathBuf> {
     // A JSON string is also a TOML string.
     let quoted = |name: &str| serde_json::to_string(&dir.join(name));
     let text = include_str!("preset.toml")
@@ -97,6 +103,7 @@ pub(super) fn write(dir: &Path, ports: &Ports) -> io::Result<PathBuf> {
         .replace("@broker@", &ports.broker.to_string())
         .replace("@container@", &ports.container.to_string())
         .replace("@ha@", &ports.ha.to_string())
+        .replace("@expiring_groups@", &serde_json::to_string(&arguments.expiring_groups)?)
         .replace("@kv_config@", &quoted("namesrv/kvConfig.json")?)
         .replace("@store@", &quoted("store")?);
     let file = dir.join("container.toml");

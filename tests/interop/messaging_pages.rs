@@ -41,8 +41,8 @@ struct Setup {
 impl Setup {
     fn start() -> Option<Setup> {
         let (java, grpc_program) = (toolchain::java()?, Language::Java.command()?);
-        let settings =
-            "defaults.enablePropertyFilter = true\nproxy.grpcClientConsumerMaxLongPollingTimeoutMillis = 5000";
+        let settings = "defaults.enablePropertyFilter = true\nproxy.grpcClientConsumerMaxLongPollingTimeoutMillis = 5000\n\
+                        defaults.groups.expiring_prefixes = ['cache-']\ndefaults.groups.idle_timeout = '2s'";
         let cluster = Cluster::builder(Mode::MasterSlave).hosts(1).proxies().settings(settings).start();
         for line in PAGES.into_iter().flat_map(setup_commands) {
             let line = line.strip_prefix("mqcontainer ").unwrap().replace(DEFAULT_NAMESRV, &cluster.namesrvs());
@@ -98,6 +98,20 @@ fn fifo_and_lite_groups_consume_in_order() {
         }
         assert_eq!(next(&consumer, bodies.len(), "body"), bodies, "{topic}");
     }
+}
+
+#[test]
+fn every_instance_receives_every_new_message_and_its_group_expires() {
+    let Some(setup) = Setup::start() else { return };
+    setup.send(0, "old");
+    setup.cluster.shell().await_messages("orders", 1);
+    let push = setup.grpc.client("push", "orders", &[("group", "cache-1")]);
+    let simple = setup.grpc.client("simple", "orders", &[("group", "cache-2")]);
+    setup.send(0, "new");
+    assert_eq!(next(&push, 1, "body"), ["new"]);
+    assert_eq!(&simple.consume(1)[0]["body"], "new");
+    drop((push, simple));
+    setup.cluster.shell().json_when("group list", |groups| !groups.to_string().contains("cache-"));
 }
 
 #[test]

@@ -115,6 +115,14 @@ fn several_run_at_once_and_every_stop_signal_removes_the_store() -> TestResult<(
 }
 
 #[test]
+fn the_prefixes_of_expiring_groups_reach_the_broker() {
+    let machine = Machine::new();
+    let instance = machine.start("--expiring-groups cache-,push-");
+    let config = instance.shell().ok(&format!("mqadmin getBrokerConfig -b {}", instance.address("broker")));
+    assert!(config.contains("cache-;push-"), "{config}");
+}
+
+#[test]
 fn definitions_exist_when_it_is_ready_and_the_page_shows_messages() -> TestResult<()> {
     let machine = Machine::new();
     machine.write("app.toml", "[[topic]]\nname = 'invoices'\n[[group]]\nname = 'billing'\nordered = true\n");
