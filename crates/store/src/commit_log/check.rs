@@ -34,7 +34,7 @@ impl Condition {
         match self {
             Condition::Intact => None,
             Condition::LacksChecksum => Some(DamagedRange::new(DamageKind::Suspect, range)),
-            Condition::Placeholder => Some(DamagedRange::new(DamageKind::Corrupt, range).acknowledged()),
+            Condition::Placeholder => Some(DamagedRange::new(DamageKind::Corrupt, range).inherited()),
             Condition::Damaged => Some(DamagedRange::new(DamageKind::Corrupt, range)),
         }
     }
@@ -110,7 +110,7 @@ impl CommitLog {
         let must_wait = match condition.finding(range) {
             // Retention may have deleted the range during the read.
             Some(finding) => self.contains(position, 1) && self.damage.add(finding),
-            None => self.damage.at(position).is_some_and(|it| it.kind == DamageKind::Suspect && !it.is_skipped),
+            None => self.damage.at(position).is_some_and(|it| it.kind == DamageKind::Suspect && it.awaits_repair()),
         };
         if must_wait { Err(Error::AwaitingRepair { position }) } else { Ok(condition.is_readable()) }
     }
@@ -121,7 +121,7 @@ impl CommitLog {
         let range = range_of(record);
         let position = range.start;
         let finding = match checksum::verify(record.bytes) {
-            _ if replaces_messages(record) => DamagedRange::new(DamageKind::Unidentified, range).acknowledged(),
+            _ if replaces_messages(record) => DamagedRange::new(DamageKind::Unidentified, range).inherited(),
             Checksum::Valid => return self.checksummed.add(range),
             Checksum::Mismatch if self.checksummed.covers(position) => {
                 DamagedRange::new(DamageKind::Unidentified, range)
@@ -137,7 +137,7 @@ impl CommitLog {
                 DamagedRange::new(DamageKind::Suspect, range)
             }
             _ if record.topic.is_empty() || layout::check_topic(record.topic).is_ok() => return,
-            _ => DamagedRange::new(DamageKind::Unidentified, range).acknowledged(),
+            _ => DamagedRange::new(DamageKind::Unidentified, range).inherited(),
         };
         self.damage.add(finding);
     }

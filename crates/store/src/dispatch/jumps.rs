@@ -38,10 +38,11 @@ pub(super) fn decide(log: &CommitLog, sequence: &Sequence, record: &RecordView<'
         return Step::Follow;
     }
     let position = record.physical_offset;
+    let finding = log.damage.at(position);
     let evidence = Evidence {
         is_trusted: found.0 == 0 && log.may_be_from_java(position) && !is_lost_message_placeholder(record)
             || checksum::verify(record.bytes) == Checksum::Valid,
-        awaits_repair: log.damage.at(position).is_some_and(|it| it.kind == DamageKind::Unidentified && !it.is_skipped),
+        awaits_repair: finding.is_some_and(|it| it.kind == DamageKind::Unidentified && it.awaits_repair()),
         missing_entries_max: log.damage.missing_entries_max(&since_last_entry(log, sequence, position)),
     };
     let step = if is_valid_offset(found) { sequence.step(found.0, evidence) } else { Step::Hold };
@@ -131,7 +132,7 @@ fn list_gap(log: &CommitLog, queue: &Queue, record: Jump) -> i64 {
         }
     }
     let gap = DamagedRange::new(DamageKind::Gap, range);
-    log.damage.add(if is_from_java { gap.acknowledged() } else { gap });
+    log.damage.add(if is_from_java { gap.inherited() } else { gap });
     skipped
 }
 

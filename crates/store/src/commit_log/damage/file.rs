@@ -3,6 +3,7 @@
 //! Its first line is the list as JSON. Each further line is the position of a record that recovery has given up.
 //! Releases before 0.1.3 read and write only those lines.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
@@ -10,14 +11,49 @@ use mqcontainer_env::Disk;
 use mqcontainer_protocol::ids::PhysicalOffset;
 use serde::{Deserialize, Serialize};
 
-use super::{DamageKind, DamageList, DamagedRange, FINDINGS_MAX, State};
+use super::{Attention, DamageKind, DamageList, DamagedRange, FINDINGS_MAX, Stage, State};
 use crate::error::Error;
 use crate::files::faults::read_if_exists;
 
 #[derive(Default, Serialize, Deserialize)]
 struct Saved {
-    findings: Vec<DamagedRange>,
+    findings: Vec<SavedRange>,
     repaired: u64,
+}
+
+/// A finding in the file. Earlier releases discard the whole list if one of these fields is missing.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SavedRange {
+    range: Range<PhysicalOffset>,
+    kind: DamageKind,
+    is_skipped: bool,
+    is_acknowledged: bool,
+    is_cleared: bool,
+    is_confirmed: bool,
+}
+
+impl SavedRange {
+    fn new(finding: &DamagedRange) -> SavedRange {
+        SavedRange {
+            range: finding.range.clone(),
+            kind: finding.kind,
+            is_skipped: finding.stage == Stage::Skipped,
+            is_acknowledged: finding.attention != Attention::New,
+            is_cleared: finding.attention == Attention::Cleared,
+            is_confirmed: finding.is_confirmed,
+        }
+    }
+
+    fn into_finding(self) -> DamagedRange {
+        let stage = if self.is_skipped { Stage::Skipped } else { Stage::AwaitingRepair };
+        let attention = match (self.is_acknowledged, self.is_cleared) {
+            (false, _) => Attention::New,
+            (true, false) => Attention::Inherited,
+            (true, true) => Attention::Cleared,
+        };
+        DamagedRange { stage, attention, is_confirmed: self.is_confirmed, ..DamagedRange::new(self.kind, self.range) }
+    }
 }
 
 impl DamageList {
@@ -28,7 +64,7 @@ impl DamageList {
             state.findings.iter_mut().for_each(|finding| finding.is_from_earlier_run = true);
             if !self.has_replicas.load(Ordering::Relaxed) {
                 state.findings.retain(|finding| finding.kind != DamageKind::Suspect);
-                state.findings.iter_mut().for_each(|finding| finding.is_skipped = true);
+                state.findings.iter_mut().for_each(|finding| finding.stage = Stage::Skipped);
             }
         });
         Ok(())
@@ -50,19 +86,20 @@ impl State {
     pub(super) fn parse(&mut self, text: &str) {
         let saved: Saved = text.lines().next().and_then(|line| serde_json::from_str(line).ok()).unwrap_or_default();
         self.repaired = saved.repaired;
-        saved.findings.into_iter().take(FINDINGS_MAX).for_each(|finding| self.push(finding));
+        saved.findings.into_iter().take(FINDINGS_MAX).for_each(|saved| self.push(saved.into_finding()));
         for position in text.lines().filter_map(|line| line.parse().ok().map(PhysicalOffset)) {
             if let Some(finding) = self.findings.iter_mut().find(|finding| finding.concerns(position)) {
                 finding.is_lost_in_recovery = true;
             } else if self.findings.len() < FINDINGS_MAX {
-                let old = DamagedRange::new(DamageKind::Unidentified, position..position + 1).acknowledged();
+                let old = DamagedRange::new(DamageKind::Unidentified, position..position + 1).inherited();
                 self.push(DamagedRange { is_lost_in_recovery: true, ..old });
             }
         }
     }
 
     pub(super) fn to_text(&self) -> String {
-        let saved = Saved { findings: [&self.findings[..], &self.resolved].concat(), repaired: self.repaired };
+        let findings = self.findings.iter().chain(&self.resolved).map(SavedRange::new).collect();
+        let saved = Saved { findings, repaired: self.repaired };
         let lost = self.findings.iter().filter(|finding| finding.is_lost_in_recovery);
         let lines = serde_json::to_string(&saved).into_iter().chain(lost.map(|it| it.range.start.to_string()));
         lines.map(|line| line + "\n").collect()

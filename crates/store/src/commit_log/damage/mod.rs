@@ -58,49 +58,57 @@ impl DamageKind {
     }
 }
 
-/// A damaged or doubtful range of the log. It starts at a record boundary.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+/// How readers treat a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    AwaitingRepair,
+    /// Readers have stopped waiting. For an unreadable range, this only slows the search for a copy.
+    Skipped,
+}
+
+/// Whether an operator must still be told about a finding. The most urgent variant comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Attention {
+    /// This replica is the first to meet the damage.
+    New,
+    /// An earlier release or another replica has already given up the records.
+    Inherited,
+    /// An operator has cleared the finding.
+    Cleared,
+}
+
+/// A damaged or doubtful range of the log. It starts at a record boundary. Its flags are independent of each other.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedRange {
     /// Identifies the finding while the store is open.
-    #[serde(skip)]
     pub id: u64,
     /// The commit log offsets.
     pub range: Range<PhysicalOffset>,
     /// What is wrong.
     pub kind: DamageKind,
-    /// Whether readers have stopped waiting for a repair. For an unreadable range, it only slows the search for a copy.
-    pub is_skipped: bool,
-    /// Whether the damage is not new: an operator has cleared it, or an earlier run or another replica has met it.
-    pub(crate) is_acknowledged: bool,
-    /// Whether an operator has cleared it.
-    is_cleared: bool,
+    stage: Stage,
+    attention: Attention,
     /// Whether this store's recovery has replaced the records with a placeholder.
-    #[serde(skip)]
     pub(crate) is_lost_in_recovery: bool,
     /// Whether another replica has supplied the first record, or has the same one in its queue.
     pub is_confirmed: bool,
-    /// Whether bytes of the range were replaced, which shows that the finding was no false alarm.
-    #[serde(skip)]
+    /// Whether this run has replaced bytes of the range, which shows that the finding was no false alarm.
     is_rewritten: bool,
     /// Whether an earlier run has saved the finding.
-    #[serde(skip)]
     is_from_earlier_run: bool,
     /// Whether the range must be read again to see if the finding still holds.
-    #[serde(skip)]
     needs_check: bool,
 }
 
 impl DamagedRange {
-    /// Creates an unconfirmed finding that has no id yet, and is neither skipped nor acknowledged.
+    /// Creates a new, unconfirmed finding that awaits repair and has no id yet.
     pub fn new(kind: DamageKind, range: Range<PhysicalOffset>) -> DamagedRange {
         DamagedRange {
             id: 0,
             range,
             kind,
-            is_skipped: false,
-            is_acknowledged: false,
-            is_cleared: false,
+            stage: Stage::AwaitingRepair,
+            attention: Attention::New,
             is_lost_in_recovery: false,
             is_confirmed: false,
             is_rewritten: false,
@@ -109,8 +117,13 @@ impl DamagedRange {
         }
     }
 
+    /// Returns whether a copy is still expected. Otherwise the finding is skipped.
+    pub fn awaits_repair(&self) -> bool {
+        self.stage == Stage::AwaitingRepair
+    }
+
     pub(crate) fn delays_readers(&self) -> bool {
-        !self.is_skipped && self.kind != DamageKind::Conflict
+        self.awaits_repair() && self.kind != DamageKind::Conflict
     }
 
     /// Returns whether the range must be read again to see if the finding still holds.
@@ -123,8 +136,8 @@ impl DamagedRange {
         self.is_from_earlier_run && self.kind.is_loss() && self.kind != DamageKind::Gap
     }
 
-    pub(crate) fn acknowledged(self) -> DamagedRange {
-        DamagedRange { is_acknowledged: true, ..self }
+    pub(crate) fn inherited(self) -> DamagedRange {
+        DamagedRange { attention: Attention::Inherited, ..self }
     }
 
     /// Returns whether the finding concerns the record at `position`. Nearly all records within a gap are intact.
@@ -221,8 +234,8 @@ impl DamageList {
 
     /// Lists a finding unless it is listed already. Returns whether it awaits repair.
     pub(crate) fn add(&self, finding: DamagedRange) -> bool {
-        let is_skipped = !self.has_replicas.load(Ordering::Relaxed);
-        self.update(|state| state.add(DamagedRange { is_skipped, ..finding }))
+        let stage = if self.has_replicas.load(Ordering::Relaxed) { Stage::AwaitingRepair } else { Stage::Skipped };
+        self.update(|state| state.add(DamagedRange { stage, ..finding }))
     }
 
     /// Like `add`, but supersedes the findings that start within the range.
@@ -370,7 +383,9 @@ impl DamageList {
     /// Lets readers pass a finding.
     pub(crate) fn skip(&self, id: u64) {
         self.update(|state| {
-            state.findings.iter_mut().for_each(|finding| finding.is_skipped |= finding.id == id);
+            if let Some(finding) = state.findings.iter_mut().find(|finding| finding.id == id) {
+                finding.stage = Stage::Skipped;
+            }
             state.is_dirty = true;
         });
     }
@@ -389,10 +404,7 @@ impl DamageList {
     pub(crate) fn acknowledge(&self) {
         self.update(|state| {
             state.is_dirty |= state.repaired > 0 || !state.findings.is_empty();
-            for finding in &mut state.findings {
-                finding.is_acknowledged = true;
-                finding.is_cleared = true;
-            }
+            state.findings.iter_mut().for_each(|finding| finding.attention = Attention::Cleared);
             state.repaired = 0;
         });
     }
@@ -402,19 +414,19 @@ impl DamageList {
         let mut status =
             DamageStatus { repaired: state.repaired, repaired_total: state.repaired_total, ..DamageStatus::default() };
         let is_reported =
-            |it: &&DamagedRange| it.kind.is_loss() || it.kind == DamageKind::Conflict && !it.is_acknowledged;
+            |it: &&DamagedRange| it.kind.is_loss() || it.kind == DamageKind::Conflict && it.attention == Attention::New;
         let reported = || state.findings.iter().filter(is_reported);
         for finding in reported() {
-            status.inherited += u64::from(finding.is_acknowledged && !finding.is_cleared);
-            match finding {
-                DamagedRange { kind: DamageKind::Conflict, .. } => status.conflicts += 1,
-                DamagedRange { is_acknowledged: true, .. } => status.acknowledged += 1,
-                DamagedRange { is_skipped: true, .. } => status.unrepaired += 1,
-                DamagedRange { .. } => status.awaiting_repair += 1,
+            status.inherited += u64::from(finding.attention == Attention::Inherited);
+            match (finding.kind, finding.attention, finding.stage) {
+                (DamageKind::Conflict, _, _) => status.conflicts += 1,
+                (_, Attention::Inherited | Attention::Cleared, _) => status.acknowledged += 1,
+                (_, Attention::New, Stage::Skipped) => status.unrepaired += 1,
+                (_, Attention::New, Stage::AwaitingRepair) => status.awaiting_repair += 1,
             }
         }
         status.first_position =
-            reported().min_by_key(|it| (it.is_acknowledged, it.range.start)).map(|it| it.range.start);
+            reported().min_by_key(|it| (it.attention != Attention::New, it.range.start)).map(|it| it.range.start);
         status
     }
 
@@ -436,7 +448,7 @@ impl State {
     fn add(&mut self, new: DamagedRange) -> bool {
         let start = new.range.start;
         if new.kind == DamageKind::Suspect
-            && (new.is_skipped || self.false_alarms.get(&start).is_some_and(|alarms| alarms.includes_suspect))
+            && (!new.awaits_repair() || self.false_alarms.get(&start).is_some_and(|alarms| alarms.includes_suspect))
         {
             return false;
         }
@@ -456,21 +468,21 @@ impl State {
         if let Some(old) = self.findings.iter_mut().find(is_same) {
             self.is_dirty |= new.range.end > old.range.end;
             old.range.end = old.range.end.max(new.range.end);
-            return !old.is_skipped;
+            return old.awaits_repair();
         }
         let is_full = self.findings.len() >= FINDINGS_MAX;
         if is_full && (!new.kind.is_loss() || new.kind == DamageKind::Gap) {
             return false;
         }
-        if new.kind.is_loss() && !new.is_acknowledged && !is_full {
-            let next_step = match new.is_skipped {
-                true => "there is no other replica, so consumers skip the affected messages",
-                false => "asking the other replicas for a copy",
+        if new.kind.is_loss() && new.attention == Attention::New && !is_full {
+            let next_step = match new.stage {
+                Stage::Skipped => "there is no other replica, so consumers skip the affected messages",
+                Stage::AwaitingRepair => "asking the other replicas for a copy",
             };
             tracing::error!(dir = %self.dir.display(), position = %start, end = %new.range.end, kind = ?new.kind, "commit log corruption: {next_step}. Check the disk");
         }
         let new = if is_full { self.merge_with_nearest(new) } else { new };
-        let awaits_repair = !new.is_skipped;
+        let awaits_repair = new.awaits_repair();
         self.push(new);
         self.is_dirty = true;
         awaits_repair
@@ -489,7 +501,7 @@ impl State {
         DamagedRange {
             range: old.range.start.min(new.range.start)..old.range.end.max(new.range.end),
             kind: old.kind.min(new.kind),
-            is_acknowledged: old.is_acknowledged && new.is_acknowledged,
+            attention: old.attention.min(new.attention),
             is_lost_in_recovery: old.is_lost_in_recovery || new.is_lost_in_recovery,
             ..new
         }
@@ -509,7 +521,7 @@ impl State {
 }
 
 fn awaiting(findings: &[DamagedRange]) -> impl Iterator<Item = &DamagedRange> {
-    findings.iter().filter(|finding| !finding.is_skipped)
+    findings.iter().filter(|finding| finding.awaits_repair())
 }
 
 fn overlaps(a: &Range<PhysicalOffset>, b: &Range<PhysicalOffset>) -> bool {

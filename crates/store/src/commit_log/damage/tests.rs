@@ -61,3 +61,60 @@ fn the_file_is_shared_with_earlier_releases() {
     loaded.parse(&text);
     assert_eq!(loaded.findings, list.all());
 }
+
+/// Returns a file with one finding, in the format of 0.1.3 and 0.1.4.
+fn released_file(kind: &str, [skipped, acknowledged, cleared, confirmed, lost]: [bool; 5]) -> String {
+    let flags = format!(
+        r#""isSkipped":{skipped},"isAcknowledged":{acknowledged},"isCleared":{cleared},"isConfirmed":{confirmed}"#
+    );
+    let list = format!(r#"{{"findings":[{{"range":{{"start":5,"end":105}},"kind":"{kind}",{flags}}}],"repaired":2}}"#);
+    list + if lost { "\n5\n" } else { "\n" }
+}
+
+#[test]
+fn a_released_file_keeps_its_meaning_and_format_with_any_flags() {
+    for bits in 0..32 {
+        let flags: [bool; 5] = std::array::from_fn(|index| bits & (1 << index) != 0);
+        let [skipped, acknowledged, cleared, confirmed, lost] = flags;
+        let text = released_file("corrupt", flags);
+        let list = list_with_replicas();
+        list.update(|state| state.parse(&text));
+        let expected = DamageStatus {
+            awaiting_repair: u64::from(!acknowledged && !skipped),
+            unrepaired: u64::from(!acknowledged && skipped),
+            acknowledged: u64::from(acknowledged),
+            inherited: u64::from(acknowledged && !cleared),
+            repaired: 2,
+            first_position: Some(PhysicalOffset(5)),
+            ..DamageStatus::default()
+        };
+        assert_eq!(list.status(), expected, "{text}");
+        let loaded = list.all().remove(0);
+        let loaded_flags = (loaded.awaits_repair(), loaded.is_confirmed, list.has_recovery_loss());
+        assert_eq!(loaded_flags, (!skipped, confirmed, lost), "{text}");
+        // No release writes or heeds `isCleared` without `isAcknowledged`.
+        let saved_flags = [skipped, acknowledged, acknowledged && cleared, confirmed, lost];
+        assert_eq!(list.state.lock().to_text(), released_file("corrupt", saved_flags));
+    }
+}
+
+#[test]
+fn every_kind_keeps_its_name_in_the_file() {
+    for kind in ["unidentified", "corrupt", "suspect", "conflict", "outOfSequence", "gap"] {
+        let text = released_file(kind, [false; 5]);
+        let mut state = State::default();
+        state.parse(&text);
+        assert_eq!(state.to_text(), text);
+    }
+}
+
+#[test]
+fn merged_findings_need_the_attention_of_the_more_urgent_one() {
+    use Attention::{Cleared, Inherited, New};
+    for (old, new, merged) in [(Cleared, New, New), (Cleared, Inherited, Inherited), (New, Inherited, New)] {
+        let mut state = State::default();
+        state.push(DamagedRange { attention: old, ..finding(DamageKind::Corrupt, 0) });
+        let new = DamagedRange { attention: new, ..finding(DamageKind::Corrupt, 200) };
+        assert_eq!(state.merge_with_nearest(new).attention, merged);
+    }
+}

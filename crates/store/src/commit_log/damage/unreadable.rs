@@ -9,7 +9,7 @@ use bytes::Bytes;
 use mqcontainer_protocol::ids::PhysicalOffset;
 use parking_lot::Mutex;
 
-use super::{DamageKind, DamagedRange, FINDINGS_MAX};
+use super::{DamageKind, DamagedRange, FINDINGS_MAX, Stage};
 
 /// Sets the ids of these findings apart from those of damaged records.
 const ID_FLAG: u64 = 1 << 63;
@@ -35,7 +35,7 @@ impl UnreadableFile {
         let blocks = self.blocks.as_ref()?;
         Some(DamagedRange {
             id: ID_FLAG | blocks.start.0.unsigned_abs(),
-            is_skipped: self.lacks_copy,
+            stage: if self.lacks_copy { Stage::Skipped } else { Stage::AwaitingRepair },
             ..DamagedRange::new(DamageKind::Unreadable, self.readable_until..blocks.end)
         })
     }

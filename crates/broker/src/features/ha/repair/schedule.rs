@@ -116,7 +116,7 @@ impl Search {
         let from = self.compared.get(replica).copied().unwrap_or_default().max(finding.range.start).max(log_start);
         // The record after a gap may be the damaged one.
         let end = finding.range.end + i64::from(finding.kind == DamageKind::Gap);
-        (from < end).then(|| from..end + if finding.is_skipped { 0 } else { READ_AHEAD_BYTES })
+        (from < end).then(|| from..end + if finding.awaits_repair() { READ_AHEAD_BYTES } else { 0 })
     }
 
     fn restart(&mut self) {
@@ -142,7 +142,7 @@ impl Schedule {
             *self = Schedule { verification: self.verification.take(), ..Schedule::default() };
             return Vec::new();
         }
-        let is_urgent = situation.findings.iter().any(|finding| !finding.is_skipped);
+        let is_urgent = situation.findings.iter().any(DamagedRange::awaits_repair);
         let interval = if is_urgent { RETRY_MILLIS } else { SLOW_RETRY_MILLIS };
         self.deadline = self.looked_up_at.map(|looked_up_at| looked_up_at.plus(interval));
         let mut steps = if self.looked_up_at.is_some() { self.end_searches(situation) } else { Vec::new() };
@@ -176,7 +176,7 @@ impl Schedule {
             // The store may yet resolve a finding that it is about to check.
             search.unchecked_since = finding.needs_check().then(|| search.unchecked_since.unwrap_or(now));
             if let Some(since) = search.unchecked_since {
-                if !finding.is_skipped && now.since(since) >= CHECK_MILLIS_MAX.max(situation.wait_millis) {
+                if finding.awaits_repair() && now.since(since) >= CHECK_MILLIS_MAX.max(situation.wait_millis) {
                     steps.push(Step::Skip(finding.clone()));
                 }
                 continue;
@@ -193,7 +193,7 @@ impl Schedule {
                 && !search.has_conflict
             {
                 steps.push(Step::Dismiss(finding.id));
-            } else if !finding.is_skipped && (have_all_answered || is_overdue) {
+            } else if finding.awaits_repair() && (have_all_answered || is_overdue) {
                 // A record may have been damaged again between its repair and its check.
                 if finding.is_confirmed && !search.is_repeated {
                     search.restart();
@@ -205,7 +205,7 @@ impl Schedule {
             // A gap can span most of the log, so only a restart or a verification searches it again.
             if finding.kind != DamageKind::Gap && unasked.iter().all(|retry_at| *retry_at > now) {
                 let pause = now.since(search.started).clamp(RETRY_MILLIS, ASK_AGAIN_MILLIS_MAX);
-                let is_waiting = !finding.is_skipped && now.plus(pause) >= wait_end;
+                let is_waiting = finding.awaits_repair() && now.plus(pause) >= wait_end;
                 if !is_waiting {
                     search.ask_again_at.get_or_insert(now.plus(pause));
                 }
@@ -217,7 +217,7 @@ impl Schedule {
     /// Starts with the findings at which readers wait, and among those with the shortest.
     fn start_fetch(&mut self, situation: &Situation<'_>) -> Option<Step> {
         let mut findings: Vec<&DamagedRange> = situation.findings.iter().collect();
-        findings.sort_by_key(|finding| (finding.is_skipped, finding.range.end - finding.range.start));
+        findings.sort_by_key(|finding| (!finding.awaits_repair(), finding.range.end - finding.range.start));
         // A replica that has failed comes last, so that its timeouts do not delay the others.
         let mut replicas: Vec<_> = self.replicas.iter().filter(|(_, retry_at)| **retry_at <= situation.now).collect();
         replicas.sort_by_key(|(_, retry_at)| **retry_at);
