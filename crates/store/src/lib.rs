@@ -123,7 +123,7 @@ pub use archive::{
 pub use archive_cache::ArchiveCache;
 pub use checkpoint::Checkpoint;
 pub use clock::{Clock, Cutoff, Expiring};
-pub use commit_log::damage::{DamageKind, DamageStatus, DamagedRange};
+pub use commit_log::damage::{DamageKind, DamageStatus, DamagedRange, reset_repaired_records};
 pub use commit_log::durable_offset;
 pub use consume_queue::end_offsets::encode_queue_ends;
 pub use consume_queue::expired_ends::complete_queue_ends;

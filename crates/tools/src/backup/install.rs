@@ -267,6 +267,8 @@ impl<'a> Target<'a> {
         self.locks.clear();
         let rebuilt = build_queues_and_index(self.disk, options, now, log)?;
         self.lock()?;
+        // The repairs so far, including those of the rebuild, say nothing about this disk.
+        mqcontainer_store::reset_repaired_records(self.disk.as_ref(), &self.broker.store.lost_messages())?;
         Ok(rebuilt.log_end)
     }
 

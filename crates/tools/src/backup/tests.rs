@@ -427,6 +427,31 @@ fn a_restored_replica_does_not_serve_what_its_group_had_not_committed() {
 }
 
 #[test]
+fn a_restored_store_does_not_report_the_repairs_of_the_original() {
+    let store = Fixture::new();
+    store.append(0, "first");
+    let list = b"{\"findings\":[],\"repaired\":3}\n";
+    fs::write(store.broker.store.lost_messages(), list).unwrap();
+    let saved = whole_attempt(&mut store.capture());
+    assert_eq!(store.saved_file(&saved, file_names::LOST_MESSAGES), list);
+
+    let dir = tempfile::tempdir().unwrap();
+    let mut broker = broker(dir.path(), "");
+    broker.store.commit_log_file_bytes = FILE_BYTES.unsigned_abs();
+    let now = Now { wall: Millis(10), steady: Moment(0) };
+    let mut target = Target::new(&store.disk, &broker);
+    target.begin(now.wall).unwrap();
+    target.copy(&store.dir.path().join("backup"), &saved, false).unwrap();
+    target.rebuild(&saved, now.wall, &mut |_| {}).unwrap();
+    target.complete().unwrap();
+    drop(target);
+
+    let options = Options::new(broker.store.clone(), broker.delay_levels.clone());
+    let restored = Store::open(options, Arc::clone(&store.disk), now, &Default::default()).unwrap();
+    assert_eq!(restored.view().reported_findings().repaired_records, 0);
+}
+
+#[test]
 fn a_broker_is_selected_by_its_id_member_name_or_address() {
     let [member, master] = [MEMBER, ""].map(|settings| broker(Path::new("/data"), settings));
     for value in ["a", "a/0", "a/n0", &format!("a/{}", member.client_endpoint())] {

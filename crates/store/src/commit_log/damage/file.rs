@@ -81,6 +81,19 @@ impl DamageList {
     }
 }
 
+/// Resets the number of repaired records in the list at `path`, and keeps its findings. The store must be closed.
+///
+/// # Errors
+/// The file cannot be read or written.
+pub fn reset_repaired_records(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
+    let mut state = State::default();
+    state.parse(&String::from_utf8_lossy(&read_if_exists(disk, path)?.unwrap_or_default()));
+    if std::mem::take(&mut state.repaired) == 0 {
+        return Ok(());
+    }
+    disk.replace(path, state.to_text().as_bytes(), None).map_err(Error::io("write", path))
+}
+
 impl State {
     /// Ignores what it cannot parse. The damage is then listed again when it is next read.
     pub(super) fn parse(&mut self, text: &str) {

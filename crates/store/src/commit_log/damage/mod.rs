@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::record::corruption::REPLACEMENT_BYTES_MAX;
+pub use file::reset_repaired_records;
 
 /// Maximum number of findings. Further damage widens the nearest finding, and further doubts are not listed.
 const FINDINGS_MAX: usize = 1_024;

@@ -1,3 +1,5 @@
+use mqcontainer_env::{Disk, SystemDisk};
+
 use super::*;
 
 fn finding(kind: DamageKind, start: i64) -> DamagedRange {
@@ -106,6 +108,18 @@ fn every_kind_keeps_its_name_in_the_file() {
         state.parse(&text);
         assert_eq!(state.to_text(), text);
     }
+}
+
+#[test]
+fn resetting_the_repaired_records_keeps_the_findings() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("lostMessages");
+    reset_repaired_records(&SystemDisk, &path).unwrap();
+    assert!(!SystemDisk.exists(&path));
+    let text = released_file("unidentified", [true; 5]);
+    SystemDisk.replace(&path, text.as_bytes(), None).unwrap();
+    reset_repaired_records(&SystemDisk, &path).unwrap();
+    assert_eq!(SystemDisk.read(&path).unwrap(), text.replace(r#""repaired":2"#, r#""repaired":0"#).into_bytes());
 }
 
 #[test]
