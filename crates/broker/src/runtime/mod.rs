@@ -13,6 +13,7 @@
 pub(crate) mod access;
 pub(crate) mod actor;
 pub mod archive;
+pub mod boot_marker;
 mod epoch_file;
 mod ha_fallback;
 pub mod handle;

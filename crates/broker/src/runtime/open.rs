@@ -31,6 +31,7 @@ use mqcontainer_store::{
     ArchiveAccess, CommitOffsetSource, Progress, ReadMode, ShortLog, SpaceLimits, Store, replace_using_reserve,
 };
 
+use super::boot_marker::BootMarker;
 use super::epoch_file;
 use super::metadata_files::{
     self, UnusableFile, lacks_replicated_file, report_lost_tables, restore_lost_tables, unreadable_error,
@@ -41,9 +42,7 @@ use crate::engine::core::{Core, LoadedMetadata};
 use crate::engine::requests::unsupported::unsupported_data_warnings;
 use crate::features::ha::acting_master::always_starts_pre_online;
 use crate::features::ha::controller_mode::{self, Replica};
-use crate::features::ha::dledger::{
-    BootMarker, Member, discard_log_if_pending, open_raft_state, suspect_loss_if_copied,
-};
+use crate::features::ha::dledger::{Member, discard_log_if_pending, open_raft_state, suspect_loss_if_copied};
 use crate::features::ha::state_error::StateFileError;
 use crate::handlers::ha::acting_master::clamp_offsets_after_power_loss;
 use crate::handlers::ha::dledger::metadata::replay_metadata;

@@ -43,7 +43,7 @@ use mqcontainer_protocol::raft::MemberId;
 use mqcontainer_protocol::topic_name;
 
 pub use mqcontainer_quorum::{Member, RaftStatus};
-pub use state_file::{BootMarker, discard_log_if_pending, open_raft_state, suspect_loss_if_copied};
+pub use state_file::{discard_log_if_pending, open_raft_state, suspect_loss_if_copied};
 
 /// The topic of epoch markers. A marker is the first record of each epoch, so that no epoch is empty. The topic is not
 /// in the topic table, and its records do not keep a Java broker from opening the store.
