@@ -224,7 +224,7 @@ pub(super) struct ProcessReport {
     pub status: ProcessStatus,
     pub container: ContainerFields,
     pub usage: UsageFields,
-    pub sharing: Option<crate::SharingReport>,
+    pub sharing: Option<crate::health::SharingReport>,
     /// What the last reload has left pending.
     pub pending_changes: Option<String>,
     pub cluster_host: Option<ClusterHost>,
@@ -337,7 +337,7 @@ impl AdminClient {
             status,
             container,
             usage: UsageFields::decode(&response.ext).unwrap_or_default(),
-            sharing: response.ext.get(crate::SHARING_FIELD).and_then(|json| serde_json::from_str(json).ok()),
+            sharing: response.ext.get(crate::health::SHARING_FIELD).and_then(|json| serde_json::from_str(json).ok()),
             pending_changes: response.ext.get(PENDING_CHANGES_FIELD).map(str::to_owned),
             cluster_host: response
                 .ext

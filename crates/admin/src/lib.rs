@@ -45,6 +45,8 @@ mod failing_groups;
 mod group_limits;
 mod groups;
 mod health;
+#[doc(hidden)]
+pub mod internal;
 mod inventory;
 mod java_4;
 mod key_moves;
@@ -99,7 +101,8 @@ pub use topics::{Applied, Change, QueueRange, Topic, TopicOnBroker, TopicSetting
 pub use users::{AclEntry, Explanation, User, UserSettings};
 pub use write_permission::WritePermissions;
 
-// Hidden items are public only for the shell commands and the container, and may change in any release.
+// Hidden items are public only for the shell commands and the container, and may change in any release. Add new ones
+// to `internal`.
 #[doc(hidden)]
 pub use {
     broker_order::{Load, natural_order},
@@ -108,12 +111,7 @@ pub use {
     groups::is_system as is_system_group,
     health::{
         Activity, ArchiveCondition, ArchiveFault, Availability, ClientImpact, Finding, FindingKind, HostHealth,
-        HostState, HostedReplica, NamedReplica, Subject, describe_capacity, describe_drift, describe_lack,
-        describe_missed_hosts, describe_store_findings,
-    },
-    health::{
-        BROKER_ADDRESSES_FIELD, BrokerSharing, ContainerSharing, Exhaustion, Resource, SHARING_FIELD, SharedResources,
-        SharingReport, Usage,
+        HostState, HostedReplica, Subject, describe_capacity, describe_drift, describe_lack, describe_store_findings,
     },
     inventory::Inventory,
     java_4::Java5Feature,

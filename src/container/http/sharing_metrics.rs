@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mqcontainer_admin::Resource;
+use mqcontainer_admin::internal::Resource;
 use mqcontainer_observe::catalogue as series;
 use mqcontainer_observe::exposition::{Exposition, MetricsSource, OwnerLabels, to_sample};
 

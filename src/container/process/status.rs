@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use mqcontainer_admin::BROKER_ADDRESSES_FIELD;
+use mqcontainer_admin::internal::BROKER_ADDRESSES_FIELD;
 use mqcontainer_env::{Entropy, TlsFiles};
 use mqcontainer_observe::build_info;
 use mqcontainer_protocol::body::hosts::{LIST_HOSTS_FIELD, ListedHost, RELEASE_FIELD};

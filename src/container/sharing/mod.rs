@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer_admin::SharedResources;
+use mqcontainer_admin::internal::SharedResources;
 use mqcontainer_config::Container;
 use mqcontainer_env::{Env, ProcessUsage, TaskKind};
 use mqcontainer_remoting::Transport;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mqcontainer_admin::{Exhaustion, Resource, SharedResources, Usage};
+use mqcontainer_admin::internal::{Exhaustion, Resource, SharedResources, Usage};
 use mqcontainer_env::IoTotals;
 use mqcontainer_protocol::ids::BrokerIdentity;
 

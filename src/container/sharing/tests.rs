@@ -1,6 +1,6 @@
 //! Tests of the division of CPU time, and of the rules for exhausted resources.
 
-use mqcontainer_admin::{Exhaustion, Resource};
+use mqcontainer_admin::internal::{Exhaustion, Resource};
 use mqcontainer_protocol::ids::{BrokerId, BrokerIdentity};
 
 use super::*;

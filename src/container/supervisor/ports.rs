@@ -20,7 +20,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-use mqcontainer_admin::{SHARING_FIELD, SharingReport};
+use mqcontainer_admin::internal::{SHARING_FIELD, SharingReport};
 use mqcontainer_env::MemoryGuard;
 use mqcontainer_ports::access::{LocalBrokerRegistration, explain_without_access_control};
 use mqcontainer_ports::{Admission, AdmissionLimits, LaneLimits, OpenPort, PortTable};

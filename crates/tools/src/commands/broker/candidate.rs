@@ -1,7 +1,8 @@
 //! The replica that `mqcontainer broker elect` names.
 
 use clap::Args;
-use mqcontainer_admin::{AdminClient, Broker, NamedReplica};
+use mqcontainer_admin::internal::NamedReplica;
+use mqcontainer_admin::{AdminClient, Broker};
 
 use super::REPLICA_HELP;
 use crate::commands::Error;

@@ -1,8 +1,9 @@
 //! `mqcontainer broker add` and `mqcontainer broker remove`.
 
 use clap::Args;
+use mqcontainer_admin::internal::NamedReplica;
 use mqcontainer_admin::placement::Mode;
-use mqcontainer_admin::{AdminClient, Broker, NamedReplica, ReplicaGroup};
+use mqcontainer_admin::{AdminClient, Broker, ReplicaGroup};
 use mqcontainer_protocol::ids::BrokerId;
 use serde_json::json;
 

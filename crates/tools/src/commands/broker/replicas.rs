@@ -5,8 +5,9 @@ use std::cmp::Reverse;
 
 use clap::{Args, value_parser};
 use futures_util::future::join_all;
+use mqcontainer_admin::internal::NamedReplica;
 use mqcontainer_admin::placement::Mode;
-use mqcontainer_admin::{AdminClient, Broker, Controller, LogEnd, NamedReplica, ReplicaGroup};
+use mqcontainer_admin::{AdminClient, Broker, Controller, LogEnd, ReplicaGroup};
 use mqcontainer_protocol::body::controller::ReplicaIdentity;
 use mqcontainer_protocol::codes::response;
 use serde::Serialize;

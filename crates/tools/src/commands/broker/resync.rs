@@ -1,8 +1,9 @@
 //! `mqcontainer broker resync`.
 
 use clap::{ArgGroup, Args};
+use mqcontainer_admin::internal::NamedReplica;
 use mqcontainer_admin::resync::Resync;
-use mqcontainer_admin::{AdminClient, NamedReplica, ReplicaGroup};
+use mqcontainer_admin::{AdminClient, ReplicaGroup};
 use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::resync::LogStanding;
 use mqcontainer_protocol::host_port::HostPort;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::join_all;
-use mqcontainer_admin::{AdminClient, Broker, NamedReplica};
+use mqcontainer_admin::internal::NamedReplica;
+use mqcontainer_admin::{AdminClient, Broker};
 use mqcontainer_config::units::parse_bytes;
 use mqcontainer_protocol::body::verify::{VerifyAction, VerifyProgress, VerifyRequest, VerifyState};
 use serde::Serialize;

@@ -5,7 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use mqcontainer_admin::definitions::StoreTables;
-use mqcontainer_admin::{AdminClient, NamedReplica, ReplicaGroup, Scope};
+use mqcontainer_admin::internal::NamedReplica;
+use mqcontainer_admin::{AdminClient, ReplicaGroup, Scope};
 use mqcontainer_auth::users_file::encode_users_file;
 use mqcontainer_env::{Disk, SystemDisk, create_private_dir, create_private_file};
 use mqcontainer_protocol::json;

@@ -21,7 +21,8 @@ mod wait;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use mqcontainer_admin::{AdminClient, describe_missed_hosts};
+use mqcontainer_admin::AdminClient;
+use mqcontainer_admin::internal::describe_missed_hosts;
 use mqcontainer_config::advice::Advice;
 use mqcontainer_config::{ClusterHost, HostEnv};
 use mqcontainer_protocol::body::reload::Reload;

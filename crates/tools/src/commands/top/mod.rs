@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
-use mqcontainer_admin::{AdminClient, ClientConnection, ContainerSharing, Finding, Group, Health, Partial, Topic};
+use mqcontainer_admin::internal::ContainerSharing;
+use mqcontainer_admin::{AdminClient, ClientConnection, Finding, Group, Health, Partial, Topic};
 use mqcontainer_protocol::ids::Millis;
 use serde::Serialize;
 use tokio::sync::Mutex;

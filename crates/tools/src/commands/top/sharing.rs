@@ -1,6 +1,6 @@
 //! The view of what the brokers of each container share.
 
-use mqcontainer_admin::{BrokerSharing, ContainerSharing, Usage};
+use mqcontainer_admin::internal::{BrokerSharing, ContainerSharing, Usage};
 
 use crate::commands::format;
 use crate::commands::output::Table;

@@ -1,6 +1,7 @@
 //! `/api/v1/cluster/hosts`: every host with its replicas. `/api/v1/cluster/sharing`: what they share.
 
-use mqcontainer_admin::{Activity, ContainerSharing, FindingKind, HostHealth, HostedReplica};
+use mqcontainer_admin::internal::ContainerSharing;
+use mqcontainer_admin::{Activity, FindingKind, HostHealth, HostedReplica};
 use serde::Serialize;
 
 use crate::container::http::api::list::{Row, SortOrder};
