@@ -1,4 +1,5 @@
-//! Former names that a release offered. They keep compiling, and nothing in this crate uses them.
+//! Former names that a release offered. They keep compiling, and nothing in this crate uses them. This crate is not part
+//! of the supported library, so do not add names here.
 
 use std::sync::Arc;
 
