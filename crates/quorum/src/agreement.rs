@@ -17,7 +17,7 @@ use mqcontainer_raft::{MemberChange, Raft};
 
 /// What a member last said about itself.
 #[derive(Clone, Debug, Default)]
-struct Report {
+struct MemberReport {
     /// `None` if the member runs a release before 0.1.3.
     configured: Option<Arc<ConfiguredMembers>>,
     has_caught_up: bool,
@@ -44,7 +44,7 @@ pub(super) struct Agreement {
     /// The members that the group has changed against `own`, until `own` changes for them.
     overruled: BTreeSet<MemberId>,
     /// Has entries only for members of the group.
-    reports: BTreeMap<MemberId, Report>,
+    reports: BTreeMap<MemberId, MemberReport>,
     /// The term in which an operator has sent a list to this leader, which then chooses the learners alone.
     requested_in: Option<Term>,
     /// The commit offset at the leader's previous check. A learner that has reached it keeps up with the log.
@@ -97,7 +97,7 @@ impl Agreement {
 
     pub(super) fn on_gossip(&mut self, from: MemberId, gossip: &Gossip, membership: &Membership) {
         self.reports
-            .insert(from, Report { configured: gossip.configured.clone(), has_caught_up: gossip.has_caught_up });
+            .insert(from, MemberReport { configured: gossip.configured.clone(), has_caught_up: gossip.has_caught_up });
         self.reports.retain(|member, _| membership.contains(*member));
     }
 
@@ -139,7 +139,8 @@ impl Agreement {
         previous_commit: PhysicalOffset,
     ) -> Option<Group<'a>> {
         let own = self.own.as_ref()?;
-        let mut running = BTreeMap::from([(me, Report { configured: Some(Arc::clone(own)), has_caught_up: true })]);
+        let mut running =
+            BTreeMap::from([(me, MemberReport { configured: Some(Arc::clone(own)), has_caught_up: true })]);
         for (member, progress) in raft.progress().filter(|(member, _)| raft.is_running(now, *member)) {
             let mut report = self.reports.get(&member).cloned().unwrap_or_default();
             report.has_caught_up &= progress.matched >= previous_commit;
@@ -159,7 +160,7 @@ struct Group<'a> {
     me: MemberId,
     own: &'a ConfiguredMembers,
     /// The members that respond, including the leader.
-    running: BTreeMap<MemberId, Report>,
+    running: BTreeMap<MemberId, MemberReport>,
     /// The members about which the leader's configuration is outdated.
     untouched: BTreeSet<MemberId>,
 }
@@ -260,7 +261,7 @@ mod tests {
     ) -> T {
         let ConfiguredMembers { voters, learners } = members(current);
         let membership = Membership { learners, ..Membership::initial(voters) };
-        let report = |file: &str| Report {
+        let report = |file: &str| MemberReport {
             configured: (file != "older release").then(|| Arc::new(members(file))),
             has_caught_up: !file.ends_with("behind"),
         };

@@ -6,9 +6,9 @@ use mqcontainer_admin::internal::Resource;
 use mqcontainer_observe::catalogue as series;
 use mqcontainer_observe::exposition::{Exposition, MetricsSource, OwnerLabels, to_sample};
 
-use crate::container::sharing::{BrokerSample, Report, Sample};
+use crate::container::sharing::{BrokerSample, ResourceReport, Sample};
 
-pub(super) fn process_source(sample: Arc<Sample>, report: Arc<Report>) -> MetricsSource {
+pub(super) fn process_source(sample: Arc<Sample>, report: Arc<ResourceReport>) -> MetricsSource {
     Box::new(move |out| {
         let resources = &report.resources;
         for (family, size) in [

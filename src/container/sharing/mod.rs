@@ -1,8 +1,8 @@
 //! Measures what the brokers use of the worker threads, the I/O pool and the memory for requests.
 //!
 //! ```text
-//! counters --each second--> Sample --five seconds apart--> Report --> GET_PROCESS_STATUS: top, the page, status, doctor
-//!                             '-------------------------------'-----> /metrics
+//! counters --each second--> Sample --five seconds apart--> ResourceReport --> GET_PROCESS_STATUS: top, the page, status, doctor
+//!                             '-------------------------------'-------------> /metrics
 //! ```
 //!
 //! Requests and polls only add to counters that they keep anyway. All other work is done here, once per sample.
@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use super::supervisor::Supervisor;
 use super::supervisor::status::State;
 use report::Judge;
-pub(crate) use report::Report;
+pub(crate) use report::ResourceReport;
 pub(crate) use sample::{BrokerSample, Sample};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ pub(crate) struct Sharing {
     env: Env,
     transport: Arc<Transport>,
     sample: Mutex<Arc<Sample>>,
-    report: Mutex<Arc<Report>>,
+    report: Mutex<Arc<ResourceReport>>,
 }
 
 impl Sharing {
@@ -54,7 +54,7 @@ impl Sharing {
             env: env.clone(),
             transport: Arc::clone(transport),
             sample: Mutex::default(),
-            report: Mutex::new(Arc::new(Report { resources, ..Report::default() })),
+            report: Mutex::new(Arc::new(ResourceReport { resources, ..ResourceReport::default() })),
         })
     }
 
@@ -83,7 +83,7 @@ impl Sharing {
         drop(self.env.tasks.spawn(TaskKind::Supervisor, &super::CONTAINER_OWNER.into(), task));
     }
 
-    pub(crate) fn report(&self) -> Arc<Report> {
+    pub(crate) fn report(&self) -> Arc<ResourceReport> {
         Arc::clone(&self.report.lock())
     }
 
@@ -113,7 +113,7 @@ impl Sharing {
     }
 }
 
-fn log_transitions(before: &Report, after: &Report) {
+fn log_transitions(before: &ResourceReport, after: &ResourceReport) {
     for exhaustion in after.exhausted_except_in(before) {
         let reason = after.resources.describe(exhaustion, &"this container").to_string();
         tracing::warn!(resource = exhaustion.resource.as_str(), reason, "a shared resource is exhausted");

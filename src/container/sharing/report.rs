@@ -27,14 +27,14 @@ const EARLIER_USE_WEIGHT: f64 = 0.97;
 
 /// How full each shared resource is, who uses it and who waits for it.
 #[derive(Default)]
-pub(crate) struct Report {
+pub(crate) struct ResourceReport {
     pub(crate) resources: SharedResources,
     pub(crate) brokers: BTreeMap<BrokerIdentity, Usage>,
 }
 
-impl Report {
+impl ResourceReport {
     /// Iterates over the exhaustions of the resources that are not exhausted in `other`, whoever uses them most.
-    pub(super) fn exhausted_except_in(&self, other: &Report) -> impl Iterator<Item = &Exhaustion> {
+    pub(super) fn exhausted_except_in(&self, other: &ResourceReport) -> impl Iterator<Item = &Exhaustion> {
         let others = &other.resources.exhausted;
         self.resources.exhausted.iter().filter(move |own| others.iter().all(|it| it.resource != own.resource))
     }
@@ -131,7 +131,7 @@ impl Judge {
         }
     }
 
-    pub(super) fn report(&mut self, first: &Sample, last: &Sample) -> Report {
+    pub(super) fn report(&mut self, first: &Sample, last: &Sample) -> ResourceReport {
         let seconds = last.taken_at.saturating_sub(first.taken_at).max(Duration::from_millis(1)).as_secs_f64();
         let cpu = last.process_cpu.saturating_sub(first.process_cpu);
         let mut total = Increase { cpu, ..Increase::of_jobs(first.pool, last.pool) };
@@ -160,7 +160,7 @@ impl Judge {
             other: other.usage(seconds, other_bytes),
             ..self.sizes.clone()
         };
-        let mut report = Report { resources, brokers };
+        let mut report = ResourceReport { resources, brokers };
         self.reported.retain(|_, (held_at, _)| last.taken_at < *held_at + RECOVERY_MIN);
         for resource in Resource::ALL {
             if !self.is_exhausted(resource, &report.resources, &total, seconds) {
@@ -199,7 +199,7 @@ struct RecentUse {
 }
 
 impl RecentUse {
-    fn add(&mut self, resource: Resource, report: &Report) {
+    fn add(&mut self, resource: Resource, report: &ResourceReport) {
         let sum = |earlier: f64, usage| earlier * EARLIER_USE_WEIGHT + resource.amount_in(usage);
         let earlier = |identity| self.brokers.get(identity).copied().unwrap_or(0.0);
         let brokers = report.brokers.iter().map(|(identity, usage)| (identity.clone(), sum(earlier(identity), usage)));

@@ -72,7 +72,7 @@ fn the_start_of_a_broker_belongs_to_no_broker() {
 /// Returns the findings after `work` has been done in each of 31 seconds, and checks when they begin and end.
 fn findings(work: impl Fn(&mut Sample)) -> Vec<String> {
     let sizes = SharedResources { worker_threads: 1, cores: 2, io_threads: 4, ..SharedResources::default() };
-    let (mut judge, mut sample, mut report) = (Judge::new(sizes, 3), two_brokers(), Report::default());
+    let (mut judge, mut sample, mut report) = (Judge::new(sizes, 3), two_brokers(), ResourceReport::default());
     for _ in 0..31 {
         assert_eq!(report.resources.exhausted, []);
         let next = after(&sample, &work);
@@ -166,11 +166,13 @@ fn another_largest_user_is_no_new_exhaustion() {
             largest_ratio: 0.5,
         });
         let resources = SharedResources { exhausted: exhausted.collect(), ..SharedResources::default() };
-        Report { resources, ..Report::default() }
+        ResourceReport { resources, ..ResourceReport::default() }
     };
     let before = report("a", &[Resource::WorkerThreads, Resource::IoPool]);
     let after = report("b", &[Resource::IoPool, Resource::RequestMemory]);
-    let only_in = |one: &Report, other: &Report| Vec::from_iter(one.exhausted_except_in(other).map(|it| it.resource));
+    let only_in = |one: &ResourceReport, other: &ResourceReport| {
+        Vec::from_iter(one.exhausted_except_in(other).map(|it| it.resource))
+    };
     assert_eq!(only_in(&after, &before), [Resource::RequestMemory]);
     assert_eq!(only_in(&before, &after), [Resource::WorkerThreads]);
 }

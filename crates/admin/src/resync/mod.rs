@@ -12,7 +12,7 @@ use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::json;
 use serde::Serialize;
 
-pub use self::plan::{Plan, Survey};
+pub use self::plan::{LogSurvey, Plan};
 use super::client::{concurrently, decode_body};
 use super::error::none_if_rejected_with;
 use super::{AdminClient, Controller, Error};
@@ -36,7 +36,7 @@ impl Resync<'_> {
     ///
     /// # Errors
     /// That replica, the NameServers or the Controllers do not respond.
-    pub async fn survey(&self, address: &str, is_caller: bool) -> Result<Survey, Error> {
+    pub async fn survey(&self, address: &str, is_caller: bool) -> Result<LogSurvey, Error> {
         let subject = self.query(address, None).await?;
         let mut pending = self.registered_addresses().await?;
         let unlisted = (is_caller && !pending.contains(address)).then_some(address);
@@ -46,7 +46,7 @@ impl Resync<'_> {
         }
         pending.extend(subject.unlisted_replicas.iter().cloned());
         let mut seen = BTreeSet::from([address.to_owned(), subject.address.clone()]);
-        let mut survey = Survey { subject, others: Vec::new(), errors: Vec::new() };
+        let mut survey = LogSurvey { subject, others: Vec::new(), errors: Vec::new() };
         while let Some(address) = pending.pop_first().filter(|_| seen.len() < SURVEYED_REPLICAS_MAX) {
             if !seen.insert(address.clone()) {
                 continue;

@@ -6,7 +6,7 @@ use crate::Error;
 
 /// What the replicas of a broker name say about their logs.
 #[derive(Debug)]
-pub struct Survey {
+pub struct LogSurvey {
     /// The replica that the operator has named, or that has diverged.
     pub subject: LogStanding,
     /// The other replicas that have responded.
@@ -27,7 +27,7 @@ pub struct Plan {
     pub(super) only_if_unused: bool,
 }
 
-impl Survey {
+impl LogSurvey {
     /// Plans to keep the subject's log. If it has diverged, other diverged replicas stay as they are, because they may
     /// have more of the same log.
     ///
@@ -118,7 +118,7 @@ mod tests {
 
     /// Each letter is a replica: the master, a slave, a diverged or an unknown one, in lowercase if it is unused. The
     /// first is the subject, and `!` does not respond. A replica's address is its index.
-    fn survey(letters: &str) -> Survey {
+    fn survey(letters: &str) -> LogSurvey {
         let mut replicas = letters.trim_end_matches('!').char_indices().map(|(index, letter)| LogStanding {
             address: index.to_string(),
             standing: match letter.to_ascii_uppercase() {
@@ -132,7 +132,7 @@ mod tests {
             ..LogStanding::default()
         });
         let errors = letters.matches('!').map(Error::invalid).collect();
-        Survey { subject: replicas.next().unwrap(), others: replicas.collect(), errors }
+        LogSurvey { subject: replicas.next().unwrap(), others: replicas.collect(), errors }
     }
 
     fn resynced(plan: Option<Plan>) -> String {

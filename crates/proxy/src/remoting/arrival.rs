@@ -38,14 +38,14 @@ const GROUPS_MAX: usize = 256;
 #[derive(Default)]
 pub(super) struct Arrival {
     /// The groups about which the client was asked. `None` stands for a missing or unusable report.
-    groups: BTreeMap<String, Option<Report>>,
+    groups: BTreeMap<String, Option<ClientReport>>,
     /// The size of all reports, which is limited like that of a heartbeat.
     report_bytes: usize,
     /// A client that has left one question unanswered gets no more.
     is_silent: bool,
 }
 
-struct Report {
+struct ClientReport {
     info: Arc<RunningInfo>,
     _charge: Charge,
 }
@@ -104,7 +104,7 @@ impl Arrival {
         }
     }
 
-    async fn ask(&mut self, relay: &Relay, group: &str) -> Option<Report> {
+    async fn ask(&mut self, relay: &Relay, group: &str) -> Option<ClientReport> {
         let header = ConsumerRunningInfoRequest { consumer_group: group, client_id: "", jstack_enable: false };
         let query = command(request::GET_CONSUMER_RUNNING_INFO, |ext| header.encode(ext));
         let result = relay.client_connection.call(query, REPORT_TIMEOUT).await;
@@ -119,7 +119,7 @@ impl Arrival {
         let info = relay.shared.compute_queue.run(decode).await?;
         let mut charge = relay.shared.heartbeat_budget.new_account().new_charge();
         charge.grow(body_bytes + size_of_val(info.subscription_set.as_slice())).ok()?;
-        Some(Report { info: Arc::new(info), _charge: charge })
+        Some(ClientReport { info: Arc::new(info), _charge: charge })
     }
 
     /// Builds the heartbeat for all reported groups, if the client's id is known and its user could send that heartbeat.

@@ -45,7 +45,7 @@ struct Source<'a> {
 
 /// The output of `--json`.
 #[derive(Serialize)]
-struct Report<'a> {
+struct BackupReport<'a> {
     dir: String,
     started_at: i64,
     stores: Vec<&'a StoreSummary>,
@@ -200,7 +200,7 @@ fn report(manifest: &Manifest, dir: &Path, verb: &str, out: &mut Output) -> Resu
             ));
         }
     }
-    let report = Report { dir: dir.display().to_string(), started_at: manifest.started_at, stores };
+    let report = BackupReport { dir: dir.display().to_string(), started_at: manifest.started_at, stores };
     out.show(&report, |out| {
         out.line(format!("{verb} {}, the backup of {}.", report.dir, format::time(report.started_at)))?;
         out.section(&StoreSummary::table(report.stores.iter().copied()))

@@ -25,7 +25,7 @@ use crate::commands::{self, Outcome, Output, Table, format};
 
 /// The output of `--json`.
 #[derive(Serialize)]
-struct Report {
+struct RestoreReport {
     dry_run: bool,
     /// When the backup began. `None` with `--in-place`.
     started_at: Option<i64>,
@@ -158,7 +158,7 @@ fn restore_from_backup(
     arguments: &RestoreArguments,
     context: &Context<'_>,
     out: &mut Output,
-) -> Result<Report, commands::Error> {
+) -> Result<RestoreReport, commands::Error> {
     let disk = context.disk.as_ref();
     let manifest = Manifest::load(disk, backup)?;
     let sources = targets.iter().map(|target| find_source(disk, &manifest, backup, target));
@@ -178,7 +178,7 @@ fn restore_from_backup(
         }
     }
     let stores = targets.iter().zip(&sources).map(|(target, saved)| RestoredStore::new(target, Some(saved))).collect();
-    let mut report = Report { dry_run: arguments.dry_run, started_at: Some(manifest.started_at), stores };
+    let mut report = RestoreReport { dry_run: arguments.dry_run, started_at: Some(manifest.started_at), stores };
     if arguments.dry_run {
         for (target, restored) in targets.iter().zip(&mut report.stores) {
             restored.has_old_data = target.has_old_data()?;
@@ -286,7 +286,7 @@ fn restore_in_place(
     arguments: &RestoreArguments,
     context: &Context<'_>,
     out: &mut Output,
-) -> Result<Report, commands::Error> {
+) -> Result<RestoreReport, commands::Error> {
     let disk = context.disk.as_ref();
     let mut changes = Vec::new();
     for target in targets.iter_mut() {
@@ -309,7 +309,7 @@ fn restore_in_place(
         }
     }
     let stores = targets.iter().map(|target| RestoredStore::new(target, None)).collect();
-    Ok(Report { dry_run: arguments.dry_run, started_at: None, stores })
+    Ok(RestoreReport { dry_run: arguments.dry_run, started_at: None, stores })
 }
 
 /// What `--in-place` does to one store.
@@ -357,7 +357,7 @@ fn check_in_place(disk: &dyn Disk, target: &Target<'_>, arguments: &RestoreArgum
     Ok(InPlaceChange { description, files_to_remove, former_bucket_url })
 }
 
-fn print(report: &Report, out: &mut Output) -> Result<(), commands::Error> {
+fn print(report: &RestoreReport, out: &mut Output) -> Result<(), commands::Error> {
     let verb = if report.dry_run { "Would restore" } else { "Restored" };
     match report.started_at {
         Some(started_at) => out.line(format!("{verb} the backup of {}.", format::time(started_at)))?,

@@ -18,7 +18,7 @@ use super::servers::ResourceUsage;
 
 /// The result of one run. Times are in microseconds and sizes in bytes, unless a field's name gives another unit.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Report {
+pub(super) struct RunReport {
     /// The kind of load: "send" or "consume".
     pub(super) load: &'static str,
     /// End time of the run, in RFC 3339 format.
@@ -213,7 +213,7 @@ pub(super) fn progress_line(sample: &IntervalSample) -> String {
 }
 
 /// Formats the final result table.
-pub(super) fn table(report: &Report) -> String {
+pub(super) fn table(report: &RunReport) -> String {
     let result = &report.result;
     let mut rows: Vec<(String, String)> = vec![
         ("messages".into(), format!("{} in {:.1} s", result.messages, result.elapsed_s)),
@@ -310,7 +310,7 @@ fn mebibytes(bytes: u64) -> f64 {
 mod tests {
     use super::*;
 
-    fn report() -> Report {
+    fn report() -> RunReport {
         let mut total = IntervalStats::new();
         for micros in 1..=1000 {
             total.record_success(1, 1024);
@@ -333,7 +333,7 @@ mod tests {
             BrokerTotals { name: "a".into(), result: result.clone() },
             BrokerTotals { name: "b".into(), result: idle_result },
         ];
-        Report {
+        RunReport {
             load: "send",
             date: "2026-01-01T00:00:00+00:00".into(),
             revision: "abc".into(),

@@ -19,7 +19,7 @@ use super::completion::Completion;
 use super::interval::{InFlightAtEnd, IntervalStats, Recorders};
 use super::machine::{self, Machine};
 use super::progress::{Interrupt, Measurement, Monitor};
-use super::report::{self, BrokerTotals, GeneratorUsage, Report, ServerUsage, Settings, Totals};
+use super::report::{self, BrokerTotals, GeneratorUsage, RunReport, ServerUsage, Settings, Totals};
 use super::send::{self, SendState};
 use super::servers::{self, Servers};
 use super::{Error, colocated, consume};
@@ -115,7 +115,7 @@ fn host_env() -> HostEnv {
 }
 
 /// Performs one run and returns its report.
-pub(super) async fn measure(workload: &Workload, env: &Env, show_progress: bool) -> Result<Report, Error> {
+pub(super) async fn measure(workload: &Workload, env: &Env, show_progress: bool) -> Result<RunReport, Error> {
     let (common, settings) = (workload.common(), workload.settings()?);
     let pids = common.server_pids();
     // Check the process IDs before the load starts, so that a wrong ID does not waste a whole run.
@@ -165,7 +165,7 @@ fn build_report(
     settings: Settings,
     targets: &[TargetQueue],
     measurement: Measurement,
-) -> Report {
+) -> RunReport {
     let in_flight =
         measurement.brokers.iter().fold(InFlightAtEnd::default(), |sum, (_, in_flight)| sum.plus(*in_flight));
     let broker_names = cluster::group_by_broker(targets).into_iter().map(|targets| targets[0].broker.to_string());
@@ -173,7 +173,7 @@ fn build_report(
         name,
         result: Totals::new(interval, *in_flight, measurement.elapsed),
     };
-    Report {
+    RunReport {
         load: if matches!(workload, Workload::Send(_)) { "send" } else { "consume" },
         date: now_rfc3339(env.clock.as_ref()),
         revision: machine::revision(),
@@ -276,7 +276,7 @@ pub(super) fn print(text: &str) {
     }
 }
 
-fn write_json(env: &Env, path: &Path, report: &Report) -> Result<(), Error> {
+fn write_json(env: &Env, path: &Path, report: &RunReport) -> Result<(), Error> {
     let write_error = |source| Error::Write { path: path.display().to_string(), source };
     let json = serde_json::to_vec_pretty(report).map_err(|error| write_error(error.into()))?;
     let path = if path.is_absolute() { path.to_owned() } else { Path::new(".").join(path) };

@@ -37,7 +37,7 @@ pub struct Arguments {
 
 /// The output for one message.
 #[derive(Serialize)]
-struct Report {
+struct TraceReport {
     #[serde(flatten)]
     message: MessageTrace,
     /// `None` if the trace topic was not read.
@@ -54,7 +54,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         let Some(message) = tracer.trace(&id).await else { continue };
         let records = if reads_records { read_records(trace_topic.as_deref(), &id, admin, out).await } else { None };
         reads_records = records.is_some();
-        let report = Report { message, records };
+        let report = TraceReport { message, records };
         if !std::mem::take(&mut is_first) && !out.is_json() {
             out.line("")?;
         }
@@ -103,7 +103,7 @@ async fn read_records(
     }
 }
 
-fn print(Report { message, records }: &Report, out: &mut Output) -> Result<(), Error> {
+fn print(TraceReport { message, records }: &TraceReport, out: &mut Output) -> Result<(), Error> {
     out.line(format!("Message:    {}", message.id))?;
     let keys = Some(message.keys.join(" ")).filter(|keys| !keys.is_empty());
     for (label, value) in [("Keys:", &keys), ("Tag:", &message.tag), ("Lite topic:", &message.lite_topic)] {

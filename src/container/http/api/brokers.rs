@@ -21,7 +21,7 @@ use super::list::{Row, SortOrder};
 use super::problems::Health;
 use super::round_rate;
 use super::sample::MetricsSample;
-use crate::container::sharing::Report;
+use crate::container::sharing::ResourceReport;
 use crate::container::supervisor::status::{BrokerStatus, State};
 
 /// Number of 10-second intervals in a broker's rate history.
@@ -88,7 +88,7 @@ impl Row for BrokerRow {
 pub(super) fn rows(
     brokers: &[BrokerStatus],
     sample: &MetricsSample,
-    sharing: &Report,
+    sharing: &ResourceReport,
     now: Duration,
 ) -> Vec<BrokerRow> {
     let mut rows: Vec<BrokerRow> = brokers.iter().map(|broker| row(broker, sample, sharing, now)).collect();
@@ -96,7 +96,7 @@ pub(super) fn rows(
     rows
 }
 
-fn row(broker: &BrokerStatus, sample: &MetricsSample, sharing: &Report, now: Duration) -> BrokerRow {
+fn row(broker: &BrokerStatus, sample: &MetricsSample, sharing: &ResourceReport, now: Duration) -> BrokerRow {
     let snapshot = sample.snapshot_of(broker, now);
     let problem = all_problems(broker, snapshot, now).min_by_key(|problem| Reverse(problem.kind));
     let replication_lag_bytes = match broker.replication_progress() {

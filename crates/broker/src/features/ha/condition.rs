@@ -33,7 +33,7 @@ pub(crate) struct ConditionState {
     pub(crate) cleaned_first_at: Option<Moment>,
     /// The result of the last turn, so that only a change is logged.
     pub(crate) last_impairment: Option<Impairment>,
-    pub(crate) survey: Option<Survey>,
+    pub(crate) survey: Option<ConditionSurvey>,
 }
 
 /// What the caller of a survey must do next.
@@ -61,7 +61,7 @@ struct Peer {
 }
 
 #[derive(Debug)]
-pub(crate) struct Survey {
+pub(crate) struct ConditionSurvey {
     phase: Phase,
     peers: BTreeMap<String, Peer>,
     /// Since when not all replicas have responded.
@@ -73,9 +73,9 @@ pub(crate) struct Survey {
     reports: Vec<Condition>,
 }
 
-impl Survey {
-    pub(crate) fn new(now: Moment) -> Survey {
-        Survey {
+impl ConditionSurvey {
+    pub(crate) fn new(now: Moment) -> ConditionSurvey {
+        ConditionSurvey {
             phase: Phase::PausedUntil(now),
             peers: BTreeMap::new(),
             incomplete_since: Some(now),
@@ -176,7 +176,7 @@ mod tests {
     const WAIT_MILLIS: i64 = 30_000;
 
     /// Runs a round in a group whose other replicas are `a` and `b`.
-    fn run_round(survey: &mut Survey, now: i64, reports: [Option<Condition>; 2]) {
+    fn run_round(survey: &mut ConditionSurvey, now: i64, reports: [Option<Condition>; 2]) {
         loop {
             match survey.next_step(Moment(now), 2, WAIT_MILLIS) {
                 Step::FindReplicas => survey.on_replicas_found(&["a", "b"].map(String::from).into()),
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn a_silent_replica_is_awaited_for_a_limited_time() {
-        let (mut survey, a, b) = (Survey::new(Moment(0)), ending_at(1), ending_at(2));
+        let (mut survey, a, b) = (ConditionSurvey::new(Moment(0)), ending_at(1), ending_at(2));
         run_round(&mut survey, 0, [Some(a), None]);
         assert_eq!((survey.awaits_longer_log(&a), survey.reports()), (true, &[a, Condition::default()][..]));
         run_round(&mut survey, WAIT_MILLIS, [Some(a), None]);
@@ -211,7 +211,7 @@ mod tests {
     fn a_longer_log_on_a_stalled_disk_is_awaited_for_a_limited_time() {
         let own = Condition { log_start: PhysicalOffset(1), has_lost_old_messages: true, ..ending_at(2) };
         let stalled = Condition { is_disk_unhealthy: true, ..ending_at(2) };
-        let mut survey = Survey::new(Moment(0));
+        let mut survey = ConditionSurvey::new(Moment(0));
         for (now, is_awaited) in [(0, true), (WAIT_MILLIS, false)] {
             run_round(&mut survey, now, [Some(own), Some(stalled)]);
             assert_eq!(survey.awaits_longer_log(&own), is_awaited);
@@ -225,7 +225,7 @@ mod tests {
             (Condition { has_lost_tables: true, ..ending_at(2) }, "a"),
             (Condition { participation: Participation::Excluded, ..ending_at(2) }, "a"),
         ] {
-            let mut survey = Survey::new(Moment(0));
+            let mut survey = ConditionSurvey::new(Moment(0));
             run_round(&mut survey, 0, [Some(ending_at(1)), Some(b)]);
             assert_eq!(survey.source_of_tables(), Some(source));
         }

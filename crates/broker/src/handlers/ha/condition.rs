@@ -11,7 +11,7 @@ use crate::basics::context::BrokerContext;
 use crate::basics::error::Error;
 use crate::basics::request::ok_json;
 use crate::features::ha::HaState;
-use crate::features::ha::condition::{Step, Survey};
+use crate::features::ha::condition::{ConditionSurvey, Step};
 use crate::messages::action::{Action, AfterCall};
 use crate::tables::metadata::persistence::MetadataFile;
 
@@ -61,7 +61,7 @@ impl HaState {
     }
 
     fn reports_of_others(&self) -> &[Condition] {
-        self.condition.survey.as_ref().map_or(&[], Survey::reports)
+        self.condition.survey.as_ref().map_or(&[], ConditionSurvey::reports)
     }
 
     /// Returns why this replica should lead only if no other can. It is `None` if the role is configured.
@@ -99,7 +99,7 @@ impl HaState {
             return false;
         }
         let (now, expected) = (context.time.steady, self.other_replica_count(context));
-        let survey = self.condition.survey.get_or_insert_with(|| Survey::new(now));
+        let survey = self.condition.survey.get_or_insert_with(|| ConditionSurvey::new(now));
         if survey.deadline().is_some_and(|deadline| now < deadline) {
             return false;
         }

@@ -100,7 +100,7 @@ pub(crate) enum TaskResult {
     /// A pull found no messages. The reader task hands back `slot`, through which the response will be sent.
     PullEmpty { pull: Box<Pull>, read: ReadResult, slot: ReplySlot },
     /// A task of the relay has ended.
-    Relay(Box<relay::Report>),
+    Relay(Box<relay::LinkReport>),
     /// The job that creates or removes the file `recentMaster` has ended.
     RelayMarkerChanged,
     /// A read has met a record that awaits repair.

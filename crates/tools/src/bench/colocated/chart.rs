@@ -2,11 +2,11 @@
 //! distributing brokers over processes).
 
 use super::brokers::DeploymentKind;
-use super::results::{BenchMetric, Report, Scenario};
+use super::results::{BenchMetric, ColocatedReport, Scenario};
 use crate::bench::chart::{BLUE, Chart, GREY, LegendEntry, LinePanel, ORANGE};
 
 /// Renders the chart. The first panels vary the number of brokers, and the last vary the load.
-pub(super) fn svg(report: &Report) -> String {
+pub(super) fn svg(report: &ColocatedReport) -> String {
     let kinds = report.deployment_kinds();
     let counts = report.broker_counts();
     let loads = report.scenarios(|scenario| matches!(scenario, Scenario::Rate(_) | Scenario::Saturated));

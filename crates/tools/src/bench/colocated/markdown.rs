@@ -9,7 +9,9 @@ use super::brokers::DeploymentKind;
 use super::layout::GroupSummary;
 use super::recommendation::{how_to_get_a_clear_answer, recommendation};
 use super::replication::Replication;
-use super::results::{BenchMetric, CAPACITY_P99_MS_MAX, CAPACITY_RATE, Comparison, FileSummary, Report, Scenario};
+use super::results::{
+    BenchMetric, CAPACITY_P99_MS_MAX, CAPACITY_RATE, ColocatedReport, Comparison, FileSummary, Scenario,
+};
 use super::verdict::{Answer, curve, curve_questions, verdict};
 use crate::bench::stats::{Spread, format_number};
 
@@ -20,7 +22,7 @@ pub(super) const LINKS: &str = "\n## Chart\n\n![Co-located and separate brokers]
 const NOT_CLEAR: &str = "not clear";
 
 /// Renders the report as Markdown that is also readable in a terminal.
-pub(super) fn render(report: &Report) -> String {
+pub(super) fn render(report: &ColocatedReport) -> String {
     let mut text = format!("# Should these brokers share a process?\n\n{}\n\n", recommendation(report));
     text += &warnings(report);
     let answers = verdict(report).map(|answer| (answer.scenario, answer.question.metric()));
@@ -44,7 +46,7 @@ pub(super) fn render(report: &Report) -> String {
 }
 
 /// Returns the reasons not to trust the recommendation.
-fn warnings(report: &Report) -> String {
+fn warnings(report: &ColocatedReport) -> String {
     let mut text = String::new();
     if report.is_debug_build {
         text += "**Measured with a debug build, so the results say nothing about performance.**\n\n";
@@ -67,7 +69,7 @@ fn warnings(report: &Report) -> String {
 }
 
 /// Returns a table with a column for each deployment, and those of `rows` that were measured.
-fn table(report: &Report, rows: &[(Scenario, BenchMetric)]) -> String {
+fn table(report: &ColocatedReport, rows: &[(Scenario, BenchMetric)]) -> String {
     let kinds = report.deployment_kinds();
     let names = Vec::from_iter(kinds.iter().map(|kind| kind.name())).join(" | ");
     let mut text = format!("| Median (range) | {names} | better |\n|{}\n", "---|".repeat(kinds.len() + 2));
@@ -89,7 +91,7 @@ fn table(report: &Report, rows: &[(Scenario, BenchMetric)]) -> String {
     text
 }
 
-fn better_deployment(report: &Report, scenario: Scenario, metric: BenchMetric) -> &'static str {
+fn better_deployment(report: &ColocatedReport, scenario: Scenario, metric: BenchMetric) -> &'static str {
     let is_more_better = metric == BenchMetric::MessagesPerS;
     match (report.compare_deployments(scenario, metric), is_more_better) {
         (Some(Comparison::Less), false) | (Some(Comparison::More), true) => DeploymentKind::OneProcess.name(),
@@ -136,7 +138,7 @@ fn load_metrics(scenario: Scenario) -> &'static [BenchMetric] {
 }
 
 /// Compares the two mqcontainer deployments at each broker count.
-fn curve_section(report: &Report) -> String {
+fn curve_section(report: &ColocatedReport) -> String {
     let counts = Vec::from_iter(report.broker_counts().into_iter().map(Scenario::label));
     if counts.is_empty() {
         return String::new();
@@ -164,7 +166,7 @@ fn curve_cell(answer: &Answer) -> String {
 }
 
 /// Names the broker count from which a deployment could not take the load, if there is one.
-fn capacity_limit(report: &Report, kind: DeploymentKind) -> Option<String> {
+fn capacity_limit(report: &ColocatedReport, kind: DeploymentKind) -> Option<String> {
     let (hosted, has_larger_count_failed) = report.max_hosted_brokers(kind);
     let is_larger = |scenario: &Scenario| *scenario > Scenario::BrokerCount(hosted.unwrap_or(0));
     let failed = report.broker_counts().into_iter().find(is_larger).filter(|_| has_larger_count_failed)?;
@@ -175,8 +177,8 @@ fn capacity_limit(report: &Report, kind: DeploymentKind) -> Option<String> {
     ))
 }
 
-fn setup_section(report: &Report) -> String {
-    let Report { command, rounds, duration_s, message_bytes, date, revision, machine, .. } = report;
+fn setup_section(report: &ColocatedReport) -> String {
+    let ColocatedReport { command, rounds, duration_s, message_bytes, date, revision, machine, .. } = report;
     let mut lines = describe_brokers(report);
     lines.push(
         "CPU and memory are totals of the brokers' processes, without the NameServer, a Controller and the load \
@@ -201,7 +203,7 @@ fn setup_section(report: &Report) -> String {
     format!("\n## What was measured\n\n- {}\n", lines.join("\n- "))
 }
 
-fn describe_brokers(report: &Report) -> Vec<String> {
+fn describe_brokers(report: &ColocatedReport) -> Vec<String> {
     if let Some(file) = &report.file {
         return describe_file(report, file);
     }
@@ -214,7 +216,7 @@ fn describe_brokers(report: &Report) -> Vec<String> {
     [Some(brokers), report.replication.map(describe_replication)].into_iter().flatten().collect()
 }
 
-fn describe_file(report: &Report, FileSummary { name, hosts, brokers }: &FileSummary) -> Vec<String> {
+fn describe_file(report: &ColocatedReport, FileSummary { name, hosts, brokers }: &FileSummary) -> Vec<String> {
     let runs = brokers.chunk_by(|one, other| describe_group(one) == describe_group(other)).map(|groups| {
         let names = Vec::from_iter(groups.iter().map(|group| format!("`{}`", group.name))).join(", ");
         format!("\n  - {names}: {}", describe_group(&groups[0]))

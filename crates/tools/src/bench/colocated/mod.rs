@@ -54,7 +54,7 @@ use brokers::{DeploymentKind, Ports, java_class_path};
 use layout::{Group, Layout};
 use other_programs::{CpuTicks, disturbance};
 use replication::Replication;
-use results::{FileSummary, Report, Sample};
+use results::{ColocatedReport, FileSummary, Sample};
 use trial::TrialRunner;
 use verdict::{Answer, curve, curve_questions, verdict};
 
@@ -237,7 +237,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     let interruption = interrupted_by.map(|cause| format!("interrupted by {cause} before the run was complete"));
     failures.extend(interruption.clone());
     drop(runner);
-    let report = Report {
+    let report = ColocatedReport {
         date: now_rfc3339(env.clock.as_ref()),
         revision: machine::revision(),
         machine: Machine::read(env.disk.as_ref()),
@@ -352,10 +352,10 @@ struct JsonOutput<'a> {
     verdict: &'a [Answer],
     curve: &'a [Answer],
     #[serde(flatten)]
-    report: &'a Report,
+    report: &'a ColocatedReport,
 }
 
-fn write_output_files(env: &Env, dir: &Path, report: &Report, markdown: &str) -> Result<(), Error> {
+fn write_output_files(env: &Env, dir: &Path, report: &ColocatedReport, markdown: &str) -> Result<(), Error> {
     let curve: Vec<Answer> = curve_questions(report).flat_map(|question| curve(report, question)).collect();
     let output = JsonOutput { verdict: &verdict(report), curve: &curve, report };
     let json = serde_json::to_string_pretty(&output).unwrap_or_default() + "\n";

@@ -1,7 +1,7 @@
 //! The opening of the report: which deployment to choose, what sharing a process saves, and what a crash then costs.
 
 use super::brokers::DeploymentKind;
-use super::results::{BenchMetric, ROUNDS_MIN, Report, Scenario};
+use super::results::{BenchMetric, ColocatedReport, ROUNDS_MIN, Scenario};
 use super::verdict::{Answer, Question, Winner, verdict};
 use crate::bench::stats::format_number;
 
@@ -9,7 +9,7 @@ use crate::bench::stats::format_number;
 const DURATION_FACTOR: f64 = 3.0;
 
 /// Returns the recommendation in at most three sentences.
-pub(super) fn recommendation(report: &Report) -> String {
+pub(super) fn recommendation(report: &ColocatedReport) -> String {
     let [memory, cpu, neighbour_p50, neighbour_p99] = verdict(report);
     let neighbour = [("p99", neighbour_p99), ("median", neighbour_p50)];
     let sentences = [Some(choice([&memory, &cpu], &neighbour)), savings(&memory, &cpu), crash_cost(report)];
@@ -53,11 +53,11 @@ fn savings(memory: &Answer, cpu: &Answer) -> Option<String> {
     })
 }
 
-fn downtime(report: &Report) -> Answer {
+fn downtime(report: &ColocatedReport) -> Answer {
     Answer::new(report, Question::Downtime, Scenario::ProcessKill)
 }
 
-fn crash_cost(report: &Report) -> Option<String> {
+fn crash_cost(report: &ColocatedReport) -> Option<String> {
     let stopped = |kind| Some(report.spread(kind, Scenario::ProcessKill, BenchMetric::BrokersDown)?.median);
     let (shared, separate) = (stopped(DeploymentKind::OneProcess)?, stopped(DeploymentKind::ProcessPerBroker)?);
     let brokers = report.brokers;
@@ -80,7 +80,7 @@ fn crash_cost(report: &Report) -> Option<String> {
 
 /// Says how to repeat the run if a part of the verdict is not clear. The recorded command lacks its directories, so
 /// this names only the option to change.
-pub(super) fn how_to_get_a_clear_answer(report: &Report) -> Option<String> {
+pub(super) fn how_to_get_a_clear_answer(report: &ColocatedReport) -> Option<String> {
     let answers = Vec::from_iter(verdict(report).into_iter().chain([downtime(report)]));
     let has = |winner| answers.iter().any(|answer| answer.winner == winner && answer.medians().is_some());
     let change = if report.is_quick {
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn the_crash_of_a_single_group_is_described_by_its_replicas() {
-        let report = Report { brokers: 1, ..report(samples((LOW, HIGH), (LOW, HIGH), (LOW, LOW))) };
+        let report = ColocatedReport { brokers: 1, ..report(samples((LOW, HIGH), (LOW, HIGH), (LOW, LOW))) };
         assert!(recommendation(&report).contains("stops all replicas in it instead of one, and sends resume"));
     }
 
@@ -166,12 +166,12 @@ mod tests {
 
     #[test]
     fn an_unclear_verdict_says_what_to_change() {
-        let advice = |report: &Report| how_to_get_a_clear_answer(report).unwrap_or_default();
+        let advice = |report: &ColocatedReport| how_to_get_a_clear_answer(report).unwrap_or_default();
         assert_eq!(advice(&report(samples((LOW, HIGH), (LOW, HIGH), (HIGH, LOW)))), "");
         let unclear = report(samples((LOW, HIGH), (LOW, HIGH), (SCATTERED, HIGH)));
         assert!(advice(&unclear).ends_with("with `--duration 5s`."));
-        assert!(advice(&Report { rounds: 2, ..unclear.clone() }).ends_with("with `--rounds 3`."));
-        assert!(advice(&Report { is_quick: true, ..unclear }).ends_with("without `--quick`."));
+        assert!(advice(&ColocatedReport { rounds: 2, ..unclear.clone() }).ends_with("with `--rounds 3`."));
+        assert!(advice(&ColocatedReport { is_quick: true, ..unclear }).ends_with("without `--quick`."));
         assert!(advice(&report(samples((&[1.0], HIGH), (LOW, HIGH), (LOW, HIGH)))).ends_with("all rounds complete."));
     }
 }

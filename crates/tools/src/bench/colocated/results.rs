@@ -103,7 +103,7 @@ pub(super) struct Sample {
 
 /// The complete results of a run.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Report {
+pub(super) struct ColocatedReport {
     pub(super) date: String,
     pub(super) revision: String,
     pub(super) machine: Machine,
@@ -166,7 +166,7 @@ impl Comparison {
     }
 }
 
-impl Report {
+impl ColocatedReport {
     pub(super) fn is_replicated(&self) -> bool {
         let mut groups = self.file.iter().flat_map(|file| &file.brokers);
         self.replication.is_some() || groups.any(|group| group.replication.is_some())
@@ -276,8 +276,8 @@ pub(super) mod tests {
         [one_process, samples(DeploymentKind::ProcessPerBroker, scenario, metric, process_each)].concat()
     }
 
-    pub(in crate::bench::colocated) fn report(samples: Vec<Sample>) -> Report {
-        Report {
+    pub(in crate::bench::colocated) fn report(samples: Vec<Sample>) -> ColocatedReport {
+        ColocatedReport {
             date: "2026-01-01T00:00:00+00:00".into(),
             revision: "abc".into(),
             machine: Machine { cpu: "c".into(), cores: 2, kernel: "k".into() },

@@ -4,7 +4,7 @@
 use serde::Serialize;
 
 use super::brokers::DeploymentKind;
-use super::results::{BenchMetric, Comparison, Report, Scenario};
+use super::results::{BenchMetric, ColocatedReport, Comparison, Scenario};
 use crate::bench::stats::Spread;
 
 /// What the verdict compares. Less is better for each. The serialized names appear in the JSON output.
@@ -35,7 +35,7 @@ impl Question {
 }
 
 /// Returns what the curve compares at each broker count.
-pub(super) fn curve_questions(report: &Report) -> impl Iterator<Item = Question> {
+pub(super) fn curve_questions(report: &ColocatedReport) -> impl Iterator<Item = Question> {
     let idle = report.is_replicated().then_some(Question::IdleCpu);
     [Question::Cpu, Question::P99, Question::Memory, Question::Downtime].into_iter().chain(idle)
 }
@@ -71,7 +71,7 @@ pub(super) struct Answer {
 }
 
 impl Answer {
-    pub(super) fn new(report: &Report, question: Question, scenario: Scenario) -> Answer {
+    pub(super) fn new(report: &ColocatedReport, question: Question, scenario: Scenario) -> Answer {
         let metric = question.metric();
         let winner = match report.compare_deployments(scenario, metric) {
             Some(Comparison::Less) => Winner::OneProcess,
@@ -92,7 +92,7 @@ impl Answer {
 
 /// Answers the questions about the brokers of `--brokers` or `-c`. Memory and CPU are compared at the highest fixed rate,
 /// where both deployments do the same work, and where the CPU time is most precise.
-pub(super) fn verdict(report: &Report) -> [Answer; 4] {
+pub(super) fn verdict(report: &ColocatedReport) -> [Answer; 4] {
     let rates = report.scenarios(|scenario| matches!(scenario, Scenario::Rate(_)));
     let load = rates.last().copied().unwrap_or(Scenario::Saturated);
     [
@@ -104,7 +104,7 @@ pub(super) fn verdict(report: &Report) -> [Answer; 4] {
 }
 
 /// Answers `question` at each broker count, from low to high.
-pub(super) fn curve(report: &Report, question: Question) -> Vec<Answer> {
+pub(super) fn curve(report: &ColocatedReport, question: Question) -> Vec<Answer> {
     report.broker_counts().into_iter().map(|scenario| Answer::new(report, question, scenario)).collect()
 }
 

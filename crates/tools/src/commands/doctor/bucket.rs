@@ -4,11 +4,11 @@ use mqcontainer_admin::{Finding, Subject};
 use mqcontainer_config::advice::Advice;
 use mqcontainer_env::{SystemEntropy, probe_bucket};
 
-use super::{Check, Report};
+use super::{Check, Diagnosis};
 use crate::commands::CommandContext;
 
 /// Adds the findings to `report`. It blocks the command's own thread, not the runtime's worker.
-pub(super) fn check(context: &CommandContext<'_>, report: &mut Report) {
+pub(super) fn check(context: &CommandContext<'_>, report: &mut Diagnosis) {
     match (context.local_bucket)() {
         Ok(None) => {}
         Ok(Some(bucket)) => {

@@ -3,9 +3,9 @@
 use mqcontainer_admin::{AdminClient, Finding, Health, Partial, Subject};
 use mqcontainer_config::advice::Advice;
 
-use super::{Check, Report};
+use super::{Check, Diagnosis};
 
-pub(super) async fn check(health: &Health, admin: &AdminClient, report: &mut Report) {
+pub(super) async fn check(health: &Health, admin: &AdminClient, report: &mut Diagnosis) {
     let Partial { value: brokers, errors } = health.brokers_to_query();
     let brokers = Partial { value: brokers.into_iter().cloned().collect(), errors };
     let queues = admin.dead_letter_queues_of(brokers).await;

@@ -5,10 +5,10 @@ use mqcontainer_admin::{AdminClient, Finding, Subject};
 use mqcontainer_config::advice::Advice;
 
 use super::facts::Facts;
-use super::{Check, Report};
+use super::{Check, Diagnosis};
 
 /// Adds the findings to `report`. Brokers that did not respond are left out, because `health` reports them.
-pub(super) async fn check(facts: &Facts, admin: &AdminClient, report: &mut Report) {
+pub(super) async fn check(facts: &Facts, admin: &AdminClient, report: &mut Diagnosis) {
     let responding = facts.brokers.iter().filter(|facts| facts.error.is_none()).map(|facts| &facts.broker);
     let drift = admin.definition_drift(&responding.collect::<Vec<_>>(), &Kind::ALL.into()).await;
     for found in drift.value {

@@ -65,14 +65,14 @@ fn serialize_description<S: Serializer>(finding: &Finding, serializer: S) -> Res
 }
 
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Report {
+pub(super) struct Diagnosis {
     /// The problems and warnings. `doctor` fails on both.
     findings: Vec<Entry>,
     /// The checks that could not be made for some server or client.
     not_checked: Vec<Entry>,
 }
 
-impl Report {
+impl Diagnosis {
     fn add(&mut self, check: Check, finding: Finding, next_step: impl Into<String>) {
         let list = if finding.kind == FindingKind::NotChecked { &mut self.not_checked } else { &mut self.findings };
         list.push(Entry { check, finding, next_step: next_step.into() });

@@ -3,9 +3,9 @@
 use mqcontainer_admin::{BrokerHealth, Finding, Health};
 
 use super::rules::is_local_only;
-use super::{Check, Report};
+use super::{Check, Diagnosis};
 
-pub(super) fn check(health: &Health, report: &mut Report) {
+pub(super) fn check(health: &Health, report: &mut Diagnosis) {
     // Such a cluster is meant to run on one machine.
     if health.brokers.iter().all(|state| state.is_loopback_only || is_local_only(&state.broker.address)) {
         return;

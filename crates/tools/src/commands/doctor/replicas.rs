@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mqcontainer_admin::Finding;
 
 use super::facts::BrokerFacts;
-use super::{Check, Report};
+use super::{Check, Diagnosis};
 
 const DLEDGER: &str = "enableDLegerCommitLog";
 const CONTROLLER: &str = "enableControllerMode";
@@ -81,7 +81,7 @@ const RULES: &[Rule] = &[
 ];
 
 /// `brokers` is sorted by name. The check `health` reports those that do not show their configuration.
-pub(super) fn check(brokers: &[BrokerFacts], report: &mut Report) {
+pub(super) fn check(brokers: &[BrokerFacts], report: &mut Diagnosis) {
     for replicas in brokers.chunk_by(|a, b| a.broker.name == b.broker.name) {
         let broker = &replicas[0].broker;
         let is_enabled =
@@ -128,7 +128,7 @@ mod tests {
             machine_resources: None,
             topics_with_age: Ok(BTreeMap::new()),
         };
-        let mut report = Report::default();
+        let mut report = Diagnosis::default();
         check(&Vec::from_iter((0..).zip(values).map(replica)), &mut report);
         report.findings.into_iter().map(|advice| advice.finding.description).collect()
     }

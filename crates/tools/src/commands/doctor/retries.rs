@@ -8,13 +8,13 @@ use mqcontainer_protocol::body::heartbeat::ConsumeType;
 use mqcontainer_protocol::pop::Source;
 use mqcontainer_protocol::topic_name;
 
-use super::{Check, Report};
+use super::{Check, Diagnosis};
 use crate::commands::format;
 
 /// The time within which a broker transfers a pull retry to gRPC consumers, if it can.
 const TRANSFER_MILLIS_MAX: i64 = 60_000;
 
-pub(super) fn check(group: &Group, report: &mut Report) {
+pub(super) fn check(group: &Group, report: &mut Diagnosis) {
     let name = &group.name;
     let pull_retries = topic_name::retry_topic(name);
     let is_stranded = |queue: &&QueueLag| match group.consume_type {

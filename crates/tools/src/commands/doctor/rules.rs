@@ -9,7 +9,7 @@ use mqcontainer_protocol::host_port::HostPort;
 use mqcontainer_protocol::retention::RESERVE_TIME;
 
 use super::facts::{BrokerFacts, Facts, Subscriptions};
-use super::{Check, Report, placement, replicas, retries};
+use super::{Check, Diagnosis, placement, replicas, retries};
 use crate::commands::format;
 use crate::commands::retention::USE_RESERVE_TIME_KEY;
 
@@ -26,8 +26,8 @@ const RETENTION_PERCENT_MAX: i64 = 75;
 /// Maximum number of topics that one finding names.
 const NAMED_TOPICS_MAX: usize = 5;
 
-pub(in crate::commands) fn diagnose(facts: &Facts) -> Report {
-    let mut report = Report::default();
+pub(in crate::commands) fn diagnose(facts: &Facts) -> Diagnosis {
+    let mut report = Diagnosis::default();
     for finding in facts.health.findings().iter().filter(|finding| !finding.is_suggestion) {
         let (check, general_step) = match finding.kind {
             FindingKind::Problem => {
@@ -97,7 +97,7 @@ pub(super) fn is_local_only(address: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback() || ip.is_unspecified())
 }
 
-fn check_address(facts: &BrokerFacts, is_local_cluster: bool, report: &mut Report) {
+fn check_address(facts: &BrokerFacts, is_local_cluster: bool, report: &mut Diagnosis) {
     let next_step = "Set brokerIP1 to an address that clients can reach, and open the port in the firewall.";
     if let Some(error @ Error::Unreachable { .. }) = &facts.error {
         let problem = format!("this machine cannot reach the advertised address of {error}");
@@ -109,7 +109,7 @@ fn check_address(facts: &BrokerFacts, is_local_cluster: bool, report: &mut Repor
 }
 
 /// Checks the open file limit and the inodes, which are known only for a broker on this machine.
-fn check_files_and_inodes(BrokerFacts { broker, machine_resources, .. }: &BrokerFacts, report: &mut Report) {
+fn check_files_and_inodes(BrokerFacts { broker, machine_resources, .. }: &BrokerFacts, report: &mut Diagnosis) {
     let Some((files, inodes)) = machine_resources else {
         let next_step = "Run doctor on the broker's machine or in its container, as the broker's user.";
         for (check, resource) in [(Check::FileLimit, "open files"), (Check::Inodes, "inodes")] {
@@ -146,7 +146,7 @@ fn broker_clock_bounds(BrokerFacts { runtime, .. }: &BrokerFacts) -> Option<(i64
     Some((earliest, earliest.saturating_add(1_000)))
 }
 
-fn check_clock(facts: &BrokerFacts, report: &mut Report) {
+fn check_clock(facts: &BrokerFacts, report: &mut Diagnosis) {
     // The start and end of the query are measured on this machine's clock.
     let (broker, (query_start, query_end)) = (&facts.broker, facts.queried_between);
     let Some((earliest, latest)) = broker_clock_bounds(facts) else {
@@ -164,7 +164,7 @@ fn check_clock(facts: &BrokerFacts, report: &mut Report) {
     }
 }
 
-fn check_subscriptions(group: &str, consumers: &BTreeMap<String, Option<Subscriptions>>, report: &mut Report) {
+fn check_subscriptions(group: &str, consumers: &BTreeMap<String, Option<Subscriptions>>, report: &mut Diagnosis) {
     // Each distinct set of subscriptions, with one client that has it.
     let mut variants: BTreeMap<&Subscriptions, &str> = BTreeMap::new();
     for (client_id, subscriptions) in consumers {
@@ -187,7 +187,7 @@ fn check_subscriptions(group: &str, consumers: &BTreeMap<String, Option<Subscrip
     }
 }
 
-fn check_reserve_time(BrokerFacts { broker, runtime, topics_with_age, .. }: &BrokerFacts, report: &mut Report) {
+fn check_reserve_time(BrokerFacts { broker, runtime, topics_with_age, .. }: &BrokerFacts, report: &mut Diagnosis) {
     let Some(rules) = runtime.retention_rules() else { return };
     let topics = match topics_with_age {
         Ok(topics) => topics,
@@ -211,7 +211,7 @@ fn check_reserve_time(BrokerFacts { broker, runtime, topics_with_age, .. }: &Bro
     report.add(Check::Retention, Finding::problem(broker, problem), next_step);
 }
 
-fn check_lite_retention(BrokerFacts { broker, runtime, topics_with_age, .. }: &BrokerFacts, report: &mut Report) {
+fn check_lite_retention(BrokerFacts { broker, runtime, topics_with_age, .. }: &BrokerFacts, report: &mut Diagnosis) {
     let (Some(rules), Ok(topics)) = (runtime.retention_rules(), topics_with_age) else { return };
     let affected =
         topics.iter().filter(|(name, attributes)| rules.for_topic(name, broker).outlasts_lite_topics(attributes));
@@ -246,7 +246,7 @@ fn retention_millis(facts: &BrokerFacts, topic: &str) -> Option<i64> {
     Some(rules.for_topic(topic, &facts.broker).retention(attributes).millis)
 }
 
-fn check_retention(group: &Group, brokers: &[BrokerFacts], report: &mut Report) {
+fn check_retention(group: &Group, brokers: &[BrokerFacts], report: &mut Diagnosis) {
     let name = &group.name;
     let remedy = match group.max_rate {
         _ if group.is_paused => "Resume the group",
@@ -298,8 +298,8 @@ mod tests {
     }
 
     /// Runs one rule and returns the texts of its findings, concatenated.
-    fn problems(rule: impl Fn(&BrokerFacts, &mut Report), facts: &BrokerFacts) -> String {
-        let mut report = Report::default();
+    fn problems(rule: impl Fn(&BrokerFacts, &mut Diagnosis), facts: &BrokerFacts) -> String {
+        let mut report = Diagnosis::default();
         rule(facts, &mut report);
         report.findings.into_iter().map(|advice| advice.finding.description).collect()
     }
@@ -355,7 +355,7 @@ mod tests {
         group.is_paused = true;
         group.queues = vec![queue];
         let check =
-            |facts: &BrokerFacts, report: &mut Report| check_retention(&group, std::slice::from_ref(facts), report);
+            |facts: &BrokerFacts, report: &mut Diagnosis| check_retention(&group, std::slice::from_ref(facts), report);
         let found = problems(check, &broker(&[("logRetentionMillis", "1000")]));
         assert_eq!(found.matches("; the group is paused").count(), 2, "{found}");
     }

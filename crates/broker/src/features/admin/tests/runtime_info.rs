@@ -1,7 +1,7 @@
 //! Tests of GET_BROKER_RUNTIME_INFO.
 
 use super::*;
-use crate::features::ha::condition::Survey;
+use crate::features::ha::condition::ConditionSurvey;
 use crate::testing::messages::expire_first_file;
 
 #[test]
@@ -19,7 +19,7 @@ fn runtime_info_shows_that_consumers_wait_until_the_other_replicas_have_reported
     expire_first_file(&mut broker);
     // Like a restored broker, it now dates the missing file by its oldest message, which has not expired.
     let mut broker = broker.crash_and_reopen();
-    let unanswered = Survey::new(broker.now.steady);
+    let unanswered = ConditionSurvey::new(broker.now.steady);
     for (survey, must_wait) in [(Some(unanswered), true), (None, false)] {
         let core = &mut broker.machine.core;
         core.ha.condition.survey = survey;

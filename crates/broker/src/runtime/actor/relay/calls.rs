@@ -58,7 +58,7 @@ impl From<CallError> for OpenError {
 }
 
 /// The result of one of the relay's tasks.
-pub(crate) struct Report {
+pub(crate) struct LinkReport {
     pub(super) link: LinkId,
     pub(super) outcome: Outcome,
 }
@@ -198,7 +198,7 @@ impl Calls {
 
     async fn report(&self, link: LinkId, outcome: Outcome) {
         // The send fails only if the actor has ended. A returned request then gets an error response.
-        let _send_result = self.reports.send(TaskResult::Relay(Box::new(Report { link, outcome }))).await;
+        let _send_result = self.reports.send(TaskResult::Relay(Box::new(LinkReport { link, outcome }))).await;
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {

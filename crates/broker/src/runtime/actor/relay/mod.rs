@@ -28,7 +28,7 @@ use crate::engine::core::Core;
 use crate::engine::machine::Inputs;
 use crate::handlers::ha::requirements::Mastership;
 use crate::messages::event::Event;
-pub(crate) use calls::Report;
+pub(crate) use calls::LinkReport;
 use calls::{Calls, OpenError, Outcome};
 use heartbeats::Heartbeats;
 use link::{Link, Load};
@@ -144,7 +144,7 @@ impl Relay {
         }
     }
 
-    pub(super) fn on_report(&mut self, now: Moment, Report { link: id, outcome }: Report) {
+    pub(super) fn on_report(&mut self, now: Moment, LinkReport { link: id, outcome }: LinkReport) {
         match outcome {
             Outcome::Opened { master, result } => {
                 let Some(link) = self.links.get_mut(&id).filter(|link| link.is_opening(Arc::clone(&master))) else {
