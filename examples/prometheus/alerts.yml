@@ -409,7 +409,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A message has waited {{ $value | humanizeDuration }} for {{ $labels.consumer_group }}; check its consumers, or delete the group if it is unused"
+          summary: "A message has waited {{ $value | humanizeDuration }} for {{ $labels.consumer_group }}; check its consumers, delete the group if it is unused, or remove a topic that it no longer reads with mqcontainer group forget-topic"
 
       - alert: DeadLettersGrowing
         expr: sum by (cluster, consumer_group) (increase(rocketmq_send_to_dlq_messages_total[1h])) >= 10 and sum by (cluster, consumer_group) (increase(rocketmq_send_to_dlq_messages_total[15m])) > 0

@@ -401,7 +401,7 @@ tests:
         exp_alerts:
           - exp_labels: { consumer_group: stopped, severity: warning }
             exp_annotations:
-              summary: "A message has waited 30m 0s for stopped; check its consumers, or delete the group if it is unused"
+              summary: "A message has waited 30m 0s for stopped; check its consumers, delete the group if it is unused, or remove a topic that it no longer reads with mqcontainer group forget-topic"
       - alertname: DeadLettersGrowing
         eval_time: 30m
         exp_alerts:

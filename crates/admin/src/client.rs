@@ -401,6 +401,7 @@ fn is_metadata_change(code: i32) -> bool {
         request::UPDATE_AND_CREATE_TOPIC
             | request::DELETE_TOPIC_IN_BROKER
             | own::PURGE_TOPIC
+            | own::FORGET_GROUP_TOPIC
             | request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP
             | request::DELETE_SUBSCRIPTIONGROUP
             | request::SET_MESSAGE_REQUEST_MODE

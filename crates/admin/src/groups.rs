@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use mqcontainer_protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupTable};
 use mqcontainer_protocol::body::oversized;
-use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::codes::{own, request, response};
 use mqcontainer_protocol::command::Command;
-use mqcontainer_protocol::headers::group_admin::DeleteGroupRequest;
-use mqcontainer_protocol::{json, topic_name};
+use mqcontainer_protocol::headers::group_admin::{DeleteGroupRequest, ForgetTopicRequest};
+use mqcontainer_protocol::{json, lite, topic_name};
 
 use super::client::{command, concurrently};
 use super::error::split_off_errors;
@@ -201,6 +201,46 @@ impl AdminClient {
             }
         }
         Ok(Partial { value: applied, errors })
+    }
+
+    /// Deletes a group's offsets and retries in a topic that it no longer reads, so that they stop counting as lag.
+    ///
+    /// # Errors
+    /// The group has nothing in the topic, a consumer subscribes to it, or a master cannot be asked. Nothing has been
+    /// changed then.
+    #[doc(hidden)]
+    pub async fn forget_group_topic(&self, group: &str, topic: &str) -> Result<Partial<Vec<Applied>>, Error> {
+        let masters = self.masters(&Scope::default()).await?.into_complete()?;
+        // Each broker checks its own consumers too, but must not delete while another one has a subscriber.
+        let check = |broker| async move {
+            if self.consumers(broker, group).await?.is_some_and(|it| it.subscription_table.contains_key(topic)) {
+                return Err(Error::Invalid(format!(
+                    "a consumer of group {group} subscribes to {topic}; stop it first"
+                )));
+            }
+            let with_unstarted = true;
+            let topics = self.topics_of_group(broker, group, with_unstarted).await?;
+            Ok(topics.iter().any(|name| lite::parent_or_self(name) == topic).then_some(broker))
+        };
+        let checks: Vec<Result<Option<&Broker>, Error>> = concurrently(masters.iter().map(check).collect()).await;
+        let brokers: Vec<&Broker> = checks.into_iter().filter_map(Result::transpose).collect::<Result<_, _>>()?;
+        if brokers.is_empty() {
+            return Err(Error::Invalid(format!("group {group} has no offsets in {topic}")));
+        }
+        let forget = |broker| self.forget_topic_on_broker(broker, group, topic);
+        let mut errors = Vec::new();
+        let applied = split_off_errors(concurrently(brokers.into_iter().map(forget).collect()).await, &mut errors);
+        Ok(Partial { value: applied, errors })
+    }
+
+    async fn forget_topic_on_broker(&self, broker: &Broker, group: &str, topic: &str) -> Result<Applied, Error> {
+        let deletion = command(own::FORGET_GROUP_TOPIC, |ext| ForgetTopicRequest { group, topic }.encode(ext));
+        match self.call(broker, deletion).await {
+            Err(error) if error.response_code() == Some(response::REQUEST_CODE_NOT_SUPPORTED) => Err(Error::Invalid(
+                format!("{broker} cannot delete a group's offsets in one topic; that needs a mqcontainer after 0.1.4"),
+            )),
+            result => result.map(|_| Applied::new(broker, Change::Deleted)),
+        }
     }
 
     /// Like [`AdminClient::delete_group`], for these masters of one cluster. Other clusters keep their retry topic.

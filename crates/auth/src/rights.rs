@@ -253,6 +253,9 @@ fn group_admin_resources(command: &Command) -> Result<Resources<'_>, RightsError
         INVOKE_BROKER_TO_RESET_OFFSET => {
             from_header!(command, group_admin::ResetOffsetRequest, |h| topic_and_group(h.topic, h.group))
         }
+        own::FORGET_GROUP_TOPIC => {
+            from_header!(command, group_admin::ForgetTopicRequest, |h| topic_and_group(h.topic, h.group))
+        }
         CLONE_GROUP_OFFSET => from_header!(command, group_admin::CloneGroupOffsetRequest, |h| {
             [group(h.src_group), group(h.dest_group)].into_iter().chain(non_blank(h.topic).map(topic))
         }),

@@ -123,6 +123,8 @@ pub mod own {
     pub const TRACE_MESSAGE: i32 = 990_410;
     /// Query for a group's consumers and progress, limited to the topics that the caller may read (body/progress.rs).
     pub const GET_GROUP_PROGRESS: i32 = 990_420;
+    /// Deletes a group's offsets and retries in one topic (headers/group_admin.rs).
+    pub const FORGET_GROUP_TOPIC: i32 = 990_421;
 }
 
 codes! {

@@ -304,6 +304,7 @@ broker_table! {
         UPDATE_AND_GET_GROUP_FORBIDDEN           | Update        | Control | Tables   | Local;
         INVOKE_BROKER_TO_RESET_OFFSET            | Update        | Control | Rewind   | Local;
         CLONE_GROUP_OFFSET                       | Update        | Control | Rewind   | Local;
+        own::FORGET_GROUP_TOPIC                  | Update        | Control | Rewind   | Local;
         GET_SUBSCRIPTIONGROUP_CONFIG             | Get           | Control | Nothing  | Local;
         GET_CONSUME_STATS                        | Get           | Control | Nothing  | Local;
         own::GET_GROUP_PROGRESS                  | SubOrGet      | Control | Nothing  | Local;

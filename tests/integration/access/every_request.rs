@@ -46,7 +46,7 @@ const RULES: &[(Rights, &[i32])] = &[
     (&[(GROUP, "Create")], &[200, 225]),
     (&[(GROUP, "Delete")], &[207, 5003]),
     (&[(GROUP, "Update")], &[200_079]),
-    (&[(TOPIC, "Update"), (GROUP, "Update")], &[222, 314, 353]),
+    (&[(TOPIC, "Update"), (GROUP, "Update")], &[222, 314, 353, own::FORGET_GROUP_TOPIC]),
     (&[("Topic:*", "List")], &[21, 61, 305]),
     (&[("Group:*", "List")], &[201]),
     (&[("Topic:*", "List"), ("Group:*", "List")], &[402]),

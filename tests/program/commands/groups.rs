@@ -85,6 +85,14 @@ async fn lag_is_shown_per_queue_with_its_age_and_its_consumer() -> TestResult<()
     assert_eq!(column(&shell.json("group list"), "name"), json!(["g", "a-idle"]));
     assert_eq!(shell.json("topic show t")["groups"], json!(["g"]));
 
+    shell.run("group forget-topic g t --yes").expect(FAILED, "subscribes to t");
+    shell.run("group forget-topic a-idle t --yes").expect(FAILED, "has no offsets in t");
+    Consumer::new(&broker, "a-idle").commit("t", 4).await;
+    shell.run("group forget-topic a-idle t").expect(FAILED, "delete the offsets and retries of group a-idle in t");
+    assert_eq!(shell.json("group show a-idle")["lag"], 6);
+    shell.ok("group forget-topic a-idle t --yes");
+    assert_eq!(shell.json("group show a-idle")["lag"], 0);
+
     shell.run("group show typo").expect(FAILED, "group typo does not exist");
     shell.run("group delete TOOLS_CONSUMER --yes").expect(FAILED, "is a system group");
     shell.ok("group show TOOLS_CONSUMER");

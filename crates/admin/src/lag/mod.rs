@@ -346,7 +346,8 @@ impl AdminClient {
         self.topics_of_group(broker, group, with_unstarted).await
     }
 
-    async fn topics_of_group(
+    /// With `with_unstarted`, the result includes the topics that the group reads without having an offset.
+    pub(super) async fn topics_of_group(
         &self,
         broker: &Broker,
         group: &str,

@@ -8,10 +8,12 @@
 use std::sync::Arc;
 
 use mqcontainer_protocol::body::group::GroupDeletions;
+use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::ids::{Millis, PhysicalOffset};
 use mqcontainer_protocol::topic_name;
 
 use super::core::Core;
+use crate::basics::error::Error;
 use crate::basics::request::{RequestId, ok};
 use crate::features::responses::GatedResponse;
 use crate::handlers::metadata::groups;
@@ -151,6 +153,26 @@ impl Core {
             self.consumer_state.offsets.remove_group(now, group);
         }
         self.clear_group_state(group);
+    }
+
+    /// Handles FORGET_GROUP_TOPIC: deletes a group's offsets, in-flight messages and retries in one topic.
+    pub(super) fn forget_group_topic(
+        &mut self,
+        now: Millis,
+        request_id: RequestId,
+        command: &Command,
+        actions: &mut Vec<Action>,
+    ) -> Result<Outcome, Error> {
+        let pair = groups::topic_to_forget(&self.metadata, &self.clients, command)?;
+        for topic in self.retry_topics().before_offsets_deletion(&pair) {
+            self.remove_retry_topic(now, topic, actions);
+        }
+        let (group, topic) = (&*pair.group, &*pair.topic);
+        self.consumer_state.offsets.remove_topic_of_group(now, &pair);
+        self.consumer_state.recent_changes.record_offsets_replaced_or_deleted(request_id, Some(group), Some(topic));
+        self.clients.consumers.forget_former_subscription(group, topic);
+        tracing::info!(broker = %self.context.label, group, topic, "offsets of a group deleted in one topic");
+        Ok(GatedResponse::after_metadata_change(MetadataFile::offsets(&self.context.config.store), ok()).into())
     }
 
     /// Clears the state of a deleted group that is not replicated. A slave has such state too, because clients send it

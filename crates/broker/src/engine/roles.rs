@@ -16,12 +16,18 @@ use crate::handlers::pull::release_pulls;
 use crate::handlers::responses::DurabilityAdvanced;
 use crate::messages::action::Action;
 use crate::tables::clients::Clients;
+use crate::tables::offsets::TopicGroup;
 use crate::tables::offsets::broadcast_resets::BroadcastResets;
 
 impl Core {
     /// Makes this broker the master, with the metadata that the group has agreed on.
     pub(crate) fn become_master(&mut self, now: Millis, term: Term, actions: &mut Vec<Action>) {
         self.drop_term_state(actions);
+        // Consumers send heartbeats to slaves too, but only the master hears of `group forget-topic`.
+        let offsets = &self.consumer_state.offsets;
+        self.clients.consumers.forget_unstarted_subscriptions(|group, topic| {
+            offsets.contains(&TopicGroup { topic: topic.into(), group: group.clone() })
+        });
         self.context.set_role(Role::SyncMaster, BrokerId::MASTER);
         tracing::info!(broker = %self.context.label, member = self.ha.member_name().as_deref(), %term, "now the leader of its group");
         if self.ha.dledger_member().is_some() {

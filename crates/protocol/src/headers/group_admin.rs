@@ -139,6 +139,16 @@ header! {
 }
 
 header! {
+    /// Deletes a group's offsets and retries in one topic (990421 FORGET_GROUP_TOPIC).
+    ForgetTopicRequest<'a> = "ForgetTopicRequestHeader" {
+        /// Consumer group.
+        group: &'a str => "group",
+        /// Topic.
+        topic: &'a str => "topic",
+    }
+}
+
+header! {
     /// Forbids or allows a group to read a topic (353 UPDATE_AND_GET_GROUP_FORBIDDEN).
     GroupForbiddenRequest<'a> = "UpdateGroupForbiddenRequestHeader" {
         /// Consumer group.

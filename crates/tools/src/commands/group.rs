@@ -85,6 +85,16 @@ enum Action {
     },
     /// Move the consumer offsets of a group, to repeat or skip messages
     Reset(Reset),
+    /// Delete a group's offsets and retries in a topic that it no longer reads, so that they stop counting as lag
+    ForgetTopic {
+        /// The group
+        group: String,
+        /// The topic
+        topic: String,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// Delete a group with its consumer offsets and retries; its dead letters are kept
     Delete {
         /// The group
@@ -175,6 +185,11 @@ Advice::resume_group(&group)
             print_limit_change(&group, admin.limit_group(&group, LimitChange::Resume, &scope.into()).await?, out)
         }
         Action::Reset(arguments) => reset(arguments, admin, out).await,
+        Action::ForgetTopic { group, topic, yes } => {
+            let subject = format!("the offsets and retries of group {group} in {topic}");
+            out.confirm(yes, format_args!("delete {subject}"))?;
+            print_applied(&subject, admin.forget_group_topic(&group, &topic).await?, out)
+        }
         Action::Delete { group, yes } => {
             if !yes {
                 let consumers = format::count(admin.group(&group).await?.value.consumers.len(), "connected consumer");

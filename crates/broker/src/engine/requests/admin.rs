@@ -31,13 +31,14 @@ use crate::messages::outcome::Outcome;
 
 /// The admin requests that also change in-flight POP messages and retries. The broker writes those changes as commit
 /// log records, so it holds the responses until the records are durable.
-const CODES_AFFECTING_IN_FLIGHT_MESSAGES: [i32; 6] = [
+const CODES_AFFECTING_IN_FLIGHT_MESSAGES: [i32; 7] = [
     request::DELETE_TOPIC_IN_BROKER,
     request::DELETE_TOPIC_IN_BROKER_LIST,
     request::DELETE_SUBSCRIPTIONGROUP,
     request::DELETE_SUBSCRIPTION_GROUP_LIST,
     request::INVOKE_BROKER_TO_RESET_OFFSET,
     request::CLONE_GROUP_OFFSET,
+    own::FORGET_GROUP_TOPIC,
 ];
 
 impl Core {
@@ -63,6 +64,7 @@ impl Core {
             request::DELETE_SUBSCRIPTIONGROUP | request::DELETE_SUBSCRIPTION_GROUP_LIST => {
                 Ok(self.delete_groups(now, to, &groups::groups_to_delete(command)?, actions))
             }
+            own::FORGET_GROUP_TOPIC => self.forget_group_topic(now, to, command, actions),
             own::PURGE_TOPIC | own::PREVIEW_PURGE => {
                 retention::purge(&self.metadata, &self.context, to, command, actions)
             }

@@ -118,6 +118,7 @@ impl PopService {
                 self.drop_cursors_where(&|topic_group| topic_group.group == *group, cx)
             }
             AdminChange::GroupDeleted { group, keeps_offsets: true } => self.invalidate_handles(group, cx),
+            AdminChange::OffsetsDeleted(pair) => self.drop_cursors_where(&|topic_group| topic_group == pair, cx),
             AdminChange::OffsetsReplaced => {
                 let offsets = &*cx.offsets;
                 let changed_queues = self

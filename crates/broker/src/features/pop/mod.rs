@@ -136,6 +136,11 @@ impl PopState {
         self.queue_admin_change(AdminChange::GroupDeleted { group: Arc::clone(group), keeps_offsets });
     }
 
+    /// Notes that a group's offsets in one topic were deleted.
+    pub(crate) fn on_offsets_deleted(&mut self, pair: &TopicGroup) {
+        self.queue_admin_change(AdminChange::OffsetsDeleted(pair.clone()));
+    }
+
     /// Returns whether `request_id` is an admin request whose response must wait until its effects on POP consumers are
     /// durable.
     #[must_use]
@@ -169,6 +174,7 @@ pub(crate) enum AdminChange {
     Reset { queue: GroupQueue, keep_before: QueueOffset },
     TopicDeleted { topic: Arc<str>, record_offset: Option<PhysicalOffset> },
     GroupDeleted { group: Arc<str>, keeps_offsets: bool },
+    OffsetsDeleted(TopicGroup),
     OffsetsReplaced,
 }
 

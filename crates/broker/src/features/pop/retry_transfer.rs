@@ -141,6 +141,7 @@ impl RetryTransfers {
             AdminChange::Reset { queue, .. } => queue == source,
             AdminChange::TopicDeleted { topic, .. } => *topic == source.topic_group.topic,
             AdminChange::GroupDeleted { group, keeps_offsets } => !keeps_offsets && *group == source.topic_group.group,
+            AdminChange::OffsetsDeleted(pair) => pair.group == source.topic_group.group,
             AdminChange::OffsetsReplaced => false,
         };
         self.uncommitted.retain(|batch| !is_affected(&batch.source));

@@ -15,7 +15,7 @@ use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::delivery_limit::DeliveryLimit;
 use mqcontainer_protocol::headers::group_admin::{
     AllGroupConfigRequest, AllGroupConfigResponse, CloneGroupOffsetRequest, CorrectionOffsetRequest,
-    DeleteGroupRequest, GroupForbiddenRequest, GroupLookup, GroupRequest,
+    DeleteGroupRequest, ForgetTopicRequest, GroupForbiddenRequest, GroupLookup, GroupRequest,
 };
 use mqcontainer_protocol::headers::slave::WITH_RECORDS_FIELD;
 use mqcontainer_protocol::ids::QueueId;
@@ -29,6 +29,7 @@ use crate::basics::request::{RequestId, decode_body, ok, ok_json};
 use crate::features::pop::PopState;
 use crate::features::pull::consumer_state::ConsumerState;
 use crate::features::responses::GatedResponse;
+use crate::handlers::lite::admin::consumes_lite_topics;
 use crate::handlers::retry::admin::RetryTopics;
 use crate::tables::clients::Clients;
 use crate::tables::metadata::Metadata;
@@ -228,6 +229,25 @@ pub(crate) fn clone_group_offset(
         consumer_state.recent_changes.record_offsets_replaced_or_deleted(request_id, Some(target), named_topic);
     }
     Ok(GatedResponse::after_metadata_change(MetadataFile::offsets(&context.config.store), ok()))
+}
+
+/// Validates FORGET_GROUP_TOPIC, and returns the pair whose offsets to delete.
+pub(crate) fn topic_to_forget(metadata: &Metadata, clients: &Clients, command: &Command) -> Result<TopicGroup, Error> {
+    let ForgetTopicRequest { group, topic } = ForgetTopicRequest::decode(&command.ext)?;
+    topic_name::check_group(group).map_err(|_| Error::GroupIllegal { group: group.to_owned() })?;
+    metadata.topic(topic)?;
+    let reason = if is_system(group) {
+        format!("{group} is a system group")
+    } else if topic_name::is_retry(topic) {
+        format!("{topic} is a retry topic; name the topic that its messages come from")
+    } else if consumes_lite_topics(metadata, group, topic) {
+        format!("group {group} is bound to the lite topics of {topic}; delete the group instead")
+    } else if clients.consumers.get(group).is_some() && is_subscribed_or_offline(clients, group, topic) {
+        format!("a connected consumer of group {group} may still read {topic}; stop it first")
+    } else {
+        return Ok(TopicGroup { topic: topic.into(), group: group.into() });
+    };
+    Err(Error::InvalidParameter { reason })
 }
 
 /// Returns whether the group subscribes to the topic. Returns true for an offline group, because its subscriptions are

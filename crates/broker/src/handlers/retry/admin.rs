@@ -144,6 +144,13 @@ impl<'a> RetryTopics<'a> {
         [vec![Arc::clone(topic)], self.prepare_pop_retry_deletion(&topic_groups)].concat()
     }
 
+    /// Prepares for the deletion of a group's offsets in one topic. Returns the retry topics to delete with them.
+    pub(crate) fn before_offsets_deletion(&mut self, pair: &TopicGroup) -> Vec<Arc<str>> {
+        self.pop.on_offsets_deleted(pair);
+        self.discard(&topic_name::retry_topic(&pair.group), RetryOwner::Pull(Some(Arc::clone(&pair.topic))), None);
+        self.prepare_pop_retry_deletion(&BTreeSet::from([pair.clone()]))
+    }
+
     /// Prepares for the deletion of a group. Returns the retry topics to delete with it. A group that keeps its offsets
     /// keeps its retries too.
     pub fn before_group_deletion(&mut self, group: &Arc<str>, keeps_offsets: bool) -> Vec<Arc<str>> {

@@ -280,6 +280,20 @@ impl Consumers {
         joined || topics_changed
     }
 
+    /// Forgets that former members of a group have subscribed to a topic.
+    pub(crate) fn forget_former_subscription(&mut self, group: &str, topic: &str) {
+        if let Some(consumers) = self.groups.get_mut(group).or(self.offline.get_mut(group)) {
+            consumers.forget_former_subscriptions(|other| other == topic);
+        }
+    }
+
+    /// Forgets the subscriptions of former members, except those for which `has_offsets(group, topic)` holds.
+    pub(crate) fn forget_unstarted_subscriptions(&mut self, has_offsets: impl Fn(&Arc<str>, &str) -> bool) {
+        for (group, consumers) in self.groups.iter_mut().chain(&mut self.offline) {
+            consumers.forget_former_subscriptions(|topic| !has_offsets(group, topic));
+        }
+    }
+
     pub(crate) fn take_filter_changes(&mut self) -> Vec<FilterChange> {
         std::mem::take(&mut self.filter_changes)
     }

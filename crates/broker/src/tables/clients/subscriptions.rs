@@ -161,6 +161,18 @@ impl ConsumerGroup {
         }
     }
 
+    /// Forgets the subscriptions to the topics that `is_obsolete` accepts, unless a connected member has one.
+    pub(super) fn forget_former_subscriptions(&mut self, is_obsolete: impl Fn(&str) -> bool) {
+        let is_former = |topic: &str| self.members.is_empty() || !self.subscribes_to(topic);
+        let topics = self.last_subscribed_topics().filter(|topic| is_obsolete(topic) && is_former(topic));
+        for topic in topics.cloned().collect::<Vec<String>>() {
+            let lists = std::iter::once(&mut self.subscriptions).chain(&mut self.earlier_subscriptions);
+            for list in lists.filter(|list| list.contains_key(&topic)) {
+                Arc::make_mut(list).remove(&topic);
+            }
+        }
+    }
+
     /// Returns the subscriptions that an offline group passes on to its next members.
     pub(super) fn into_subscription_history(self) -> Vec<Arc<Subscriptions>> {
         self.subscription_history().filter(|list| !list.is_empty()).take(EARLIER_LISTS_MAX).cloned().collect()

@@ -121,6 +121,45 @@ fn a_topic_keeps_its_lag_while_only_members_with_other_topics_are_connected() {
 }
 
 #[test]
+fn a_topic_can_be_forgotten_once_no_member_subscribes_to_it() {
+    let mut broker = TestBroker::new();
+    for (connection, topic) in [(1, "old"), (2, "new")] {
+        broker.create_topic(topic);
+        broker.produce(topic, 0, "x", "");
+        heartbeat(&mut broker, connection, "g", &[topic], CLUSTERING_PUSH);
+        broker.commit_offset(topic, "g", 0);
+    }
+    let forget = |broker: &mut TestBroker, group: &str, topic: &str| {
+        let code = mqcontainer_protocol::codes::own::FORGET_GROUP_TOPIC;
+        broker.call(code, &[("group", group), ("topic", topic)], "").code == 0
+    };
+    for (group, topic) in [("g", "old"), ("g", "%RETRY%g"), ("TOOLS_CONSUMER", "old")] {
+        assert!(!forget(&mut broker, group, topic), "{group} in {topic}");
+    }
+    broker.handle_event(Event::ConnectionClosed(ConnectionId(1)));
+    assert_eq!(lags(&mut broker).len(), 2);
+    assert!(forget(&mut broker, "g", "old"));
+    assert_eq!(lags(&mut broker), [expected_lag("new", [1, 0, 1], [0; 2])]);
+    broker.handle_event(Event::ConnectionClosed(ConnectionId(2)));
+    assert!(forget(&mut broker, "g", "new"));
+    assert_eq!(lags(&mut broker), []);
+}
+
+#[test]
+fn a_new_master_forgets_only_the_former_subscriptions_without_offsets() {
+    let mut broker = TestBroker::new();
+    for (connection, topic) in [(1, "forgotten"), (2, "started"), (3, "subscribed")] {
+        broker.create_topic(topic);
+        heartbeat(&mut broker, connection, "g", &[topic], CLUSTERING_PUSH);
+    }
+    for connection in [1, 2] {
+        broker.handle_event(Event::ConnectionClosed(ConnectionId(connection)));
+    }
+    broker.machine.core.clients.consumers.forget_unstarted_subscriptions(|_, topic| topic == "started");
+    assert_eq!(Vec::from_iter(lags(&mut broker).into_iter().map(|lag| lag.1)), ["started", "subscribed"]);
+}
+
+#[test]
 fn a_topic_without_offsets_has_no_lag_once_the_only_member_unsubscribes() {
     let mut broker = TestBroker::new();
     for topic in ["old", "new"] {

@@ -386,6 +386,14 @@ impl ConsumerOffsets {
         }
     }
 
+    /// Removes a group's offsets in a topic and in its lite topics.
+    pub(crate) fn remove_topic_of_group(&mut self, now: Millis, TopicGroup { topic, group }: &TopicGroup) {
+        self.remove_pairs(now, |table| {
+            let names = table.topics_of(group).filter(|name| lite::parent_or_self(name) == &**topic);
+            names.map(|name| TopicGroup { topic: Arc::clone(name), group: Arc::clone(group) }).collect()
+        });
+    }
+
     /// Forgets how far this broker has delivered messages to a group.
     pub(crate) fn remove_pull_offsets(&mut self, group: &str) {
         self.pulled.remove_group(group);

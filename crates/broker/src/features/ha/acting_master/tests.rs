@@ -147,7 +147,7 @@ fn slaves_and_pre_online_brokers_reject_requests_they_cannot_serve() {
         sorted_codes(&[&writes, &pops])
     );
     assert_eq!(rejected_codes(slave_config, "Can't modify topic or subscription group"), metadata_writes);
-    assert_eq!(rejected_codes(slave_config, "Can not reset offset in slave broker"), [222, 314]);
+    assert_eq!(rejected_codes(slave_config, "Can not reset offset in slave broker"), [222, 314, 990_421]);
     let pre_online_reason = "this broker is still joining its group";
     // 14 and 15 query and update consumer offsets, 36 sends a message back, and 41 and 42 lock and unlock queues.
     let client_codes = sorted_codes(&[&writes, &reads, &pops, &[14, 15, 36, 41, 42]]);

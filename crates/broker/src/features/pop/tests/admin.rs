@@ -187,6 +187,17 @@ fn cloning_older_offsets_acts_as_a_backward_reset() {
 }
 
 #[test]
+fn a_forgotten_topic_leaves_no_offsets_leases_or_retries() {
+    let broker = &mut broker_with_pending_work("");
+    call_ok(broker, mqcontainer_protocol::codes::own::FORGET_GROUP_TOPIC, &[("group", "g"), ("topic", "t")]);
+    advance_in_steps(broker, 2 * INVISIBLE_MILLIS);
+    let core = &broker.machine.core;
+    assert_eq!(core.consumer_state.offsets.topics_of("g").count(), 0);
+    assert!(core.pop.leases().unwrap().cursors().is_empty());
+    assert!(core.metadata.topics.get("%RETRY%g_t").is_none());
+}
+
+#[test]
 fn skipped_retries_do_not_count_as_lag_and_later_ones_are_delivered() {
     let broker = &mut broker_with_pending_work("");
     skip_to_end(broker);

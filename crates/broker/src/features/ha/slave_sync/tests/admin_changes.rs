@@ -26,6 +26,7 @@ fn admin_changes() -> Vec<Command> {
         command(request::UPDATE_AND_GET_GROUP_FORBIDDEN, &forbid, ""),
         command(request::INVOKE_BROKER_TO_RESET_OFFSET, &reset, ""),
         command(request::CLONE_GROUP_OFFSET, &[("srcGroup", "g"), ("destGroup", "new"), ("offline", "true")], ""),
+        command(mqcontainer_protocol::codes::own::FORGET_GROUP_TOPIC, &[("group", "g"), ("topic", "t")], ""),
         command(request::DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g")], ""),
         command(request::DELETE_TOPIC_IN_BROKER, &[("topic", "t")], ""),
         command(request::DELETE_SUBSCRIPTION_GROUP_LIST, &[], r#"{"groupNameList":["g","new","l"]}"#),
