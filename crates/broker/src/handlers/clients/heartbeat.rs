@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use mqcontainer_auth::ACCESS_KEY_FIELD;
+use mqcontainer_protocol::body::heartbeat::ConsumeFromWhere;
 use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::client::HeartbeatResponse;
@@ -121,9 +122,14 @@ fn register(
         if is_expiring(&context.config, &group) {
             clients.idle_groups.on_heartbeat(&group, context.time.steady);
         }
+        // A notification would make the client query its offsets before the other brokers have its heartbeat, and they
+        // would offer it the whole history. A starting client rebalances by itself after its heartbeats.
+        let is_first_with_start_time = group_heartbeat.data.consume_from_where
+            == ConsumeFromWhere::ConsumeFromTimestamp
+            && clients.consumers.last_known(&group).is_none();
         let has_changed =
             clients.consumers.register(&group, group_heartbeat, request_id, client.connection, member.clone());
-        let needs_rebalance = has_changed && !is_replay;
+        let needs_rebalance = has_changed && !is_replay && !is_first_with_start_time;
         clients.notifier.on_changed(needs_rebalance.then_some(group), context.time.steady);
     }
     for data in &heartbeat.producer_groups {

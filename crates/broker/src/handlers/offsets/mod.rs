@@ -149,6 +149,7 @@ fn not_found(reason: &str) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::messages::action::Action;
     use crate::testing::{TestBroker, command};
     use mqcontainer_protocol::codes::request;
     use mqcontainer_protocol::ids::Millis;
@@ -180,6 +181,17 @@ mod tests {
         assert_eq!(offer(&mut broker, 3, "t", "0"), None, "all members ask for a time");
         join(&mut broker, 2, "CONSUME_FROM_LAST_OFFSET");
         assert_eq!([1, 2, 3].map(|connection| offer(&mut broker, connection, "t", "0")), [None, Some(0), Some(0)]);
+    }
+
+    #[test]
+    fn the_first_member_is_not_told_to_rebalance_if_it_starts_at_a_time() {
+        let mut broker = TestBroker::new();
+        for (connection, expected) in [(1, false), (2, true)] {
+            join(&mut broker, connection, "CONSUME_FROM_TIMESTAMP");
+            broker.advance_millis(1_000);
+            let mut actions = broker.recorded_actions.iter();
+            assert_eq!(actions.any(|it| matches!(it, Action::NotifyClient { .. })), expected);
+        }
     }
 
     #[test]
