@@ -150,6 +150,16 @@ impl Link {
         if self.target == Target::Here || is_overdue { self.release() } else { Vec::new() }
     }
 
+    /// Gives up the requests whose clients are about to time out. An open link keeps them, because they must not
+    /// overtake those in flight.
+    pub(super) fn release_expired(&mut self, now: Moment) -> Vec<HeldRequest> {
+        if matches!(self.state, State::Open(_)) {
+            return Vec::new();
+        }
+        let expired = self.held.extract_if(.., |_, request| request.expires_at.is_some_and(|end| end <= now));
+        expired.map(|(_, request)| request).collect()
+    }
+
     fn connect_if_due(&mut self, now: Moment, target: Target, calls: &Arc<Calls>) {
         if self.target != target || matches!(self.state, State::Failed { retry_at, .. } if now >= retry_at) {
             self.target = target;

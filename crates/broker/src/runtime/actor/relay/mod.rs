@@ -60,6 +60,8 @@ struct HeldRequest {
     command: Command,
     for_master: Command,
     slot: ReplySlot,
+    /// See [`period::expiry`].
+    expires_at: Option<Moment>,
 }
 
 impl HeldRequest {
@@ -240,16 +242,17 @@ impl ActorHost {
         if handling == Handling::Forwarded {
             // The core itself asks to forward a creation once this broker is a slave.
             let must_wait = core.ha.is_in_planned_handover() && forwarded::caller(command).is_none();
-            return must_wait && self.hold(id, Scope::Creation, command);
+            return must_wait && self.hold(id, Scope::Creation, command, None);
         }
         let is_answered_here = forwarded::depends_on_consumer_list(command.code)
             && !self.relay.period.relays_consumer_lists(core.context.time.steady);
-        handling == Handling::Relayed && !is_answered_here && self.hold(id, Scope::Messaging, command)
+        let expires_at = period::expiry(command, core.context.time.steady);
+        handling == Handling::Relayed && !is_answered_here && self.hold(id, Scope::Messaging, command, expires_at)
     }
 
     /// Responds to the creation of a topic or group with the master's response.
     pub(super) fn forward_to_master(&mut self, mut command: Command, id: RequestId) {
-        if !self.hold(id, Scope::Creation, &mut command) {
+        if !self.hold(id, Scope::Creation, &mut command, None) {
             let reason = "Can't modify topic or subscription group from slave broker. Send the request to the master.";
             self.refuse(id, &Error::Failed { reason: reason.to_owned() });
         }
@@ -263,7 +266,8 @@ impl ActorHost {
         let now = core.context.time.steady;
         let has_moved = self.observe_master(core);
         let Relay { calls, period, links, changed, next_sweep, .. } = &mut self.relay;
-        if has_moved || now >= *next_sweep {
+        let is_sweep = has_moved || now >= *next_sweep;
+        if is_sweep {
             *next_sweep = now.plus(SWEEP_MILLIS);
             changed.extend(links.keys().copied());
         }
@@ -272,6 +276,9 @@ impl ActorHost {
             let Some(link) = links.get_mut(&id) else { continue };
             let hold_end = id.scope.hold_end(now, core.ha.term_state.master_seen_at);
             released.extend(link.advance(now, period.target(id.scope), hold_end, calls));
+            if is_sweep {
+                released.extend(link.release_expired(now));
+            }
             if link.is_finished() {
                 links.remove(&id);
             }
@@ -318,14 +325,14 @@ impl ActorHost {
     }
 
     /// Moves a request to its client's link. Returns `false` if it cannot be relayed.
-    fn hold(&mut self, id: RequestId, scope: Scope, command: &mut Command) -> bool {
+    fn hold(&mut self, id: RequestId, scope: Scope, command: &mut Command, expires_at: Option<Moment>) -> bool {
         let Some((client, mut for_master)) = self.prepare_for_master(id, command) else { return false };
         let Some(slot) = self.reply_slots.remove(&id) else { return false };
         if scope == Scope::Creation {
             forwarded::mark(&mut for_master, client.remote().ip());
         }
         let link = self.relay.link(&client, scope);
-        link.hold(HeldRequest { id, client, command: std::mem::take(command), for_master, slot });
+        link.hold(HeldRequest { id, client, command: std::mem::take(command), for_master, slot, expires_at });
         true
     }
 

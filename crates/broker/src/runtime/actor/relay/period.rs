@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use mqcontainer_protocol::codes::request;
+use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::ids::Moment;
 
 use crate::handlers::ha::requirements::Mastership;
@@ -13,9 +15,9 @@ pub(super) const RELAY_MILLIS: i64 = 120_000;
 /// How long after the loss of its master a replica holds requests for the next one.
 const HOLD_MILLIS: i64 = 5_000;
 
-/// The longest time that a link holds requests. Java's client waits 3 s for a send, including its attempts at other
+/// The longest time that one send is held. Java's client waits 3 s for a send, including its attempts at other
 /// brokers, and a send that is relayed after that would be stored although it has failed.
-const HOLD_MILLIS_MAX: i64 = 2_500;
+const SEND_HOLD_MILLIS_MAX: i64 = 2_500;
 
 /// The shortest time that a new link gets to reach a master.
 const HOLD_MILLIS_MIN: i64 = 1_000;
@@ -40,13 +42,19 @@ impl Scope {
     /// followed one. If that is long ago, the wait is short, so that consumers and tools can read from this replica.
     pub(super) fn hold_end(self, now: Moment, master_seen_at: Option<Moment>) -> Moment {
         match self {
-            Scope::Messaging => {
-                let end = master_seen_at.unwrap_or(now).plus(HOLD_MILLIS);
-                end.clamp(now.plus(HOLD_MILLIS_MIN), now.plus(HOLD_MILLIS_MAX))
-            }
+            Scope::Messaging => master_seen_at.unwrap_or(now).plus(HOLD_MILLIS).max(now.plus(HOLD_MILLIS_MIN)),
             Scope::Creation => now.plus(CREATION_HOLD_MILLIS),
         }
     }
+}
+
+/// Returns when a request that arrives now stops waiting, although its link still waits for a master. The client's next
+/// attempt is held again. Only sends with a response expire: a late acknowledgement, offset or one-way send is still
+/// better than none.
+pub(super) fn expiry(command: &Command, now: Moment) -> Option<Moment> {
+    let is_send =
+        matches!(command.code, request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE);
+    (is_send && !command.is_oneway()).then(|| now.plus(SEND_HOLD_MILLIS_MAX))
 }
 
 /// The broker that handles a request.
@@ -161,6 +169,8 @@ impl Period {
 
 #[cfg(test)]
 mod tests {
+    use mqcontainer_protocol::command::FLAG_ONEWAY;
+
     use super::Mastership::{HandingOver, Serving, Slave, Waiting};
     use super::*;
 
@@ -207,17 +217,16 @@ mod tests {
     }
 
     #[test]
-    fn no_request_is_held_until_a_java_client_times_out() {
-        for scope in [Scope::Messaging, Scope::Creation] {
-            for master_seen_at in [None, Some(Moment(0))] {
-                assert!(scope.hold_end(Moment(0), master_seen_at) < Moment(3_000), "{scope:?}");
-            }
-        }
+    fn only_a_send_whose_client_waits_expires_before_the_wait_for_a_master_ends() {
+        let expiry_of = |code, flag| expiry(&Command { code, flag, ..Command::default() }, Moment(0));
+        assert!(expiry_of(request::SEND_MESSAGE_V2, 0).is_some_and(|end| end < Moment(3_000)));
+        assert_eq!(expiry_of(request::SEND_MESSAGE_V2, FLAG_ONEWAY), None);
+        assert_eq!(expiry_of(request::ACK_MESSAGE, 0), None);
     }
 
     #[test]
     fn a_new_client_waits_only_briefly_for_a_master_that_is_long_gone() {
-        assert_eq!(Scope::Messaging.hold_end(Moment(3_000), Some(Moment(0))), Moment(HOLD_MILLIS));
+        assert_eq!(Scope::Messaging.hold_end(Moment(10), Some(Moment(0))), Moment(HOLD_MILLIS));
         assert_eq!(Scope::Messaging.hold_end(Moment(60_000), Some(Moment(0))), Moment(60_000 + HOLD_MILLIS_MIN));
     }
 
