@@ -18,7 +18,6 @@ use mqcontainer_protocol::headers::access::{
 };
 use mqcontainer_protocol::ids::Millis;
 
-use super::master::CONFIRM_TIMEOUT;
 use super::role::{RoleSession, SyncRole, stopping_error};
 use super::slave::UserSyncState;
 use super::{SUPPORTS_SYNC_FIELD, UserService};
@@ -30,6 +29,10 @@ use crate::features::access::edit;
 /// How long a request for a change waits for its `Destination` to be known, for example while a slave looks for its
 /// master.
 const DESTINATION_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long after its arrival a forwarded change may remain unanswered. It exceeds the master's wait for its replicas, and
+/// ends before Java's admin tools time out after 5 s, so that they show which master is silent.
+const FORWARD_TIMEOUT: Duration = Duration::from_millis(4_500);
 
 /// The broker that applies a change.
 enum Destination {
@@ -91,6 +94,7 @@ impl UserService {
 
     /// Applies or forwards a request that changes users or policies, and waits until the replicas confirm it.
     async fn handle_change(&self, command: Command) -> Result<Command, Error> {
+        let deadline = self.env.clock.monotonic() + FORWARD_TIMEOUT;
         let (mut sessions, mut destination) = (self.session.subscribe(), None);
         let destination_known = sessions.wait_for(|session| {
             destination = self.destination(session);
@@ -109,7 +113,7 @@ impl UserService {
                 result?;
                 self.await_replicas(session_id, saved.revision).await.map(|()| ok())
             }
-            Some(Destination::Master(master)) => self.forward(&master, command).await,
+            Some(Destination::Master(master)) => self.forward(&master, command, deadline).await,
             Some(Destination::Stopped) => Err(stopping_error()),
             None => Err(Error::Busy { reason: format!("{} cannot reach a master, try again", self.broker_label) }),
         }
@@ -132,10 +136,10 @@ impl UserService {
     }
 
     /// Passes the request on with its original signature, so that the master checks and audits the real caller.
-    async fn forward(&self, master: &str, command: Command) -> Result<Command, Error> {
+    async fn forward(&self, master: &str, command: Command, deadline: Duration) -> Result<Command, Error> {
         // Clear the flags, so that the master responds even if the original request was one-way.
         let request = Command { flag: 0, ..command };
-        match self.client.call(master, request, 2 * CONFIRM_TIMEOUT).await {
+        match self.client.call(master, request, deadline.saturating_sub(self.env.clock.monotonic())).await {
             Ok(response) => Ok(Command { code: response.code, remark: response.remark, ..Command::default() }),
             Err(error) => {
                 Err(Error::Failed { reason: format!("the master {master} did not confirm the change: {error}") })

@@ -21,7 +21,7 @@ use crate::features::access::caller::Caller;
 
 /// How long the response to a change of users or policies waits for replicas to save the change. It is below the 5 s
 /// after which admin tools time out.
-pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often `await_replicas` rereads the group's members. If the SyncStateSet has shrunk, fewer replicas are needed.
 const GROUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
