@@ -173,13 +173,18 @@ async fn a_proxy_routes_both_protocols_to_all_brokers() -> TestResult<()> {
 
 #[apply(simulated_test!)]
 async fn a_proxy_refuses_a_route_query_before_its_client_times_out() -> TestResult<()> {
-    let (silent, port) = (std::net::TcpListener::bind("127.0.0.1:0")?, free_port());
-    let table = proxy_table(&format!("namesrvAddr = \"{}\"", silent.local_addr()?))
-        .replace("remotingListenPort = 0", &format!("remotingListenPort = {port}"));
-    let _proxy = launch(&table).await?;
-    let query = command(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", "T")]);
-    let answer = TestClient::new().call_any_code(&format!("127.0.0.1:{port}"), query).await?;
-    assert_eq!(answer.code, response::SYSTEM_BUSY, "{:?}", answer.remark);
+    let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
+    // With authentication, the query already waits for its user.
+    for authenticates in [false, true] {
+        let port = free_port();
+        let settings = format!("namesrvAddr = \"{}\"\nauthenticationEnabled = {authenticates}", silent.local_addr()?);
+        let table = proxy_table(&settings).replace("remotingListenPort = 0", &format!("remotingListenPort = {port}"));
+        let _proxy = launch(&table).await?;
+        let query = command(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", "T")]);
+        let client = TestClient::new().signing_as("user", "password");
+        let answer = client.call_any_code(&format!("127.0.0.1:{port}"), query).await?;
+        assert_eq!(answer.code, response::SYSTEM_BUSY, "{:?}", answer.remark);
+    }
     Ok(())
 }
 

@@ -49,8 +49,8 @@ const QUERIES_MAX: usize = 256;
 /// client's request time out.
 const BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The longest wait for a client's route. Java's client waits 3 s, and the start of its consumer fails on a timeout, but
-/// not on an error response.
+/// The longest wait for a client's route, or for the user who asks for it. Java's client waits 3 s, and the start of its
+/// consumer fails on a timeout, but not on an error response.
 const ROUTE_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// How long the brokers of a consumer group (those that have its subscribed topics) are cached. Finding them takes a
@@ -150,7 +150,15 @@ impl Relay {
         let mut next = Some((command, reply));
         while let Some((command, reply)) = next {
             let frame_bytes = reply.request_bytes();
-            let prepared = self.prepare(&command, frame_bytes).await;
+            let prepared = if command.code == request::GET_ROUTEINFO_BY_TOPIC {
+                let busy =
+                    || error_response(response::SYSTEM_BUSY, "the Proxy could not look up the user in time; try again");
+                tokio::time::timeout(ROUTE_TIMEOUT, self.prepare(&command, frame_bytes))
+                    .await
+                    .unwrap_or_else(|_| Err(Box::new(busy())))
+            } else {
+                self.prepare(&command, frame_bytes).await
+            };
             match prepared {
                 Ok(requester) => self.dispatch(ForwardRequest { command, reply, requester }),
                 Err(refusal) => reply.respond(*refusal),
