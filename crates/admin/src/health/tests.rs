@@ -353,9 +353,10 @@ fn a_replica_that_has_left_the_configuration_is_not_missed_in_an_outage() {
     let missed = |config: &[(&str, &str)], listed_hosts: &[&str]| {
         let at = |host: &str| Broker { address: format!("{host}:1"), ..report(1, "0").broker };
         let slave = Report { config: table(config), ..report(1, "0") };
+        let master = Broker { id: 0, ..at("b") };
         let mut membership = Membership {
             groups: vec![crate::ReplicaGroup { primary: slave.broker.clone(), others: Vec::new() }],
-            missing_replicas: [("a".to_owned(), vec![at("b"), at("retired"), at("d")])].into(),
+            missing_replicas: [("a".to_owned(), vec![master, at("retired"), at("d")])].into(),
         };
         let listing = |host: &&str| {
             let replicas = table(&[("a", at(host).address.as_str())]);
@@ -369,6 +370,9 @@ fn a_replica_that_has_left_the_configuration_is_not_missed_in_an_outage() {
     assert_eq!(missed(&dledger("n0-host:7;n1-b:7;n3-d:7"), &[]), "b d");
     assert_eq!(missed(&[("enableControllerMode", "true")], &["host", "b", "d"]), "b d");
     assert_eq!(missed(&dledger("n0-p:7;n1-q:7;n2-r:7;n3-s:7"), &[]), "b retired d", "other addresses prove nothing");
+    assert_eq!(missed(&dledger("n1-b:7;n3-d:7"), &[]), "b d", "the running one is no longer listed");
+    assert_eq!(missed(&[], &["host", "b", "d"]), "b d");
+    assert_eq!(missed(&[], &["host"]), "b retired d", "the master runs outside the cluster file");
     assert_eq!(missed(&[], &[]), "b retired d");
 }
 

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use mqcontainer::protocol::codes::own;
+use mqcontainer::admin::AdminClient;
+use mqcontainer::protocol::codes::{own, request};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::container::GetReloadRequest;
 use serde_json::{Value, json};
@@ -10,6 +11,7 @@ use serde_json::{Value, json};
 use super::safety::start_request;
 use super::{FAILED, Probe, Site, column};
 use crate::program::commands::dledger_tables;
+use crate::support::requests::command;
 use crate::support::{TestClient, TestResult, broker_table, free_port, until};
 
 /// Restarts all replicas of one name without a confirmation, and asserts that their message survives.
@@ -80,6 +82,13 @@ async fn dledger_members_restart_in_turn_and_join_and_leave_without_a_restart() 
     until("n3 has left", || async { has_voters("n0;n1;n2") }).await;
     assert_nothing_is_missing(&site, 3);
     assert!(!probe.setting("dLegerPeers").await?.contains("n3"));
+    until("the NameServer has forgotten n3", || async {
+        assert_eq!(AdminClient::new(&site.running.namesrv).forget_retired_replicas().await, []);
+        let query = command(request::GET_BROKER_CLUSTER_INFO, &[("includeMissing", "true")]);
+        let answer = TestClient::new().call(&site.running.namesrv, query).await.unwrap();
+        !String::from_utf8_lossy(&answer.body).contains(&format!(":{}\"", ports[3]))
+    })
+    .await;
 
     let two_of_three = dledger_tables("d", &ports[..3], Path::new("DIR"))[..2].concat();
     let file = format!("enableLmq = true\npreferredLeaderId = \"n0\"\n{two_of_three}");

@@ -97,6 +97,11 @@ async fn apply(plan: &mut Plan, hosts: &Hosts, out: &mut Output) -> Result<(), E
     if let Some(changed) = changed.filter(|_| plan.unreachable.is_empty()) {
         settle(&hosts[&changed.name].admin, out).await;
     }
+    if let Some(host) = hosts.values().next().filter(|_| plan.unreachable.is_empty())
+        && let Some(error) = host.admin.forget_retired_replicas().await.first()
+    {
+        out.note(format_args!("A NameServer may remember the removed replicas for up to a week: {error}"));
+    }
     Ok(())
 }
 
