@@ -19,16 +19,16 @@ pub(super) fn warning(key: &Key, entry: &RawEntry) -> Option<&'static str> {
         .or_else(|| other_letter_case(key, entry))
 }
 
-/// Detects the usual separators in the lists that take only one. A whitelist must not exempt more requests than it does
-/// in Java, and in a quota a comma may be part of a name or a number.
+/// Detects the usual separators in the lists that take only one. Splitting at them would change what an existing
+/// configuration means: its whitelist, ciphers, host names or DLedger members. In a quota, a comma may be in a number.
 fn other_separator(key: &Key, value: &RawValue) -> Option<&'static str> {
     let (separator, warning) = match key.kind {
         Kind::List(',') => (',', "only a comma (,) separates the items of this list"),
-        Kind::Rates => (';', "only a semicolon (;) separates the items of this list"),
+        Kind::List(';') | Kind::Peers | Kind::Rates => (';', "only a semicolon (;) separates the items of this list"),
         _ => return None,
     };
     let is_other = |character: char| character != separator && LIST_SEPARATORS.contains(&character);
-    matches!(value, RawValue::Text(text) if text.contains(is_other)).then_some(warning)
+    value.texts().iter().any(|text| text.contains(is_other)).then_some(warning)
 }
 
 /// Detects a URL, or addresses that are joined by an unknown separator and so are read as one host.

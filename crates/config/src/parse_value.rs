@@ -34,10 +34,11 @@ impl Kind {
                 let (min, max, number) = self.bounds_and_number(raw)?;
                 (min..=max).contains(&number).then_some(Value::Int(number))
             }
-            Kind::List(';') => parse_list(raw),
+            Kind::Items => parse_list(raw),
             Kind::List(separator) => parse_list_with_only(separator, raw),
             Kind::Addresses => parse_validated_list(raw, is_host_and_port),
-            Kind::Peers => parse_validated_list(raw, |text| Peer::parse(text).is_some()),
+            // Peers that are joined by commas are one member, which may have run as a group of its own.
+            Kind::Peers => parse_list_with_only(';', raw).filter(|list| has_only(list, |it| Peer::parse(it).is_some())),
             // A list of DLedger member ids such as `n0`.
             Kind::Members => parse_validated_list(raw, |text| parse_member_number(text).is_some()),
             // A range of two durations, written as `shorter;longer` or as a list.

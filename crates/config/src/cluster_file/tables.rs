@@ -164,7 +164,7 @@ pub(super) fn place(
         errors.push(Error::Missing { place: table.location.clone(), key: HOSTS_KEY, section: title });
         return Vec::new();
     };
-    let Some(Value::List(names, _)) = list.parse(Kind::List(';'), errors) else { return Vec::new() };
+    let Some(Value::List(names, _)) = list.parse(Kind::Items, errors) else { return Vec::new() };
     if names.is_empty() {
         errors.report(&list.location, "hosts is empty; name a host, or remove the table".to_owned());
     }

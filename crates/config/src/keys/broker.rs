@@ -59,7 +59,7 @@ pub(super) const KEYS: &[Key] = &[
     .reloadable(),
     Key::new(
         "networks.addresses",
-        Kind::List(';'),
+        Kind::Items,
         "",
         "Addresses advertised to the clients of other networks, each as name=host:port or name=host. The NameServer's \
          networks.ports and networks.clients define the networks.",
@@ -97,7 +97,7 @@ pub(super) const KEYS: &[Key] = &[
         .reloadable(),
     Key::new(
         "groups.expiring_prefixes",
-        Kind::List(';'),
+        Kind::Items,
         "",
         "Consumer groups whose names start with one of these prefixes are created on first use, start at the end of \
          their topics, and are deleted with their offsets and retries after groups.idle_timeout.",

@@ -195,14 +195,14 @@ pub(super) const NAMESRV: &[Key] = &[
     ),
     Key::new(
         "networks.ports",
-        Kind::List(';'),
+        Kind::Items,
         "",
         "Further ports of the NameServer, each as name=port. Their clients receive the addresses that brokers list \
          under that name in networks.addresses.",
     ),
     Key::new(
         "networks.clients",
-        Kind::List(';'),
+        Kind::Items,
         "",
         "Ranges of client addresses, each as name=range, such as office=10.1.0.0/16. A client on listenPort receives \
          the broker addresses for the first range that contains it.",

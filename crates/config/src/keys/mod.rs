@@ -311,8 +311,10 @@ pub enum Kind {
     Address,
     /// Several `host:port` addresses, as a list or as one string separated by `;`.
     Addresses,
-    /// Several strings, as a list or as one string with this separator. With `;`, commas separate them too.
+    /// Several strings, as a list or as one string with this separator. Other separators are part of an item.
     List(char),
+    /// Several strings that cannot contain a separator, as a list or as one string with any of the usual separators.
+    Items,
     /// Several `n0-host:port` peers, as a list or as one string separated by `;`.
     Peers,
     /// A member id such as `n0` (a letter and digits), or an empty string.
@@ -362,6 +364,7 @@ impl Kind {
             Kind::Address => "host:port".into(),
             Kind::Addresses => "list of host:port, or one text separated by ;".into(),
             Kind::List(separator) => format!("list, or one text separated by {separator}"),
+            Kind::Items => "list, or one text separated by ;".into(),
             Kind::Peers => "list of n0-host:port, or one text separated by ;".into(),
             Kind::Member => "id such as n0".into(),
             Kind::Members => "list of ids such as n0, or one text separated by ;".into(),

@@ -95,8 +95,8 @@ pub(super) const KEYS: &[Key] = &[
         "false",
         "Also require that a server's certificate names the host or IP address that was dialed. Java never does.",
     ),
-    Key::new("protocols", Kind::List(';'), "", "Allowed versions, of TLSv1.2 and TLSv1.3. If empty, both."),
-    Key::new("ciphers", Kind::List(';'), "", "Allowed cipher suites, by IANA or OpenSSL name. If empty, all."),
+    Key::new("protocols", Kind::List(','), "", "Allowed versions, of TLSv1.2 and TLSv1.3. If empty, both."),
+    Key::new("ciphers", Kind::List(','), "", "Allowed cipher suites, by IANA or OpenSSL name. If empty, all."),
     Key::with_derived_default(
         "config.file",
         Kind::Path,

@@ -94,7 +94,7 @@ fn sample_toml_values(key: &Key) -> Vec<String> {
         Kind::Endpoint => vec!["\"[::1]:1\"".into()],
         Kind::Address => vec!["\"\"".into(), "\"x:1\"".into()],
         Kind::Addresses => vec!["[]".into(), "\"x:1\"".into()],
-        Kind::List(_) => vec!["[]".into(), "\"x.conf\"".into()],
+        Kind::List(_) | Kind::Items => vec!["[]".into(), "\"x.conf\"".into()],
         Kind::Peers => vec!["[]".into(), "\"n0-x:1;n1-x-y:2\"".into()],
         Kind::Member => vec!["\"\"".into(), "\"n7\"".into()],
         Kind::Members => vec!["[]".into(), "\"n0;n1\"".into()],

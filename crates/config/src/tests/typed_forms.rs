@@ -20,12 +20,11 @@ fn diagnostics_of(line: &str) -> String {
 }
 
 #[test]
-fn every_list_takes_every_separator() {
+fn a_list_whose_items_cannot_contain_a_separator_takes_every_separator() {
     for key in Section::ALL.into_iter().flat_map(Section::keys) {
         let items = match key.kind {
             Kind::Addresses => ["a:1", "b:2"],
-            Kind::Peers => ["n0-a:1", "n1-b:2"],
-            Kind::Members | Kind::List(';') => ["n0", "n1"],
+            Kind::Members | Kind::Items => ["n0", "n1"],
             Kind::Networks => ["10.0.0.1", "fd00::/8"],
             Kind::Span { .. } => ["1s", "2s"],
             Kind::HoursOfDay => ["04", "16"],
@@ -82,6 +81,8 @@ fn a_form_that_java_or_this_key_reads_differently_gets_a_warning() {
         ("namesrvAddr=a:1|b:2", "cannot be a host"),
         ("namesrvAddr=http://a:1", "cannot be a host"),
         ("authenticationWhitelist=10;11", "only a comma"),
+        ("configBlackList=a,b", "only a semicolon"),
+        ("dLegerPeers=n0-a:1，n1-b:2", "only a semicolon"),
         ("quota.topic.send_messages_per_second=1000，orders=50", "only a semicolon"),
     ] {
         assert!(diagnostics_of(line).contains(warning), "{line}: {}", diagnostics_of(line));
@@ -106,4 +107,24 @@ fn whitelists_and_quotas_keep_their_one_separator() {
     let whitelist = Section::Broker.parse_value("authenticationWhitelist", "10;11");
     assert_eq!(whitelist, Some(Value::List(vec!["10;11".to_owned()], ',')));
     assert_eq!(read(Kind::Rates, "1,000"), None);
+}
+
+/// Splitting these would add members to a running group, show messages under more names, or allow more ciphers.
+#[test]
+fn an_item_that_a_release_accepted_with_a_separator_stays_one_item() {
+    for (name, text) in [
+        ("dLegerPeers", "n0-a:1,n1-b:2"),
+        ("controllerDLegerPeers", "n0-a:1，n1-b:2，n2-c:3"),
+        ("host_names", "a,b"),
+        ("configBlackList", "a,b"),
+        ("ciphers", "a;b"),
+    ] {
+        let keys = Vec::from_iter(Section::ALL.into_iter().flat_map(Section::keys).filter(|key| key.name == name));
+        assert!(!keys.is_empty(), "{name}");
+        for key in keys {
+            for raw in [RawValue::Text(text.to_owned()), RawValue::List(vec![text.to_owned()])] {
+                assert!(matches!(key.kind.read(&raw), Some(Value::List(items, _)) if items == [text]), "{name}");
+            }
+        }
+    }
 }
