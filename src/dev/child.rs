@@ -1,19 +1,18 @@
 //! The user's command, and the processes that it starts.
 //!
-//! In a terminal, the command stays in the process group of `dev`, like a command of a shell script. The user's shell
-//! gives the terminal to that group, so input, Ctrl-C, Ctrl-Z and pipelines work as they would without `dev`. Otherwise
-//! the command leads a group of its own, so that it does not receive a signal both from its sender and from `dev`.
+//! The command stays in the process group of `dev`, like a command of a shell script. Input, Ctrl-C, Ctrl-Z and
+//! pipelines therefore work as they would without `dev`, and so does a SIGKILL to the group, which `dev` cannot pass on.
+//! The price is that a stop signal to the whole group arrives twice: from its sender and from `dev`.
 
 use std::io;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitCode, ExitStatus};
 use std::time::Duration;
 
 use mqcontainer_env::descendants;
 use mqcontainer_observe::logs;
-use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper, wait};
+use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, set_child_subreaper, wait};
 use tokio::signal::unix::{self, SignalKind};
 
 use super::signals::StopSignals;
@@ -57,14 +56,9 @@ pub(super) async fn run(command: &mut Command, signals: &mut StopSignals) -> io:
     job.stop(signal).await.map(exit_code)
 }
 
-fn has_controlling_terminal() -> bool {
-    rustix::fs::open("/dev/tty", OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty()).is_ok()
-}
-
 /// A command with everything that it has started.
 struct Job {
     command: Pid,
-    has_own_group: bool,
     /// Set once the command has been reaped. Another process may then get its id.
     status: Option<ExitStatus>,
     /// The children that `dev` has inherited through `exec`, such as the `tee` of `> >(tee log)`.
@@ -78,12 +72,8 @@ impl Job {
         // A process whose parent exits then remains a descendant. Emulators may refuse this, and the command still works.
         let _is_subreaper = set_child_subreaper(Some(getpid())).is_ok();
         let bystanders = descendants(&[]).iter().map(|process| process.pid).collect();
-        let has_own_group = !has_controlling_terminal();
-        if has_own_group {
-            command.process_group(0);
-        }
         let child = command.spawn()?;
-        Ok(Job { command: Pid::from_child(&child), has_own_group, status: None, bystanders, exits })
+        Ok(Job { command: Pid::from_child(&child), status: None, bystanders, exits })
     }
 
     async fn wait_for_command(&mut self) -> io::Result<ExitStatus> {
@@ -140,10 +130,8 @@ impl Job {
     /// Sends `signal` once to each process. Failures are ignored, because a process may have exited meanwhile.
     fn send(&self, signal: Signal) {
         let mut others = descendants(&self.bystanders);
-        if self.status.is_none() && self.has_own_group {
-            others.retain(|process| process.group != Some(self.command));
-            let _kill_result = kill_process_group(self.command, signal);
-        } else if self.status.is_none() {
+        // The command is known even if `/proc` is not available.
+        if self.status.is_none() {
             others.retain(|process| process.pid != self.command);
             let _kill_result = kill_process(self.command, signal);
         }

@@ -210,6 +210,18 @@ fn a_stop_signal_ends_all_that_the_command_has_started_and_nothing_else() -> Tes
     Ok(())
 }
 
+/// A CI runner has no terminal, and ends a job with SIGKILL to its process group.
+#[test]
+fn without_a_terminal_the_command_is_in_the_process_group_of_dev() {
+    let machine = Machine::new();
+    let script = "cut -d ' ' -f 5 /proc/$PPID/stat /proc/$$/stat";
+    let mut command = machine.command(&["setsid", "--wait", paths::program(), "dev", "--", "sh", "-c", script]);
+    let output = Exited::run(&mut command, b"").expect(0, "");
+    let groups = Vec::from_iter(output.lines());
+    assert!(matches!(groups[..], [of_dev, of_command] if of_dev == of_command), "{output}");
+    machine.assert_clean();
+}
+
 #[test]
 fn in_a_terminal_the_command_reads_input_and_decides_what_ctrl_c_means() -> TestResult<()> {
     const CTRL_C: &[u8] = b"\x03";

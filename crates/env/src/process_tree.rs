@@ -9,8 +9,6 @@ use rustix::process::{Pid, getpid};
 pub struct Descendant {
     /// Its id.
     pub pid: Pid,
-    /// Its process group.
-    pub group: Option<Pid>,
     parent: Pid,
 }
 
@@ -39,12 +37,11 @@ fn descendants_of(root: Pid, mut others: Vec<Descendant>) -> Vec<Descendant> {
     found
 }
 
-/// Parses proc_pid_stat(5), which begins with `pid (name) state parent group`. The name may contain any character.
+/// Parses proc_pid_stat(5), which begins with `pid (name) state parent`. The name may contain any character.
 fn parse_stat(stat: &str) -> Option<Descendant> {
     let to_pid = |text: &str| text.parse::<i32>().ok().filter(|id| *id > 0).and_then(Pid::from_raw);
-    let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(1);
-    let (parent, group) = (fields.next()?, fields.next()?);
-    Some(Descendant { pid: to_pid(stat.split(' ').next()?)?, group: to_pid(group), parent: to_pid(parent)? })
+    let parent = stat.rsplit_once(") ")?.1.split(' ').nth(1)?;
+    Some(Descendant { pid: to_pid(stat.split(' ').next()?)?, parent: to_pid(parent)? })
 }
 
 #[cfg(test)]
@@ -55,7 +52,7 @@ mod tests {
     fn children_and_their_children_are_found_whatever_their_names_and_order() {
         let stats = ["7 (a) S 5 7) S 9 7 1", "9 (b) Z 5 0 1", "5 (root) S 1 5 1", "8 (c) S 1 5 1", "1 (init) S 0 1 1"];
         let found = descendants_of(Pid::from_raw(5).unwrap(), stats.into_iter().filter_map(parse_stat).collect());
-        let ids = Vec::from_iter(found.iter().map(|process| (process.pid.as_raw_pid(), Pid::as_raw(process.group))));
-        assert_eq!(ids, [(9, 0), (7, 7)]);
+        let ids = Vec::from_iter(found.iter().map(|process| process.pid.as_raw_pid()));
+        assert_eq!(ids, [9, 7]);
     }
 }
