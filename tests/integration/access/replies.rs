@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use mqcontainer::env::Tasks;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
@@ -22,18 +23,25 @@ const REPLY_TOPIC: &str = "DefaultCluster_REPLY_TOPIC";
 
 /// The requests that servers have sent to a client.
 #[derive(Default)]
-struct Pushes(Mutex<Vec<Command>>);
+struct Pushes {
+    answered: Mutex<Vec<Command>>,
+    /// While this is set, requests wait in it for their response.
+    held: Mutex<Option<Vec<Request>>>,
+}
 
 impl Service for Pushes {
     fn request(&self, request: Request) {
-        self.0.lock().unwrap().push(request.command);
+        if let Some(held) = &mut *self.held.lock().unwrap() {
+            return held.push(request);
+        }
+        self.answered.lock().unwrap().push(request.command);
         request.reply.respond(Command::default());
     }
 
     fn closed(&self, _: &Connection) {}
 }
 
-/// A producer that signs as `admin`. It can be a requester or a replier.
+/// A producer, which signs as `admin` by default. It can be a requester or a replier.
 struct Producer {
     client: Client,
     pushes: Arc<Pushes>,
@@ -42,6 +50,11 @@ struct Producer {
 impl Producer {
     fn new() -> Producer {
         Producer::with_tls(None)
+    }
+
+    fn signing_as(user: &str) -> Producer {
+        let Producer { client, pushes } = Producer::new();
+        Producer { client: client.with_credentials(Some(credentials(user))), pushes }
     }
 
     fn with_tls(tls: Option<TlsClient>) -> Producer {
@@ -68,7 +81,7 @@ impl Producer {
     }
 
     fn received(&self) -> Vec<String> {
-        let pushes = self.pushes.0.lock().unwrap();
+        let pushes = self.pushes.answered.lock().unwrap();
         for push in pushes.iter() {
             assert_eq!(push.code, request::PUSH_REPLY_MESSAGE_TO_CLIENT);
             assert_eq!(["AccessKey", "Signature"].map(|field| push.ext.get(field)), [None, None]);
@@ -223,5 +236,79 @@ async fn a_reply_reaches_a_requester_behind_the_proxy() -> TestResult<()> {
     replier.reply_eventually(proxy, through_proxy).await;
     replier.call(&cluster.brokers[1], reply("ann", "direct")).await?;
     assert_eq!(requester.received(), ["through the Proxy", "direct"]);
+    Ok(())
+}
+
+#[apply(simulated_test!)]
+async fn a_reply_is_passed_only_to_the_sole_user_of_a_client_id_whom_its_broker_admits() -> TestResult<()> {
+    let cluster = Cluster::start(&[CLOSED; 3], "").await;
+    let brokers = &cluster.brokers;
+    let (ann, bob, replier) = (Producer::signing_as("ann"), Producer::signing_as("bob"), Producer::new());
+    cluster.create_user(1, &credentials("bob")).await;
+    bob.register(&brokers[1], "shared").await;
+    let remark = replier.call(&brokers[0], reply("shared", "unknown user")).await.unwrap_err();
+    assert!(remark.ends_with("is not an enabled ACL 2.0 user of this one"), "{remark}");
+
+    for (broker, user) in [(0, "bob"), (0, "ann"), (2, "ann")] {
+        cluster.create_user(broker, &credentials(user)).await;
+    }
+    ann.register(&brokers[2], "shared").await;
+    let remark = replier.call(&brokers[0], reply("shared", "two users")).await.unwrap_err();
+    assert!(remark.contains("several users"), "{remark}");
+
+    bob.register(&brokers[1], "another").await;
+    replier.call(&brokers[0], reply("shared", "one user")).await?;
+    assert_eq!(ann.received(), ["one user"]);
+    assert!(bob.received().is_empty());
+    Ok(())
+}
+
+#[apply(simulated_test!)]
+async fn with_access_control_no_reply_is_passed_while_a_broker_cannot_be_asked() -> TestResult<()> {
+    let cluster = Cluster::start(&[CLOSED; 2], "").await;
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let silent = listener.local_addr()?.to_string();
+    let fields = [
+        ("brokerName", "silent"),
+        ("brokerAddr", silent.as_str()),
+        ("clusterName", "DefaultCluster"),
+        ("brokerId", "0"),
+    ];
+    TestClient::new().call(&cluster.running.namesrv, request_with_fields(request::REGISTER_BROKER, &fields)).await?;
+    let (requester, replier) = (Producer::new(), Producer::new());
+    requester.register(&cluster.brokers[1], "ann").await;
+    let remark = replier.call(&cluster.brokers[0], reply("ann", "")).await.unwrap_err();
+    assert!(remark.contains(&silent) && requester.received().is_empty(), "{remark}");
+    Ok(())
+}
+
+#[apply(simulated_test!)]
+async fn a_limited_number_of_replies_are_on_their_way_through_other_containers() -> TestResult<()> {
+    const PASSED_MAX: usize = 512;
+    let [(a, a_table), (b, b_table)] = ["a", "b"].map(|name| broker(name, ""));
+    let first = TestContainer::start(&a_table).await?;
+    let _second = first.start_peer(&b_table, |env| env).await?;
+    let (requester, replier) = (Producer::new(), Producer::new());
+    requester.register(&b, "ann").await;
+    replier.reply_eventually(&a, reply("ann", "before")).await;
+
+    let held = &requester.pushes.held;
+    *held.lock().unwrap() = Some(Vec::new());
+    let allowed = join_all((0..PASSED_MAX).map(|_| replier.call(&a, reply("ann", "held"))));
+    let one_more = async {
+        let count = || held.lock().unwrap().as_ref().map(Vec::len);
+        until("the requester holds all replies", || async { count() == Some(PASSED_MAX) }).await;
+        let result = replier.call(&a, reply("ann", "one too many")).await;
+        let requests = held.lock().unwrap().take().unwrap();
+        for request in requests {
+            request.reply.respond(Command::default());
+        }
+        result
+    };
+    let (allowed, one_more) = tokio::join!(allowed, one_more);
+    assert_eq!(allowed, vec![Ok(()); PASSED_MAX]);
+    assert!(one_more.unwrap_err().ends_with("which is the limit"));
+    replier.call(&a, reply("ann", "after")).await?;
+    assert_eq!(requester.received(), ["before", "after"]);
     Ok(())
 }

@@ -8,13 +8,19 @@
 //! ```
 //!
 //! Invariants: a reply is pushed at most once. The broker that is asked looks only at its own connections, so a reply
-//! makes one hop at most. A silent broker delays only the replies whose requester no other broker has.
+//! makes one hop at most. Without access control, a silent broker delays only the replies whose requester no other broker
+//! has.
+//!
+//! Any user can register any client id. With access control, a reply is therefore passed only if all brokers have
+//! answered, only one user has the id, and the broker with the reply admits that user. Such a user could have received
+//! the reply by connecting to that broker.
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use hashbrown::HashMap;
 use mqcontainer_auth::refuses_credentials;
@@ -24,12 +30,13 @@ use mqcontainer_env::mailbox::{Sender, oneshot};
 use mqcontainer_protocol::body::route::ExtendedClusterInfo;
 use mqcontainer_protocol::codes::{own, request, response};
 use mqcontainer_protocol::command::Command;
-use mqcontainer_protocol::headers::send::RequesterRequest;
+use mqcontainer_protocol::headers::send::{RequesterRequest, RequesterResponse};
 use mqcontainer_remoting::lookup::Lookup;
 use mqcontainer_remoting::{Client, Connection, HedgedCalls};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use super::access::UserService;
 use super::actor::{ActorResources, CLIENT_RESPONSE_TIMEOUT};
 use super::handle::Control;
 use super::startup::NameServers;
@@ -89,8 +96,11 @@ impl Neighbors {
 pub(crate) struct RequesterQuery {
     pub(crate) client_id: String,
     pub(crate) has_access_control: bool,
-    pub(crate) answer: oneshot::Sender<Result<Connection, Error>>,
+    pub(crate) answer: oneshot::Sender<Result<(Connection, User), Error>>,
 }
+
+/// The user who has registered a client id, or `None` if no signature was verified.
+type User = Option<Arc<str>>;
 
 /// A broker that may have the requester.
 #[derive(Clone)]
@@ -114,20 +124,29 @@ enum Path {
     Through(Arc<str>),
 }
 
+/// A client that has registered the requester's id.
+struct Candidate {
+    path: Path,
+    user: User,
+}
+
 /// An error may describe what kept a broker from answering.
-type SearchResult = Result<(Peer, Path), Option<String>>;
+type SearchResult = Result<(Peer, Candidate), Option<String>>;
 
 #[derive(Default)]
 struct BrokerList {
     addresses: Vec<Arc<str>>,
     /// The monotonic time from which the list must be fetched again.
     expires_at: Duration,
+    /// Whether a NameServer has answered the last lookup.
+    is_current: bool,
 }
 
 /// Finds the requesters of one broker's replies at the other brokers of its cluster.
 pub(crate) struct Requesters {
     cluster: String,
     has_access_control: bool,
+    users: Arc<UserService>,
     neighbors: Neighbors,
     broker_client: Client,
     namesrv_client: Client,
@@ -140,11 +159,12 @@ pub(crate) struct Requesters {
 }
 
 impl Requesters {
-    pub(crate) fn new(config: &Broker, resources: &ActorResources) -> Requesters {
+    pub(crate) fn new(config: &Broker, resources: &ActorResources, users: Arc<UserService>) -> Requesters {
         let peers = &resources.peers;
         Requesters {
             cluster: config.identity.cluster.clone(),
             has_access_control: config.access.is_enabled(),
+            users,
             neighbors: peers.neighbors.clone(),
             broker_client: peers.client.clone(),
             namesrv_client: peers.namesrv_and_controller_client.clone(),
@@ -157,24 +177,59 @@ impl Requesters {
 
     /// Delivers `push`, a PUSH_REPLY_MESSAGE_TO_CLIENT, and returns the requester's response.
     pub(crate) async fn push(&self, client_id: &str, mut push: Command) -> Result<Command, PushFailure> {
-        let path = self.find(client_id).await?;
+        let Candidate { path, user } = match self.has_access_control {
+            true => self.find_undisputed(client_id).await?,
+            false => self.find_any(client_id).await?,
+        };
         let result = match path {
             Path::Direct(connection) => connection.call(push, CLIENT_RESPONSE_TIMEOUT).await,
             Path::Through(address) => {
                 let Ok(_permit) = self.neighbors.passes.try_acquire() else {
                     let reason =
                         format!("{PASSED_MAX} replies are on their way through other processes, which is the limit");
-                    return Err(PushFailure::NoResponse(reason));
+                    return Err(PushFailure::Refused(reason));
                 };
                 push.code = own::PASS_REPLY;
-                RequesterRequest { client_id, has_access_control: self.has_access_control }.encode(&mut push.ext);
+                RequesterRequest { client_id, has_access_control: self.has_access_control, user: user.as_deref() }
+                    .encode(&mut push.ext);
                 self.broker_client.call(&address, push, CLIENT_RESPONSE_TIMEOUT + QUERY_TIMEOUT).await
             }
         };
         result.map_err(|error| PushFailure::NoResponse(error.to_string()))
     }
 
-    async fn find(&self, client_id: &str) -> Result<Path, PushFailure> {
+    /// Asks every broker, because one that is left out may have the rightful owner of the client id.
+    async fn find_undisputed(&self, client_id: &str) -> Result<Candidate, PushFailure> {
+        let (remote_peers, is_current) = self.remote_peers().await;
+        if !is_current {
+            return Err(PushFailure::Refused("no NameServer lists the brokers that may have this client".to_owned()));
+        }
+        let peers = Vec::from_iter(self.local_peers().into_iter().chain(remote_peers));
+        let mut queries = Vec::new();
+        for peer in peers {
+            queries.push(self.ask(peer, client_id));
+        }
+        let mut candidates = Vec::new();
+        for answer in join_all(queries).await {
+            match answer {
+                Ok((_, candidate)) => candidates.push(candidate),
+                Err(None) => {}
+                Err(obstacle) => return Err(PushFailure::NotFound { obstacle }),
+            }
+        }
+        let mut candidates = candidates.into_iter();
+        let first = candidates.next().ok_or(PushFailure::NotFound { obstacle: None })?;
+        let reason = if candidates.any(|other| other.user != first.user) {
+            "several users are connected with this client id; give each client its own instanceName"
+        } else if !first.user.as_deref().is_some_and(|user| self.users.admits_user(user)) {
+            "it is connected to another broker, and is not an enabled ACL 2.0 user of this one"
+        } else {
+            return Ok(first);
+        };
+        Err(PushFailure::Refused(reason.to_owned()))
+    }
+
+    async fn find_any(&self, client_id: &str) -> Result<Candidate, PushFailure> {
         let mut steps = HedgedCalls::new([
             self.search(Scope::LastKnown, client_id),
             self.search(Scope::Container, client_id),
@@ -183,9 +238,9 @@ impl Requesters {
         let mut obstacle = None;
         while let Some(result) = steps.next_result().await {
             match result {
-                Ok((peer, path)) => {
+                Ok((peer, candidate)) => {
                     self.remember(client_id, peer);
-                    return Ok(path);
+                    return Ok(candidate);
                 }
                 Err(reason) => obstacle = obstacle.or(reason),
             }
@@ -212,10 +267,8 @@ impl Requesters {
     async fn search(&self, scope: Scope, client_id: &str) -> SearchResult {
         let peers = match scope {
             Scope::LastKnown => Vec::from_iter(self.recall(client_id)),
-            Scope::Container => {
-                Vec::from_iter(self.neighbors.of_cluster(&self.cluster).into_iter().map(Peer::Neighbor))
-            }
-            Scope::OtherProcesses => self.remote_peers().await,
+            Scope::Container => self.local_peers(),
+            Scope::OtherProcesses => self.remote_peers().await.0,
         };
         let mut answers = FuturesUnordered::new();
         for peer in peers {
@@ -231,15 +284,21 @@ impl Requesters {
         Err(obstacle)
     }
 
+    fn local_peers(&self) -> Vec<Peer> {
+        self.neighbors.of_cluster(&self.cluster).into_iter().map(Peer::Neighbor).collect()
+    }
+
     /// Returns the cluster's replicas in other processes. Slaves are among them, because a requester stays connected to
-    /// a former master until it updates its routes. While no NameServer answers, the last list stays in use.
-    async fn remote_peers(&self) -> Vec<Peer> {
+    /// a former master until it updates its routes. While no NameServer answers, the last list stays in use,
+    /// and the flag is false.
+    async fn remote_peers(&self) -> (Vec<Peer>, bool) {
         let mut list = self.broker_list.lock().await;
         if self.clock.monotonic() >= list.expires_at {
             let name_servers = (self.name_servers)();
             let query = Command { code: request::GET_BROKER_CLUSTER_INFO, ..Command::default() };
             let lookup = Lookup::new(&self.namesrv_client, &name_servers, QUERY_TIMEOUT);
             let answers = lookup.quick::<ExtendedClusterInfo>(&query).await;
+            list.is_current = answers.value.is_some();
             if let Some(info) = answers.value {
                 list.addresses = replicas_of_cluster(info, &self.cluster);
             }
@@ -247,7 +306,8 @@ impl Requesters {
         }
         let neighbors = self.neighbors.of_cluster(&self.cluster);
         let is_local = |address: &str| neighbors.iter().any(|neighbor| neighbor.address == address);
-        list.addresses.iter().filter(|address| !is_local(address)).cloned().map(Peer::Remote).collect()
+        let peers = list.addresses.iter().filter(|address| !is_local(address)).cloned().map(Peer::Remote);
+        (peers.collect(), list.is_current)
     }
 
     async fn ask(&self, peer: Peer, client_id: &str) -> SearchResult {
@@ -256,13 +316,13 @@ impl Requesters {
             Peer::Remote(address) => (&**address, self.ask_remote(address, client_id).await),
         };
         match answer {
-            Ok(Some(path)) => Ok((peer, path)),
+            Ok(Some(candidate)) => Ok((peer, candidate)),
             Ok(None) => Err(None),
             Err(reason) => Err(Some(format!("{address}: {reason}"))),
         }
     }
 
-    async fn ask_neighbor(&self, neighbor: &Neighbor, client_id: &str) -> Result<Option<Path>, String> {
+    async fn ask_neighbor(&self, neighbor: &Neighbor, client_id: &str) -> Result<Option<Candidate>, String> {
         let (answer, answered) = oneshot::channel();
         let query =
             RequesterQuery { client_id: client_id.to_owned(), has_access_control: self.has_access_control, answer };
@@ -271,7 +331,7 @@ impl Requesters {
             answered.await.ok()
         };
         match tokio::time::timeout(QUERY_TIMEOUT, exchange).await {
-            Ok(Some(Ok(connection))) => Ok(Some(Path::Direct(connection))),
+            Ok(Some(Ok((connection, user)))) => Ok(Some(Candidate { path: Path::Direct(connection), user })),
             // A broker that has stopped has no clients.
             Ok(None | Some(Err(Error::ConsumerNotOnline { .. }))) => Ok(None),
             Ok(Some(Err(error))) => Err(error.to_string()),
@@ -279,13 +339,16 @@ impl Requesters {
         }
     }
 
-    async fn ask_remote(&self, address: &Arc<str>, client_id: &str) -> Result<Option<Path>, String> {
+    async fn ask_remote(&self, address: &Arc<str>, client_id: &str) -> Result<Option<Candidate>, String> {
         let mut query = Command { code: own::FIND_REQUESTER, ..Command::default() };
-        RequesterRequest { client_id, has_access_control: self.has_access_control }.encode(&mut query.ext);
+        RequesterRequest { client_id, has_access_control: self.has_access_control, user: None }.encode(&mut query.ext);
         let result = self.broker_client.query(address, query, QUERY_TIMEOUT).await;
         let answer = result.map_err(|error| error.to_string())?;
         match answer.code {
-            response::SUCCESS => Ok(Some(Path::Through(Arc::clone(address)))),
+            response::SUCCESS => {
+                let header = RequesterResponse::decode(&answer.ext).map_err(|error| error.to_string())?;
+                Ok(Some(Candidate { path: Path::Through(Arc::clone(address)), user: header.user.map(Arc::from) }))
+            }
             response::CONSUMER_NOT_ONLINE => Ok(None),
             response::REQUEST_CODE_NOT_SUPPORTED => {
                 Err("it runs Java or an older release, which pass on no replies".into())

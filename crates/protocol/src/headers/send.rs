@@ -125,6 +125,17 @@ header! {
         client_id: &'a str => "clientId",
         /// Whether the broker that has received the reply has access control.
         has_access_control: bool => "accessControl",
+        /// In PASS_REPLY, the user that FIND_REQUESTER has returned. No other user may receive the reply.
+        user: Option<&'a str> => "requesterUser",
+    }
+}
+
+header! {
+    /// The response to 990324 FIND_REQUESTER from a broker that has the requester.
+    #[doc(hidden)]
+    RequesterResponse<'a> = "RequesterResponse" {
+        /// The user who has registered the client id, if the broker has access control.
+        user: Option<&'a str> => "requesterUser",
     }
 }
 

@@ -38,6 +38,8 @@ pub enum PushFailure {
         /// The address of a broker that may have one, and what kept it from offering it.
         obstacle: Option<String>,
     },
+    /// The reply was not passed to another broker for this reason.
+    Refused(String),
     /// The push has failed for this reason.
     NoResponse(String),
 }

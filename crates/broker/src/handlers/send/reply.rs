@@ -20,7 +20,9 @@ use bytes::Bytes;
 use mqcontainer_auth::RecordScope;
 use mqcontainer_protocol::codes::{own, request, response};
 use mqcontainer_protocol::command::Command;
-use mqcontainer_protocol::headers::send::{PushReplyRequest, RequesterRequest, SendRequest, SendResponse};
+use mqcontainer_protocol::headers::send::{
+    PushReplyRequest, RequesterRequest, RequesterResponse, SendRequest, SendResponse,
+};
 use mqcontainer_protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use mqcontainer_protocol::message_id;
 use mqcontainer_protocol::properties::{self, Directives, key};
@@ -239,9 +241,16 @@ pub(crate) fn serve_other_broker(
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<Outcome, Error> {
-    let requester = connection_for_other_broker(clients, context, &RequesterRequest::decode(&command.ext)?)?;
+    let header = RequesterRequest::decode(&command.ext)?;
+    let requester = connection_for_other_broker(clients, context, &header)?;
+    let user = clients.producers.user_of(header.client_id);
     if command.code == own::FIND_REQUESTER {
-        return Ok(ok().into());
+        let mut response = ok();
+        RequesterResponse { user: user.as_deref() }.encode(&mut response.ext);
+        return Ok(response.into());
+    }
+    if header.user != user.as_deref() {
+        return Err(Error::Failed { reason: "another user has just registered the client id".to_owned() });
     }
     // The header is built anew, so that the client never sees the other broker's signature.
     let mut push =
@@ -284,7 +293,7 @@ fn to_push_result(properties: &[u8], response: Result<Command, PushFailure>) -> 
     let reason = match response {
         Ok(response) if response.code == response::SUCCESS => return Ok(()),
         Ok(response) => response.remark.unwrap_or_else(|| format!("the client responded with code {}", response.code)),
-        Err(PushFailure::NoResponse(error)) => error,
+        Err(PushFailure::NoResponse(reason) | PushFailure::Refused(reason)) => reason,
         Err(PushFailure::NotFound { obstacle }) => {
             let obstacle = obstacle.map(|obstacle| format!(" It may be connected to {obstacle}")).unwrap_or_default();
             let reason = format!("push reply message fail, channel of <{}> not found.{obstacle}", client());

@@ -160,6 +160,13 @@ impl UserService {
         }
     }
 
+    /// Returns whether `name` is an enabled ACL 2.0 user of this broker, or the user of a container.
+    pub(crate) fn admits_user(&self, name: &str) -> bool {
+        let is_user = self.context.table.get().user(name).is_some_and(|user| user.is_enabled);
+        (is_user && !self.config.access.uses_acl_v1)
+            || self.context.container_credentials.iter().any(|it| it.access_key == name)
+    }
+
     fn is_from_super_user(&self, command: &Command) -> bool {
         Caller::identify(command, &self.storage.snapshot().table, &self.context.container_credentials).is_super()
     }

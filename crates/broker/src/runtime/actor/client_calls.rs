@@ -77,14 +77,16 @@ impl ActorHost {
 
     /// Hands a requester's connection to another broker of the container.
     pub(super) fn answer_neighbor(&self, core: &Core, query: RequesterQuery) {
-        let request = RequesterRequest { client_id: &query.client_id, has_access_control: query.has_access_control };
+        let request =
+            RequesterRequest { client_id: &query.client_id, has_access_control: query.has_access_control, user: None };
         let connection = connection_for_other_broker(&core.clients, &core.context, &request).and_then(|id| {
             self.connections
                 .get(&id)
                 .cloned()
                 .ok_or_else(|| Error::ConsumerNotOnline { reason: DISCONNECTED.to_owned() })
         });
-        drop(query.answer.send(connection));
+        let user = core.clients.producers.user_of(&query.client_id);
+        drop(query.answer.send(connection.map(|connection| (connection, user))));
     }
 
     /// Sends `command` to several clients concurrently, and responds to `original_request` with their merged responses.

@@ -192,7 +192,7 @@ impl Actor {
             metadata_save_waiter: None,
             snapshot_waiter: None,
             relay: relay::Relay::new(&machine.core, &resources),
-            requesters: Arc::new(Requesters::new(&machine.core.context.config, &resources)),
+            requesters: Arc::new(Requesters::new(&machine.core.context.config, &resources, Arc::clone(&users))),
             resources,
             users,
             reply_slots: HashMap::new(),

@@ -107,6 +107,13 @@ impl Producers {
         self.registrations(client_id).last().map(|(connection, _)| connection)
     }
 
+    /// Returns the user of the connection that `connection_of` returns.
+    #[must_use]
+    pub(crate) fn user_of(&self, client_id: &str) -> Option<Arc<str>> {
+        let (connection, group) = self.registrations(client_id).last()?;
+        self.groups.get(group)?.get(&connection)?.user.clone()
+    }
+
     /// Returns whether different users have registered this client id. Clients choose their ids freely, so the broker
     /// cannot tell which of these users owns it.
     #[must_use]

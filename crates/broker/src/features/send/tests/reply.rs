@@ -145,7 +145,7 @@ fn passed_reply(code: i32, has_access_control: bool) -> (Command, Command) {
     origin.send(reply_request());
     let (_, push, _) = take_pushed_reply(&mut origin);
     let mut passed = Command { code, ..push.clone() };
-    RequesterRequest { client_id: "client-2", has_access_control }.encode(&mut passed.ext);
+    RequesterRequest { client_id: "client-2", has_access_control, user: None }.encode(&mut passed.ext);
     passed.ext.set_text("Signature", "of the other broker");
     (push, passed)
 }
@@ -163,6 +163,18 @@ fn a_passed_reply_is_pushed_without_its_signature_and_is_not_stored() {
         let Some(Action::CallClient { to, command, reply_to }) = call else { panic!("the reply was not pushed") };
         assert_eq!((to, command, reply_to, stored_count(&broker)), (ConnectionId(2), push, id, 0));
     }
+}
+
+#[test]
+fn a_passed_reply_reaches_only_the_user_that_was_found() {
+    let mut broker = TestBroker::new();
+    broker.heartbeat(2, "g", &["t"]);
+    let (_, mut passed) = passed_reply(own::PASS_REPLY, false);
+    passed.ext.set_text("requesterUser", "ann");
+    let id = broker.send(passed);
+    let (code, remark, _) = response_parts(&broker.take_response(id).unwrap());
+    assert_eq!((code, remark.as_str()), (1, "another user has just registered the client id"));
+    assert!(!broker.recorded_actions.iter().any(|action| matches!(action, Action::CallClient { .. })));
 }
 
 #[test]
