@@ -19,6 +19,7 @@ pub mod load;
 pub mod minio;
 pub mod name_service;
 pub mod namespaces;
+pub mod network;
 pub mod paths;
 pub mod pending_work;
 pub mod ports;

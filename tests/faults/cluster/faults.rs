@@ -19,11 +19,11 @@ use std::time::Instant;
 
 use mqcontainer::protocol::record::{BodyCrc, RecordError, RecordView};
 
-use crate::cluster::network::{Host, LinkCondition, Network};
 use crate::cluster::pair::{Pair, PairHosts};
 use crate::journal::Journal;
 use crate::load::Load;
 use crate::support::namespaces;
+use crate::support::network::{Host, LinkCondition, Network};
 use crate::support::rng::SeededRng;
 use crate::support::{TestClient, TestResult, until};
 

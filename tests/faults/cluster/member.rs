@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
+use crate::support::network::NetworkHost;
 use crate::support::process::Process;
 use crate::support::{TestResult, unless_deleted};
 
@@ -17,18 +17,6 @@ use crate::support::{TestResult, unless_deleted};
 pub const NO_FORCED_CLEANUP: &str = "cleanFileForciblyEnable = false\n";
 /// A generous limit that only detects a hang. It does not test speed.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// The IP address and network namespace in which a process runs.
-#[derive(Clone, Copy)]
-pub struct NetworkHost {
-    pub ip: Ipv4Addr,
-    /// PID of a process in the network namespace, or `None` for the test's own namespace.
-    pub namespace_pid: Option<u32>,
-}
-
-impl NetworkHost {
-    pub const LOOPBACK: NetworkHost = NetworkHost { ip: Ipv4Addr::LOCALHOST, namespace_pid: None };
-}
 
 /// One process of a test cluster.
 pub struct Member {

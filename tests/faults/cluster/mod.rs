@@ -19,7 +19,6 @@ mod controlled;
 mod dledger;
 mod faults;
 mod member;
-pub mod network;
 mod pair;
 
 use std::sync::Arc;

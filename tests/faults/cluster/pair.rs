@@ -4,8 +4,9 @@ use bytes::Bytes;
 use mqcontainer::protocol::codes::response;
 use tempfile::TempDir;
 
-use crate::cluster::member::{self, Member, NetworkHost};
+use crate::cluster::member::{self, Member};
 use crate::load;
+use crate::support::network::NetworkHost;
 use crate::support::{NO_FAST_FAILURE, TestClient, TestResult, broker_table, free_port, send_command, until};
 
 /// The hosts on which the three processes run.

@@ -7,8 +7,8 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::json;
 
 use super::{DEFAULTS, start_on};
-use crate::cluster::network::{Host, LinkCondition, Network};
 use crate::support::namespaces::{HostsFile, run_isolated};
+use crate::support::network::{Host, LinkCondition, Network};
 use crate::support::{TestClient, TestResult, until};
 
 /// The name and `listenPort` of each group.

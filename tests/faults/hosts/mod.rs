@@ -12,8 +12,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::cluster::network::{Host, Network};
 use crate::support::TestResult;
+use crate::support::network::{Host, Network};
 use crate::support::process::Process;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mqcontainer");

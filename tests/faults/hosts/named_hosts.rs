@@ -3,9 +3,9 @@
 use std::fs;
 
 use super::{DEFAULTS, program_on};
-use crate::cluster::network::{Host, Network};
 use crate::support::TestResult;
 use crate::support::namespaces::run_isolated;
+use crate::support::network::{Host, Network};
 use crate::support::process::Process;
 use crate::support::shell::Exited;
 

@@ -13,8 +13,8 @@ use mqcontainer::protocol::codes::response;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{DEFAULTS, program_on, start_on};
-use crate::cluster::network::{Host, LinkCondition, Network};
 use crate::support::namespaces::run_isolated;
+use crate::support::network::{Host, LinkCondition, Network};
 use crate::support::shell::Exited;
 use crate::support::{TestClient, TestResult, create_topic_command, until};
 

@@ -10,8 +10,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use super::{DEFAULTS, PROGRAM};
-use crate::cluster::network::Network;
 use crate::support::namespaces::{mount_passwd, run_isolated, run_script};
+use crate::support::network::Network;
 use crate::support::process::Process;
 use crate::support::shell::Exited;
 use crate::support::{TestClient, TestResult, until};

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 
 use super::{ConfigFile, command};
-use crate::process::Process;
+use crate::process::{Process, isolated};
 use crate::shell::Exited;
 use crate::simulation::require_real_time;
 use crate::{DEADLINE, LONG_DEADLINE, TestResult, paths};
@@ -23,6 +23,8 @@ pub struct Host {
     pub data_dir: PathBuf,
     /// The release that the next start runs.
     pub program: PathBuf,
+    /// A process in the network namespace in which the container runs, unless that is the test's own.
+    pub(super) namespace_pid: Option<u32>,
     process: Option<Process>,
 }
 
@@ -33,6 +35,7 @@ impl Host {
             file: ConfigFile::create(cluster_dir.join(format!("{name}.toml")), config),
             data_dir: cluster_dir.join(name),
             program: paths::program().into(),
+            namespace_pid: None,
             process: None,
         }
     }
@@ -63,7 +66,13 @@ impl Host {
         assert!(!self.is_running(), "the host {} is already running", self.name);
         require_real_time("a host in another process");
         let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
-        let mut command = command(&self.program, &self.file);
+        let mut program = isolated(&self.program);
+        if let Some(pid) = self.namespace_pid {
+            // `nsenter` execs the program, so signals reach the container itself.
+            program = isolated("nsenter");
+            program.arg(format!("--net=/proc/{pid}/ns/net")).arg(&self.program);
+        }
+        let mut command = command(program, &self.file);
         command.env("MQCONTAINER_HOST", &self.name).stderr(log);
         command.envs(std::env::var_os("FAULTS_LOG").map(|filter| ("RUST_LOG", filter)));
         command
@@ -105,7 +114,7 @@ impl Host {
 
     /// Runs a command of the program under test for this host, such as `reload`.
     pub fn run(&self, line: &str) -> Exited {
-        let mut command = command(paths::program().as_ref(), &self.file);
+        let mut command = command(isolated(paths::program()), &self.file);
         command.args(line.split(' '));
         if self.file.get("hosts").is_some() {
             command.args(["--host", &self.name]);

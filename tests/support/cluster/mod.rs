@@ -15,6 +15,7 @@ pub use self::builder::{ClusterBuilder, Mode};
 pub use self::config_file::ConfigFile;
 pub use self::host::Host;
 use crate::name_service::NameService;
+use crate::network::{self, Network};
 use crate::process::isolated;
 use crate::shell::Shell;
 use crate::{NO_FAST_FAILURE, NO_IDLE_TIMEOUT, configuration, free_port, host_disk, paths};
@@ -96,6 +97,15 @@ impl Cluster {
     pub fn publish_host(&self, dns: &NameService, name: &str, ip: &str) {
         dns.publish(&format!("{name}.mq.test"), &[ip.parse().unwrap()]);
         self.edit(&format!("hosts.{name}.address = '{name}.mq.test'\ncontainer.on.{name}.bindAddress = '{ip}'"));
+    }
+
+    /// Gives each host a network namespace and an address of its own. The first becomes host 1 of `network`.
+    pub fn move_into(&mut self, network: &Network) {
+        for index in 0..self.hosts.len() {
+            let (place, name) = (network.network_host(network::Host(index + 1)), &self.hosts[index].name);
+            self.edit(&format!("hosts.{name}.address = '{ip}'\nhttp.on.{name}.listen = '{ip}:5557'", ip = place.ip));
+            self.hosts[index].namespace_pid = place.namespace_pid;
+        }
     }
 
     fn add_listed_host(&mut self, name: &str) {
@@ -181,7 +191,7 @@ impl Cluster {
 
     /// Returns the program under test, with the operator's file as its only argument.
     pub fn command(&self) -> Command {
-        command(paths::program().as_ref(), &self.operator_file)
+        command(isolated(paths::program()), &self.operator_file)
     }
 
     /// Waits until `status` succeeds and finds this number of replicas.
@@ -207,8 +217,7 @@ impl Cluster {
     }
 }
 
-fn command(program: &Path, file: &ConfigFile) -> Command {
-    let mut command = isolated(program);
+fn command(mut command: Command, file: &ConfigFile) -> Command {
     // The real name of this machine might select a host.
     command.arg("-c").arg(file.path()).env("HOSTNAME", "operator").current_dir(file.path().parent().unwrap());
     command

@@ -12,8 +12,8 @@ use mqcontainer::protocol::json;
 use tempfile::TempDir;
 
 use crate::cluster::dledger::clients::{LeaderWatcher, scaled_for_java};
-use crate::cluster::member::{self, Member, NetworkHost};
-use crate::cluster::network::{Host, Network};
+use crate::cluster::member::{self, Member};
+use crate::support::network::{Host, Network, NetworkHost};
 use crate::support::{DEADLINE, TestClient, TestResult};
 
 /// Number of brokers. They have the lowest process indexes, followed by the Controllers.

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 use super::clients::LeaderWatcher;
-use crate::cluster::member::{self, Member, NetworkHost};
-use crate::cluster::network::{Host, Network};
+use crate::cluster::member::{self, Member};
+use crate::support::network::{Host, Network, NetworkHost};
 use crate::support::{self, TestClient, TestResult, broker_table, free_port, until};
 
 pub const MEMBERS: usize = 3;

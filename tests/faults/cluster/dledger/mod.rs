@@ -31,9 +31,9 @@ use std::sync::Arc;
 use rustix::fs::FallocateFlags;
 use tokio::task::block_in_place;
 
-use crate::cluster::network::{Host, LinkCondition, Network};
 use crate::disk;
 use crate::support::namespaces;
+use crate::support::network::{Host, LinkCondition, Network};
 use crate::support::rng::SeededRng;
 use crate::support::{DEADLINE, TestResult};
 use clients::{Clients, LeaderWatcher};

@@ -21,9 +21,20 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tun_tap::{Iface, Mode};
 
-use crate::cluster::member::NetworkHost;
-use crate::support::TestResult;
-use crate::support::rng::SeededRng;
+use crate::TestResult;
+use crate::rng::SeededRng;
+
+/// The IP address and network namespace in which a process runs.
+#[derive(Clone, Copy)]
+pub struct NetworkHost {
+    pub ip: Ipv4Addr,
+    /// PID of a process in the network namespace, or `None` for the test's own namespace.
+    pub namespace_pid: Option<u32>,
+}
+
+impl NetworkHost {
+    pub const LOOPBACK: NetworkHost = NetworkHost { ip: Ipv4Addr::LOCALHOST, namespace_pid: None };
+}
 
 /// A host of the simulated network, identified by its index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
