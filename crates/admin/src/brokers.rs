@@ -7,6 +7,7 @@ use std::str::FromStr;
 use mqcontainer_config::ClusterHost;
 use mqcontainer_protocol::body::connection::{Connection, ConsumerConnection, ProducerTable};
 use mqcontainer_protocol::body::hosts::RELEASE_FIELD;
+use mqcontainer_protocol::body::reachability::ReachabilityReport;
 use mqcontainer_protocol::body::route::BrokerData;
 use mqcontainer_protocol::body::security::{SECURITY_FIELD, SecurityState};
 use mqcontainer_protocol::body::stats::{HaRuntimeInfo, KvTable};
@@ -232,6 +233,7 @@ pub(super) struct ProcessReport {
     pub release: Option<String>,
     pub maintenance: MaintenanceFields,
     pub rebalances: bool,
+    pub reachability: Option<ReachabilityReport>,
 }
 
 impl AdminClient {
@@ -348,6 +350,7 @@ impl AdminClient {
             release: response.ext.get(RELEASE_FIELD).map(str::to_owned),
             maintenance: MaintenanceFields::decode(&response.ext).unwrap_or_default(),
             rebalances: response.ext.get(REBALANCES_FIELD).is_some(),
+            reachability: ReachabilityReport::decode(&response.ext),
         })
     }
 

@@ -65,8 +65,12 @@ pub struct AdminClient {
     /// With complete lookups, the error of each NameServer that has not answered one, by address.
     unreached_namesrvs: Option<Arc<Mutex<BTreeMap<String, Error>>>>,
     pub(super) offset_tables: Arc<OffsetTables>,
+    is_silent: Option<SilenceTest>,
     _close_on_drop: Option<Arc<CancelOnDrop>>,
 }
+
+/// Returns whether the server at an address is known not to respond.
+type SilenceTest = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// Closes the connections when the last clone of the client is dropped.
 struct CancelOnDrop(Tasks);
@@ -101,6 +105,7 @@ impl AdminClient {
             viewer: None,
             unreached_namesrvs: None,
             offset_tables: Arc::default(),
+            is_silent: None,
             _close_on_drop: Some(Arc::new(CancelOnDrop(tasks))),
         }
     }
@@ -116,6 +121,7 @@ impl AdminClient {
             viewer: None,
             unreached_namesrvs: None,
             offset_tables: Arc::default(),
+            is_silent: None,
             _close_on_drop: None,
         }
     }
@@ -158,6 +164,13 @@ impl AdminClient {
     #[must_use]
     pub fn tolerating_slow_dns(self) -> AdminClient {
         AdminClient { remoting: self.remoting.with_first_lookup_timeout(self.timeout.saturating_mul(2)), ..self }
+    }
+
+    /// Makes a request to one server fail at once if `is_silent` returns true for its address.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn skipping_silent_servers(self, is_silent: impl Fn(&str) -> bool + Send + Sync + 'static) -> AdminClient {
+        AdminClient { is_silent: Some(Arc::new(is_silent)), ..self }
     }
 
     /// Sets the credentials with which every request is signed.
@@ -297,6 +310,14 @@ impl AdminClient {
     }
 
     async fn call_address(&self, address: &str, command: Command, timeout: Duration) -> Result<Command, CallError> {
+        if self.is_silent.as_ref().is_some_and(|is_silent| is_silent(address)) {
+            let reason = "it does not respond to this container's probes".to_owned();
+            return Err(self.on_call_error(
+                address,
+                CallError::Connect { address: address.to_owned(), reason },
+                timeout,
+            ));
+        }
         self.remoting.call(address, command, timeout).await.map_err(|error| self.on_call_error(address, error, timeout))
     }
 
@@ -485,6 +506,13 @@ pub(super) fn try_concurrently<T, F: Future<Output = Result<T, Error>>>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_server_that_is_known_to_be_silent_is_not_asked() {
+        let admin = AdminClient::new("").skipping_silent_servers(|address| address == "silent:1");
+        let error = admin.call_namesrv("silent:1", Command::default()).await.unwrap_err();
+        assert!(error.to_string().ends_with("does not respond to this container's probes"), "{error}");
+    }
 
     #[test]
     fn addresses_may_lack_a_port_and_be_separated_by_commas() {

@@ -208,7 +208,7 @@ impl Health {
         host.or_else(|| self.listed_hosts().find(advertises)).map(|host| host.name.as_str())
     }
 
-    fn listed_hosts(&self) -> impl Iterator<Item = &ListedHost> {
+    pub(super) fn listed_hosts(&self) -> impl Iterator<Item = &ListedHost> {
         self.listings.iter().map(|listing| &listing.host)
     }
 

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
+use super::reachability::LostMasters;
 use super::{BrokerHealth, Health};
 use crate::natural_order;
 
 /// Maximum number of brokers that a summary names.
 const NAMED_BROKERS_MAX: usize = 3;
 
-/// What clients experience, according to the brokers' reports.
+/// What clients experience, according to the reports of the brokers and hosts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ClientImpact {
     /// Whether clients are affected.
@@ -75,6 +76,12 @@ impl Health {
             failures.push(format!("Clients cannot send to {names}"));
         }
         failures.extend(list(&all - &readable).map(|names| format!("Clients cannot use {names}")));
+        let cut_off = self.cut_off_hosts().into_iter();
+        failures.extend(cut_off.map(|host| format!("Clients that reach only host {host} cannot send or receive")));
+        for LostMasters { server, names, .. } in self.lost_masters() {
+            failures
+                .extend(list_brokers(names, all.len()).map(|names| format!("Clients of {server} cannot use {names}")));
+        }
         let damaged = names_where(|state| state.broker.is_master() && state.verdict.has_unreadable_messages);
         failures.extend(list(damaged).map(|names| format!("Some messages cannot be read on {names}")));
         failures

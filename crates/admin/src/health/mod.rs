@@ -14,6 +14,7 @@ mod impact;
 mod missing;
 mod names;
 mod placement;
+mod reachability;
 mod restore;
 mod retired;
 mod rules;
@@ -43,6 +44,7 @@ pub use hosts::{Activity, BROKER_ADDRESSES_FIELD, HostHealth, HostState, HostedR
 pub use impact::{Availability, ClientImpact};
 use mqcontainer_config::ClusterHost;
 use mqcontainer_protocol::body::controller::ReplicasInfo;
+use mqcontainer_protocol::body::reachability::ReachabilityReport;
 use mqcontainer_protocol::body::route::ExtendedClusterInfo;
 use mqcontainer_protocol::body::security::SecurityState;
 use mqcontainer_protocol::body::stats::HaRuntimeInfo;
@@ -100,6 +102,9 @@ pub struct Health {
     /// Whether each Controller responds, by address. It omits a group that cannot be queried from here.
     #[serde(skip)]
     controllers: BTreeMap<String, bool>,
+    /// What each host cannot reach, by the host's name or address.
+    #[serde(skip)]
+    reachability: BTreeMap<String, ReachabilityReport>,
 }
 
 impl Health {
@@ -265,6 +270,7 @@ struct Report {
     /// The version of mqcontainer.
     release: Option<String>,
     maintenance: MaintenanceFields,
+    reachability: Option<ReachabilityReport>,
 }
 
 impl Report {
@@ -283,6 +289,7 @@ impl Report {
             security: None,
             release: None,
             maintenance: MaintenanceFields::default(),
+            reachability: None,
         }
     }
 }
@@ -380,6 +387,9 @@ impl AdminClient {
         health.add_findings(rules::check_processes(&reports, self.now()));
         health.add_findings(placement::check_placement(&reports));
         health.processes_by_address = self.fetch_processes_by_address(&health).await;
+        health.add_reachability(reports.iter().chain(&waiting).filter_map(|report| report.reachability.clone()));
+        self.fetch_reachability_of_other_hosts(&mut health).await;
+        health.add_findings(health.check_reachability());
         Ok(health)
     }
 
@@ -457,6 +467,7 @@ impl AdminClient {
             report.container = process.container;
             report.usage = process.usage;
             report.sharing = process.sharing;
+            report.reachability = process.reachability;
         }
         report
     }

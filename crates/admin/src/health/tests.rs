@@ -36,6 +36,7 @@ fn report(id: i64, disk_used_ratio: &str) -> Report {
         cluster_host: None,
         release: None,
         maintenance: Default::default(),
+        reachability: None,
     }
 }
 
@@ -423,7 +424,12 @@ fn the_impact_on_clients_names_the_brokers_that_fail() {
 
 #[test]
 fn listed_hosts_appear_whatever_they_run() {
-    let listed = |name: &str, replicas| ListedHost { name: name.into(), address: format!("{name}.test"), replicas };
+    let listed = |name: &str, replicas| ListedHost {
+        name: name.into(),
+        address: format!("{name}.test"),
+        replicas,
+        admin_address: None,
+    };
     let mut health = Health { controllers: [("voter.test:9878".to_owned(), true)].into(), ..Health::default() };
     health.fall_back_on_hosts(vec![
         listed("h10", table(&[("a", "host:0")])),
@@ -462,8 +468,14 @@ fn the_other_replicas_and_the_cluster_file_name_a_replica_that_is_down() {
         let text = |name: &Option<String>| name.as_deref().unwrap_or("-").to_owned();
         Vec::from_iter(health.expected_brokers().map(|it| format!("{} {}", text(&it.replica), text(&it.host_name))))
     };
-    let file =
-        || vec![ListedHost { name: "c".into(), address: "private".into(), replicas: table(&[("a", "public:1")]) }];
+    let file = || {
+        vec![ListedHost {
+            name: "c".into(),
+            address: "private".into(),
+            replicas: table(&[("a", "public:1")]),
+            admin_address: None,
+        }]
+    };
     let dledger = |peers| [("enableDLegerCommitLog", "true"), ("dLegerSelfId", "n0"), ("dLegerPeers", peers)];
     assert_eq!(names(&dledger("n0-host:7;n1-host:8;n2-private:9"), file()), ["n0 -", "n1 -", "n2 c"]);
     assert_eq!(names(&dledger("n0-host:7;n1-host:8;n2-host:9"), Vec::new()), ["n0 -", "- -", "- -"]);

@@ -15,6 +15,7 @@ mod servers;
 mod tables;
 mod text;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use mqcontainer_protocol::body::hosts::ListedHost;
@@ -133,10 +134,14 @@ impl ClusterFile {
 
     fn listing_of(&self, host: &Host) -> ListedHost {
         let replica = |group: &brokers::Group| Some((group.name.clone(), group.advertised_address_on(host)?.clone()));
+        let replicas = BTreeMap::from_iter(self.groups.iter().filter_map(replica));
+        let serves_clients = self.proxies.iter().chain(&self.namesrvs).any(|server| server.host == *host);
+        let reports_itself = serves_clients && replicas.is_empty();
         ListedHost {
             address: HostPort::split(&host.endpoint(0)).host_text.to_owned(),
+            admin_address: if reports_itself { self.admin_addresses().remove(&host.name) } else { None },
             name: host.name.clone(),
-            replicas: self.groups.iter().filter_map(replica).collect(),
+            replicas,
         }
     }
 

@@ -16,6 +16,9 @@ pub const RELEASE_FIELD: &str = "release";
 pub struct ListedHost {
     /// The IP address or DNS name, as it appears before a port.
     pub address: String,
+    /// The address of the admin port, if the host has a Proxy or NameServer but no replica that could report for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub admin_address: Option<String>,
     /// The host's name.
     pub name: String,
     /// The advertised `host:port` of each replica, by broker name.

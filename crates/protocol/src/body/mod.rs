@@ -36,6 +36,8 @@ pub mod progress;
 pub mod queue_ends;
 #[doc(hidden)]
 pub mod queue_layout;
+#[doc(hidden)]
+pub mod reachability;
 pub mod register;
 #[doc(hidden)]
 pub mod reload;
