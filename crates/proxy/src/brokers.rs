@@ -143,7 +143,16 @@ impl Brokers {
         )
     }
 
+    /// Closes the pooled connections to a silent broker. Their calls then fail at once, and TCP's backoff cannot delay
+    /// later calls after the broker has returned.
+    pub(super) fn disconnect(&self, address: &str) {
+        self.clients.iter().flatten().for_each(|client| client.forget(address, "the broker does not respond"));
+    }
+
     pub(super) fn health(&self, master: &Master) -> Health {
+        if self.routes.is_silent(master) {
+            return Health::Unresponsive;
+        }
         self.failures.lock().health(&master.address, || self.clock.monotonic())
     }
 
@@ -173,6 +182,7 @@ impl Brokers {
         mut command: Command,
         timeout: Duration,
     ) -> CallResult {
+        self.routes.ensure_responsive(master)?;
         let charges = self.access.authorize_and_sign(requester, master, &mut command).await?;
         let permits = self.permits_for(master);
         let permit_count = u32::try_from(1 + command.body.len() / BODY_BYTES_PER_PERMIT).unwrap_or(u32::MAX);

@@ -45,6 +45,7 @@ mod metadata;
 mod metrics;
 mod own_credentials;
 mod placement;
+mod reachability;
 mod receipts;
 mod remoting;
 mod routes;
@@ -66,6 +67,7 @@ use tokio::sync::Semaphore;
 pub use certificate::load as load_certificate;
 pub use error::Error;
 pub use metrics::ProxyMetrics;
+pub use reachability::ProxyReachability;
 pub use receipts::{Receipt, TransactionId};
 
 /// Returns the addresses of the container's NameServers, which the Proxy uses if it has none configured. The Proxy
@@ -92,6 +94,7 @@ struct Shared {
     transport: Arc<Transport>,
     tls: certificate::ProxyTls,
     grpc_address: SocketAddr,
+    client_gate: reachability::ClientGate,
     routes: Arc<routes::Routes>,
     access: Arc<access::Access>,
     brokers: brokers::Brokers,
@@ -153,6 +156,7 @@ impl Proxy {
             transport: Arc::clone(port_table.transport()),
             tls,
             grpc_address: listener.local_addr(),
+            client_gate: reachability::ClientGate::new(&env.tasks),
             brokers: brokers::Brokers::new(&new_client, &routes, &access, &env.clock),
             access,
             routes,
@@ -195,6 +199,12 @@ impl Proxy {
     #[must_use]
     pub fn metrics(&self) -> ProxyMetrics {
         ProxyMetrics(Arc::clone(&self.shared))
+    }
+
+    /// Returns the handle through which the Proxy learns what its host reaches.
+    #[must_use]
+    pub fn reachability(&self) -> ProxyReachability {
+        ProxyReachability(Arc::clone(&self.shared))
     }
 
     /// Returns the Proxy's own quotas.

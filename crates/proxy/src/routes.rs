@@ -1,6 +1,6 @@
 //! Topic routes and master addresses from the NameServers, and round-robin queue selection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::identity;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -17,6 +17,7 @@ use mqcontainer_protocol::ids::{BrokerId, QueueId};
 use mqcontainer_protocol::sys_flag::perm;
 use mqcontainer_remoting::Client;
 use mqcontainer_remoting::lookup::{Answer, Answers, Lookup};
+use parking_lot::RwLock;
 
 use super::brokers::{RESPONSE_TIMEOUT, command, ensure_success};
 use super::cache::Cache;
@@ -48,6 +49,8 @@ pub(super) struct Routes {
     masters: Cache<Arc<Masters>>,
     /// The time until which `MAX_AGE_AFTER_FAILURE` applies, in seconds of the monotonic clock.
     fast_refresh_until: AtomicU64,
+    /// The addresses of the brokers that do not respond to the container's probes.
+    silent_brokers: RwLock<BTreeSet<String>>,
 }
 
 /// The master or acting master of each broker name.
@@ -98,6 +101,7 @@ impl Routes {
             topics: Cache::default(),
             masters: Cache::default(),
             fast_refresh_until: AtomicU64::new(0),
+            silent_brokers: RwLock::default(),
         }
     }
 
@@ -147,12 +151,36 @@ impl Routes {
         Err(Error::NoMaster(name.to_owned()))
     }
 
-    /// Awaits `call`, which depends on `master`. Returns `None` if it is slow and the broker has another master by now.
+    /// Replaces the addresses of the silent brokers, and returns those that are new.
+    pub(super) fn replace_silent_brokers(&self, addresses: &BTreeSet<String>) -> BTreeSet<String> {
+        let added = addresses - &std::mem::replace(&mut *self.silent_brokers.write(), addresses.clone());
+        if !added.is_empty() {
+            self.shorten_cache_max_age();
+        }
+        added
+    }
+
+    pub(super) fn is_silent(&self, master: &Master) -> bool {
+        self.silent_brokers.read().contains(&*master.address)
+    }
+
+    /// Fails if a request to `master` could only time out.
+    pub(super) fn ensure_responsive(&self, master: &Master) -> Result<(), Error> {
+        if !self.is_silent(master) {
+            return Ok(());
+        }
+        self.shorten_cache_max_age();
+        Err(Error::Unreachable(format!("this Proxy cannot reach the master of {} at {}", master.name, master.address)))
+    }
+
+    /// Awaits `call`, which depends on `master`. Returns `None` if it is slow, and by now the broker has another master
+    /// or this one is silent.
     pub(super) async fn unless_replaced<T>(&self, master: &Master, call: impl Future<Output = T>) -> Option<T> {
         let replacement = async {
             loop {
                 tokio::time::sleep(MASTERS_MAX_AGE).await;
-                if Box::pin(self.master(&master.name)).await.is_ok_and(|current| current.address != master.address) {
+                let is_replaced = |current: Master| current.address != master.address;
+                if self.is_silent(master) || Box::pin(self.master(&master.name)).await.is_ok_and(is_replaced) {
                     break;
                 }
             }

@@ -94,6 +94,10 @@ pub(crate) fn spawn_connection(shared: &Arc<Shared>, accepted: AcceptedConnectio
 
 /// Serves one connection until it and its calls have ended.
 async fn serve(shared: Arc<Shared>, AcceptedConnection { stream, permit }: AcceptedConnection) {
+    // A client tries its next address if the connection ends before the server's HTTP/2 settings have arrived.
+    if shared.client_gate.is_closed() {
+        return;
+    }
     let calls_max = shared.options.calls_per_connection;
     let peer = Arc::new(Peer {
         remote: stream.remote(),
@@ -143,7 +147,8 @@ async fn handshake(shared: &Shared, socket: BufferedSocket) -> Option<Box<Connec
     }
 }
 
-/// Accepts and runs calls until the connection closes. Closes it gracefully when it is idle or the Proxy stops.
+/// Accepts and runs calls until the connection closes. Closes it gracefully when it is idle, the host is cut off or the
+/// Proxy stops.
 async fn accept_calls(
     peer: &Arc<Peer>,
     socket: &BufferedSocket,
@@ -153,7 +158,7 @@ async fn accept_calls(
     let options = &peer.shared.options;
     // Polling `cancelled()` takes the task group's lock. Each connection therefore uses its own child group, so that
     // connections do not contend for one lock whenever they wake.
-    let tasks = peer.shared.env.tasks.child();
+    let tasks = peer.shared.client_gate.connection_scope();
     // `timer` fires for each idle check or, once `is_closing` is set, at the end of the grace period.
     let (mut shutdown, mut timer) = (pin!(tasks.cancelled()), pin!(sleep(options.connection_idle)));
     let mut pings = connection.ping_pong();
@@ -192,7 +197,7 @@ async fn accept_calls(
                 }
             }
         }
-        // The Proxy is stopping or the connection is idle. Send GOAWAY, and give the open calls time to finish.
+        // Send GOAWAY, and give the open calls time to finish.
         is_closing = true;
         connection.graceful_shutdown();
         timer.set(sleep(GOAWAY_GRACE_PERIOD));

@@ -129,6 +129,12 @@ impl Link {
         if let Some(current) = self.broker_connection.take_if(|current| current.address != address) {
             self.retire(current.connection).await;
         }
+        if let Err(error) = self.relay.shared.routes.ensure_responsive(&master) {
+            if let Some(current) = self.broker_connection.take() {
+                current.connection.close("the broker does not respond");
+            }
+            return Err(error_response(response::SYSTEM_ERROR, error));
+        }
         let current = match self.broker_connection.take_if(|current| !current.connection.is_closed()) {
             Some(current) => current,
             None => {
@@ -246,7 +252,7 @@ impl AdmittedRequest {
             biased;
             result = forward_long_poll(&connection, command, &signing, poll_time, reply, in_flight) => {
                 Ok(match (result, empty_poll) {
-                    // The link has turned to another master.
+                    // The link has turned to another master, or given up a silent one.
                     (Err(CallError::Closed(CloseReason::Asked)), Some(empty_poll)) => empty_poll.response(),
                     (result, _) => client_response(relay, master, result),
                 })
@@ -382,7 +388,7 @@ fn failure_response(relay: &Relay, error: &CallError) -> Command {
 fn replaced_response() -> Command {
     error_response(
         response::SYSTEM_ERROR,
-        "the request was not forwarded, because the master hangs and has been replaced; try again",
+        "the request was not forwarded, because the master does not respond or has been replaced; try again",
     )
 }
 

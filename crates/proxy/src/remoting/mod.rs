@@ -27,13 +27,13 @@ mod heartbeat;
 mod link;
 mod relay;
 
-use std::collections::HashMap;
+use std::collections::hash_map::{Entry, HashMap};
 use std::fmt;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use mqcontainer_env::AcceptedConnection;
+use mqcontainer_env::{AcceptedConnection, TaskKind};
 use mqcontainer_ports::{Admission, AdmissionLimits, OpenPort, PortTable};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::requests;
@@ -48,6 +48,8 @@ use relay::Relay;
 /// 1 GiB.
 const HTTP2_PREFACE_START: &[u8] = b"PRI ";
 
+const CUT_OFF_REASON: &str = "this host is cut off from its cluster";
+
 /// Opens the Proxy's remoting port.
 pub(super) fn open(
     shared: &Arc<Shared>,
@@ -61,6 +63,7 @@ pub(super) fn open(
         stop: Arc::default(),
         relays: Mutex::default(),
     });
+    shared.spawn(TaskKind::Proxy, Arc::clone(&service).close_connections_when_cut_off());
     let admission = Admission::new(requests::Port::Broker, AdmissionLimits::default(), Arc::clone(&shared.env.clock));
     port_table.with_greeter(service.clone()).open(&shared.proxy_name, address, Some(&admission), service)
 }
@@ -74,12 +77,33 @@ struct RemotingService {
     relays: Mutex<HashMap<ConnectionId, Arc<Relay>>>,
 }
 
+impl RemotingService {
+    /// Runs until the Proxy stops.
+    async fn close_connections_when_cut_off(self: Arc<Self>) {
+        let mut changes = self.shared.client_gate.subscribe();
+        loop {
+            if self.shared.client_gate.is_closed() {
+                let relays = Vec::from_iter(self.relays.lock().values().cloned());
+                relays.iter().for_each(|relay| relay.client_connection.close(CUT_OFF_REASON));
+            }
+            tokio::select! {
+                () = self.shared.env.tasks.cancelled() => return,
+                _ = changes.changed() => {}
+            }
+        }
+    }
+}
+
 impl Service for RemotingService {
     fn request(&self, Request { command, reply, connection }: Request) {
         let mut relays = self.relays.lock();
-        let relay = relays.entry(connection.id());
-        let relay =
-            Arc::clone(relay.or_insert_with(|| Relay::new(&self.shared, &self.link_client, &self.stop, connection)));
+        let relay = match relays.entry(connection.id()) {
+            Entry::Occupied(entry) => Arc::clone(entry.get()),
+            Entry::Vacant(_) if self.shared.client_gate.is_closed() => return connection.close(CUT_OFF_REASON),
+            Entry::Vacant(entry) => {
+                Arc::clone(entry.insert(Relay::new(&self.shared, &self.link_client, &self.stop, connection)))
+            }
+        };
         drop(relays);
         relay.handle_request(command, reply);
     }
@@ -101,6 +125,9 @@ impl Greeter for RemotingService {
     ) -> Pin<Box<dyn Future<Output = Option<AcceptedConnection>> + Send + '_>> {
         let shared = &self.shared;
         Box::pin(async move {
+            if shared.client_gate.is_closed() {
+                return None;
+            }
             let mut stream =
                 handshake(stream, (shared.options.tls_mode, &shared.tls.remoting), &shared.transport).await?;
             let first_bytes =

@@ -119,6 +119,12 @@ impl Session {
 
     /// Returns the client's dedicated connection to `master`, opening it if necessary.
     pub(crate) async fn link(self: &Arc<Self>, shared: &Shared, master: &Master) -> Result<Arc<Link>, Error> {
+        if let Err(error) = shared.routes.ensure_responsive(master) {
+            // TCP's backoff would delay a link after the broker's return. One that a pop still uses may yet get messages.
+            let is_kept = |ActiveLink(link): &ActiveLink| link.address != master.address || Arc::strong_count(link) > 1;
+            self.state.lock().broker_links.retain(is_kept);
+            return Err(error);
+        }
         let existing = find_open_link(&mut self.state.lock().broker_links, master);
         match existing {
             Some(link) => Ok(link),
