@@ -10,6 +10,7 @@ mod faults {
     pub mod btrfs;
     pub mod cluster;
     pub mod crash;
+    pub mod cut_off;
     pub mod disasters;
     pub mod dns;
     pub mod founding;

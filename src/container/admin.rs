@@ -209,7 +209,7 @@ impl Service for AdminService {
                 Ok(header) => reload_response(self.shared.reloader.progress(header.number)),
                 Err(error) => error_response(&Error::Header(error.to_string())),
             }),
-            own::GET_HOST_STATE => reply.respond(json_response(&self.shared.reloader.host_state())),
+            own::GET_HOST_STATE => reply.respond(self.shared.get_host_state()),
             own::CHECK_PEER_ACCESS => reply.respond(json_response(&self.shared.reloader.peer_access(&command))),
             own::CHECK_RESTART => self.spawn_change(Change::CheckRestart(connection.remote().ip()), command, reply),
             own::RESTART_CONTAINER => self.spawn_change(Change::Restart(connection.remote().ip()), command, reply),
@@ -304,6 +304,12 @@ impl AdminState {
         let (config, host_env) = (self.config(), Arc::clone(&self.host_env));
         let reloaded = self.config_read_pool.run(move || config.reload(&host_env)).await;
         reloaded.ok().flatten().map_or_else(|| self.config(), Arc::new)
+    }
+
+    fn get_host_state(&self) -> Command {
+        let mut response = json_response(&self.reloader.host_state());
+        self.process_status.reachability.verdict().report.encode(&mut response.ext);
+        response
     }
 
     fn get_config(&self) -> Command {

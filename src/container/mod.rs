@@ -13,7 +13,7 @@
 //! The requests add a broker (902), remove one (903), and update (25) or read (26) the configuration. `reload/` makes the
 //! running container match its file. `process/` runs a container as a program, and `api.rs` embeds one in another
 //! program. `controller.rs` hosts the embedded Controller. `masters/` moves masters to other containers.
-//! `sharing/` measures what each broker uses of the process.
+//! `sharing/` measures what each broker uses of the process. `reachability/` notices when the host is cut off.
 //!
 //! Startup runs in this order. If a step fails, the earlier steps are undone.
 //!
@@ -54,6 +54,7 @@ mod http;
 mod masters;
 mod peer_names;
 mod process;
+mod reachability;
 mod reload;
 pub(crate) mod secured_stores;
 mod shared;
@@ -247,13 +248,13 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     let metrics = http::scrape::process_metrics(&config, env);
     let access = Access::start(&config.security, env).map_err(mqcontainer_ports::Error::AuditLog)?;
 
-    let namesrv = start_namesrv(&config, env, &port_table, &access).await?;
+    let process_status = create_process_status(&config, env, &transport, &tls);
+    let namesrv = start_namesrv(&config, env, &port_table, &access, &process_status.reachability).await?;
     let controller = start_controller(&config, env, &port_table, &access, &metrics).await?;
     let registrar = Registrar::for_container(&config.container, env, &transport).await;
     // TLS and authentication for the HA and Raft connections between replicas.
     let link_security = tls.link_security(&config, env, access.audit().clone());
     let memory_guard = Arc::new(MemoryGuard::new(mqcontainer_config::memory_limit(&host_env).map(i64::unsigned_abs)));
-    let process_status = create_process_status(&config, env, &transport, &tls);
     let shared = Arc::new(Shared {
         env: Env { memory: memory_guard, ..env.clone() },
         port_table: port_table.clone(),
@@ -291,6 +292,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     supervisor.start_all();
     shared.sharing.start(&supervisor);
     peer_names::start(&shared, &supervisor, &config);
+    reachability::start(&shared, &supervisor, &config, proxy.as_ref(), &metrics);
     admin_service.enable_reloads(controller.as_ref().map(|(controller, _)| controller), proxy.as_ref());
     // Serve HTTP only now: with an empty broker table, `/readyz` would report that all brokers are ready.
     let scraper = Scraper {
@@ -393,6 +395,7 @@ async fn start_namesrv(
     env: &Env,
     port_table: &PortTable,
     access: &Access,
+    reachability: &Arc<reachability::Reachability>,
 ) -> Result<Option<NameServer>, StartError> {
     let Some(options) = &config.namesrv else { return Ok(None) };
     let credentials = config.security.credentials_for_registered_brokers(&config.security.namesrv);
@@ -401,7 +404,7 @@ async fn start_namesrv(
     let handle =
         mqcontainer_namesrv::start_embedded(options.into(), &embedding, credentials, env, port_table.transport())
             .await?;
-    let service: Arc<dyn Service> = Arc::new(handle.with_networks(options.networks.clone()));
+    let service = reachability.gate_name_server(handle.with_networks(options.networks.clone()));
     let admission = Admission::new(Port::NameServer, AdmissionLimits::default(), Arc::clone(&env.clock));
     let port_table =
         port_table.with_guard(access.create_server_guard(Port::NameServer, NAMESRV_OWNER, &config.security.namesrv));

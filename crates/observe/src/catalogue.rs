@@ -487,6 +487,14 @@ families! {
         "1, with the host's name in its cluster file. Absent with other files.";
     MAINTENANCE = "mqcontainer_maintenance" Gauge Process []
         "1 while the container is in maintenance, otherwise 0.";
+    HOST_CUT_OFF = "mqcontainer_host_cut_off" Gauge Process []
+        "1 while the host is cut off from its cluster, otherwise 0. Absent if the container probes no other hosts.";
+    UNREACHABLE_HOSTS = "mqcontainer_unreachable_hosts" Gauge Process []
+        "Other hosts on which no server responds to this one.";
+    UNREACHABLE_MASTERS = "mqcontainer_unreachable_masters" Gauge Process []
+        "Masters that the Proxy of this host cannot reach. It is 0 while the host is cut off.";
+    UNLISTED_MASTERS = "mqcontainer_unlisted_masters" Gauge Process []
+        "Masters that other NameServers list, but not that of this host. It is 0 while the host is cut off.";
     BUILD_INFO = "mqcontainer_build_info" Gauge Process ["version", "revision", "store_format"]
         "1, with the version of the program, the commit from which it was built, and the store format that it writes.";
     AGGREGATED_SERIES = "mqcontainer_series_left_out" Gauge Process []

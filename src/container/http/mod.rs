@@ -1,5 +1,5 @@
-//! The container's HTTP endpoint: `/livez`, `/readyz`, `/brokers`, `/metrics`, the status page (`ui`) and the JSON API
-//! that the page reads (`api`). The server itself is `observe::http`.
+//! The container's HTTP endpoint: `/livez`, `/readyz`, `/servingz`, `/brokers`, `/metrics`, the status page (`ui`) and
+//! the JSON API that the page reads (`api`). The server itself is `observe::http`.
 //!
 //! `reference` lists and documents the paths, `access` authenticates the requests, and `routes` handles them. `scrape`
 //! collects the metrics of the process and of every broker, and `broker_metrics` converts a broker's snapshot to series

@@ -10,6 +10,7 @@ pub(super) enum Handler {
     Metrics,
     Livez,
     Readyz,
+    Servingz,
     Brokers,
     Ui,
     Messages,
@@ -81,6 +82,22 @@ const ROUTES: &[Route] = &[
             ),
         ],
         format: "Plain text, with one line for each broker, the Controller and each NameServer.",
+    },
+    Route {
+        path: "/servingz",
+        handler: Handler::Servingz,
+        summary: Some("200 unless this host is cut off from its cluster; for load balancers"),
+        purpose: "The probe for load balancers. It fails only while this host is \
+                  [cut off](health.md#hosts-that-are-cut-off), and not because a broker has no master. \
+                  `/servingz?replicas=ready` is for Kubernetes, where one probe decides on both clients and rollouts. It \
+                  also requires `/readyz` to succeed. Once that has happened, it ignores the replicas of brokers that \
+                  have no master.",
+        statuses: &[
+            (200, "The host reaches a master or another host, or has no other host."),
+            (400, "`replicas` has another value."),
+            (503, "The host turns its clients away or, with `replicas=ready`, is not ready."),
+        ],
+        format: "Plain text, in one line.",
     },
     Route {
         path: "/brokers",
@@ -194,8 +211,8 @@ const INTRODUCTION: &str = "\
 A container serves these paths if its configuration has an `[http]` table. [Monitoring](../operations/monitoring.md)
 explains how to use them. The server accepts GET and HEAD. Other methods get status 405, and unknown paths get 404.
 
-If the port [requires credentials](../security/ports.md#http), a request without valid ones gets 401. `/livez` and
-`/readyz` stay open, but `/readyz` then returns only its status and one line.
+If the port [requires credentials](../security/ports.md#http), a request without valid ones gets 401. `/livez`,
+`/readyz` and `/servingz` stay open, but `/readyz` then returns only its status and one line.
 
 This page is generated from the code by `UPDATE_DOCS=1 cargo test --test repo generated_docs`.
 ";

@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use mqcontainer_auth::audit::{AuditRecord, AuditVerdict};
 use mqcontainer_broker::RaftStatus;
@@ -18,6 +19,7 @@ use super::reference::{self, Handler};
 use super::scrape::{Detail, Scraper};
 use super::ui;
 use crate::cluster::registration::{NameServerStatus, Registrar};
+use crate::container::reachability::Standing;
 use crate::container::supervisor::Supervisor;
 use crate::container::supervisor::status::{BrokerStatus, State, raft_role_name};
 
@@ -31,6 +33,8 @@ pub(crate) struct ContainerRoutes {
     security: Security,
     api: Api,
     messages: Messages,
+    /// Whether `/servingz?replicas=ready` has ever succeeded.
+    has_been_ready: AtomicBool,
 }
 
 impl ContainerRoutes {
@@ -41,6 +45,7 @@ impl ContainerRoutes {
             env: scraper.env.clone(),
             security: scraper.config.security.clone(),
             messages: Messages::new(&scraper),
+            has_been_ready: AtomicBool::new(false),
             scraper,
             api,
         }
@@ -57,11 +62,11 @@ impl ContainerRoutes {
         HttpResponse { status: 200, content_type, body: Content::Chunks(Box::new(metrics)) }
     }
 
-    /// Responds to a caller without valid credentials. `/livez` and `/readyz` need no credentials, but `/readyz`
-    /// withholds its details.
+    /// Responds to a caller without valid credentials. The probes need none, but `/readyz` withholds its details.
     fn respond_unauthenticated(&self, request: HttpRequest<'_>, auth_outcome: AuthOutcome) -> HttpResponse {
         let (status, body) = match reference::handler_for(request.path) {
             Some(Handler::Livez) => (200, "alive\n"),
+            Some(Handler::Servingz) => return self.servingz(request.query),
             Some(Handler::Readyz) => {
                 match self.readyz(http::query_parameter(request.query, "broker").as_deref()).status {
                     200 => (200, "ready\n"),
@@ -97,7 +102,10 @@ impl ContainerRoutes {
     /// name or by full identity. A broker whose registration exceeds a size limit is not ready. The check also fails if
     /// every responding NameServer refuses the registration.
     fn readyz(&self, broker_filter: Option<&str>) -> HttpResponse {
-        let mut brokers = self.supervisor.brokers();
+        self.readiness_of(self.supervisor.brokers(), broker_filter)
+    }
+
+    fn readiness_of(&self, mut brokers: Vec<BrokerStatus>, broker_filter: Option<&str>) -> HttpResponse {
         if let Some(broker_filter) = broker_filter {
             brokers
                 .retain(|broker| broker.identity.name == broker_filter || broker.identity.to_string() == broker_filter);
@@ -133,6 +141,32 @@ impl ContainerRoutes {
             write_line(&mut body, &refusal);
         }
         HttpResponse { status: if all_ready { 200 } else { 503 }, content_type: HttpResponse::TEXT, body: body.into() }
+    }
+
+    /// Handles `/servingz`. The body names no server, because it needs no credentials.
+    fn servingz(&self, query: &str) -> HttpResponse {
+        let standing = self.scraper.process_status.reachability.verdict().standing;
+        let (status, body) = match (standing, http::query_parameter(query, "replicas").as_deref()) {
+            (_, Some(other)) if other != "ready" => (400, "the only value of replicas is ready\n"),
+            (Standing::CutOff, _) => (503, "cut off: this host reaches no other host and no master\n"),
+            (Standing::Waiting, _) => (503, "waiting: this host has reached no other host and no master yet\n"),
+            (Standing::Serving, Some(_)) if !self.are_replicas_ready() => (503, "not ready; /readyz has the reason\n"),
+            (Standing::Serving, _) => (200, "serving\n"),
+        };
+        HttpResponse { status, content_type: HttpResponse::TEXT, body: body.to_owned().into() }
+    }
+
+    /// Like `/readyz`, but ignores a broker without a master, which would make all hosts of its replicas unready at once.
+    /// A new process must first be ready without that exception, so that a rollout stops if it breaks elections.
+    fn are_replicas_ready(&self) -> bool {
+        let mut brokers = self.supervisor.brokers();
+        if self.has_been_ready.load(Ordering::Relaxed) {
+            let verdict = self.scraper.process_status.reachability.verdict();
+            brokers.retain(|broker| !verdict.lacks_master(&broker.identity.name));
+        }
+        let is_ready = self.readiness_of(brokers, None).status == 200;
+        self.has_been_ready.fetch_or(is_ready, Ordering::Relaxed);
+        is_ready
     }
 
     /// Handles `/brokers`, which describes each broker and the Controller in JSON.
@@ -180,6 +214,7 @@ impl http::Routes for ContainerRoutes {
                 Handler::Index => text(&reference::index()),
                 Handler::Livez => text("alive\n"),
                 Handler::Readyz => self.readyz(http::query_parameter(request.query, "broker").as_deref()),
+                Handler::Servingz => self.servingz(request.query),
                 Handler::Brokers => self.brokers(),
                 Handler::Metrics => {
                     let (format, content_type) = negotiate_format(request.accept);

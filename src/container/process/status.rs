@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 
 use super::security_state::SecuritySource;
 use crate::cluster::registration::Registrar;
+use crate::container::reachability::Reachability;
 
 /// Maximum number of broker addresses that are remembered.
 const BROKER_ADDRESSES_MAX: usize = 4_096;
@@ -42,6 +43,8 @@ pub(crate) struct ProcessStatusSource {
     rebalances: AtomicBool,
     /// The addresses of the brokers that have been started, oldest first. Tools thus know where a stopped one belongs.
     broker_addresses: Mutex<VecDeque<String>>,
+    /// What this host reaches of its cluster.
+    pub(crate) reachability: Arc<Reachability>,
 }
 
 impl ProcessStatusSource {
@@ -66,6 +69,7 @@ impl ProcessStatusSource {
             maintenance: Mutex::default(),
             rebalances: AtomicBool::new(config.rebalance_delay.is_some()),
             broker_addresses: Mutex::default(),
+            reachability: Arc::default(),
         })
     }
 
@@ -146,6 +150,7 @@ impl ProcessStatusSource {
         status.encode(&mut response.ext);
         self.container.encode(&mut response.ext);
         self.maintenance.lock().encode(&mut response.ext);
+        self.reachability.verdict().report.encode(&mut response.ext);
         response.ext.set(RELEASE_FIELD, build_info::VERSION);
         if self.rebalances.load(Ordering::Relaxed) {
             response.ext.set(REBALANCES_FIELD, "true");

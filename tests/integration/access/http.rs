@@ -56,6 +56,7 @@ async fn a_closed_port_needs_a_password_except_for_the_probes() -> TestResult<()
         }
     }
     assert_eq!(running.http_get("/livez").await?, (200, "alive\n".to_owned()));
+    assert_eq!(running.http_get("/servingz").await?, (200, "serving\n".to_owned()));
     assert_eq!(running.http_get("/readyz").await?, (200, "ready\n".to_owned()));
 
     let monitor = TestClient::new().signing_as("monitor", "pass:word");

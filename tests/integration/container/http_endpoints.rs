@@ -1,4 +1,4 @@
-//! Responses of the HTTP endpoints `/livez`, `/readyz`, `/brokers` and `/metrics`.
+//! Responses of the HTTP endpoints `/livez`, `/readyz`, `/servingz`, `/brokers` and `/metrics`.
 
 use std::collections::BTreeSet;
 
@@ -8,6 +8,9 @@ use crate::support::{TestClient, TestContainer, TestResult, broker_table, free_p
 async fn endpoints_report_a_healthy_container() -> TestResult<()> {
     let running = TestContainer::start(&(broker_table("a", free_port()) + &broker_table("b", free_port()))).await?;
     assert_eq!(running.http_get("/livez").await?, (200, "alive\n".to_owned()));
+    for path in ["/servingz", "/servingz?replicas=ready"] {
+        assert_eq!(running.http_get(path).await?, (200, "serving\n".to_owned()));
+    }
     let (status, ready) = running.http_get("/readyz").await?;
     let namesrv = &running.namesrv;
     let expected = format!(

@@ -91,7 +91,7 @@ pub(super) const KEYS: &[Key] = &[
     Key::new("raft.unsigned_addresses", Kind::Networks, "", "Peers that may use the Raft links without credentials."),
     require_credentials_key(
         "http.require_credentials",
-        "Require credentials on the HTTP endpoint, except for /livez and /readyz.",
+        "Require credentials on the HTTP endpoint, except for /livez, /readyz and /servingz.",
     ),
     Key::new(
         "http.unsigned_addresses",

@@ -301,7 +301,10 @@ impl ClusterState {
         let Env { clock, tasks, .. } = &self.env;
         let client =
             self.client.get_or_init(|| Client::new(&OWNER.into(), &self.transport, Arc::clone(clock), tasks, None));
-        Ok(AdminClient::over(client.with_credentials(credentials), namesrvs, Arc::clone(clock)))
+        let admin = AdminClient::over(client.with_credentials(credentials), namesrvs, Arc::clone(clock));
+        // Each step of a check would wait for a silent host, and the page could show nothing meanwhile.
+        let reachability = Arc::clone(&self.process_status.reachability);
+        Ok(admin.skipping_silent_servers(move |address| reachability.verdict().is_silent(address)))
     }
 
     fn reading<T>(&self, value: T, reuse_time: Duration) -> Reading<T> {

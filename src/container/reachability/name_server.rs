@@ -1,0 +1,89 @@
+//! Sends the stock clients of a cut-off NameServer to another one. They keep their routes meanwhile.
+//!
+//! | Client | Chooses another NameServer | So a query gets |
+//! |---|---|---|
+//! | Java | Only after its connection has closed | An error, and then the connection closes |
+//! | Go | For each query, and repeats one only if it got no response | No response, and the connection closes |
+//!
+//! Without the error, Java's client would throw from `start`, and 4.9 would wait for its timeout. Idle connections are
+//! closed too, so that a client does not spend its next poll here.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use mqcontainer_protocol::codes::{language, request, response};
+use mqcontainer_protocol::command::{Command, FLAG_FROM_PROXY};
+use mqcontainer_protocol::topic_name::SYNC_BROKER_MEMBER_PREFIX;
+use mqcontainer_remoting::{Connection, ConnectionId, Request, Service};
+
+use super::Reachability;
+
+const REMARK: &str = "this NameServer reaches no master and no other host; try another one";
+
+/// The stock clients that have asked the NameServer for routes.
+#[derive(Default)]
+pub(super) struct RouteClients {
+    are_turned_away: bool,
+    /// The process's connection limit bounds this table.
+    connections: HashMap<ConnectionId, Connection>,
+}
+
+impl RouteClients {
+    pub(super) fn set_turned_away(&mut self, are_turned_away: bool) {
+        self.are_turned_away = are_turned_away;
+        if are_turned_away {
+            self.connections.drain().for_each(|(_, connection)| connection.drain());
+        }
+    }
+
+    /// Returns whether the client may be served.
+    fn admit(&mut self, connection: &Connection) -> bool {
+        if !self.are_turned_away {
+            self.connections.entry(connection.id()).or_insert_with(|| connection.clone());
+        }
+        !self.are_turned_away
+    }
+}
+
+struct GatedNameServer<S> {
+    name_server: S,
+    reachability: Arc<Reachability>,
+}
+
+impl Reachability {
+    /// Returns a service that passes requests to `name_server`, except for those that a cut-off host turns away.
+    pub(crate) fn gate_name_server(self: &Arc<Self>, name_server: impl Service + 'static) -> Arc<dyn Service> {
+        Arc::new(GatedNameServer { name_server, reachability: Arc::clone(self) })
+    }
+}
+
+impl<S: Service> Service for GatedNameServer<S> {
+    fn request(&self, request: Request) {
+        if !is_stock_route_query(&request.command) || self.reachability.route_clients.lock().admit(&request.connection)
+        {
+            return self.name_server.request(request);
+        }
+        let Request { command, reply, connection } = request;
+        if command.language == language::GO {
+            // Closing discards the response below.
+            connection.close(REMARK);
+        }
+        let remark = Some(REMARK.to_owned());
+        reply.respond(Command { code: response::SERVICE_NOT_AVAILABLE, remark, ..Command::default() });
+        connection.drain();
+    }
+
+    fn closed(&self, connection: &Connection) {
+        self.reachability.route_clients.lock().connections.remove(&connection.id());
+        self.name_server.closed(connection);
+    }
+}
+
+/// Our own tools and Proxies merge the answers of all NameServers. A Java broker asks for its group's members over the
+/// connection that holds its registration.
+pub(super) fn is_stock_route_query(command: &Command) -> bool {
+    command.code == request::GET_ROUTEINFO_BY_TOPIC
+        && command.language != language::RUST
+        && command.flag & FLAG_FROM_PROXY == 0
+        && command.ext.get("topic").is_none_or(|topic| !topic.starts_with(SYNC_BROKER_MEMBER_PREFIX))
+}

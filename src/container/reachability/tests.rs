@@ -1,0 +1,232 @@
+//! Tests of the pure rules, from the view of the host `a`. Each of `a`, `b` and `c` has a NameServer at port 9 and a
+//! replica of each of the brokers `1`, `2` and `3`, whose name is also its port.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mqcontainer_protocol::body::hosts::ListedHost;
+use mqcontainer_protocol::body::route::{BrokerData, ExtendedClusterInfo};
+use mqcontainer_protocol::codes::language;
+use mqcontainer_protocol::command::{Command, FLAG_FROM_PROXY};
+use mqcontainer_protocol::headers::namesrv::route_query;
+use mqcontainer_protocol::topic_name::SYNC_BROKER_MEMBER_PREFIX;
+
+use super::name_server::is_stock_route_query;
+use super::observations::{
+    DENIAL_PAUSE_ROUNDS, Listing, Observations, Outcome, ServerKind, ThisHost, UNREACHABLE_ROUNDS,
+};
+use super::verdict::{Standing, Verdict};
+
+/// Enough rounds for any change to show.
+const SETTLE_ROUNDS: u32 = UNREACHABLE_ROUNDS + 3;
+
+const ONE_MASTER_EACH: &[&str] = &["a:1", "b:2", "c:3"];
+
+struct Scene {
+    observations: Observations,
+    this_host: ThisHost,
+    /// The masters that each host's NameServer lists.
+    masters: BTreeMap<&'static str, &'static [&'static str]>,
+    /// Servers whose address starts with one of these do not respond.
+    failing: &'static [&'static str],
+    failure: fn() -> Outcome,
+    probed: Vec<String>,
+}
+
+fn listing(names: &[&str]) -> Listing {
+    let host = |name: &&str| ListedHost {
+        address: (*name).to_owned(),
+        name: name.to_uppercase(),
+        replicas: (1..=3).map(|port| (port.to_string(), format!("{name}:{port}"))).collect(),
+        admin_address: None,
+    };
+    Listing::new(names.iter().map(host).collect())
+}
+
+fn view(masters: &[&str]) -> ExtendedClusterInfo {
+    let broker = |address: &&str| {
+        let broker_name = address.split_once(':').unwrap().1.to_owned();
+        let broker_addrs = [(0, (*address).to_owned())].into();
+        (broker_name.clone(), BrokerData { broker_name, broker_addrs, ..BrokerData::default() })
+    };
+    ExtendedClusterInfo { broker_addr_table: masters.iter().map(broker).collect(), ..ExtendedClusterInfo::default() }
+}
+
+fn set(items: &[&str]) -> BTreeSet<String> {
+    items.iter().map(|item| (*item).to_owned()).collect()
+}
+
+impl Scene {
+    fn new(masters: &'static [&'static str]) -> Scene {
+        Scene {
+            observations: Observations::default(),
+            this_host: ThisHost {
+                name: Some("A".to_owned()),
+                listing: listing(&["a", "b", "c"]),
+                brokers: set(&["a:1", "a:2", "a:3"]),
+                name_servers: Vec::from_iter(set(&["a:9", "b:9", "c:9"])),
+                name_server_port: Some(9),
+                has_proxy: true,
+                trusts_routes: true,
+                ..ThisHost::default()
+            },
+            masters: [("a", masters), ("b", masters), ("c", masters)].into(),
+            failing: &[],
+            failure: || Outcome::TimedOut,
+            probed: Vec::new(),
+        }
+    }
+
+    /// Returns the verdict at the start of the last round.
+    fn run(&mut self, rounds: u32) -> Verdict {
+        let mut verdict = Verdict::default();
+        for _ in 0..rounds {
+            let probes = self.observations.begin_round(self.this_host.clone());
+            verdict = self.observations.verdict();
+            for (address, kind) in probes {
+                let outcome = match self.failing.iter().any(|prefix| address.starts_with(*prefix)) {
+                    true => (self.failure)(),
+                    false => {
+                        Outcome::Responded((kind == ServerKind::NameServer).then(|| view(self.masters[&address[..1]])))
+                    }
+                };
+                self.observations.record(&address, outcome);
+                self.probed.push(address);
+            }
+        }
+        verdict
+    }
+
+    /// Lets all servers respond for a while, and then makes some fail.
+    fn lose(&mut self, failing: &'static [&'static str]) -> Verdict {
+        assert_eq!(self.run(SETTLE_ROUNDS).standing, Standing::Serving);
+        self.failing = failing;
+        self.run(SETTLE_ROUNDS)
+    }
+}
+
+#[test]
+fn a_host_is_cut_off_after_the_named_time_and_returns_with_the_first_response() {
+    let mut scene = Scene::new(ONE_MASTER_EACH);
+    scene.run(SETTLE_ROUNDS);
+    scene.failing = &["b", "c"];
+    assert_eq!(scene.run(UNREACHABLE_ROUNDS).standing, Standing::Serving);
+    let verdict = scene.run(1);
+    assert_eq!(verdict.standing, Standing::CutOff);
+    assert!(verdict.report.is_cut_off && verdict.turns_route_clients_away);
+    assert_eq!((verdict.report.host.as_str(), &verdict.report.unreachable_hosts), ("A", &set(&["B", "C"])));
+    assert!(verdict.report.unreachable_masters.is_empty());
+    assert!(scene.observations.record("c:9", Outcome::Responded(None)));
+    assert_eq!(scene.observations.verdict().standing, Standing::Serving);
+}
+
+#[test]
+fn a_lack_of_masters_cuts_no_host_off() {
+    let verdict = Scene::new(&[]).lose(&["b"]);
+    assert_eq!(verdict.standing, Standing::Serving);
+    assert!(verdict.lacks_master("1"));
+    assert!(!Scene::new(ONE_MASTER_EACH).lose(&["b"]).lacks_master("1"));
+    // Without a NameServer, nothing is known about the masters.
+    assert!(!Scene::new(&[]).lose(&["a:9", "b:9", "c:9"]).lacks_master("1"));
+}
+
+#[test]
+fn a_host_with_a_working_master_is_not_cut_off() {
+    let mut scene = Scene::new(ONE_MASTER_EACH);
+    scene.this_host.has_working_master = true;
+    let verdict = scene.lose(&["b", "c"]);
+    assert_eq!((verdict.standing, verdict.report.unreachable_masters.len()), (Standing::Serving, 2));
+    // The master is another process on this machine, or runs outside the cluster file.
+    for masters in [&["a:7"], &["x:7"]] {
+        assert_eq!(Scene::new(masters).lose(&["b", "c"]).standing, Standing::Serving);
+    }
+}
+
+#[test]
+fn a_single_host_and_the_first_host_of_a_new_cluster_are_not_cut_off() {
+    let mut single = Scene::new(&[]);
+    single.this_host.listing = listing(&["a"]);
+    single.this_host.name_servers.truncate(1);
+    assert_eq!(single.lose(&["a"]).standing, Standing::Serving);
+
+    let mut first = Scene { failing: &["b", "c"], ..Scene::new(&[]) };
+    let verdict = first.run(SETTLE_ROUNDS);
+    assert_eq!((verdict.standing, verdict.report.is_cut_off), (Standing::Waiting, false));
+    first.failing = &["c"];
+    assert_eq!(first.run(2).standing, Standing::Serving);
+}
+
+#[test]
+fn a_host_without_a_cluster_file_knows_the_others_by_their_addresses() {
+    let mut scene = Scene::new(ONE_MASTER_EACH);
+    scene.this_host.name = None;
+    scene.this_host.listing = Listing::default();
+    let report = scene.lose(&["b", "c"]).report;
+    assert_eq!((report.host.as_str(), report.is_cut_off, &report.unreachable_hosts), ("a", true, &set(&["b", "c"])));
+}
+
+#[test]
+fn the_name_server_keeps_its_clients_for_a_slave_that_serves_reads() {
+    let mut scene = Scene::new(&["b:1"]);
+    scene.this_host.has_readable_slave = true;
+    let verdict = scene.lose(&["b", "c"]);
+    assert_eq!((verdict.standing, verdict.turns_route_clients_away), (Standing::CutOff, false));
+}
+
+#[test]
+fn a_failed_link_or_port_is_reported_and_only_silent_brokers_are_avoided() {
+    let of_b = BTreeMap::from([("2".to_owned(), "b:2".to_owned())]);
+    let link = Scene::new(ONE_MASTER_EACH).lose(&["b"]);
+    assert_eq!((link.standing, &link.report.unreachable_masters), (Standing::Serving, &of_b));
+    assert_eq!(link.silent_brokers, set(&["b:1", "b:2", "b:3"]));
+    assert!(link.is_silent("b:9878") && !link.is_silent("c:3"));
+
+    let port = Scene::new(ONE_MASTER_EACH).lose(&["b:2"]);
+    assert_eq!((&port.report.unreachable_masters, &port.silent_brokers), (&of_b, &set(&["b:2"])));
+    assert!(port.report.unreachable_hosts.is_empty() && !port.is_silent("b:9"));
+
+    let refused = Scene { failure: || Outcome::Refused, ..Scene::new(ONE_MASTER_EACH) }.lose(&["b"]);
+    assert_eq!(refused.report, link.report);
+    assert!(refused.silent_brokers.is_empty() && refused.silent_hosts.is_empty());
+
+    let mut without_proxy = Scene::new(ONE_MASTER_EACH);
+    without_proxy.this_host.has_proxy = false;
+    assert!(without_proxy.lose(&["b"]).report.unreachable_masters.is_empty());
+}
+
+#[test]
+fn a_master_that_only_other_name_servers_list_is_reported_once_that_has_lasted() {
+    let mut scene = Scene::new(ONE_MASTER_EACH);
+    scene.masters.insert("a", &["a:1", "c:3"]);
+    assert!(scene.run(UNREACHABLE_ROUNDS + 1).report.unlisted_masters.is_empty());
+    assert_eq!(Vec::from_iter(scene.run(1).report.unlisted_masters.into_keys()), ["2"]);
+    scene.masters.insert("a", ONE_MASTER_EACH);
+    assert!(scene.run(2).report.unlisted_masters.is_empty());
+}
+
+#[test]
+fn a_signed_probe_never_goes_to_an_address_that_anybody_could_have_registered() {
+    let mut scene = Scene::new(&["b:2", "x:7"]);
+    scene.this_host.trusts_routes = false;
+    assert_eq!(scene.lose(&["b", "c", "x"]).standing, Standing::Serving);
+    assert!(scene.probed.contains(&"b:2".to_owned()) && !scene.probed.contains(&"x:7".to_owned()));
+}
+
+#[test]
+fn a_server_that_denies_a_probe_is_reachable_and_left_alone() {
+    let mut scene = Scene { failing: &["b:9"], failure: || Outcome::Denied, ..Scene::new(&[]) };
+    let probes = |scene: &Scene| scene.probed.iter().filter(|address| *address == "b:9").count();
+    assert!(scene.run(DENIAL_PAUSE_ROUNDS + 1).report.unreachable_hosts.is_empty());
+    assert_eq!(probes(&scene), 1);
+    scene.run(1);
+    assert_eq!(probes(&scene), 2);
+}
+
+#[test]
+fn only_the_route_queries_of_stock_clients_are_turned_away() {
+    assert!(is_stock_route_query(&Command { language: language::JAVA, ..route_query("t") }));
+    assert!(is_stock_route_query(&Command { language: language::GO, ..route_query("t") }));
+    assert!(!is_stock_route_query(&Command { language: language::RUST, ..route_query("t") }));
+    assert!(!is_stock_route_query(&Command { flag: FLAG_FROM_PROXY, ..route_query("t") }));
+    assert!(!is_stock_route_query(&route_query(&format!("{SYNC_BROKER_MEMBER_PREFIX}a"))));
+    assert!(!is_stock_route_query(&Command::default()));
+}
