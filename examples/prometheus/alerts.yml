@@ -144,6 +144,33 @@ groups:
         annotations:
           summary: "Every Proxy of {{ $labels.cluster }} is down, so its clients fail"
 
+      # The next two rules leave out a host whose cluster has BrokerDown, because it then misses servers that are down.
+      - alert: HostCutOff
+        expr: >-
+          max by (job, instance) (mqcontainer_host_cut_off) == 1
+          unless on (job, instance) (mqcontainer:replica_up and on (cluster) ALERTS{alertname="BrokerDown"})
+        for: 1m
+        labels:
+          severity: critical
+          host_name: *host_name
+        annotations:
+          summary: >-
+            {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
+            reaches no other host and no master, so clients that reach only this host fail; check the network
+
+      - alert: MastersUnreachable
+        expr: >-
+          max by (job, instance) (mqcontainer_unreachable_masters > 0 or mqcontainer_unlisted_masters > 0)
+          unless on (job, instance) (mqcontainer:replica_up and on (cluster) ALERTS{alertname="BrokerDown"})
+        for: 1m
+        labels:
+          severity: critical
+          host_name: *host_name
+        annotations:
+          summary: >-
+            {{ range printf "mqcontainer:host{instance=%q}" $labels.instance | query }}Host {{ .Labels.host_name }} at {{ end }}{{ $labels.instance }}
+            has lost its link to some masters, so the clients of its Proxy or NameServer cannot use them; run mqcontainer status
+
       # Restarts are critical only if they interrupt a master.
       - alert: ContainerRestarting
         expr: >-

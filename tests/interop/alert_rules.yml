@@ -38,6 +38,38 @@ tests:
         eval_time: 85m
         exp_samples: []
 
+  - name: a host that has lost its links is critical, unless brokers are down
+    interval: 1m
+    input_series:
+      - { series: 'mqcontainer_host_info{instance="h1",host_name="a"}', values: 1x30 }
+      - { series: 'mqcontainer_host_cut_off{instance="h1"}', values: 1x10 0x20 }
+      - { series: 'mqcontainer_unreachable_masters{instance="proxy"}', values: 2x10 0x20 }
+      - { series: 'mqcontainer_unreachable_masters{instance="namesrv"}', values: 0x30 }
+      - { series: 'mqcontainer_unlisted_masters{instance="namesrv"}', values: 1x10 0x20 }
+      - { series: 'mqcontainer_broker_up{instance="survivor",cluster="down",node_id="x"}', values: 0x30 }
+      - { series: 'mqcontainer_host_cut_off{instance="survivor"}', values: 1x30 }
+      - { series: 'mqcontainer_unreachable_masters{instance="survivor"}', values: 1x30 }
+    alert_rule_test:
+      - alertname: HostCutOff
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { instance: h1, host_name: a, severity: critical }
+            exp_annotations:
+              summary: "Host a at h1 reaches no other host and no master, so clients that reach only this host fail; check the network"
+      - alertname: MastersUnreachable
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { instance: proxy, host_name: proxy, severity: critical }
+            exp_annotations:
+              summary: "proxy has lost its link to some masters, so the clients of its Proxy or NameServer cannot use them; run mqcontainer status"
+          - exp_labels: { instance: namesrv, host_name: namesrv, severity: critical }
+            exp_annotations:
+              summary: "namesrv has lost its link to some masters, so the clients of its Proxy or NameServer cannot use them; run mqcontainer status"
+    promql_expr_test:
+      - expr: ALERTS{alertname=~"HostCutOff|MastersUnreachable"}
+        eval_time: 15m
+        exp_samples: []
+
   - name: a master that hangs is an outage although its slave stays connected
     interval: 1m
     input_series:
