@@ -4,5 +4,6 @@ mod changing_hosts;
 mod consumer_pauses;
 mod keyed_sends;
 mod outage;
+mod partitions;
 mod rolling_restart;
 mod rollout;

@@ -96,7 +96,7 @@ listen proxies
     timeout client 24d
     timeout server 24d
     option redispatch 1
-    option httpchk GET /livez
+    option httpchk GET /servingz
     default-server check inter 1s fall 2 rise 1 on-marked-down shutdown-sessions
 "
     );
