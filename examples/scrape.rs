@@ -1,5 +1,5 @@
-//! Example of the HTTP endpoints: one `/metrics` scrape for all brokers of the process, plus `/livez`, `/readyz` and
-//! `/brokers`.
+//! Example of the HTTP endpoints: one `/metrics` scrape for all brokers of the process, plus `/livez`, `/readyz`,
+//! `/servingz` and `/brokers`.
 //!
 //! `cargo run --example scrape [FIRST_PORT]`
 
@@ -28,7 +28,7 @@ async fn main() -> ExampleResult<()> {
     send(&admin, TOPIC, "broker-b", "another").await?;
 
     let http = container.addresses().http.ok_or("the configuration has no [http] table")?;
-    for path in ["/livez", "/readyz", "/brokers"] {
+    for path in ["/livez", "/readyz", "/servingz", "/brokers"] {
         let (status, body) = get(http, path).await?;
         println!("{path} {status}\n{body}");
     }

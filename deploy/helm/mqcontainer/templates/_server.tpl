@@ -108,7 +108,7 @@ spec:
         {{- end }}
       # A pod in recovery never becomes ready, so it gets no clients, and a rollout stops at it.
       readinessProbe:
-        httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
+        httpGet: {path: "/servingz?replicas=ready", port: http, scheme: {{ $scheme }}}
         periodSeconds: 5
         timeoutSeconds: 5
         failureThreshold: 3
