@@ -7,14 +7,14 @@ use mqcontainer_protocol::body::disk::{DiskLevel, DiskState, DiskThresholds};
 use mqcontainer_protocol::headers::operations::runtime_key;
 
 use super::archive::count;
-use super::{Finding, Report, Subject};
+use super::{BrokerReport, Finding, Subject};
 
 // RocketMQ's default thresholds, for a broker that does not show its configuration.
 const FILLING_PERCENT: u8 = 75;
 const NEARLY_FULL_PERCENT: u8 = 85;
 const FULL_PERCENT: u8 = 90;
 
-impl Report {
+impl BrokerReport {
     /// Returns the broker's own verdict. Java and releases before 0.1.4 have none, so the same rule is applied here.
     pub(super) fn disk(&self) -> Option<DiskState> {
         let runtime = self.runtime.as_ref().ok()?;
@@ -47,13 +47,13 @@ impl Report {
 }
 
 /// Warns of disks that are filling up. Replicas on one host that report the same share one warning.
-pub(super) fn disk_warnings(reports: &[Report]) -> Vec<Finding> {
-    let mut by_disk: BTreeMap<_, Vec<&Report>> = BTreeMap::new();
+pub(super) fn disk_warnings(reports: &[BrokerReport]) -> Vec<Finding> {
+    let mut by_disk: BTreeMap<_, Vec<&BrokerReport>> = BTreeMap::new();
     for report in reports.iter().filter(|report| !report.rejects_sends()) {
         let Some(disk) = report.disk() else { continue };
         by_disk.entry((report.broker.host(), describe_usage(disk))).or_default().push(report);
     }
-    let warn = |reports: Vec<&Report>| match reports.split_first()? {
+    let warn = |reports: Vec<&BrokerReport>| match reports.split_first()? {
         (only, []) => only.check_capacity(),
         (first, others) => {
             let replicas = format!("{first} and {}", count(others.len() as u64, "other replica"));
@@ -65,7 +65,7 @@ pub(super) fn disk_warnings(reports: &[Report]) -> Vec<Finding> {
     by_disk.into_values().filter_map(warn).collect()
 }
 
-fn advise_on_largest_store(reports: &[&Report]) -> Option<String> {
+fn advise_on_largest_store(reports: &[&BrokerReport]) -> Option<String> {
     let sizes = reports.iter().filter_map(|it| Some((it.statistic::<u64>(runtime_key::STORE_USED_BYTES)?, it)));
     let (_, largest) = sizes.max_by_key(|(bytes, _)| *bytes)?;
     Some(format!(

@@ -2,13 +2,13 @@
 
 use mqcontainer_protocol::headers::operations::HeldExpiryFields;
 
-use super::{Finding, Report};
+use super::{BrokerReport, Finding};
 use crate::RuntimeInfo;
 
 const HOUR_MILLIS: u64 = 3_600_000;
 
 /// Warns if a broker keeps data that has expired by its clock.
-pub(super) fn check_held_expiry(report: &Report, runtime: &RuntimeInfo) -> Option<Finding> {
+pub(super) fn check_held_expiry(report: &BrokerReport, runtime: &RuntimeInfo) -> Option<Finding> {
     let held = HeldExpiryFields::decode(&runtime.fields()).ok().filter(|held| held.is_held_back)?;
     let outlook = match held.remaining_millis {
         Some(millis) => format!("expiry resumes within {}h", millis.unsigned_abs().div_ceil(HOUR_MILLIS)),

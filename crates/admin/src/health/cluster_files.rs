@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Report;
+use super::BrokerReport;
 
 /// Describes each cluster whose hosts have loaded different files. Containers with an ordinary file do not count.
-pub(super) fn describe_differences(reports: &[Report]) -> BTreeSet<String> {
+pub(super) fn describe_differences(reports: &[BrokerReport]) -> BTreeSet<String> {
     let clusters: BTreeSet<&str> = reports.iter().map(|report| report.broker.cluster.as_str()).collect();
     clusters.into_iter().filter_map(|cluster| describe_difference(cluster, reports)).collect()
 }
 
-fn describe_difference(cluster: &str, reports: &[Report]) -> Option<String> {
+fn describe_difference(cluster: &str, reports: &[BrokerReport]) -> Option<String> {
     let mut hosts_by_digest: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     let reports = reports.iter().filter(|report| report.broker.cluster == cluster);
     for host in reports.filter_map(|report| report.cluster_host.as_ref()) {

@@ -7,10 +7,10 @@ use mqcontainer_protocol::body::condition::{Condition, Impairment, Lack, Partici
 use mqcontainer_protocol::headers::operations::runtime_key;
 use mqcontainer_protocol::ids::PhysicalOffset;
 
-use super::{Finding, FindingKind, Report, Subject};
+use super::{BrokerReport, Finding, FindingKind, Subject};
 use crate::placement::{Group, Mode, conditions};
 
-impl Report {
+impl BrokerReport {
     /// Returns `None` if the broker has not responded.
     pub(super) fn condition(&self) -> Option<Condition> {
         let json = self.runtime.as_ref().ok()?.0.get(runtime_key::CONDITION);

@@ -6,7 +6,7 @@ use mqcontainer_protocol::body::disk::DiskLevel;
 use mqcontainer_protocol::body::hosts::{LIST_HOSTS_FIELD, ListedHost};
 use mqcontainer_protocol::codes::own;
 
-use super::{BrokerHealth, FindingKind, Health, Report};
+use super::{BrokerHealth, BrokerReport, FindingKind, Health};
 use crate::client::{command, concurrently};
 use crate::{AdminClient, Broker, natural_order};
 
@@ -122,7 +122,7 @@ pub(super) struct Listing {
 
 impl AdminClient {
     /// Asks one broker for each version of a cluster file. The list grows with the cluster, so not all of them send it.
-    pub(super) async fn fetch_listings(&self, reports: &[&Report]) -> Vec<Listing> {
+    pub(super) async fn fetch_listings(&self, reports: &[&BrokerReport]) -> Vec<Listing> {
         let mut sources = BTreeMap::new();
         for report in reports.iter().filter(|report| report.release.is_some() && report.runtime.is_ok()) {
             sources.extend(report.cluster_host.as_ref().map(|host| (&host.file_digest, &report.broker)));

@@ -8,7 +8,7 @@ use mqcontainer_protocol::body::controller::ReplicasInfo;
 use mqcontainer_protocol::headers::operations::runtime_key;
 
 use super::hosts::Listing;
-use super::{BrokerHealth, Finding, Health, Report, Subject, broker_health, rules};
+use super::{BrokerHealth, BrokerReport, Finding, Health, Subject, broker_health, rules};
 use crate::client::concurrently;
 use crate::{AdminClient, Broker, Error};
 
@@ -20,7 +20,7 @@ pub(super) const UNKNOWN_ID: i64 = -1;
 
 impl AdminClient {
     /// Returns the reports of those of the `unregistered` replicas that run.
-    pub(super) async fn fetch_waiting_replicas(&self, unregistered: &[&Broker]) -> Vec<Report> {
+    pub(super) async fn fetch_waiting_replicas(&self, unregistered: &[&Broker]) -> Vec<BrokerReport> {
         let admin = self.clone().with_timeout(MISSING_REPLICA_TIMEOUT);
         let queries = Vec::from_iter(unregistered.iter().map(|broker| admin.fetch_report(broker)));
         let mut reports = concurrently(queries).await;
@@ -88,8 +88,8 @@ impl Health {
     }
 
     /// Notes the replicas that run without being registered, and reports what they need from an operator.
-    pub(super) fn add_waiting_replicas(&mut self, reports: &[Report]) {
-        for report @ Report { broker, runtime, .. } in reports {
+    pub(super) fn add_waiting_replicas(&mut self, reports: &[BrokerReport]) {
+        for report @ BrokerReport { broker, runtime, .. } in reports {
             self.waiting_brokers
                 .push(BrokerHealth { is_registered: false, ..broker_health(report, &[], &self.listings, None) });
             let waits_for = runtime.as_ref().ok().and_then(|runtime| runtime.0.get(runtime_key::WAITS_FOR));
@@ -99,9 +99,9 @@ impl Health {
 
     /// Notes the absent replicas that do not run, with the names that the reports of the running ones imply. Both lists
     /// are sorted by broker name.
-    pub(super) fn add_stopped_replicas(&mut self, registered: &[Report], waiting: &[Report]) {
+    pub(super) fn add_stopped_replicas(&mut self, registered: &[BrokerReport], waiting: &[BrokerReport]) {
         let describe = |broker: &Broker| {
-            let report = Report::new(broker, Err(Error::BrokerMissing { broker: broker.name.clone() }));
+            let report = BrokerReport::new(broker, Err(Error::BrokerMissing { broker: broker.name.clone() }));
             let mut groups =
                 [registered, waiting].into_iter().flat_map(|it| it.chunk_by(|a, b| a.broker.name == b.broker.name));
             let replicas = groups.find(|group| group[0].broker.name == broker.name).unwrap_or_default();
@@ -177,7 +177,7 @@ impl Health {
     /// NameServers remember. The others were removed on purpose.
     pub(super) fn add_missing_replicas(
         &mut self,
-        reports: &[Report],
+        reports: &[BrokerReport],
         missing: &[Broker],
         controlled: Option<&ReplicasInfo>,
     ) {

@@ -152,7 +152,7 @@ impl Health {
     }
 
     /// Adds the brokers of one name. `reports` is sorted by broker id.
-    fn add_brokers(&mut self, reports: &[Report], is_drained: Option<bool>) {
+    fn add_brokers(&mut self, reports: &[BrokerReport], is_drained: Option<bool>) {
         self.brokers.extend(reports.iter().map(|report| broker_health(report, reports, &self.listings, is_drained)));
     }
 }
@@ -250,7 +250,7 @@ impl BrokerHealth {
 }
 
 /// What one broker reported.
-struct Report {
+struct BrokerReport {
     broker: Broker,
     /// The broker's runtime statistics, or the error of the query that failed.
     runtime: Result<RuntimeInfo, Error>,
@@ -273,9 +273,9 @@ struct Report {
     reachability: Option<ReachabilityReport>,
 }
 
-impl Report {
-    fn new(broker: &Broker, runtime: Result<RuntimeInfo, Error>) -> Report {
-        Report {
+impl BrokerReport {
+    fn new(broker: &Broker, runtime: Result<RuntimeInfo, Error>) -> BrokerReport {
+        BrokerReport {
             broker: broker.clone(),
             runtime,
             replication: None,
@@ -295,7 +295,7 @@ impl Report {
 }
 
 /// Names the replica, with its host if that has a name.
-impl fmt::Display for Report {
+impl fmt::Display for BrokerReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.cluster_host {
             Some(host) => write!(f, "{} on host {} ({})", self.broker.name, host.name, self.broker.address),
@@ -440,8 +440,8 @@ impl AdminClient {
     }
 
     /// Queries one broker. If it does not respond to one of the queries, the report's `runtime` holds that error.
-    async fn fetch_report(&self, broker: &Broker) -> Report {
-        let mut report = Report::new(broker, self.runtime_info(broker).await);
+    async fn fetch_report(&self, broker: &Broker) -> BrokerReport {
+        let mut report = BrokerReport::new(broker, self.runtime_info(broker).await);
         let Ok(runtime) = &report.runtime else { return report };
         let replication = async { if broker.is_master() { Some(self.ha_status(broker).await) } else { None } };
         let process = async { if runtime.has_own_keys() { self.process_status(broker).await.ok() } else { None } };
@@ -473,7 +473,7 @@ impl AdminClient {
     }
 
     /// Queries the Controllers at `addresses` about the broker names of `users`.
-    async fn fetch_controllers_report(&self, addresses: &[String], users: &[&Report]) -> ControllersReport {
+    async fn fetch_controllers_report(&self, addresses: &[String], users: &[&BrokerReport]) -> ControllersReport {
         let views = concurrently(addresses.iter().map(|address| self.leader_known_to(address)).collect()).await;
         let errors = addresses
             .iter()
@@ -495,8 +495,10 @@ impl AdminClient {
 }
 
 /// Groups the reports of Controller-mode brokers by the sorted addresses of their Controllers.
-fn reports_by_controllers<'a>(reports: impl IntoIterator<Item = &'a Report>) -> BTreeMap<Vec<String>, Vec<&'a Report>> {
-    let mut by_controllers: BTreeMap<_, Vec<&Report>> = BTreeMap::new();
+fn reports_by_controllers<'a>(
+    reports: impl IntoIterator<Item = &'a BrokerReport>,
+) -> BTreeMap<Vec<String>, Vec<&'a BrokerReport>> {
+    let mut by_controllers: BTreeMap<_, Vec<&BrokerReport>> = BTreeMap::new();
     for report in reports {
         let mut addresses = configured_controllers(&report.config);
         addresses.sort();
@@ -509,13 +511,13 @@ fn reports_by_controllers<'a>(reports: impl IntoIterator<Item = &'a Report>) -> 
 
 /// Summarizes one broker. `replicas` are the reports of its broker name, sorted by id.
 fn broker_health(
-    report: &Report,
-    replicas: &[Report],
+    report: &BrokerReport,
+    replicas: &[BrokerReport],
     listings: &[hosts::Listing],
     is_drained: Option<bool>,
 ) -> BrokerHealth {
     let runtime = report.runtime.as_ref().ok();
-    let log_end = |report: &Report| report.runtime.as_ref().ok()?.commit_log_max_offset();
+    let log_end = |report: &BrokerReport| report.runtime.as_ref().ok()?.commit_log_max_offset();
     let reference_end = match replicas {
         [master, ..] if master.broker.is_master() => log_end(master),
         [_only_slave] => None,

@@ -16,7 +16,7 @@ use mqcontainer_config::Peer;
 use mqcontainer_protocol::host_port::HostPort;
 use mqcontainer_protocol::raft::MemberId;
 
-use super::Report;
+use super::BrokerReport;
 use super::hosts::Listing;
 use super::missing::UNKNOWN_ID;
 use crate::brokers::host_of;
@@ -97,7 +97,7 @@ impl AdminClient {
             true => self.fetch_listings(&Vec::from_iter(&reports)).await,
             false => Vec::new(),
         };
-        let named = |report: &Report| {
+        let named = |report: &BrokerReport| {
             let Names { mode, name, host_name } = report.names(&reports, &listings);
             NamedReplica {
                 broker: report.broker.clone(),
@@ -125,9 +125,9 @@ pub(super) struct Names {
     pub host_name: Option<String>,
 }
 
-impl Report {
+impl BrokerReport {
     /// `replicas` are the reports of the broker name. They and the `listings` name a replica that does not respond.
-    pub(super) fn names(&self, replicas: &[Report], listings: &[Listing]) -> Names {
+    pub(super) fn names(&self, replicas: &[BrokerReport], listings: &[Listing]) -> Names {
         let broker = &self.broker;
         let mut hosts = listings.iter().map(|listing| &listing.host);
         let listed =
@@ -156,7 +156,7 @@ impl Report {
 }
 
 /// Returns the only member that the `dLegerPeers` of `replicas` place on `host`, and that none of them reports to be.
-fn silent_member_on(host: &str, replicas: &[Report]) -> Option<MemberId> {
+fn silent_member_on(host: &str, replicas: &[BrokerReport]) -> Option<MemberId> {
     let lists = replicas.iter().filter_map(|replica| replica.config.get("dLegerPeers"));
     let peers = lists.flat_map(|list| list.split(';')).filter_map(Peer::parse);
     let members = peers.filter(|peer| host_of(&peer.address) == host).map(|peer| MemberId(peer.member));
@@ -166,8 +166,8 @@ fn silent_member_on(host: &str, replicas: &[Report]) -> Option<MemberId> {
 }
 
 /// During a change of the mode, the one with elections counts, because it makes the registered ids unreliable.
-fn group_mode<'a>(reports: impl Iterator<Item = &'a Report>) -> Option<Mode> {
-    let modes = reports.filter(|report| !report.config.is_empty()).map(Report::mode);
+fn group_mode<'a>(reports: impl Iterator<Item = &'a BrokerReport>) -> Option<Mode> {
+    let modes = reports.filter(|report| !report.config.is_empty()).map(BrokerReport::mode);
     modes.max_by_key(|mode| *mode != Mode::MasterSlave)
 }
 

@@ -10,7 +10,7 @@ use mqcontainer_protocol::headers::placement::ReplicaFields;
 use mqcontainer_protocol::ids::millis;
 
 use super::condition::check_conditions;
-use super::{Finding, Report, Subject};
+use super::{BrokerReport, Finding, Subject};
 use crate::client::concurrently;
 use crate::placement::{Group, Mode, Replica, spread};
 use crate::{AdminClient, Error, ReplicaGroup, RuntimeInfo};
@@ -46,7 +46,7 @@ impl AdminClient {
 
     /// Returns the reports of the broker names that `is_wanted` selects. Right after a handover, it waits for the former
     /// master to register as a slave, so that it does not count as down.
-    async fn fetch_settled_reports(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Report>, Error> {
+    async fn fetch_settled_reports(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<BrokerReport>, Error> {
         let deadline = self.clock.monotonic() + REGISTRATION_WAIT;
         loop {
             let mut registered = self.replica_groups().await?;
@@ -64,13 +64,13 @@ impl AdminClient {
 }
 
 /// Returns whether a broker name has just elected a master, and lacks a replica.
-fn may_lack_former_master(reports: &[Report]) -> bool {
+fn may_lack_former_master(reports: &[BrokerReport]) -> bool {
     let mut ages = reports.iter().filter_map(|report| report.replica_fields().millis_since_promotion);
     ages.any(|age| age < millis(REGISTRATION_WAIT))
-        && reports.iter().filter_map(Report::required_replicas).any(|required| required > reports.len())
+        && reports.iter().filter_map(BrokerReport::required_replicas).any(|required| required > reports.len())
 }
 
-impl Report {
+impl BrokerReport {
     pub(super) fn replica_fields(&self) -> ReplicaFields {
         let runtime = self.runtime.as_ref().ok();
         runtime.and_then(|runtime| ReplicaFields::decode(&runtime.fields()).ok()).unwrap_or_default()
@@ -118,10 +118,10 @@ impl Report {
 }
 
 /// `reports` is sorted by broker name and id, so the master's values take precedence.
-fn groups(reports: &[Report]) -> Vec<Group> {
-    let group = |reports: &[Report]| {
+fn groups(reports: &[BrokerReport]) -> Vec<Group> {
+    let group = |reports: &[BrokerReport]| {
         let mode =
-            reports.iter().map(Report::mode).find(|mode| *mode != Mode::MasterSlave).unwrap_or(Mode::MasterSlave);
+            reports.iter().map(BrokerReport::mode).find(|mode| *mode != Mode::MasterSlave).unwrap_or(Mode::MasterSlave);
         let lists = reports.iter().map(|report| report.members("preferredLeaderId"));
         let mut lists: BTreeSet<_> = lists.filter(|list| mode == Mode::Dledger && !list.is_empty()).collect();
         let preferred = lists.pop_first().unwrap_or_default();
@@ -130,7 +130,7 @@ fn groups(reports: &[Report]) -> Vec<Group> {
             name: reports[0].broker.name.clone(),
             mode,
             replicas: reports.iter().map(|report| report.replica(mode, &preferred)).collect(),
-            size: reports.iter().filter_map(Report::required_replicas).fold(reports.len(), usize::max),
+            size: reports.iter().filter_map(BrokerReport::required_replicas).fold(reports.len(), usize::max),
             replicas_needed: needed.and_then(|needed| needed.try_into().ok()).unwrap_or(1),
             has_conflicting_preferences: !lists.is_empty(),
         }
@@ -140,7 +140,7 @@ fn groups(reports: &[Report]) -> Vec<Group> {
 
 /// Returns the groups on which a stop or a handover may rely. A Java slave does not say whether it has caught up, and
 /// its master does not say which link is whose, so it counts as in sync only if all links are.
-fn surveyed_groups(reports: &[Report]) -> Vec<Group> {
+fn surveyed_groups(reports: &[BrokerReport]) -> Vec<Group> {
     let mut groups = groups(reports);
     for (group, reports) in groups.iter_mut().zip(reports.chunk_by(|a, b| a.broker.name == b.broker.name)) {
         let links = reports.iter().filter_map(|it| it.replication.as_ref()).flat_map(|it| &it.ha_connection_info);
@@ -159,7 +159,7 @@ fn surveyed_groups(reports: &[Report]) -> Vec<Group> {
 }
 
 /// Reports containers in maintenance, incomplete replicas, conflicting preferences and an uneven spread of the masters.
-pub(super) fn check_placement(reports: &[Report]) -> Vec<Finding> {
+pub(super) fn check_placement(reports: &[BrokerReport]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut seen = BTreeSet::new();
     for report in reports.iter().filter(|it| it.maintenance.is_on && seen.insert(it.container.incarnation)) {

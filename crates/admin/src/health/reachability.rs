@@ -117,7 +117,7 @@ impl Health {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::{Availability, NameServerHealth, Report};
+    use crate::health::{Availability, BrokerReport, NameServerHealth};
     use crate::{Broker, RuntimeInfo};
 
     /// Returns a cluster in which each of the `running` hosts has a NameServer, and the master `of-HOST`.
@@ -125,7 +125,7 @@ mod tests {
         let mut health = Health::default();
         for host in running {
             let master = Broker::new("cluster".to_owned(), format!("of-{host}"), 0, format!("{host}:1"));
-            health.add_brokers(&[Report::new(&master, Ok(RuntimeInfo(BTreeMap::new())))], Some(false));
+            health.add_brokers(&[BrokerReport::new(&master, Ok(RuntimeInfo(BTreeMap::new())))], Some(false));
             health.namesrvs.push(NameServerHealth { address: format!("{host}:2"), brokers: Some(running.len()) });
         }
         health.add_reachability(reports.to_vec());

@@ -5,19 +5,19 @@ use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::findings::RestoreRecord;
 use mqcontainer_protocol::headers::operations::runtime_key;
 
-use super::{Finding, Report, Subject};
+use super::{BrokerReport, Finding, Subject};
 
 /// Checks the replicas of one broker name.
-pub(super) fn check_restore(reports: &[Report]) -> Option<Finding> {
+pub(super) fn check_restore(reports: &[BrokerReport]) -> Option<Finding> {
     let restores = Vec::from_iter(reports.iter().map(|report| report.store_findings()?.ok()?.restore));
     check_undone(reports, &restores).or_else(|| check_diverged(reports, &restores))
 }
 
 /// Explains a replica that waits for an operator because the restored replicas have formed their new group without it.
-fn check_diverged(reports: &[Report], restores: &[Option<RestoreRecord>]) -> Option<Finding> {
+fn check_diverged(reports: &[BrokerReport], restores: &[Option<RestoreRecord>]) -> Option<Finding> {
     let (master, restore) = reports.iter().zip(restores).find(|(report, _)| report.broker.is_master())?;
     let restore = restore.filter(|restore| restore.is_new_group && !restore.is_undone)?;
-    let waits = |report: &Report| report.statistic::<String>(runtime_key::WAITS_FOR).is_some();
+    let waits = |report: &BrokerReport| report.statistic::<String>(runtime_key::WAITS_FOR).is_some();
     let is_left_out = |other: &Option<RestoreRecord>| !other.is_some_and(|other| overlap(&restore, &other));
     let left_out = reports.iter().zip(restores).filter(|(report, other)| waits(report) && is_left_out(other));
     let left_out = Vec::from_iter(left_out.map(|(report, _)| report.to_string()));
@@ -31,7 +31,7 @@ fn check_diverged(reports: &[Report], restores: &[Option<RestoreRecord>]) -> Opt
     (!left_out.is_empty()).then_some(Finding { next_step: Some(next_step), ..finding })
 }
 
-fn check_undone(reports: &[Report], restores: &[Option<RestoreRecord>]) -> Option<Finding> {
+fn check_undone(reports: &[BrokerReport], restores: &[Option<RestoreRecord>]) -> Option<Finding> {
     let expected = reports.iter().filter_map(|report| report.required_replicas().max(report.known_replicas()));
     let was_included = find_undone_restore(restores, expected.fold(reports.len(), usize::max))?;
     // A replica that does not respond may have been restored too.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use mqcontainer_config::Peer;
 
-use super::Report;
+use super::BrokerReport;
 use super::hosts::Listing;
 use crate::brokers::host_of;
 use crate::client::concurrently;
@@ -32,7 +32,7 @@ impl AdminClient {
 
 /// Keeps only as many missing replicas of each broker name as its configuration has room for. Addresses only decide
 /// which ones, because a replica may register under another address than the configured one.
-pub(super) fn drop_retired_replicas(membership: &mut Membership, reports: &[&Report], listings: &[Listing]) {
+pub(super) fn drop_retired_replicas(membership: &mut Membership, reports: &[&BrokerReport], listings: &[Listing]) {
     for (name, missing) in &mut membership.missing_replicas {
         let reports = Vec::from_iter(reports.iter().copied().filter(|report| report.broker.name == *name));
         let mut listed = Vec::from_iter(listings.iter().filter_map(|listing| listing.host.replicas.get(name)));

@@ -11,7 +11,7 @@ use mqcontainer_protocol::ids::Millis;
 
 use super::archive::check_archive;
 use super::clock::check_held_expiry;
-use super::{ControllersReport, Finding, Report, Subject, capacity, cluster_files};
+use super::{BrokerReport, ControllersReport, Finding, Subject, capacity, cluster_files};
 use crate::brokers::host_of;
 use crate::membership::Membership;
 use crate::placement::Mode;
@@ -24,7 +24,7 @@ const CERTIFICATE_DAYS_MIN: i64 = 30;
 /// The default of `haMaxGapNotInSync`, for a master that does not show its configuration.
 const DEFAULT_GAP_BYTES_MAX: i64 = 256 << 20;
 
-impl Report {
+impl BrokerReport {
     pub(super) fn setting<T: FromStr>(&self, key: &str) -> Option<T> {
         self.config.get(key)?.parse().ok()
     }
@@ -73,9 +73,9 @@ fn server_failure(address: &str, error: &Error) -> Finding {
 /// Checks one broker name. `reports` is sorted by broker id, `controlled` is what its Controller knows, and
 /// `waiting` are the replicas that run without being registered.
 pub(super) fn check_group(
-    reports: &[Report],
+    reports: &[BrokerReport],
     controlled: Option<&ReplicasInfo>,
-    waiting: &[Report],
+    waiting: &[BrokerReport],
     permissions: &WritePermissions,
 ) -> Vec<Finding> {
     let Some(primary) = reports.first() else { return Vec::new() };
@@ -87,11 +87,11 @@ pub(super) fn check_group(
 }
 
 /// Checks each broker of one name by itself.
-pub(super) fn check_brokers(reports: &[Report]) -> Vec<Finding> {
+pub(super) fn check_brokers(reports: &[BrokerReport]) -> Vec<Finding> {
     reports.iter().flat_map(check_broker).collect()
 }
 
-pub(super) fn check_broker(report: &Report) -> Vec<Finding> {
+pub(super) fn check_broker(report: &BrokerReport) -> Vec<Finding> {
     let broker = &report.broker;
     let mut findings = Vec::from_iter(match &report.runtime {
         Err(error) if error.is_denial() => Some(Finding::not_checked(broker, error.to_string())),
@@ -134,7 +134,11 @@ fn check_writability(primary: &Broker, permissions: &WritePermissions) -> Option
     Some(Finding::warning(primary, description))
 }
 
-fn check_replicas_exist(reports: &[Report], waiting: &[Report], controlled: Option<&ReplicasInfo>) -> Vec<Finding> {
+fn check_replicas_exist(
+    reports: &[BrokerReport],
+    waiting: &[BrokerReport],
+    controlled: Option<&ReplicasInfo>,
+) -> Vec<Finding> {
     let primary = &reports[0];
     let registered = reports.len();
     let broker = &primary.broker;
@@ -178,12 +182,16 @@ pub(super) fn all_replicas(controlled: &ReplicasInfo) -> impl Iterator<Item = &R
 }
 
 /// Checks that a master replicates to all its registered `slaves`.
-fn check_replication(master @ Report { broker, replication, .. }: &Report, slaves: &[Report]) -> Option<Finding> {
+fn check_replication(
+    master @ BrokerReport { broker, replication, .. }: &BrokerReport,
+    slaves: &[BrokerReport],
+) -> Option<Finding> {
     let replication = replication.as_ref()?;
     let links = &replication.ha_connection_info;
     // A master never calls a learner in sync, and does not say which link is whose.
     let gap_max = master.setting("haMaxGapNotInSync").unwrap_or(DEFAULT_GAP_BYTES_MAX);
-    let is_learner = |slave: &&Report| slave.condition().is_some_and(|it| it.participation == Participation::Excluded);
+    let is_learner =
+        |slave: &&BrokerReport| slave.condition().is_some_and(|it| it.participation == Participation::Excluded);
     let close_links = links.iter().filter(|link| !link.in_sync && link.diff < gap_max).count();
     let learners_in_sync = slaves.iter().filter(is_learner).count().min(close_links);
     let in_sync = links.iter().filter(|link| link.in_sync).count() + learners_in_sync;
@@ -200,14 +208,14 @@ fn check_replication(master @ Report { broker, replication, .. }: &Report, slave
 
 /// Checks that the slaves have copied their master's log. The master itself counts a slave as in sync that lacks up to
 /// `haMaxGapNotInSync`, which may be the whole log.
-fn check_catch_up(reports: &[Report]) -> Option<Finding> {
+fn check_catch_up(reports: &[BrokerReport]) -> Option<Finding> {
     let (_master, slaves) = reports.split_first().filter(|(primary, _)| primary.broker.is_master())?;
     let slave = slaves.iter().find(|slave| slave.statistic(runtime_key::IS_CATCHING_UP) == Some(true))?;
     Some(Finding::problem(&slave.broker, format!("{slave} has not caught up with its master")))
 }
 
 /// Checks one group of Controllers. `users` are the reports of the brokers that use them.
-pub(super) fn check_controllers(controllers: &ControllersReport, users: &[&Report]) -> Vec<Finding> {
+pub(super) fn check_controllers(controllers: &ControllersReport, users: &[&BrokerReport]) -> Vec<Finding> {
     // Only mqcontainer brokers say whether they reach the leader.
     let views: Vec<bool> = users.iter().filter_map(|user| user.statistic(runtime_key::REACHES_CONTROLLER)).collect();
     let is_any_reachable = controllers.unreachable.len() < controllers.count;
@@ -239,9 +247,9 @@ pub(super) fn check_controllers(controllers: &ControllersReport, users: &[&Repor
 }
 
 /// Describes what reloads have left pending. All brokers of a container report the same, so it is described once.
-fn describe_pending_changes(reports: &[Report]) -> Vec<String> {
+fn describe_pending_changes(reports: &[BrokerReport]) -> Vec<String> {
     let mut seen = std::collections::BTreeSet::new();
-    let describe = |Report { broker, pending_changes, cluster_host, .. }: &Report| {
+    let describe = |BrokerReport { broker, pending_changes, cluster_host, .. }: &BrokerReport| {
         let changes = pending_changes.as_ref()?;
         let owner = cluster_host.as_ref().map_or_else(|| broker.to_string(), |host| format!("host {}", host.name));
         seen.insert((host_of(&broker.address).to_owned(), changes.clone()))
@@ -251,11 +259,11 @@ fn describe_pending_changes(reports: &[Report]) -> Vec<String> {
 }
 
 /// Checks the processes and disks that host the brokers.
-pub(super) fn check_processes(reports: &[Report], now: Millis) -> Vec<Finding> {
+pub(super) fn check_processes(reports: &[BrokerReport], now: Millis) -> Vec<Finding> {
     let mut warnings = describe_pending_changes(reports);
     warnings.extend(cluster_files::describe_differences(reports));
     warnings.extend(super::security::describe_security(reports));
-    for Report { broker, process, .. } in reports {
+    for BrokerReport { broker, process, .. } in reports {
         let Some(process) = process else { continue };
         if process.connections.saturating_mul(100) >= process.connection_limit.saturating_mul(CONNECTIONS_PERCENT_MAX) {
             warnings.push(format!(

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mqcontainer_config::advice::Advice;
 use mqcontainer_protocol::body::security::SecurityState;
 
-use super::Report;
+use super::BrokerReport;
 
 /// The states of the hosts of one cluster, by host name.
 type Hosts<'a> = BTreeMap<&'a str, &'a SecurityState>;
@@ -28,9 +28,9 @@ const ALTERNATES: [Alternate; 2] = [
 ];
 
 /// Describes the differences between the hosts of each cluster file, and every unfinished rotation.
-pub(super) fn describe_security(reports: &[Report]) -> BTreeSet<String> {
+pub(super) fn describe_security(reports: &[BrokerReport]) -> BTreeSet<String> {
     let mut by_cluster: BTreeMap<(&str, bool), Hosts<'_>> = BTreeMap::new();
-    for Report { broker, cluster_host, security, .. } in reports {
+    for BrokerReport { broker, cluster_host, security, .. } in reports {
         let name = cluster_host.as_ref().map_or(broker.address.as_str(), |host| host.name.as_str());
         let hosts = by_cluster.entry((broker.cluster.as_str(), cluster_host.is_some())).or_default();
         hosts.extend(security.as_ref().map(|state| (name, state)));

@@ -7,7 +7,7 @@ use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
 
-use super::{BrokerHealth, Finding, Health, HostHealth, Report, Subject};
+use super::{BrokerHealth, BrokerReport, Finding, Health, HostHealth, Subject};
 
 /// The field of the response to GET_PROCESS_STATUS that has a [`SharingReport`] as JSON.
 pub const SHARING_FIELD: &str = "sharing";
@@ -173,7 +173,7 @@ impl SharedResources {
 }
 
 /// Warns of exhausted resources, once for each process.
-pub(super) fn exhaustion_warnings(reports: &[Report]) -> Vec<Finding> {
+pub(super) fn exhaustion_warnings(reports: &[BrokerReport]) -> Vec<Finding> {
     let mut processes = BTreeSet::new();
     let mut warnings = Vec::new();
     for report in reports {

@@ -7,12 +7,12 @@ use mqcontainer_protocol::body::findings::StoreFindings;
 use mqcontainer_protocol::headers::operations::runtime_key;
 
 use super::archive::count;
-use super::{Finding, FindingKind, Report, Subject};
+use super::{BrokerReport, Finding, FindingKind, Subject};
 
 /// Maximum number of quarantine directories that a finding names.
 const NAMED_DIRS_MAX: usize = 3;
 
-impl Report {
+impl BrokerReport {
     pub(super) fn store_findings(&self) -> Option<serde_json::Result<StoreFindings>> {
         let json = self.runtime.as_ref().ok()?.0.get(runtime_key::STORE_FINDINGS)?;
         Some(serde_json::from_str(json))
@@ -20,7 +20,7 @@ impl Report {
 }
 
 /// Checks the store of one master or slave. Java brokers and older releases report no findings.
-pub(super) fn check_store(report: &Report) -> Vec<Finding> {
+pub(super) fn check_store(report: &BrokerReport) -> Vec<Finding> {
     let broker = &report.broker;
     match report.store_findings() {
         None => Vec::new(),

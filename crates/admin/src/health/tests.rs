@@ -19,10 +19,10 @@ fn table(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
 }
 
 /// Builds the report of the broker with id `id` in replica group `a`.
-fn report(id: i64, disk_used_ratio: &str) -> Report {
+fn report(id: i64, disk_used_ratio: &str) -> BrokerReport {
     let broker = Broker { cluster: "c".into(), name: "a".into(), id, address: format!("host:{id}") };
     let runtime = Ok(RuntimeInfo(table(&[("commitLogDiskRatio", disk_used_ratio)])));
-    Report {
+    BrokerReport {
         broker,
         runtime,
         replication: None,
@@ -41,25 +41,25 @@ fn report(id: i64, disk_used_ratio: &str) -> Report {
 }
 
 /// Builds a master's report. `in_sync` has one flag for each connected slave.
-fn master_report(in_sync: &[bool], config: &[(&str, &str)]) -> Report {
+fn master_report(in_sync: &[bool], config: &[(&str, &str)]) -> BrokerReport {
     let slave = |in_sync: &bool| HaConnectionRuntimeInfo { in_sync: *in_sync, ..Default::default() };
     let ha_connection_info = in_sync.iter().map(slave).collect();
     let replication = Some(HaRuntimeInfo { master: true, ha_connection_info, ..Default::default() });
-    Report { replication, config: table(&[&[("brokerPermission", "6")], config].concat()), ..report(0, "0.5") }
+    BrokerReport { replication, config: table(&[&[("brokerPermission", "6")], config].concat()), ..report(0, "0.5") }
 }
 
-fn reporting(key: &str, value: &str, report: Report) -> Report {
-    Report { runtime: Ok(RuntimeInfo(table(&[(key, value)]))), ..report }
+fn reporting(key: &str, value: &str, report: BrokerReport) -> BrokerReport {
+    BrokerReport { runtime: Ok(RuntimeInfo(table(&[(key, value)]))), ..report }
 }
 
-fn health_of_group(reports: &[Report], replicas: Option<&ReplicasInfo>) -> Health {
+fn health_of_group(reports: &[BrokerReport], replicas: Option<&ReplicasInfo>) -> Health {
     let mut health = Health::default();
     health.add_findings(rules::check_group(reports, replicas, &[], &WritePermissions::default()));
     health.add_findings(capacity::disk_warnings(reports));
     health
 }
 
-fn problems_of_group(reports: &[Report]) -> Vec<String> {
+fn problems_of_group(reports: &[BrokerReport]) -> Vec<String> {
     health_of_group(reports, None).problems
 }
 
@@ -76,7 +76,7 @@ fn a_disk_that_neighbors_have_filled_is_a_warning_while_the_broker_accepts_sends
             (runtime_key::IS_WITHIN_DISK_SHARE, "true"),
             (runtime_key::SEND_REFUSAL, refusal),
         ];
-        health_of_group(&[Report { runtime: Ok(RuntimeInfo(table(&keys))), ..report(0, "0") }], None)
+        health_of_group(&[BrokerReport { runtime: Ok(RuntimeInfo(table(&keys))), ..report(0, "0") }], None)
     };
     assert!(health("").problems.is_empty());
     assert_eq!(health("").warnings, ["the disk of a (host:0) is 92% full, although this broker is within its share"]);
@@ -122,7 +122,7 @@ fn a_learner_is_healthy_while_it_is_connected_and_has_caught_up() {
         let mut master = master_report(&[true], &[("haMaxGapNotInSync", "100")]);
         let links = lags.iter().map(|lag| HaConnectionRuntimeInfo { diff: *lag, ..Default::default() });
         master.replication.as_mut().unwrap().ha_connection_info.extend(links);
-        let learner = Report { config: table(&[("asyncLearner", "true")]), ..report(2, "0") };
+        let learner = BrokerReport { config: table(&[("asyncLearner", "true")]), ..report(2, "0") };
         problems_of_group(&[master, report(1, "0"), reporting(runtime_key::IS_CATCHING_UP, is_catching_up, learner)])
     };
     assert_eq!(problems(&[99], "false"), [""; 0]);
@@ -163,7 +163,7 @@ fn a_slave_that_no_setting_requires_is_missed_with_a_warning() {
 fn a_refused_query_is_a_check_that_was_not_made() {
     let refusal =
         Error::Rejected { server: "a".into(), request: 0, code: response::NO_PERMISSION, remark: "no".into() };
-    let health = health_of_group(&[Report { runtime: Err(refusal), ..report(0, "0") }], None);
+    let health = health_of_group(&[BrokerReport { runtime: Err(refusal), ..report(0, "0") }], None);
     assert_eq!((health.problems.len(), health.not_checked.len()), (0, 1));
 }
 
@@ -192,7 +192,10 @@ fn connections_near_the_limit_and_an_expiring_certificate_are_warnings() {
         let process =
             ProcessStatus { connections, connection_limit: 100, certificate_expires_at, ..Default::default() };
         let mut health = Health::default();
-        health.add_findings(rules::check_processes(&[Report { process: Some(process), ..report(0, "0") }], Millis(0)));
+        health.add_findings(rules::check_processes(
+            &[BrokerReport { process: Some(process), ..report(0, "0") }],
+            Millis(0),
+        ));
         health.warnings.concat()
     };
     assert_eq!(warnings(89, 31), "");
@@ -223,15 +226,15 @@ fn each_rule_of_a_broker_name_gives_a_finding_its_kind_and_that_name() {
     let held = RuntimeInfo(held.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect());
     let acting_as_slave = Some(HaRuntimeInfo { master: false, ..Default::default() });
     for (report, kind, part) in [
-        (Report { runtime: Err(unreachable("host:0")), ..report(0, "0") }, Problem, "cannot connect to host:0"),
-        (Report { config: BTreeMap::new(), ..report(0, "0") }, NotChecked, "does not show its configuration"),
+        (BrokerReport { runtime: Err(unreachable("host:0")), ..report(0, "0") }, Problem, "cannot connect to host:0"),
+        (BrokerReport { config: BTreeMap::new(), ..report(0, "0") }, NotChecked, "does not show its configuration"),
         (report(0, "0.901"), Problem, "is 90% full"),
         (master_report(&[], &[("diskSpaceWarningLevelRatio", "49")]), Problem, "is 50% full"),
         (reporting(runtime_key::WAITS_FOR, "waits for a slave", report(0, "0")), Problem, "(host:0) waits for a slave"),
-        (Report { runtime: Ok(held), ..report(0, "0") }, Warning, "expiry resumes within 2h"),
+        (BrokerReport { runtime: Ok(held), ..report(0, "0") }, Warning, "expiry resumes within 2h"),
         (report(1, "0"), Problem, "has no master"),
         (reporting(runtime_key::SLAVES_EXPECTED, "1", report(0, "0")), Warning, "has had 2 replicas"),
-        (Report { replication: acting_as_slave, ..report(0, "0") }, Problem, "acts as a slave"),
+        (BrokerReport { replication: acting_as_slave, ..report(0, "0") }, Problem, "acts as a slave"),
     ] {
         let [finding] = rules::check_group(&[report], None, &[], &WritePermissions::default()).try_into().unwrap();
         assert!(finding.description.contains(part), "{finding}");
@@ -289,7 +292,8 @@ fn problems_after_failures_on(host: &str) -> Vec<String> {
     let address = format!("{host}:1");
     let broker = Broker { address: address.clone(), ..report(1, "0").broker };
     let master = reporting("commitLogDiskRatio", "0.95", master_report(&[], &[]));
-    let reports = [master, Report { broker: broker.clone(), runtime: Err(unreachable(&address)), ..report(1, "0") }];
+    let reports =
+        [master, BrokerReport { broker: broker.clone(), runtime: Err(unreachable(&address)), ..report(1, "0") }];
     let mut health = Health::default();
     let reference = Membership::from(ExtendedClusterInfo::default());
     health.add_findings(rules::check_namesrv(&address, &Err(unreachable(&address)), &reference));
@@ -353,7 +357,7 @@ fn a_replica_that_has_left_the_configuration_is_not_missed_in_an_outage() {
     // Only the slave on `host` is registered. The retired replica has left after one of those that are down.
     let missed = |config: &[(&str, &str)], listed_hosts: &[&str]| {
         let at = |host: &str| Broker { address: format!("{host}:1"), ..report(1, "0").broker };
-        let slave = Report { config: table(config), ..report(1, "0") };
+        let slave = BrokerReport { config: table(config), ..report(1, "0") };
         let master = Broker { id: 0, ..at("b") };
         let mut membership = Membership {
             groups: vec![crate::ReplicaGroup { primary: slave.broker.clone(), others: Vec::new() }],
@@ -381,7 +385,7 @@ fn a_replica_that_has_left_the_configuration_is_not_missed_in_an_outage() {
 fn a_disk_is_judged_by_the_verdict_or_else_the_thresholds_of_its_own_replica() {
     let level = |runtime: &[(&str, &str)], config: &[(&str, &str)]| {
         let runtime = Ok(RuntimeInfo(table(&[&[("commitLogDiskRatio", "0.74")], runtime].concat())));
-        Report { runtime, config: table(config), ..report(1, "0") }.disk().unwrap().level
+        BrokerReport { runtime, config: table(config), ..report(1, "0") }.disk().unwrap().level
     };
     let queues = [("consumeQueueDiskRatio", "0.86")];
     assert_eq!(level(&[], &[]), DiskLevel::Normal);
@@ -404,15 +408,15 @@ fn replicas_on_one_disk_share_a_warning() {
 
 #[test]
 fn the_impact_on_clients_names_the_brokers_that_fail() {
-    let summary = |a: Report, b_is_drained| {
+    let summary = |a: BrokerReport, b_is_drained| {
         let namesrv = NameServerHealth { address: "host:9876".into(), brokers: Some(2) };
         let mut health = Health { namesrvs: vec![namesrv], ..Health::default() };
-        let b = Report { broker: Broker { name: "b".into(), ..report(0, "0").broker }, ..report(0, "0") };
+        let b = BrokerReport { broker: Broker { name: "b".into(), ..report(0, "0").broker }, ..report(0, "0") };
         health.add_brokers(&[a], Some(false));
         health.add_brokers(&[b], Some(b_is_drained));
         health.client_impact().summary
     };
-    let failing = |error| Report { runtime: Err(error), ..report(0, "0") };
+    let failing = |error| BrokerReport { runtime: Err(error), ..report(0, "0") };
     let denial = Error::Rejected { server: "a".into(), request: 0, code: response::NO_PERMISSION, remark: "no".into() };
     assert_eq!(summary(report(0, "0"), true), "Clients can send and receive");
     assert_eq!(summary(report(0, "0.95"), false), "Clients cannot send to the broker a");
@@ -449,7 +453,7 @@ fn listed_hosts_appear_whatever_they_run() {
 fn the_warning_about_a_shared_disk_names_its_largest_user() {
     let store = |id, bytes| {
         let runtime = table(&[("commitLogDiskRatio", "0.8"), (runtime_key::STORE_USED_BYTES, bytes)]);
-        Report { runtime: Ok(RuntimeInfo(runtime)), ..report(id, "0.8") }
+        BrokerReport { runtime: Ok(RuntimeInfo(runtime)), ..report(id, "0.8") }
     };
     let warnings = capacity::disk_warnings(&[store(0, "9"), store(1, "10"), store(2, "8")]);
     assert!(matches!(&warnings[..], [only] if only.to_string().contains("largest user is a (host:1)")), "{warnings:?}");
@@ -462,7 +466,7 @@ fn the_other_replicas_and_the_cluster_file_name_a_replica_that_is_down() {
         let at = |id, address: &str| Broker { address: address.to_owned(), ..report(id, "0").broker };
         let mut health = Health { missing_brokers: vec![at(0, "public:1")], ..Health::default() };
         health.fall_back_on_hosts(hosts);
-        let reports = [master_report(&[], mode), Report::new(&at(2, "host:2"), Err(unreachable("host:2")))];
+        let reports = [master_report(&[], mode), BrokerReport::new(&at(2, "host:2"), Err(unreachable("host:2")))];
         health.add_brokers(&reports, None);
         health.add_stopped_replicas(&reports, &[]);
         let text = |name: &Option<String>| name.as_deref().unwrap_or("-").to_owned();

@@ -6,7 +6,7 @@ use mqcontainer_protocol::body::condition::Lack;
 use mqcontainer_protocol::body::disk::DiskState;
 use mqcontainer_protocol::headers::operations::{ArchiveFields, ArchiveSafetyFields, runtime_key};
 
-use super::{Finding, FindingKind, Report, describe_lack, rules, store};
+use super::{BrokerReport, Finding, FindingKind, describe_lack, rules, store};
 
 /// What is wrong with one replica.
 #[derive(Clone, Debug, Default)]
@@ -21,11 +21,11 @@ pub struct Verdict {
 }
 
 /// `replicas` are the reports of the broker name.
-pub(super) fn judge(report: &Report, replicas: &[Report], lag_bytes: Option<i64>) -> Verdict {
+pub(super) fn judge(report: &BrokerReport, replicas: &[BrokerReport], lag_bytes: Option<i64>) -> Verdict {
     let broker = &report.broker;
     let of_store = store::check_store(report);
     let has_damaged_store = of_store.iter().any(|finding| finding.kind == FindingKind::Problem);
-    let conditions = Vec::from_iter(replicas.iter().filter_map(Report::condition));
+    let conditions = Vec::from_iter(replicas.iter().filter_map(BrokerReport::condition));
     let lack = report.condition().and_then(|own| own.lack(&conditions));
     let of_lack = lack.and_then(|lack| describe_lack(lack, report, &broker.name, &broker.address));
     let findings = rules::check_broker(report).into_iter().chain(of_store).chain(of_lack);
@@ -40,7 +40,7 @@ pub(super) fn judge(report: &Report, replicas: &[Report], lag_bytes: Option<i64>
     }
 }
 
-fn has_unreadable_archive(report: &Report) -> bool {
+fn has_unreadable_archive(report: &BrokerReport) -> bool {
     let Ok(runtime) = &report.runtime else { return false };
     let fields = runtime.fields();
     let Ok(archive) = ArchiveFields::decode(&fields) else { return false };
