@@ -365,7 +365,8 @@ fn a_replica_that_has_left_the_configuration_is_not_missed_in_an_outage() {
         };
         let listing = |host: &&str| {
             let replicas = table(&[("a", at(host).address.as_str())]);
-            let host = ListedHost { name: (*host).to_owned(), address: (*host).to_owned(), replicas };
+            let host =
+                ListedHost { name: (*host).to_owned(), address: (*host).to_owned(), replicas, admin_address: None };
             hosts::Listing { cluster: "c".into(), host }
         };
         retired::drop_retired_replicas(&mut membership, &[&slave], &Vec::from_iter(listed_hosts.iter().map(listing)));
