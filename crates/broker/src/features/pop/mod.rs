@@ -70,8 +70,6 @@ use crate::tables::rate::Throttles;
 use inflight::{CheckpointId, GroupQueue, Lease, LeaseTable, order_info};
 use service::PopService;
 
-pub use crate::tables::metrics::snapshot::PopMetrics;
-
 /// The POP state of one broker.
 #[derive(Debug, Default)]
 pub(crate) struct PopState {

@@ -1,6 +1,6 @@
 //! Messages that are delivered later: by delay level (`delay/`) or at a given time (`timer/`).
 //!
-//! [`ScheduledMessages`] holds the state of both features. It does not depend on the rest of the broker's state, such
+//! `ScheduledMessages` holds the state of both features. It does not depend on the rest of the broker's state, such
 //! as its clients, topic table, consumer offsets, role or pending responses.
 
 pub mod delay;

@@ -158,6 +158,7 @@ pub trait Table {
     fn file_content(&self) -> Computation<Vec<u8>>;
 
     /// Computes the file's content on the calling thread.
+    #[cfg(test)]
     fn to_json(&self) -> Vec<u8> {
         self.file_content().run()
     }

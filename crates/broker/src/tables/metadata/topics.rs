@@ -223,12 +223,6 @@ impl Topics {
         self.table.len()
     }
 
-    /// Returns whether the table is empty. A loaded table never is, because it has the system topics.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.table.len() == 0
-    }
-
     /// Returns the names of the system topics that the broker creates at startup.
     #[must_use]
     pub(crate) fn system_topic_names(&self) -> &[Arc<str>] {

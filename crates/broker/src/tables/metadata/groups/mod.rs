@@ -404,12 +404,6 @@ impl Groups {
         self.table.size()
     }
 
-    /// Returns whether the table is empty. A loaded table never is, because it has the system groups.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.table.is_empty()
-    }
-
     /// Returns everything that is stored for a group.
     #[must_use]
     pub fn entry(&self, name: &str) -> Option<GroupEntry> {
