@@ -311,10 +311,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         tls,
         controller: controller.as_ref().map(|(controller, _)| controller.clone()),
     };
-    let api = http::api::Api::new(&scraper, admin_service.clone(), namesrv.as_ref().map(|it| it.handle.clone()));
-    let routes = Arc::new(http::routes::ContainerRoutes::new(scraper, api));
-    http::metrics_ports::start(&routes, &env.tasks);
-    let http = http.map(|bound| bound.serve(routes, &env.tasks));
+    let http = serve_http(http, scraper, admin_service.clone(), namesrv.as_ref().map(|it| it.handle.clone()));
     Ok(Container {
         supervisor,
         reloader: admin_service.reloader(),
@@ -351,6 +348,20 @@ async fn start_proxy(
     let Some(options) = &config.proxy else { return Ok(None) };
     let Shared { registrar, port_table, access, .. } = shared;
     Ok(Some(Proxy::start(options, namesrv_addresses(registrar), env, port_table, access, metrics).await?))
+}
+
+/// Serves the HTTP port, if the container has one, and the metrics ports of its brokers.
+fn serve_http(
+    listener: Option<BoundListener>,
+    scraper: Scraper,
+    admin_service: AdminService,
+    namesrv: Option<mqcontainer_namesrv::Handle>,
+) -> Option<Server> {
+    let tasks = scraper.env.tasks.clone();
+    let api = http::api::Api::new(&scraper, admin_service, namesrv);
+    let routes = Arc::new(http::routes::ContainerRoutes::new(scraper, api));
+    http::metrics_ports::start(&routes, &tasks);
+    listener.map(|bound| bound.serve(routes, &tasks))
 }
 
 fn bind_http(config: &Config, tls: &ContainerTls) -> Result<Option<BoundListener>, StartError> {

@@ -102,14 +102,13 @@ impl LifecycleTask {
             apart: None,
         };
         log_start(&self.label, &serving);
-        let is_pre_online = serving.joining.is_some();
+        // `group.acting_master` is the setting `enableSlaveActingMaster`. Without it, a pre-online master waits for its
+        // slaves to connect to it. Slaves in this process must therefore be able to find it before it is online.
+        let is_visible_to_local_slaves = serving.joining.is_none() || !self.config.group.acting_master;
         // Look up the master before publishing the state. A slave with a known master is ready only after it has caught
         // up, so in the opposite order it could briefly be reported as ready.
         self.update_upstream();
         self.state.send_replace(State::Serving(serving));
-        // `group.acting_master` is the setting `enableSlaveActingMaster`. Without it, a pre-online master waits for its
-        // slaves to connect to it. Slaves in this process must therefore be able to find it before it is online.
-        let is_visible_to_local_slaves = !is_pre_online || !self.config.group.acting_master;
         self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, is_visible_to_local_slaves);
         Ok(RunningBroker { started, ports, members, dledger_member })
     }

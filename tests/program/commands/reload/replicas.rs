@@ -86,7 +86,7 @@ async fn dledger_members_restart_in_turn_and_join_and_leave_without_a_restart() 
         assert_eq!(AdminClient::new(&site.running.namesrv).forget_retired_replicas().await, []);
         let query = command(request::GET_BROKER_CLUSTER_INFO, &[("includeMissing", "true")]);
         let answer = TestClient::new().call(&site.running.namesrv, query).await.unwrap();
-        !String::from_utf8_lossy(&answer.body).contains(&format!(":{}\"", ports[3]))
+        !String::from_utf8_lossy(&answer.body.to_bytes()).contains(&format!(":{}\"", ports[3]))
     })
     .await;
 
