@@ -208,7 +208,7 @@ fn outcome_of(kind: ServerKind, reply: Command) -> Outcome {
 }
 
 fn log_changes(before: &Verdict, after: &Verdict) {
-    match (before.report.is_cut_off, after.report.is_cut_off) {
+    match (before.standing == Standing::CutOff, after.standing == Standing::CutOff) {
         (false, true) => tracing::warn!(
             "this host is cut off: it reaches no other host and no master, so it turns clients away; check the network"
         ),

@@ -196,8 +196,7 @@ impl Observations {
         });
         match standing {
             Standing::Serving => self.add_masters(&mut report, &hosts),
-            Standing::Waiting => {}
-            Standing::CutOff => report.is_cut_off = true,
+            Standing::Waiting | Standing::CutOff => report.is_cut_off = true,
         }
         let silent_hosts = hosts.iter().filter(|(_, contact)| **contact == Contact::Silent);
         let has_view = self.targets.values().any(|target| target.view.is_some());

@@ -142,7 +142,7 @@ fn a_host_with_a_working_master_is_not_cut_off() {
 }
 
 #[test]
-fn a_single_host_and_the_first_host_of_a_new_cluster_are_not_cut_off() {
+fn a_single_host_serves_and_one_that_starts_without_its_peers_waits_and_reports_it() {
     let mut single = Scene::new(&[]);
     single.this_host.listing = listing(&["a"]);
     single.this_host.name_servers.truncate(1);
@@ -150,7 +150,7 @@ fn a_single_host_and_the_first_host_of_a_new_cluster_are_not_cut_off() {
 
     let mut first = Scene { failing: &["b", "c"], ..Scene::new(&[]) };
     let verdict = first.run(SETTLE_ROUNDS);
-    assert_eq!((verdict.standing, verdict.report.is_cut_off), (Standing::Waiting, false));
+    assert_eq!((verdict.standing, verdict.report.is_cut_off), (Standing::Waiting, true));
     first.failing = &["c"];
     assert_eq!(first.run(2).standing, Standing::Serving);
 }

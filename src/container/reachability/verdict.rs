@@ -11,7 +11,8 @@ pub(crate) enum Standing {
     /// It reaches a working master or another host. Some brokers may still be unavailable.
     #[default]
     Serving,
-    /// Like `CutOff`, but it has reached no other host since its start, as on the first host of a new cluster.
+    /// Like `CutOff`, but it has reached no other host since its start, as on the first host of a new cluster. That is
+    /// not logged. It is reported, because the host may also have restarted while it was cut off.
     Waiting,
     /// It has lost all other hosts, and has no working master.
     CutOff,
