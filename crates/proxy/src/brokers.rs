@@ -150,7 +150,7 @@ impl Brokers {
     }
 
     pub(super) fn health(&self, master: &Master) -> Health {
-        if self.routes.is_silent(master) {
+        if self.routes.is_silent(master) || self.routes.is_slow(master) {
             return Health::Unresponsive;
         }
         self.failures.lock().health(&master.address, || self.clock.monotonic())

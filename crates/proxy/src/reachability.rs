@@ -22,12 +22,18 @@ impl ProxyReachability {
         self.0.client_gate.set_closed(is_cut_off);
     }
 
-    /// Sets the addresses of the brokers that do not respond. The Proxy avoids them, and fails requests for them at once,
+    /// Sets the addresses of the brokers whose host is silent. The Proxy avoids them, and fails requests for them at once,
     /// so that a producer has time to try another broker.
     pub fn set_silent_brokers(&self, addresses: &BTreeSet<String>) {
         for address in self.0.routes.replace_silent_brokers(addresses) {
             self.0.brokers.disconnect(&address);
         }
+    }
+
+    /// Sets the addresses of the brokers that miss their probes although their host responds. The Proxy avoids them for
+    /// messages that may go anywhere, but other requests may still succeed.
+    pub fn set_slow_brokers(&self, addresses: &BTreeSet<String>) {
+        self.0.routes.set_slow_brokers(addresses);
     }
 }
 

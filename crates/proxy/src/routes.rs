@@ -49,8 +49,10 @@ pub(super) struct Routes {
     masters: Cache<Arc<Masters>>,
     /// The time until which `MAX_AGE_AFTER_FAILURE` applies, in seconds of the monotonic clock.
     fast_refresh_until: AtomicU64,
-    /// The addresses of the brokers that do not respond to the container's probes.
+    /// The addresses of the brokers whose host does not respond to the container's probes.
     silent_brokers: RwLock<BTreeSet<String>>,
+    /// The addresses of the other brokers that do not respond to them in time.
+    slow_brokers: RwLock<BTreeSet<String>>,
 }
 
 /// The master or acting master of each broker name.
@@ -102,6 +104,7 @@ impl Routes {
             masters: Cache::default(),
             fast_refresh_until: AtomicU64::new(0),
             silent_brokers: RwLock::default(),
+            slow_brokers: RwLock::default(),
         }
     }
 
@@ -158,6 +161,14 @@ impl Routes {
             self.shorten_cache_max_age();
         }
         added
+    }
+
+    pub(super) fn set_slow_brokers(&self, addresses: &BTreeSet<String>) {
+        self.slow_brokers.write().clone_from(addresses);
+    }
+
+    pub(super) fn is_slow(&self, master: &Master) -> bool {
+        self.slow_brokers.read().contains(&*master.address)
     }
 
     pub(super) fn is_silent(&self, master: &Master) -> bool {

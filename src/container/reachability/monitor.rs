@@ -184,6 +184,7 @@ impl Monitor {
         // The probe for load balancers changes last, so that it never invites clients that would be turned away.
         if let Some(proxy) = &self.proxy {
             proxy.set_silent_brokers(&verdict.silent_brokers);
+            proxy.set_slow_brokers(&verdict.slow_brokers);
             proxy.set_cut_off(verdict.standing != Standing::Serving);
         }
         let reachability = &self.shared.process_status.reachability;

@@ -199,12 +199,16 @@ impl Observations {
             Standing::Waiting | Standing::CutOff => report.is_cut_off = true,
         }
         let silent_hosts = hosts.iter().filter(|(_, contact)| **contact == Contact::Silent);
+        let silent_replicas = self.replicas().filter(|address| contact(address) == Contact::Silent).cloned();
+        let (silent_brokers, slow_brokers) = silent_replicas
+            .partition(|address| hosts.get(this_host.host_of(address)).is_some_and(|host| host.is_unreachable()));
         let has_view = self.targets.values().any(|target| target.view.is_some());
         Verdict {
             standing,
             report,
             turns_route_clients_away: standing != Standing::Serving && !this_host.has_readable_slave,
-            silent_brokers: self.replicas().filter(|address| contact(address) == Contact::Silent).cloned().collect(),
+            silent_brokers,
+            slow_brokers,
             silent_hosts: silent_hosts.map(|(host, _)| (*host).to_owned()).collect(),
             names_with_master: has_view.then(|| self.master_names()),
         }

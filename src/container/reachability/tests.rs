@@ -181,7 +181,8 @@ fn a_failed_link_or_port_is_reported_and_only_silent_brokers_are_avoided() {
     assert!(link.is_silent("b:9878") && !link.is_silent("c:3"));
 
     let port = Scene::new(ONE_MASTER_EACH).lose(&["b:2"]);
-    assert_eq!((&port.report.unreachable_masters, &port.silent_brokers), (&of_b, &set(&["b:2"])));
+    assert_eq!((&port.report.unreachable_masters, &port.slow_brokers), (&of_b, &set(&["b:2"])));
+    assert!(port.silent_brokers.is_empty() && link.slow_brokers.is_empty());
     assert!(port.report.unreachable_hosts.is_empty() && !port.is_silent("b:9"));
 
     let refused = Scene { failure: || Outcome::Refused, ..Scene::new(ONE_MASTER_EACH) }.lose(&["b"]);

@@ -48,8 +48,10 @@ pub(crate) struct Verdict {
     pub(crate) report: ReachabilityReport,
     /// Whether the NameServer sends stock clients to another one.
     pub(super) turns_route_clients_away: bool,
-    /// The addresses of the silent brokers.
+    /// The addresses of the brokers that are silent along with their host.
     pub(super) silent_brokers: BTreeSet<String>,
+    /// The addresses of the other silent brokers, which may only be overloaded.
+    pub(super) slow_brokers: BTreeSet<String>,
     /// The IP addresses or DNS names of the hosts on which all probed servers are silent.
     pub(super) silent_hosts: BTreeSet<String>,
     /// The broker names that have a master, or `None` if no NameServer responds.
@@ -59,7 +61,9 @@ pub(crate) struct Verdict {
 impl Verdict {
     /// Returns whether a request to this `host:port` would only time out.
     pub(crate) fn is_silent(&self, address: &str) -> bool {
-        self.silent_brokers.contains(address) || self.silent_hosts.contains(HostPort::split(address).host_text)
+        self.silent_brokers.contains(address)
+            || self.slow_brokers.contains(address)
+            || self.silent_hosts.contains(HostPort::split(address).host_text)
     }
 
     /// Returns whether the NameServers that respond list no master of this broker name.
