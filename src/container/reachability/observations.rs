@@ -23,6 +23,9 @@ pub(super) const DENIAL_PAUSE_ROUNDS: u32 = 60;
 /// Maximum number of masters that are probed. Further ones count as reachable unless their host is not.
 const PROBED_MASTERS_MAX: usize = 1_024;
 
+/// While their hosts respond, the masters take turns, so that about this many are woken in a round.
+pub(super) const MASTER_PROBES_PER_ROUND: usize = 16;
+
 /// What this process runs and is configured with.
 #[derive(Clone, Default)]
 pub(super) struct ThisHost {
@@ -139,6 +142,7 @@ pub(super) struct Observations {
     /// For each broker name, the number of rounds in which this host's NameServer has lacked its master.
     unlisted_rounds: BTreeMap<String, u32>,
     has_reached_other_host: bool,
+    round: usize,
 }
 
 impl Observations {
@@ -150,8 +154,13 @@ impl Observations {
             self.cluster = cluster;
         }
         self.unlisted_rounds = self.count_unlisted_rounds();
-        let chosen = self.choose_targets();
-        self.targets.retain(|address, _| chosen.contains_key(address));
+        self.round = self.round.wrapping_add(1);
+        let mut chosen = self.choose_host_targets();
+        let mut masters = self.choose_masters();
+        masters.retain(|address| !chosen.contains_key(address));
+        self.targets.retain(|address, _| chosen.contains_key(address) || masters.contains(address));
+        let due_masters = self.due_masters(masters, &chosen);
+        chosen.extend(due_masters.into_iter().map(|address| (address, ServerKind::Broker)));
         let mut probes = Vec::from_iter(chosen);
         probes.retain(|(address, _)| self.targets.entry(address.clone()).or_default().begin_round());
         probes
@@ -237,12 +246,32 @@ impl Observations {
         registered.chain(listed).filter(|address| !self.this_host.brokers.contains(*address))
     }
 
-    fn choose_targets(&self) -> BTreeMap<String, ServerKind> {
+    fn choose_masters(&self) -> BTreeSet<String> {
         let this_host = &self.this_host;
         let masters = masters(&self.cluster).map(|(_, address)| address);
         let masters = masters.filter(|address| !this_host.brokers.contains(*address) && this_host.may_probe(address));
-        let mut targets =
-            BTreeMap::from_iter(masters.take(PROBED_MASTERS_MAX).map(|address| (address.clone(), ServerKind::Broker)));
+        masters.take(PROBED_MASTERS_MAX).cloned().collect()
+    }
+
+    /// Returns the masters whose turn it is, and those that have missed their last probe or whose host has.
+    fn due_masters(&self, masters: BTreeSet<String>, host_targets: &BTreeMap<String, ServerKind>) -> Vec<String> {
+        let is_responding =
+            |address: &str| self.targets.get(address).is_some_and(|it| it.has_responded && it.missed_rounds == 0);
+        let responding = host_targets.keys().filter(|address| is_responding(address));
+        let responding_hosts = BTreeSet::from_iter(responding.map(|address| self.this_host.host_of(address)));
+        let turns = masters.len().div_ceil(MASTER_PROBES_PER_ROUND);
+        let due = masters.into_iter().enumerate().filter(|(index, address)| {
+            index % turns == self.round % turns
+                || !is_responding(address)
+                || !responding_hosts.contains(self.this_host.host_of(address))
+        });
+        due.map(|(_, address)| address).collect()
+    }
+
+    /// Returns the servers that are probed in every round: the NameServers, and a replica on each other host.
+    fn choose_host_targets(&self) -> BTreeMap<String, ServerKind> {
+        let this_host = &self.this_host;
+        let mut targets = BTreeMap::new();
         let mut covered_hosts = this_host.own_hosts();
         for replica in self.replicas().filter(|address| this_host.may_probe(address)) {
             let host = this_host.host_of(replica);

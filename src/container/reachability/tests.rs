@@ -12,7 +12,8 @@ use mqcontainer_protocol::topic_name::SYNC_BROKER_MEMBER_PREFIX;
 
 use super::name_server::is_stock_route_query;
 use super::observations::{
-    DENIAL_PAUSE_ROUNDS, Listing, Observations, Outcome, ServerKind, ThisHost, UNREACHABLE_ROUNDS,
+    DENIAL_PAUSE_ROUNDS, Listing, MASTER_PROBES_PER_ROUND, Observations, Outcome, ServerKind, ThisHost,
+    UNREACHABLE_ROUNDS,
 };
 use super::verdict::{Standing, Verdict};
 
@@ -192,6 +193,24 @@ fn a_failed_link_or_port_is_reported_and_only_silent_brokers_are_avoided() {
     let mut without_proxy = Scene::new(ONE_MASTER_EACH);
     without_proxy.this_host.has_proxy = false;
     assert!(without_proxy.lose(&["b"]).report.unreachable_masters.is_empty());
+}
+
+#[test]
+fn many_masters_take_turns_until_their_host_fails() {
+    const TURNS: u32 = 10;
+    let count = MASTER_PROBES_PER_ROUND * TURNS as usize;
+    let masters: &[&str] = Vec::from_iter((0..count).map(|index| &*format!("b:{}", 100 + index).leak())).leak();
+    let mut scene = Scene::new(masters);
+    scene.run(SETTLE_ROUNDS);
+    scene.probed.clear();
+    scene.run(1);
+    // The others are three NameServers and a replica on each of two hosts.
+    assert!(scene.probed.len() <= MASTER_PROBES_PER_ROUND + 5, "{:?}", scene.probed);
+
+    scene.failing = &["b:150"];
+    assert_eq!(scene.run(TURNS + UNREACHABLE_ROUNDS).slow_brokers, set(&["b:150"]));
+    scene.failing = &["b", "c"];
+    assert_eq!(scene.run(UNREACHABLE_ROUNDS + 2).standing, Standing::CutOff);
 }
 
 #[test]
