@@ -64,7 +64,7 @@ async fn a_host_without_its_peers_turns_clients_away_until_they_return() -> Test
     assert_closed(RawConnection::connect(&proxy).await?.call(&query_in(language::JAVA)).await);
 
     let mut java = RawConnection::connect(&namesrv).await?;
-    assert_eq!(java.call(&query_in(language::JAVA)).await?.code, response::SERVICE_NOT_AVAILABLE);
+    assert_eq!(java.call(&query_in(language::JAVA)).await?.code, response::SYSTEM_BUSY);
     assert_closed(java.next_response().await);
     assert_closed(RawConnection::connect(&namesrv).await?.call(&query_in(language::GO)).await);
     let mut own_tool = RawConnection::connect(&namesrv).await?;

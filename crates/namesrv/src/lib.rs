@@ -29,6 +29,7 @@ mod duplicate_master;
 mod error;
 mod files;
 mod push;
+mod refusals;
 mod registration_queues;
 mod request;
 mod service;
@@ -38,6 +39,8 @@ mod table;
 #[expect(deprecated, reason = "the former names stay reachable")]
 pub use deprecated::Numbers;
 pub use error::{Error, StartError};
+#[doc(hidden)]
+pub use refusals::Refusals;
 pub use service::{Handle, Options, RouteCounts, start, start_embedded, start_with_credentials};
 pub use settings::Settings;
 pub use table::TABLE_FULL;

@@ -188,7 +188,10 @@ impl Monitor {
             proxy.set_cut_off(verdict.standing != Standing::Serving);
         }
         let reachability = &self.shared.process_status.reachability;
-        reachability.route_clients.lock().set_turned_away(verdict.turns_route_clients_away);
+        reachability
+            .route_clients
+            .lock()
+            .set_turned_away(verdict.turns_route_clients_away, self.shared.env.clock.monotonic());
         log_changes(&reachability.verdict(), &verdict);
         *reachability.verdict.lock() = Arc::new(verdict);
     }

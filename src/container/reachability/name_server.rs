@@ -1,17 +1,16 @@
 //! Sends the stock clients of a cut-off NameServer to another one. They keep their routes meanwhile.
 //!
-//! | Client | Chooses another NameServer | So a query gets |
-//! |---|---|---|
-//! | Java | Only after its connection has closed | An error, and then the connection closes |
-//! | Go | For each query, and repeats one only if it got no response | No response, and the connection closes |
-//!
-//! Without the error, Java's client would throw from `start`, and 4.9 would wait for its timeout. Idle connections are
-//! closed too, so that a client does not spend its next poll here.
+//! A query is refused as after a restart ([`Refusals`]). Go's client instead loses its connection at once, because it
+//! repeats a query at the next NameServer only if it got no response. Idle connections are closed too, so that a client
+//! does not spend its next poll here.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use mqcontainer_protocol::codes::{language, request, response};
+use mqcontainer_env::Clock;
+use mqcontainer_namesrv::Refusals;
+use mqcontainer_protocol::codes::{language, request};
 use mqcontainer_protocol::command::{Command, FLAG_FROM_PROXY};
 use mqcontainer_protocol::topic_name::SYNC_BROKER_MEMBER_PREFIX;
 use mqcontainer_remoting::{Connection, ConnectionId, Request, Service};
@@ -26,14 +25,17 @@ pub(super) struct RouteClients {
     are_turned_away: bool,
     /// The process's connection limit bounds this table.
     connections: HashMap<ConnectionId, Connection>,
+    refused: Refusals,
 }
 
 impl RouteClients {
-    pub(super) fn set_turned_away(&mut self, are_turned_away: bool) {
+    /// Also closes the connections that are due, so it must be called in every round.
+    pub(super) fn set_turned_away(&mut self, are_turned_away: bool, now: Duration) {
         self.are_turned_away = are_turned_away;
         if are_turned_away {
             self.connections.drain().for_each(|(_, connection)| connection.drain());
         }
+        self.refused.take_due(now).iter().for_each(|connection| connection.drain());
     }
 
     /// Returns whether the client may be served.
@@ -48,12 +50,17 @@ impl RouteClients {
 struct GatedNameServer<S> {
     name_server: S,
     reachability: Arc<Reachability>,
+    clock: Arc<dyn Clock>,
 }
 
 impl Reachability {
     /// Returns a service that passes requests to `name_server`, except for those that a cut-off host turns away.
-    pub(crate) fn gate_name_server(self: &Arc<Self>, name_server: impl Service + 'static) -> Arc<dyn Service> {
-        Arc::new(GatedNameServer { name_server, reachability: Arc::clone(self) })
+    pub(crate) fn gate_name_server(
+        self: &Arc<Self>,
+        name_server: impl Service + 'static,
+        clock: Arc<dyn Clock>,
+    ) -> Arc<dyn Service> {
+        Arc::new(GatedNameServer { name_server, reachability: Arc::clone(self), clock })
     }
 }
 
@@ -68,9 +75,8 @@ impl<S: Service> Service for GatedNameServer<S> {
             // Closing discards the response below.
             connection.close(REMARK);
         }
-        let remark = Some(REMARK.to_owned());
-        reply.respond(Command { code: response::SERVICE_NOT_AVAILABLE, remark, ..Command::default() });
-        connection.drain();
+        reply.respond(Refusals::response(REMARK));
+        self.reachability.route_clients.lock().refused.add(connection, self.clock.monotonic());
     }
 
     fn closed(&self, connection: &Connection) {

@@ -1,23 +1,21 @@
 //! The time after a restart in which the NameServer awaits the brokers that it had (`table/saved.rs`).
 //!
 //! Queries are held, because brokers usually return at once, but never until their sender times out: a timeout or a
-//! closed connection makes the start of a Java consumer fail. After an error response, Java's and Go's clients keep
-//! their routes. Go's then asks the next NameServer, but Java's does so only once its connection has closed.
+//! closed connection makes the start of a Java consumer fail. They are then refused (`refusals.rs`).
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use mqcontainer_env::Clock;
-use mqcontainer_protocol::codes::{request, response};
+use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
-use mqcontainer_remoting::{Client, Connection, ConnectionId};
+use mqcontainer_remoting::Client;
 
 use super::{NameServerTask, QueuedRequest, error_response};
-use crate::Error;
 use crate::request::Request;
 use crate::table::{Origin, Table};
+use crate::{Error, Refusals};
 
 /// Maximum number of held requests; further ones get SYSTEM_BUSY. They count against the port's admission limit, which
 /// must leave room for registrations.
@@ -28,10 +26,6 @@ const CLIENT_HOLD_MAX: Duration = Duration::from_secs(2);
 
 /// How long any other request is held. Admin tools wait 5 s. It outlasts the wait for a broker that has died.
 const TOOL_HOLD_MAX: Duration = Duration::from_millis(4_500);
-
-/// How long a client's connection stays open after its first refusal. A client asks for all of its topics in a row, and
-/// the close must not meet one of these queries.
-const CLOSE_DELAY: Duration = Duration::from_millis(500);
 
 /// The remark of the response to a request that cannot be held any longer.
 const REFUSAL: &str = "the NameServer has restarted and still awaits brokers; try again, or ask another NameServer";
@@ -50,8 +44,7 @@ pub(super) struct WarmUp {
     /// When `advance_warm_up` has work to do, unless a broker registers earlier.
     due_at: Duration,
     held: Vec<HeldRequest>,
-    /// The connections of refused clients, with the time at which each is closed. `limits.connections` bounds them.
-    refused: BTreeMap<ConnectionId, (Connection, Duration)>,
+    refused: Refusals,
     /// A client of its own, because a duplicate-master check would take its connection backoff for a dead master.
     client: Client,
     /// The results of `contact`. `None` until `CONTACT_DELAY` has passed.
@@ -76,7 +69,7 @@ impl WarmUp {
             started_at: now,
             due_at: now,
             held: Vec::new(),
-            refused: BTreeMap::new(),
+            refused: Refusals::default(),
             client: new_client(),
             contacts: None,
         })
@@ -87,7 +80,7 @@ impl WarmUp {
             return queued.reply.respond(error_response(&Error::Busy { limit: HELD_REQUESTS_MAX }));
         }
         let hold = match is_from_client(&queued.request) {
-            true if self.refused.contains_key(&queued.connection.id()) => Duration::ZERO,
+            true if self.refused.contains(&queued.connection) => Duration::ZERO,
             true => CLIENT_HOLD_MAX,
             false => TOOL_HOLD_MAX,
         };
@@ -106,17 +99,13 @@ impl WarmUp {
     fn refuse_expired(&mut self, table: &Table, now: Duration) {
         for HeldRequest { queued, .. } in self.held.extract_if(.., |held| held.expires_at <= now) {
             if is_from_client(&queued.request) {
-                self.refused.entry(queued.connection.id()).or_insert((queued.connection, now + CLOSE_DELAY));
+                self.refused.add(queued.connection, now);
             }
-            queued.reply.respond(Command {
-                code: response::SYSTEM_BUSY,
-                remark: Some(REFUSAL.to_owned()),
-                ..Command::default()
-            });
+            queued.reply.respond(Refusals::response(REFUSAL));
         }
-        for (id, (connection, _)) in self.refused.extract_if(.., |_, (_, closes_at)| *closes_at <= now) {
+        for connection in self.refused.take_due(now) {
             // A Java broker asks for routes on the connection of its registration, which would end with it.
-            if !table.has_broker_on(&[id]) {
+            if !table.has_broker_on(&[connection.id()]) {
                 connection.close("this NameServer still awaits brokers, so the client should ask another one");
             }
         }
@@ -124,8 +113,7 @@ impl WarmUp {
 
     /// Iterates over the times at which `refuse_expired` has work to do.
     fn deadlines(&self) -> impl Iterator<Item = Duration> {
-        let closes = self.refused.values().map(|(_, closes_at)| *closes_at);
-        self.held.iter().map(|held| held.expires_at).chain(closes)
+        self.held.iter().map(|held| held.expires_at).chain(self.refused.deadlines())
     }
 }
 
