@@ -52,7 +52,14 @@ async fn the_first_answers_of_a_restarted_name_server_are_complete() -> TestResu
 }
 
 async fn check_routes_during_an_election(mode: Mode) -> TestResult<()> {
-    let mut cluster = Cluster::builder(mode).proxies().start();
+    // The fourth host has no vote. Without it, the survivor would be cut off and turn its clients away.
+    let mut cluster = Cluster::builder(mode).hosts(4).proxies().build();
+    cluster.edit("defaults.hosts = ['a', 'b', 'c']");
+    if mode == Mode::Controller {
+        cluster.edit("controller.hosts = ['a', 'b', 'c']");
+    }
+    cluster.start();
+    cluster.await_ready(3);
     cluster.shell().ok("topic create t");
     let master = cluster.master();
     let survivor = &cluster.hosts[(master + 1) % 3];
