@@ -9,19 +9,26 @@
 //! acknowledge the bytes (`LogState::acknowledgeable_end`): they are written and, with `SYNC_FLUSH`, also fsynced.
 //!
 //! ```text
-//!  Disconnected --connect--> Handshaking --welcome: compare, truncate--> Following --frame--> append, report
-//!    ^                          |  \--a Java master's first frame-------/    |
-//!    +-- closed, idle or invalid: retry at once, then after 0.1 s .. 1 s ----+
+//!  Disconnected --connect--> Greeting --welcome--> Handshaking (`handshake.rs`) --> Following --frame--> append, report
+//!    ^                          \--a Java master's first frame--/                       |
+//!    +-- closed, idle or invalid: retry at once, then after 0.1 s .. 1 s ---------------+
 //! ```
 //!
 //! The follower behaves like Java's `DefaultHAClient`, but reports its offset and reconnects immediately instead of
 //! after 5 s.
+//!
+//! The caller carries out each [`Step`]. Before it waits, it passes the events of [`Follower::take_event`] to the broker.
 
-use mqcontainer_protocol::ha::{Dialect, Hello, Report, TransferHeader, Welcome};
+use std::collections::VecDeque;
+
+use mqcontainer_protocol::ha::{Dialect, FrameError, Hello, Report, TransferHeader, Welcome};
 use mqcontainer_protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use mqcontainer_protocol::raft::Term;
 
-use super::epochs::Epochs;
+use super::LinkEvent;
+use super::handshake::Handshake;
+use super::history::{LogAnswer, LogQuery};
+use super::link::Frame;
 use super::sender::{LinkCloseReason, LinkOptions, LogState};
 
 /// Initial reconnect delay, used from the second consecutive failure on.
@@ -44,40 +51,43 @@ const COMPARED_BYTES: i64 = 4_096;
 pub enum Step {
     /// Connect to the leader.
     Connect,
-    /// Report the replicated offset to the leader.
+    /// Send this report to the leader.
     Report(Report),
-    /// Wait until the given time or until the next event.
+    /// Read from the local log, and pass the answer to [`Follower::on_read`].
+    Read(LogQuery),
+    /// Wait until the broker has changed the state of the log, and receive no frame meanwhile.
+    AwaitBroker,
+    /// Wait until the given time, or for a frame or a change of the log.
     Wait {
         /// When to call `step` again.
         until: Moment,
     },
 }
 
-/// The outcome of the handshake with the leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HandshakeResult {
-    /// The offset to which the local log must be truncated before anything is appended, or `None` to keep all of it.
-    pub truncate_to: Option<PhysicalOffset>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 enum State {
     /// Not connected. The next attempt is due at `retry_at`.
     Disconnected { retry_at: Moment },
     /// Connected, and waiting for the leader's first response.
-    Handshaking,
+    Greeting,
+    /// Preparing the local log for the leader's data.
+    Handshaking(Handshake),
     /// Receiving the leader's log.
     Following { dialect: Dialect },
 }
 
 /// The follower's end of its link.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Follower {
     options: LinkOptions,
     broker_id: BrokerId,
     /// The term of the link; `None` with a static master and slave, whose roles come from the configuration.
     term: Option<Term>,
+    /// The leader's address or description.
+    leader: String,
     state: State,
+    /// The events that the broker has yet to receive. The caller takes them after each step.
+    events: VecDeque<LinkEvent>,
     /// Number of lost links and failed connection attempts since the last frame or change of leader. It determines the
     /// reconnect delay.
     consecutive_failures: u32,
@@ -107,7 +117,9 @@ impl Follower {
             options,
             broker_id: broker,
             term: None,
+            leader: String::new(),
             state: State::Disconnected { retry_at: now },
+            events: VecDeque::new(),
             consecutive_failures: 0,
             next_frame_offset: None,
             overlap_end: None,
@@ -134,14 +146,24 @@ impl Follower {
         }
     }
 
-    /// Sets the term of the next link; `None` with a static master and slave.
-    pub fn set_term(&mut self, term: Option<Term>) {
-        self.term = term;
+    /// Returns the next event for the broker.
+    pub fn take_event(&mut self) -> Option<LinkEvent> {
+        self.events.pop_front()
+    }
+
+    /// Chooses the leader and the term of the next link. Returns `false` if the follower must not connect yet: the
+    /// broker publishes its leader and the state of its log separately, and both must show the same term.
+    pub fn select_leader(&mut self, leader: &str, term: Option<Term>, log: &LogState) -> bool {
+        let is_consistent = term == log.term && log.controller_mode.is_none_or(|mode| mode.knows_master);
+        if is_consistent {
+            (self.leader, self.term) = (leader.to_owned(), term);
+        }
+        is_consistent
     }
 
     /// Starts the handshake on a new connection and returns the hello to send.
     pub fn on_connected(&mut self, now: Moment, log: &LogState) -> Hello {
-        self.state = State::Handshaking;
+        self.state = State::Greeting;
         (self.last_sent, self.last_received) = (now, now);
         (self.reported_offset, self.has_received_frame) = (None, false);
         self.overlap_end = None;
@@ -166,76 +188,82 @@ impl Follower {
         from.max(file_start).max(log.min_offset).min(log.end)
     }
 
-    /// Handles the welcome of a leader that sends its epochs, and works out where the logs diverge.
+    /// Handles the welcome of a leader that sends its epochs.
     ///
     /// # Errors
     /// Returns the reason why this log cannot follow that leader.
-    pub fn on_welcome(
-        &mut self,
-        now: Moment,
-        welcome: &Welcome,
-        log: &LogState,
-    ) -> Result<HandshakeResult, LinkCloseReason> {
+    pub fn on_welcome(&mut self, now: Moment, welcome: &Welcome, log: &LogState) -> Result<(), LinkCloseReason> {
         self.last_received = now;
-        let elected_leader = welcome.reign;
-        let leader_term = elected_leader.map(|info| info.term);
-        if leader_term != self.term {
-            return Err(LinkCloseReason::TermMismatch { link_term: self.term, current_term: leader_term });
+        self.check_leader_term(welcome.reign.map(|info| info.term))?;
+        let handshake = Handshake::new(welcome, log)?;
+        if log.end.0 > 0 {
+            self.next_frame_offset = Some(handshake.truncate_to.unwrap_or(log.end));
         }
-        self.state = State::Following { dialect: Dialect::Ours };
-        if log.end.0 == 0 {
-            return Ok(HandshakeResult { truncate_to: None });
-        }
-        let leader_epochs = Epochs::new(welcome.epochs.iter().copied());
-        // The consistent point is the offset up to which both logs are identical.
-        let consistent_point = match self.term {
-            Some(_) => log.epochs.consistent_point_with_elected(log.end, &leader_epochs, welcome.end),
-            None => log.epochs.consistent_point(log.end, &leader_epochs, welcome.end),
-        };
-        let consistent_point = match consistent_point {
-            Some(consistent_point) => consistent_point,
-            // A log replicated from a Java master has no epochs. As in Java, its bytes are trusted.
-            None if log.epochs.list().is_empty() && log.end <= welcome.end => log.end,
-            None if self.term.is_some() => return Err(close_reason_without_common_epoch(log, &leader_epochs)),
-            // The logs have nothing in common. The broker decides whether the local log is discarded.
-            None => log.min_offset,
-        };
-        // Logs that differ only after the end of the restored log have matched since the restore, so the restore is not
-        // the cause.
-        if consistent_point < log.end && welcome.restored_end().is_some_and(|end| consistent_point <= end) {
-            return Err(LinkCloseReason::LeaderRestored { from: consistent_point });
-        }
-        self.next_frame_offset = Some(consistent_point);
-        Ok(HandshakeResult { truncate_to: (consistent_point < log.end).then_some(consistent_point) })
+        self.state = State::Handshaking(handshake);
+        Ok(())
     }
 
     /// Handles a first response in Java's protocol. A Java master has no handshake, so it has interpreted the hello as
-    /// an offset report and sends frames from that offset on.
-    pub fn on_java_response(&mut self, now: Moment, log: &LogState) {
+    /// an offset report and sends frames from that offset on. `log` is the state from which the hello was built.
+    ///
+    /// # Errors
+    /// Fails if the link has a term, which such a master cannot have.
+    pub fn on_java_response(&mut self, now: Moment, log: &LogState) -> Result<(), LinkCloseReason> {
         self.last_received = now;
-        self.state = State::Following { dialect: Dialect::Java };
+        self.check_leader_term(None)?;
+        self.state = State::Handshaking(Handshake::with_java_master(log));
         let from = self.advertised_end(log);
         self.next_frame_offset = self.next_frame_offset.map(|_| from);
         self.reported_offset = Some(from);
         self.overlap_end = Some(log.end);
+        Ok(())
     }
 
-    /// Returns whether the next frame with log bytes determines where the empty local log starts.
-    #[must_use]
-    pub fn awaits_log_start(&self) -> bool {
-        self.next_frame_offset.is_none()
+    fn check_leader_term(&self, leader_term: Option<Term>) -> Result<(), LinkCloseReason> {
+        if leader_term == self.term {
+            return Ok(());
+        }
+        Err(LinkCloseReason::TermMismatch { link_term: self.term, current_term: leader_term })
     }
 
-    /// Checks and records the header of a received frame. A frame that only carries the master's confirm offset
-    /// needs no check.
+    /// Handles the answer to a [`Step::Read`].
     ///
     /// # Errors
     /// Returns the reason why the link must be closed.
-    pub fn on_frame(&mut self, now: Moment, header: &TransferHeader) -> Result<(), LinkCloseReason> {
-        self.last_received = now;
-        if header.confirm_offset().is_some() {
-            return Ok(());
+    pub fn on_read(&mut self, answer: LogAnswer) -> Result<(), LinkCloseReason> {
+        match &mut self.state {
+            State::Handshaking(handshake) => handshake.on_read(answer),
+            state => unreachable!("{state:?} reads nothing"),
         }
+    }
+
+    /// Handles a frame from the leader.
+    ///
+    /// # Errors
+    /// Returns the reason why the link must be closed.
+    pub fn on_frame(&mut self, now: Moment, frame: Frame) -> Result<(), LinkCloseReason> {
+        self.last_received = now;
+        let dialect = match &mut self.state {
+            State::Following { dialect } => *dialect,
+            State::Handshaking(handshake) => return handshake.on_frame(&frame),
+            State::Disconnected { .. } | State::Greeting => return Err(FrameError::Greeting.into()),
+        };
+        let (Frame { header, body }, term) = (frame, self.term);
+        let starts_log = self.next_frame_offset.is_none();
+        // A frame that only carries the master's confirm offset needs no check.
+        if header.confirm_offset().is_none() {
+            self.accept_header(&header, dialect)?;
+        }
+        self.events.push_back(match term.zip(header.confirm_offset()) {
+            Some((term, end)) => LinkEvent::Confirmed { term, end },
+            None if body.is_empty() => LinkEvent::Heartbeat,
+            None => LinkEvent::Received { epoch: header.epoch, at: header.at, bytes: body, starts_log, term },
+        });
+        Ok(())
+    }
+
+    /// Checks that a frame continues the log, and records it.
+    fn accept_header(&mut self, header: &TransferHeader, dialect: Dialect) -> Result<(), LinkCloseReason> {
         if let Some(expected) = self.next_frame_offset
             && header.at != expected
         {
@@ -251,8 +279,7 @@ impl Follower {
         }
         (self.consecutive_failures, self.has_received_frame) = (0, true);
         if header.length > 0 {
-            if self.awaits_log_start() && header.at.0 > 0 && self.state == (State::Following { dialect: Dialect::Java })
-            {
+            if self.next_frame_offset.is_none() && header.at.0 > 0 && dialect == Dialect::Java {
                 tracing::warn!(from = %header.at, "a Java master sends a new slave only its newest file: this slave lacks older messages and timers");
             }
             self.next_frame_offset = Some(header.at + i64::try_from(header.length).unwrap_or(0));
@@ -266,20 +293,14 @@ impl Follower {
     /// # Errors
     /// Returns the reason why the link must be closed.
     pub fn step(&mut self, now: Moment, log: &LogState) -> Result<Step, LinkCloseReason> {
-        let dialect = match self.state {
-            // The follower connects only once its whole log is durable. A Java leader treats the offset in the hello as
-            // an acknowledgement, so that offset must not cover bytes that a power failure could lose.
-            State::Disconnected { .. } if log.acknowledgeable_end < log.end => {
-                return Ok(Step::Wait { until: now.plus(RECONNECT_DELAY_MAX_MILLIS) });
-            }
-            // The second condition keeps the wait within the maximum delay even if `now` has moved backwards.
-            State::Disconnected { retry_at } if now >= retry_at || retry_at.since(now) > RECONNECT_DELAY_MAX_MILLIS => {
-                return Ok(Step::Connect);
-            }
-            State::Disconnected { retry_at } => return Ok(Step::Wait { until: retry_at }),
-            State::Handshaking => None,
-            State::Following { dialect } => Some(dialect),
-        };
+        if let State::Disconnected { retry_at } = self.state {
+            return Ok(next_attempt(now, retry_at, log));
+        }
+        if !self.is_following()
+            && let Some(step) = self.step_handshake(now, log)?
+        {
+            return Ok(step);
+        }
         // Report nothing to the leader of an earlier term, because the log may now hold another leader's bytes.
         if log.term != self.term {
             return Err(LinkCloseReason::TermMismatch { link_term: self.term, current_term: log.term });
@@ -290,14 +311,7 @@ impl Follower {
             self.consecutive_failures = self.consecutive_failures.max(1);
             return Err(LinkCloseReason::WriteRejected);
         }
-        let idle_millis = now.since(self.last_received);
-        if idle_millis >= self.options.idle_timeout_millis {
-            return Err(LinkCloseReason::IdleTimeout { millis: idle_millis });
-        }
-        let idle_deadline = self.last_received.plus(self.options.idle_timeout_millis);
-        if dialect.is_none() {
-            return Ok(Step::Wait { until: idle_deadline });
-        }
+        self.check_idle(now)?;
         let heartbeat_at = self.options.heartbeat_after(self.last_sent);
         // Report only bytes that are durable and known to match the leader's log. The log may still include bytes
         // that the handshake has decided to truncate, and `next_frame_offset` includes bytes that are not appended yet.
@@ -307,20 +321,74 @@ impl Follower {
             (self.reported_offset, self.last_sent) = (Some(end), now);
             return Ok(Step::Report(Report { epoch: self.epoch, end }));
         }
-        Ok(Step::Wait { until: heartbeat_at.min(idle_deadline) })
+        Ok(Step::Wait { until: heartbeat_at.min(self.idle_deadline()) })
+    }
+
+    /// Returns the next step of the handshake, or `None` if it has just completed.
+    fn step_handshake(&mut self, now: Moment, log: &LogState) -> Result<Option<Step>, LinkCloseReason> {
+        // A replaced leader may never respond.
+        if log.term != self.term {
+            return Err(LinkCloseReason::LeaderChanged);
+        }
+        let idle_deadline = self.idle_deadline();
+        let State::Handshaking(handshake) = &mut self.state else {
+            return self.check_idle(now).map(|()| Some(Step::Wait { until: idle_deadline }));
+        };
+        let (dialect, leader_info) = (handshake.dialect, handshake.leader_info);
+        let step = handshake.step(log, idle_deadline, &mut self.events)?;
+        match step {
+            Some(Step::Wait { .. }) => self.check_idle(now)?,
+            Some(_) => {}
+            None => {
+                self.events.push_back(LinkEvent::LeaderConnected { leader: self.leader.clone(), dialect, leader_info });
+                self.state = State::Following { dialect };
+            }
+        }
+        Ok(step)
+    }
+
+    fn idle_deadline(&self) -> Moment {
+        self.last_received.plus(self.options.idle_timeout_millis)
+    }
+
+    fn check_idle(&self, now: Moment) -> Result<(), LinkCloseReason> {
+        let millis = now.since(self.last_received);
+        if millis >= self.options.idle_timeout_millis { Err(LinkCloseReason::IdleTimeout { millis }) } else { Ok(()) }
     }
 
     fn reconnect_delay_max(&self) -> i64 {
         if self.term.is_some() { ELECTED_LEADER_RECONNECT_DELAY_MAX_MILLIS } else { RECONNECT_DELAY_MAX_MILLIS }
     }
 
-    /// Delays the next connection attempt as far as possible, because this leader is unlikely to accept it.
-    pub(crate) fn postpone_reconnect(&mut self, now: Moment) {
-        self.state = State::Disconnected { retry_at: now.plus(RECONNECT_DELAY_MAX_MILLIS) };
+    /// Handles a link that this end has closed, and tells the broker what the reason shows about its log.
+    pub fn on_closed(&mut self, now: Moment, reason: &LinkCloseReason, log: &LogState) {
+        let term = self.term;
+        self.events.extend(match *reason {
+            // A static Java master sends no epochs, so the point of divergence is unknown. The broker decides whether
+            // it truncates the whole log.
+            LinkCloseReason::LeaderLogShorter { .. } => Some(LinkEvent::Truncate { to: log.min_offset, term: None }),
+            LinkCloseReason::UnrelatedLog => Some(LinkEvent::UnrelatedLog { term }),
+            LinkCloseReason::LeaderRestored { from } => Some(LinkEvent::LeaderRestored { from }),
+            LinkCloseReason::FollowerMustResync { first, .. } => {
+                term.map(|term| LinkEvent::LogGap { term, leader_start: first })
+            }
+            _ => None,
+        });
+        self.disconnect(now, reason.to_string(), *reason == LinkCloseReason::LeaderChanged);
+        // A DLedger member resyncs by itself, but a replica in Controller mode waits for an operator.
+        let needs_operator = *reason == LinkCloseReason::UnrelatedLog
+            || matches!(reason, LinkCloseReason::FollowerMustResync { .. }) && log.controller_mode.is_some();
+        if needs_operator {
+            self.state = State::Disconnected { retry_at: now.plus(RECONNECT_DELAY_MAX_MILLIS) };
+        }
     }
 
-    /// Schedules a reconnect after the link was lost or could not be opened.
-    pub fn on_disconnected(&mut self, now: Moment) {
+    /// Handles a link that was lost or could not be opened.
+    pub fn on_disconnected(&mut self, now: Moment, reason: String) {
+        self.disconnect(now, reason, false);
+    }
+
+    fn disconnect(&mut self, now: Moment, reason: String, leader_changed: bool) {
         let delay = match self.consecutive_failures {
             0 => 0,
             failures => {
@@ -329,26 +397,32 @@ impl Follower {
         };
         self.consecutive_failures += 1;
         self.state = State::Disconnected { retry_at: now.plus(delay) };
+        self.events.push_back(LinkEvent::LeaderDisconnected { leader: self.leader.clone(), reason, leader_changed });
     }
 }
 
-/// Returns the close reason for logs without a common epoch. If the elected leader's epochs start later than the local
-/// ones, the leader has deleted the common part, so the follower must resync.
-fn close_reason_without_common_epoch(log: &LogState, leader_epochs: &Epochs) -> LinkCloseReason {
-    match (log.epochs.list().first(), leader_epochs.list().first()) {
-        (Some(own_oldest), Some(leader_oldest)) if own_oldest.start < leader_oldest.start => {
-            LinkCloseReason::FollowerMustResync { end: log.end, first: leader_oldest.start }
-        }
-        _ => LinkCloseReason::UnrelatedLog,
+/// Returns the step of a disconnected follower whose next attempt is due at `retry_at`.
+fn next_attempt(now: Moment, retry_at: Moment, log: &LogState) -> Step {
+    // The follower connects only once its whole log is durable. A Java leader treats the offset in the hello as an
+    // acknowledgement, so that offset must not cover bytes that a power failure could lose.
+    if log.acknowledgeable_end < log.end {
+        return Step::Wait { until: now.plus(RECONNECT_DELAY_MAX_MILLIS) };
     }
+    // The second condition keeps the wait within the maximum delay even if `now` has moved backwards.
+    let is_due = now >= retry_at || retry_at.since(now) > RECONNECT_DELAY_MAX_MILLIS;
+    if is_due { Step::Connect } else { Step::Wait { until: retry_at } }
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
+    use bytes::BufMut;
+    use mqcontainer_protocol::body::log_sample::LogSample;
+    use mqcontainer_protocol::ha::{Epoch, LeaderInfo, SAMPLE_MARKER};
+
     use super::*;
-    use mqcontainer_protocol::ha::{Epoch, LeaderInfo};
+    use crate::epochs::Epochs;
 
     const OPTIONS: LinkOptions = LinkOptions {
         heartbeat_millis: 5_000,
@@ -391,7 +465,7 @@ mod tests {
             let mut welcome = Welcome { end: PhysicalOffset(300), epochs: epochs(leader), reign: None };
             welcome.announce_restored_end(PhysicalOffset(100));
             assert_eq!(Epochs::new(welcome.epochs.clone()).list(), epochs(leader));
-            follower(&log).on_welcome(Moment(0), &welcome, &log).map(|result| result.truncate_to)
+            requested_truncation(&welcome, &log)
         };
         let refusal = Err(LinkCloseReason::LeaderRestored { from: PhysicalOffset(100) });
         assert_eq!(truncation(150, &[(1, 0), (2, 100)], &[(1, 0), (3, 100)]), refusal);
@@ -404,7 +478,7 @@ mod tests {
         let mut follower = Follower::new(OPTIONS, BrokerId(1), Moment(0));
         assert_eq!(follower.step(Moment(0), log), Ok(Step::Connect));
         let hello = Hello { broker: BrokerId(1), end: log.end, port: OPTIONS.request_port, term: log.term };
-        follower.set_term(log.term);
+        assert!(follower.select_leader("master", log.term, log));
         // Without a term, the hello advertises the start of the overlap, which is offset 1 in these short logs.
         let hello = if log.term.is_some() { hello } else { Hello { end: PhysicalOffset(log.end.0.min(1)), ..hello } };
         assert_eq!(follower.on_connected(Moment(0), log), hello);
@@ -415,8 +489,113 @@ mod tests {
         Step::Report(Report { epoch, end: PhysicalOffset(end) })
     }
 
-    fn header(epoch: i32, at: i64, length: usize) -> TransferHeader {
-        TransferHeader { epoch, at: PhysicalOffset(at), length }
+    fn frame(epoch: i32, at: i64, length: usize) -> Frame {
+        Frame { header: TransferHeader { epoch, at: PhysicalOffset(at), length }, body: vec![0; length].into() }
+    }
+
+    /// Takes the follower's events and returns the names of their variants.
+    fn events(follower: &mut Follower) -> Vec<String> {
+        let name = |event: LinkEvent| format!("{event:?}").split(' ').next().unwrap().to_owned();
+        std::iter::from_fn(|| follower.take_event()).map(name).collect()
+    }
+
+    fn requested_truncation(welcome: &Welcome, log: &LogState) -> Result<Option<PhysicalOffset>, LinkCloseReason> {
+        let mut follower = follower(log);
+        follower.on_welcome(Moment(0), welcome, log)?;
+        follower.step(Moment(0), log)?;
+        Ok(if let Some(LinkEvent::Truncate { to, .. }) = follower.take_event() { Some(to) } else { None })
+    }
+
+    /// Returns a sample with one record of 50 bytes. Records with different contents differ in three fields.
+    fn sample(end: i64, content: u32) -> LogSample {
+        let mut bytes = Vec::new();
+        bytes.put_i64(end - 50);
+        [50, content, 0, content, 0, content].into_iter().for_each(|field| bytes.put_u32(field));
+        LogSample::decode(&bytes).unwrap()
+    }
+
+    fn sample_frame(sample: &LogSample) -> Frame {
+        Frame { body: sample.encode(), ..frame(SAMPLE_MARKER, 0, 32) }
+    }
+
+    /// Returns a follower that has received a welcome with these epochs and an offer of samples.
+    fn welcomed(log: &LogState, leader_epochs: &[(i32, i64)]) -> Follower {
+        let mut welcome = Welcome { end: PhysicalOffset(900), epochs: epochs(leader_epochs), reign: None };
+        welcome.offer_samples();
+        let mut follower = follower(log);
+        follower.on_welcome(Moment(0), &welcome, log).unwrap();
+        follower
+    }
+
+    /// Returns a follower that must truncate its log of 600 bytes to 500, and has asked for the leader's sample.
+    fn asking_for_sample() -> (Follower, LogState) {
+        let log = log(600, 600, &[(1, 0)]);
+        let mut follower = welcomed(&log, &[(1, 0), (3, 500)]);
+        assert_eq!(follower.step(Moment(0), &log), Ok(Step::Read(LogQuery::SampleBefore(PhysicalOffset(500)))));
+        follower.on_read(LogAnswer::Sample(sample(500, 1))).unwrap();
+        assert_eq!(follower.step(Moment(0), &log), Ok(report(SAMPLE_MARKER, 500)));
+        assert_eq!(follower.step(Moment(0), &log), Ok(Step::Wait { until: Moment(20_000) }));
+        assert!(follower.take_event().is_none());
+        (follower, log)
+    }
+
+    #[test]
+    fn a_follower_compares_truncates_and_saves_the_epochs_before_it_reports() {
+        let (mut follower, diverged) = asking_for_sample();
+        follower.on_frame(Moment(1), sample_frame(&sample(500, 1))).unwrap();
+        let adopted = log(500, 500, &[(1, 0), (3, 500)]);
+        for (log, step, expected) in [
+            (diverged.clone(), Step::AwaitBroker, &["Truncate"][..]),
+            (diverged, Step::AwaitBroker, &[]),
+            (log(500, 500, &[(1, 0)]), Step::AwaitBroker, &["AdoptEpochs"]),
+            (LogState { epochs_saved: false, ..adopted.clone() }, Step::AwaitBroker, &[]),
+            (adopted, report(1, 500), &["Backlog", "LeaderConnected"]),
+        ] {
+            assert_eq!(follower.step(Moment(1), &log), Ok(step));
+            assert_eq!(events(&mut follower), expected);
+        }
+    }
+
+    #[test]
+    fn a_follower_with_other_records_changes_nothing_and_retries_late() {
+        let (mut follower, log) = asking_for_sample();
+        let reason = follower.on_frame(Moment(1), sample_frame(&sample(500, 2))).unwrap_err();
+        follower.on_closed(Moment(1), &reason, &log);
+        assert_eq!(events(&mut follower), ["UnrelatedLog", "LeaderDisconnected"]);
+        assert_eq!(follower.step(Moment(1), &log), Ok(Step::Wait { until: Moment(1_001) }));
+    }
+
+    #[test]
+    fn a_follower_compares_earlier_records_if_the_leader_has_none_in_that_place() {
+        for (content, expected) in [(1, Ok(())), (2, Err(LinkCloseReason::UnrelatedLog))] {
+            let (mut follower, log) = asking_for_sample();
+            follower.on_frame(Moment(1), sample_frame(&sample(300, 1))).unwrap();
+            assert_eq!(follower.step(Moment(1), &log), Ok(Step::Read(LogQuery::SampleBefore(PhysicalOffset(300)))));
+            assert_eq!(follower.on_read(LogAnswer::Sample(sample(300, content))), expected);
+        }
+    }
+
+    #[test]
+    fn a_whole_log_is_replaced_only_if_it_has_nothing_but_term_markers() {
+        for (has_only_markers, expected) in [(true, Ok(())), (false, Err(LinkCloseReason::UnrelatedLog))] {
+            let log = log(600, 600, &[(1, 0)]);
+            let mut follower = welcomed(&log, &[(2, 0)]);
+            assert_eq!(follower.step(Moment(0), &log), Ok(Step::Read(LogQuery::HasOnlyTermMarkers)));
+            assert_eq!(follower.on_read(LogAnswer::HasOnlyTermMarkers(has_only_markers)), expected);
+        }
+    }
+
+    #[test]
+    fn a_handshake_ends_without_a_valid_sample_or_truncation_and_in_another_term() {
+        let (mut follower, log) = asking_for_sample();
+        assert_eq!(follower.on_frame(Moment(1), frame(1, 500, 32)), Err(FrameError::Greeting.into()));
+        assert_eq!(follower.step(Moment(20_001), &log), Err(LinkCloseReason::IdleTimeout { millis: 20_000 }));
+        let next_term = LogState { term: Some(Term(1)), ..log.clone() };
+        assert_eq!(follower.step(Moment(1), &next_term), Err(LinkCloseReason::LeaderChanged));
+        follower.on_frame(Moment(1), sample_frame(&sample(500, 1))).unwrap();
+        assert_eq!(follower.step(Moment(1), &log), Ok(Step::AwaitBroker));
+        let refused = LogState { rejected_writes: 1, ..log };
+        assert_eq!(follower.step(Moment(1), &refused), Err(LinkCloseReason::WriteRejected));
     }
 
     /// Checks the result of a handshake. The arguments are the follower's epochs and end offset, then the leader's.
@@ -430,9 +609,8 @@ mod tests {
     ) {
         let log = log(end, end, own);
         let welcome = Welcome { end: PhysicalOffset(leader_end), epochs: epochs(leader), reign: None };
-        let result = follower(&log).on_welcome(Moment(0), &welcome, &log);
         assert_eq!(
-            result.map(|handshake| handshake.truncate_to),
+            requested_truncation(&welcome, &log),
             expected.map(|truncate_to| truncate_to.map(PhysicalOffset)),
             "{own:?} {end}"
         );
@@ -459,20 +637,19 @@ mod tests {
         let welcome = Welcome { end: PhysicalOffset(300), epochs: epochs(&[(1, 0)]), reign: None };
         follower.on_welcome(Moment(1), &welcome, &initial_log).unwrap();
         assert_eq!(follower.step(Moment(1), &initial_log), Ok(report(1, 100)));
-        follower.on_frame(Moment(2), &header(1, 100, 50)).unwrap();
+        follower.on_frame(Moment(2), frame(1, 100, 50)).unwrap();
         assert_eq!(follower.step(Moment(2), &initial_log), Ok(Step::Wait { until: Moment(5_000) }));
         assert_eq!(follower.step(Moment(2), &log(150, 100, &[(1, 0)])), Ok(Step::Wait { until: Moment(5_000) }));
         assert_eq!(follower.step(Moment(3), &log(150, 150, &[(1, 0)])), Ok(report(1, 150)));
         assert_eq!(follower.step(Moment(5_003), &log(150, 150, &[(1, 0)])), Ok(report(1, 150)));
         let expected = LinkCloseReason::UnexpectedOffset { at: PhysicalOffset(200), expected: PhysicalOffset(150) };
-        assert_eq!(follower.on_frame(Moment(5_004), &header(1, 200, 50)), Err(expected));
+        assert_eq!(follower.on_frame(Moment(5_004), frame(1, 200, 50)), Err(expected));
         let log_after_rejection = LogState { rejected_writes: 1, ..log(150, 150, &[(1, 0)]) };
         assert_eq!(follower.step(Moment(5_004), &log_after_rejection), Err(LinkCloseReason::WriteRejected));
-        // Without the delay, two brokers in one process would reconnect in a busy loop until the log accepts frames.
-        let mut disconnected = follower.clone();
-        disconnected.on_disconnected(Moment(5_004));
-        assert_eq!(disconnected.step(Moment(5_004), &log_after_rejection), Ok(Step::Wait { until: Moment(5_104) }));
         assert_eq!(follower.step(Moment(25_004), &initial_log), Err(LinkCloseReason::IdleTimeout { millis: 20_000 }));
+        // Without the delay, two brokers in one process would reconnect in a busy loop until the log accepts frames.
+        follower.on_closed(Moment(5_004), &LinkCloseReason::WriteRejected, &log_after_rejection);
+        assert_eq!(follower.step(Moment(5_004), &log_after_rejection), Ok(Step::Wait { until: Moment(5_104) }));
     }
 
     #[test]
@@ -516,24 +693,25 @@ mod tests {
         let own_log = log_with(100, &[(1, 0)]);
         let mut member = follower(&own_log);
         member.on_welcome(Moment(1), &welcome(&[(1, 0), (3, 8_000)]), &own_log).unwrap();
-        assert_eq!(member.on_frame(Moment(2), &header(1, 5_000, 50)), log_gap(100, 5_000));
+        member.step(Moment(1), &log_with(100, &[(1, 0), (3, 8_000)])).unwrap();
+        assert_eq!(member.on_frame(Moment(2), frame(1, 5_000, 50)), log_gap(100, 5_000));
         // The leader has also deleted the epochs of the missing range.
-        let handshake_result =
-            |list: &[(i32, i64)]| follower(&own_log).on_welcome(Moment(1), &welcome(list), &own_log).map(drop);
+        let handshake_result = |list: &[(i32, i64)]| follower(&own_log).on_welcome(Moment(1), &welcome(list), &own_log);
         assert_eq!(handshake_result(&[(3, 8_000)]), log_gap(100, 8_000));
         // Epoch 3 starts at offset 50, so the follower's later bytes were never committed. Its earlier bytes cannot be
         // matched either, because the leader has deleted epoch 1.
         assert_eq!(handshake_result(&[(3, 50)]), log_gap(100, 50));
         // The leader's epochs start before the follower's, so retention at the leader does not explain the mismatch.
         let trimmed_log = log_with(100, &[(1, 60)]);
-        let result = follower(&trimmed_log).on_welcome(Moment(1), &welcome(&[(3, 0)]), &trimmed_log).map(drop);
+        let result = follower(&trimmed_log).on_welcome(Moment(1), &welcome(&[(3, 0)]), &trimmed_log);
         assert_eq!(result, Err(LinkCloseReason::UnrelatedLog));
         // A gap after a link's first frame is a protocol error and must not cause the log to be discarded.
         member.on_connected(Moment(3), &own_log);
         member.on_welcome(Moment(3), &welcome(&[(1, 0), (3, 8_000)]), &own_log).unwrap();
-        member.on_frame(Moment(3), &header(1, 100, 50)).unwrap();
+        member.step(Moment(1), &log_with(100, &[(1, 0), (3, 8_000)])).unwrap();
+        member.on_frame(Moment(3), frame(1, 100, 50)).unwrap();
         let expected = LinkCloseReason::UnexpectedOffset { at: PhysicalOffset(200), expected: PhysicalOffset(150) };
-        assert_eq!(member.on_frame(Moment(3), &header(1, 200, 50)), Err(expected));
+        assert_eq!(member.on_frame(Moment(3), frame(1, 200, 50)), Err(expected));
     }
 
     #[test]
@@ -547,8 +725,10 @@ mod tests {
     fn a_java_leader_treats_the_hello_as_the_first_report() {
         let empty = log(0, 0, &[]);
         let mut follower = follower(&empty);
-        follower.on_java_response(Moment(1), &empty);
-        follower.on_frame(Moment(1), &header(0, 2_000, 30)).unwrap();
+        follower.on_java_response(Moment(1), &empty).unwrap();
+        assert_eq!(follower.step(Moment(1), &empty), Ok(Step::Wait { until: Moment(5_000) }));
+        assert_eq!(events(&mut follower), ["AdoptEpochs", "Backlog", "LeaderConnected"]);
+        follower.on_frame(Moment(1), frame(0, 2_000, 30)).unwrap();
         assert_eq!(follower.step(Moment(1), &empty), Ok(Step::Wait { until: Moment(5_000) }));
         assert_eq!(follower.step(Moment(1), &log(2_030, 2_030, &[])), Ok(report(0, 2_030)));
     }
@@ -560,14 +740,15 @@ mod tests {
             let mut follower = Follower::new(OPTIONS, BrokerId(1), Moment(0));
             // The overlap is limited to the newest file.
             assert_eq!(follower.on_connected(Moment(0), &own).end, PhysicalOffset(7_000));
-            follower.on_java_response(Moment(1), &own);
+            follower.on_java_response(Moment(1), &own).unwrap();
+            follower.step(Moment(1), &own).unwrap();
             follower
         };
         let mut follower = connected();
-        assert_eq!(follower.on_frame(Moment(1), &header(0, 7_000, 600)), Ok(()));
+        assert_eq!(follower.on_frame(Moment(1), frame(0, 7_000, 600)), Ok(()));
         assert_eq!(follower.step(Moment(1), &own), Ok(report(0, 7_500)));
         assert_eq!(
-            connected().on_frame(Moment(1), &header(0, 7_000, 0)),
+            connected().on_frame(Moment(1), frame(0, 7_000, 0)),
             Err(LinkCloseReason::LeaderLogShorter { at: PhysicalOffset(7_000) })
         );
     }
@@ -578,7 +759,7 @@ mod tests {
         let mut follower = follower(&log);
         let mut waits = Vec::new();
         for _ in 0..8 {
-            follower.on_disconnected(Moment(0));
+            follower.on_disconnected(Moment(0), String::new());
             waits.push(match follower.step(Moment(0), &log) {
                 Ok(Step::Wait { until }) => until.0,
                 _ => 0,
@@ -588,9 +769,10 @@ mod tests {
         follower.on_leader_changed(Moment(7));
         assert_eq!(follower.step(Moment(7), &log), Ok(Step::Connect));
         follower.on_connected(Moment(7), &log);
-        follower.on_java_response(Moment(7), &log);
-        follower.on_frame(Moment(7), &header(0, 0, 0)).unwrap();
-        follower.on_disconnected(Moment(7));
+        follower.on_java_response(Moment(7), &log).unwrap();
+        follower.step(Moment(7), &log).unwrap();
+        follower.on_frame(Moment(7), frame(0, 0, 0)).unwrap();
+        follower.on_disconnected(Moment(7), String::new());
         assert_eq!(follower.step(Moment(7), &log), Ok(Step::Connect));
     }
 }

@@ -1,5 +1,5 @@
 //! The follower's replication task: connects to the leader, passes received data to the broker, and reports the
-//! broker's offset.
+//! broker's offset. It only moves bytes and events; [`Follower`] decides.
 //!
 //! Leader and follower mean master and slave in any HA mode. The hello is the follower's handshake, and the welcome is
 //! the leader's response. The welcome lists the leader's epochs (the ranges of the log that each leader wrote).
@@ -12,16 +12,13 @@ use std::time::Duration;
 use bytes::BytesMut;
 use mqcontainer_env::mailbox;
 use mqcontainer_env::{Env, Stream};
-use mqcontainer_protocol::body::log_sample::History;
-use mqcontainer_protocol::ha::{Dialect, LeaderInfo, Welcome};
-use mqcontainer_protocol::ids::{BrokerId, Moment, PhysicalOffset};
+use mqcontainer_protocol::ha::Dialect;
+use mqcontainer_protocol::ids::{BrokerId, Moment};
 use mqcontainer_protocol::raft::Term;
-use mqcontainer_store::View;
 use tokio::sync::watch;
 
 use super::LinkEvent;
 use super::alarm::Alarm;
-use super::epochs::Epochs;
 use super::follower::{Follower, Step};
 use super::history::LogReader;
 use super::link::fallback::FallbackQuery;
@@ -105,8 +102,6 @@ enum DisconnectReason {
     Timeout,
     #[error("{advertised}; the master's local address {address} failed too: {local}; set its brokerIP2")]
     FallbackFailed { advertised: Box<DisconnectReason>, address: SocketAddr, local: Box<DisconnectReason> },
-    #[error("the leader has changed")]
-    LeaderChanged,
     #[error("the broker has stopped")]
     BrokerStopped,
 }
@@ -148,61 +143,23 @@ impl<T> FollowerTask<T> {
                     self.wait_for_retry(&mut follower, until).await?;
                     continue;
                 }
-                Ok(Step::Report(_)) | Err(_) => {
-                    unreachable!("a disconnected follower neither reports nor closes a link")
-                }
+                step => unreachable!("a disconnected follower only connects or waits: {step:?}"),
             }
             let leader = (self.leader_endpoint_of)(&self.leader_source.borrow_and_update());
-            // The leader information and the log state are published separately, so wait until both show a known leader
-            // and the same term.
-            if !leader.is_known()
-                || leader.term != state.term
-                || state.controller_mode.is_some_and(|controller_mode| !controller_mode.knows_master)
-            {
+            if !leader.is_known() || !follower.select_leader(leader.name(), leader.term, &state) {
                 tokio::select! {
                     changed = self.leader_source.changed() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
                     changed = self.log_state.changed(), if leader.is_known() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
                 }
                 continue;
             }
-            follower.set_term(leader.term);
-            let reason = match self.follow(&mut follower, &leader).await {
-                Ok(never) => match never {},
-                Err(reason) => reason,
-            };
-            follower.on_disconnected(self.now());
-            match &reason {
-                // A static Java master's log is shorter than the local one. Such a master sends no epochs, so the point
-                // of divergence is unknown, and the task asks to truncate the whole local log. The broker decides
-                // whether to do so.
-                DisconnectReason::Closed(LinkCloseReason::LeaderLogShorter { .. }) => {
-                    self.notify_broker(LinkEvent::Truncate { to: state.min_offset, term: None }).await?;
-                }
-                DisconnectReason::Closed(LinkCloseReason::UnrelatedLog) => {
-                    follower.postpone_reconnect(self.now());
-                    self.notify_broker(LinkEvent::UnrelatedLog { term: leader.term }).await?;
-                }
-                DisconnectReason::Closed(LinkCloseReason::LeaderRestored { from }) => {
-                    self.notify_broker(LinkEvent::LeaderRestored { from: *from }).await?;
-                }
-                DisconnectReason::Closed(LinkCloseReason::FollowerMustResync { first, .. }) => {
-                    // A DLedger member resyncs by itself, but a replica in Controller mode waits for an operator.
-                    if state.controller_mode.is_some() {
-                        follower.postpone_reconnect(self.now());
-                    }
-                    if let Some(term) = leader.term {
-                        self.notify_broker(LinkEvent::LogGap { term, leader_start: *first }).await?;
-                    }
-                }
-                _ => {}
+            let Err(reason) = self.follow(&mut follower, &leader).await;
+            match reason {
+                DisconnectReason::BrokerStopped => return Err(reason),
+                DisconnectReason::Closed(reason) => follower.on_closed(self.now(), &reason, &self.log_state.borrow()),
+                reason => follower.on_disconnected(self.now(), reason.to_string()),
             }
-            if let DisconnectReason::BrokerStopped = reason {
-                return Err(reason);
-            }
-            let (leader, leader_changed) =
-                (leader.name().to_owned(), matches!(reason, DisconnectReason::LeaderChanged));
-            self.notify_broker(LinkEvent::LeaderDisconnected { leader, reason: reason.to_string(), leader_changed })
-                .await?;
+            self.notify_broker(&mut follower).await?;
         }
     }
 
@@ -229,50 +186,40 @@ impl<T> FollowerTask<T> {
         // Abandon the attempt if the term changes, because a replaced leader may never respond.
         let mut log = self.log_state.clone();
         let term_changed = async move { log.wait_for(|log| log.term != leader.term).await.is_ok() };
-        let (link, dialect, leader_info) = tokio::select! {
+        let link = tokio::select! {
             connected = self.connect(follower, leader) => connected?,
-            true = term_changed => return Err(DisconnectReason::LeaderChanged),
+            true = term_changed => return Err(LinkCloseReason::LeaderChanged.into()),
         };
-        self.notify_broker(LinkEvent::LeaderConnected { leader: leader.name().to_owned(), dialect, leader_info })
-            .await?;
-        self.receive(follower, leader, link).await
+        self.exchange(follower, leader, link).await
     }
 
-    /// Connects to the leader, performs the handshake and agrees on the start offset.
-    async fn connect(
-        &mut self,
-        follower: &mut Follower,
-        leader: &LeaderEndpoint,
-    ) -> Result<(Link, Dialect, Option<LeaderInfo>), DisconnectReason> {
+    /// Connects to the leader, sends the hello and passes the first response to `follower`.
+    async fn connect(&mut self, follower: &mut Follower, leader: &LeaderEndpoint) -> Result<Link, DisconnectReason> {
         if let Some(local_link) = &leader.local_link {
-            let state = self.log_state.borrow_and_update().clone();
-            let hello = follower.on_connected(self.now(), &state);
+            let hello = follower.on_connected(self.now(), &self.log_state.borrow());
             let accepted = local_link.connect(hello).await?;
-            let mut link =
-                Link { frames: FrameSource::Local(accepted.frames), reports: ReportSink::Local(accepted.reports) };
-            self.reconcile_log(follower, &accepted.welcome, &mut link).await?;
-            // `Dialect::Ours` is mqcontainer's native wire protocol, as opposed to Java's. `reign` holds the leader's
-            // term and address.
-            return Ok((link, Dialect::Ours, accepted.welcome.reign));
+            follower.on_welcome(self.now(), &accepted.welcome, &self.log_state.borrow())?;
+            return Ok(Link {
+                frames: FrameSource::Local(accepted.frames),
+                reports: ReportSink::Local(accepted.reports),
+            });
         }
         let address = leader.address.as_deref().ok_or(DisconnectReason::NoLeader)?;
         let mut stream =
             open_stream(&self.security, self.link_kind, self.source, address, self.fallback_query.as_ref()).await?;
         let state = self.log_state.borrow_and_update().clone();
         let hello = follower.on_connected(self.now(), &state);
-        let idle_timeout = Duration::from_millis(self.options.idle_timeout_millis.unsigned_abs());
+        let millis = self.options.idle_timeout_millis;
+        let idle_timeout = Duration::from_millis(millis.unsigned_abs());
         // In Controller mode, a Java master uses the AutoSwitchHA protocol.
         if let Some((controller_mode, term)) =
             state.controller_mode.filter(|controller_mode| controller_mode.master_is_java).zip(leader.term)
         {
             let handshake =
                 tokio::time::timeout(idle_timeout, auto_switch::handshake(stream, controller_mode, term)).await;
-            let (welcome, frames, reports) =
-                handshake.map_err(|_| LinkCloseReason::IdleTimeout { millis: self.options.idle_timeout_millis })??;
-            let mut link = Link { frames: FrameSource::AutoSwitch(frames), reports: ReportSink::AutoSwitch(reports) };
-            self.reconcile_log(follower, &welcome, &mut link).await?;
-            // The broker treats this master like an mqcontainer leader, because both send epochs.
-            return Ok((link, Dialect::Ours, welcome.reign));
+            let (welcome, frames, reports) = handshake.map_err(|_| LinkCloseReason::IdleTimeout { millis })??;
+            follower.on_welcome(self.now(), &welcome, &self.log_state.borrow())?;
+            return Ok(Link { frames: FrameSource::AutoSwitch(frames), reports: ReportSink::AutoSwitch(reports) });
         }
         let is_learner = state.controller_mode.is_some_and(|controller_mode| controller_mode.is_learner);
         let hello = if is_learner { hello.encode_as_learner() } else { hello.encode() };
@@ -283,96 +230,20 @@ impl<T> FollowerTask<T> {
             tcp::read_handshake_response(&mut stream).await
         };
         let handshake = tokio::time::timeout(idle_timeout, handshake).await;
-        let response =
-            handshake.map_err(|_| LinkCloseReason::IdleTimeout { millis: self.options.idle_timeout_millis })??;
-        match response {
+        match handshake.map_err(|_| LinkCloseReason::IdleTimeout { millis })?? {
             HandshakeResponse::Native(welcome) => {
-                let mut link = Link::over_tcp(stream, Dialect::Ours, BytesMut::new());
-                self.reconcile_log(follower, &welcome, &mut link).await?;
-                Ok((link, Dialect::Ours, welcome.reign))
-            }
-            HandshakeResponse::Java(_) if leader.term.is_some() => {
-                Err(LinkCloseReason::TermMismatch { link_term: leader.term, current_term: None }.into())
+                follower.on_welcome(self.now(), &welcome, &self.log_state.borrow())?;
+                Ok(Link::over_tcp(stream, Dialect::Ours, BytesMut::new()))
             }
             HandshakeResponse::Java(buffer) => {
-                follower.on_java_response(self.now(), &state);
-                self.adopt_epochs(Epochs::default(), None).await?;
-                // A Java master announces no end, but it sends a new slave none of its finished files either.
-                self.notify_broker(LinkEvent::Backlog { end: state.end }).await?;
-                Ok((Link::over_tcp(stream, Dialect::Java, buffer), Dialect::Java, None))
+                follower.on_java_response(self.now(), &state)?;
+                Ok(Link::over_tcp(stream, Dialect::Java, buffer))
             }
         }
     }
 
-    /// Fails if the local log has another history than the leader's. By their epochs, they match up to `common_end`.
-    async fn check_history(
-        &mut self,
-        common_end: PhysicalOffset,
-        log: &LogState,
-        link: &mut Link,
-    ) -> Result<(), DisconnectReason> {
-        let is_unrelated = if common_end > log.min_offset {
-            let millis = self.options.idle_timeout_millis;
-            let comparison = self.reader.compare_with_leader(common_end, &mut link.reports, &mut link.frames);
-            let history = tokio::time::timeout(Duration::from_millis(millis.unsigned_abs()), comparison).await;
-            history.map_err(|_| LinkCloseReason::IdleTimeout { millis })?? == History::Different
-        } else {
-            // The leader would replace the whole log. Its election is no reason, because another group may have held it.
-            common_end < log.end && !self.reader.on_pool(View::has_only_term_markers).await?
-        };
-        if is_unrelated { Err(LinkCloseReason::UnrelatedLog.into()) } else { Ok(()) }
-    }
-
-    /// Truncates the local log to the part that it shares with the leader, and adopts the leader's epochs.
-    async fn reconcile_log(
-        &mut self,
-        follower: &mut Follower,
-        welcome: &Welcome,
-        link: &mut Link,
-    ) -> Result<(), DisconnectReason> {
-        let state = self.log_state.borrow_and_update().clone();
-        let result = follower.on_welcome(self.now(), welcome, &state)?;
-        if welcome.offers_samples() {
-            self.check_history(result.truncate_to.unwrap_or(state.end), &state, link).await?;
-        }
-        let epochs = Epochs::new(welcome.epochs.iter().copied());
-        let term = welcome.reign.map(|leader_info| leader_info.term);
-        let Some(to) = result.truncate_to else { return self.finish_handshake(epochs, welcome).await };
-        tracing::debug!(broker = %self.broker_label, from = %state.end, %to, leader = %welcome.end, "the local log has diverged from the leader's");
-        self.notify_broker(LinkEvent::Truncate { to, term }).await?;
-        // Wait until the log is truncated, the broker rejects the truncation, or the term changes.
-        let is_done =
-            |log: &LogState| log.end <= to || log.rejected_writes != state.rejected_writes || log.term != term;
-        let log = self.log_state.wait_for(is_done).await.map_err(|_| DisconnectReason::BrokerStopped)?.clone();
-        check_term(term, &log)?;
-        if log.end != to {
-            return Err(LinkCloseReason::WriteRejected.into());
-        }
-        self.finish_handshake(epochs, welcome).await
-    }
-
-    /// Saves the leader's epochs. If the leader has a term, also tells the broker that the two logs have been compared.
-    async fn finish_handshake(&mut self, epochs: Epochs, welcome: &Welcome) -> Result<(), DisconnectReason> {
-        let term = welcome.reign.map(|leader_info| leader_info.term);
-        self.adopt_epochs(epochs, term).await?;
-        self.notify_broker(LinkEvent::Backlog { end: welcome.end }).await?;
-        match term {
-            Some(term) => self.notify_broker(LinkEvent::LogsCompared { term, leader_end: welcome.end }).await,
-            None => Ok(()),
-        }
-    }
-
-    /// Asks the broker to save the leader's epochs, and waits until it has. The epochs must be on disk before the
-    /// follower requests any log data.
-    async fn adopt_epochs(&mut self, epochs: Epochs, term: Option<Term>) -> Result<(), DisconnectReason> {
-        self.notify_broker(LinkEvent::AdoptEpochs { epochs: epochs.clone(), term }).await?;
-        let is_done = |log: &LogState| log.epochs_saved && *log.epochs == epochs || log.term != term;
-        let log = self.log_state.wait_for(is_done).await.map_err(|_| DisconnectReason::BrokerStopped)?.clone();
-        Ok(check_term(term, &log)?)
-    }
-
-    /// Passes the leader's frames to the broker and reports the broker's offset to the leader, until the link ends.
-    async fn receive(
+    /// Carries out the steps of `follower` and passes it the leader's frames, until the link ends.
+    async fn exchange(
         &mut self,
         follower: &mut Follower,
         leader: &LeaderEndpoint,
@@ -382,42 +253,42 @@ impl<T> FollowerTask<T> {
         loop {
             let now = self.now();
             let state = self.log_state.borrow_and_update().clone();
-            let until = match follower.step(now, &state)? {
-                Step::Report(report) => {
-                    link.reports.send(report).await?;
-                    continue;
-                }
-                Step::Wait { until } => until,
+            let step = follower.step(now, &state)?;
+            self.notify_broker(follower).await?;
+            match step {
                 Step::Connect => unreachable!("the link is already connected"),
-            };
-            tokio::select! {
-                biased;
-                changed = self.log_state.changed() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
-                frame = link.frames.next() => {
-                    let frame = frame?;
-                    let starts_log = follower.awaits_log_start();
-                    follower.on_frame(self.now(), &frame.header)?;
-                    let (epoch, at) = (frame.header.epoch, frame.header.at);
-                    let event = match leader.term.zip(frame.header.confirm_offset()) {
-                        Some((term, end)) => LinkEvent::Confirmed { term, end },
-                        None if frame.body.is_empty() => LinkEvent::Heartbeat,
-                        None => LinkEvent::Received { epoch, at, bytes: frame.body, starts_log, term: leader.term },
-                    };
-                    self.notify_broker(event).await?;
+                Step::Report(report) => link.reports.send(report).await?,
+                Step::Read(query) => {
+                    follower.on_read(self.reader.read(move |view, read_mode| query.run(view, read_mode)).await?)?;
                 }
-                changed = self.leader_source.changed() => {
-                    changed.map_err(|_| DisconnectReason::BrokerStopped)?;
-                    if (self.leader_endpoint_of)(&self.leader_source.borrow_and_update()) != *leader {
-                        return Err(DisconnectReason::LeaderChanged);
+                Step::AwaitBroker => self.log_state.changed().await.map_err(|_| DisconnectReason::BrokerStopped)?,
+                Step::Wait { until } => tokio::select! {
+                    biased;
+                    changed = self.log_state.changed() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
+                    frame = link.frames.next() => {
+                        follower.on_frame(self.now(), frame?)?;
+                        self.notify_broker(follower).await?;
                     }
-                }
-                () = alarm.wait(now, until) => {}
+                    changed = self.leader_source.changed() => {
+                        changed.map_err(|_| DisconnectReason::BrokerStopped)?;
+                        if (self.leader_endpoint_of)(&self.leader_source.borrow_and_update()) != *leader {
+                            return Err(LinkCloseReason::LeaderChanged.into());
+                        }
+                    }
+                    () = alarm.wait(now, until) => {}
+                },
             }
         }
     }
 
-    async fn notify_broker(&self, event: LinkEvent) -> Result<(), DisconnectReason> {
-        self.link_events.send(event).await.map_err(|_| DisconnectReason::BrokerStopped)
+    async fn notify_broker(&self, follower: &mut Follower) -> Result<(), DisconnectReason> {
+        while let Some(event) = follower.take_event() {
+            if let LinkEvent::Truncate { to, .. } = &event {
+                tracing::debug!(broker = %self.broker_label, %to, "the local log has diverged from the leader's");
+            }
+            self.link_events.send(event).await.map_err(|_| DisconnectReason::BrokerStopped)?;
+        }
+        Ok(())
     }
 
     fn now(&self) -> Moment {
@@ -462,14 +333,4 @@ async fn with_connect_timeout(
 ) -> Result<Stream, DisconnectReason> {
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_| DisconnectReason::Timeout)?;
     Ok(connected.map_err(LinkError::from)?)
-}
-
-/// Fails if the broker's term is no longer `link_term`, the term in which the link was opened. A link is valid for only
-/// one term.
-fn check_term(link_term: Option<Term>, log: &LogState) -> Result<(), LinkCloseReason> {
-    if log.term == link_term {
-        Ok(())
-    } else {
-        Err(LinkCloseReason::TermMismatch { link_term, current_term: log.term })
-    }
 }

@@ -6,11 +6,128 @@
 
 use mqcontainer_env::PoolShare;
 use mqcontainer_protocol::body::log_sample::{History, LogSample};
-use mqcontainer_protocol::ha::{FrameError, Report, SAMPLE_MARKER, TransferHeader};
+use mqcontainer_protocol::ha::{FrameError, SAMPLE_MARKER, TransferHeader};
 use mqcontainer_protocol::ids::PhysicalOffset;
 use mqcontainer_store::{ReadError, ReadMode, View};
 
-use super::link::{Frame, FrameSource, LinkError, ReportSink};
+use super::link::{Frame, LinkError};
+use super::sender::{LinkCloseReason, LogState};
+
+/// What a follower must read from its own log for the comparison.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogQuery {
+    /// The last records before this offset.
+    SampleBefore(PhysicalOffset),
+    /// Whether the log has no records other than those that begin Raft terms.
+    HasOnlyTermMarkers,
+}
+
+/// The result of a [`LogQuery`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LogAnswer {
+    /// The result of [`LogQuery::SampleBefore`].
+    Sample(LogSample),
+    /// The result of [`LogQuery::HasOnlyTermMarkers`].
+    HasOnlyTermMarkers(bool),
+}
+
+impl LogQuery {
+    /// Reads the answer.
+    ///
+    /// # Errors
+    /// Returns [`ReadError`] if the log cannot be read in this mode.
+    pub fn run(self, view: &View, read_mode: ReadMode) -> Result<LogAnswer, ReadError> {
+        match self {
+            LogQuery::SampleBefore(end) => view.sample_before(end, read_mode).map(LogAnswer::Sample),
+            LogQuery::HasOnlyTermMarkers if read_mode == ReadMode::CacheOnly => Err(ReadError::WouldBlock),
+            LogQuery::HasOnlyTermMarkers => Ok(LogAnswer::HasOnlyTermMarkers(view.has_only_term_markers())),
+        }
+    }
+}
+
+/// Reads the leader's response to a request for a sample.
+///
+/// # Errors
+/// Returns [`ReadError`] if the log cannot be read in this mode.
+pub fn sample_frame(view: &View, end: PhysicalOffset, read_mode: ReadMode) -> Result<Frame, ReadError> {
+    let body = view.sample_before(end, read_mode)?.encode();
+    Ok(Frame { header: TransferHeader { epoch: SAMPLE_MARKER, at: end, length: body.len() }, body })
+}
+
+/// The state of the comparison at the follower. It does no I/O.
+#[derive(Debug)]
+pub(crate) enum Comparison {
+    /// The leader would replace the whole log. Its election is no reason, because another group may have held it.
+    ReadingWholeLog,
+    ReadingOwnSample {
+        common_end: PhysicalOffset,
+    },
+    /// The follower needs the leader's records before `end`.
+    AskingLeader {
+        own: LogSample,
+        end: PhysicalOffset,
+        is_sent: bool,
+    },
+    /// The leader's records end earlier, because it has damaged records or the unused end of a file in that place.
+    ReadingEarlierSample {
+        leaders: LogSample,
+        end: PhysicalOffset,
+    },
+    /// Nothing shows that the histories differ.
+    Passed,
+}
+
+impl Comparison {
+    /// Begins to compare two logs that match up to `common_end` according to their epochs.
+    pub(crate) fn new(common_end: PhysicalOffset, log: &LogState) -> Comparison {
+        if common_end > log.min_offset {
+            Comparison::ReadingOwnSample { common_end }
+        } else if common_end < log.end {
+            Comparison::ReadingWholeLog
+        } else {
+            Comparison::Passed
+        }
+    }
+
+    pub(crate) fn on_read(&mut self, answer: LogAnswer) -> Result<(), LinkCloseReason> {
+        match (&*self, answer) {
+            (Comparison::ReadingWholeLog, LogAnswer::HasOnlyTermMarkers(is_dispensable)) => {
+                self.conclude(if is_dispensable { History::Unknown } else { History::Different })
+            }
+            (&Comparison::ReadingOwnSample { common_end }, LogAnswer::Sample(own)) => {
+                let Some(end) = own.end() else { return self.conclude(History::Unknown) };
+                *self = Comparison::AskingLeader { own, end: end.min(common_end), is_sent: false };
+                Ok(())
+            }
+            (Comparison::ReadingEarlierSample { leaders, .. }, LogAnswer::Sample(own)) => {
+                self.conclude(own.compare(leaders))
+            }
+            (state, answer) => unreachable!("{state:?} has not asked for {answer:?}"),
+        }
+    }
+
+    pub(crate) fn on_frame(&mut self, frame: &Frame) -> Result<(), LinkCloseReason> {
+        let leaders = LogSample::decode(&frame.body).filter(|_| frame.header.epoch == SAMPLE_MARKER);
+        let (Comparison::AskingLeader { own, end, is_sent: true }, Some(leaders)) = (&*self, leaders) else {
+            return Err(FrameError::Greeting.into());
+        };
+        match (own.compare(&leaders), leaders.end()) {
+            (History::Unknown, Some(earlier)) if earlier < *end => {
+                *self = Comparison::ReadingEarlierSample { leaders, end: earlier };
+                Ok(())
+            }
+            (history, _) => self.conclude(history),
+        }
+    }
+
+    fn conclude(&mut self, history: History) -> Result<(), LinkCloseReason> {
+        if history == History::Different {
+            return Err(LinkCloseReason::UnrelatedLog);
+        }
+        *self = Comparison::Passed;
+        Ok(())
+    }
+}
 
 /// Reads the local commit log without blocking a link's task.
 #[derive(Clone)]
@@ -28,48 +145,13 @@ impl LogReader {
         read: impl Fn(&View, ReadMode) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, LinkError> {
         let result = match read(&self.view, ReadMode::CacheOnly) {
-            Err(ReadError::WouldBlock) => self.on_pool(move |view| read(view, ReadMode::Blocking)).await?,
+            Err(ReadError::WouldBlock) => {
+                let view = self.view.clone();
+                let on_pool = self.io_share.run(move || read(&view, ReadMode::Blocking));
+                on_pool.await.map_err(|error| LinkError::Read(error.to_string()))?
+            }
             result => result,
         };
         result.map_err(|error| LinkError::Read(error.to_string()))
-    }
-
-    pub(crate) async fn on_pool<T: Send + 'static>(
-        &self,
-        read: impl FnOnce(&View) -> T + Send + 'static,
-    ) -> Result<T, LinkError> {
-        let view = self.view.clone();
-        self.io_share.run(move || read(&view)).await.map_err(|error| LinkError::Read(error.to_string()))
-    }
-
-    async fn sample_before(&self, end: PhysicalOffset) -> Result<LogSample, LinkError> {
-        self.read(move |view, read_mode| view.sample_before(end, read_mode)).await
-    }
-
-    /// Returns the leader's response to a request for a sample.
-    pub(crate) async fn sample_frame(&self, end: PhysicalOffset) -> Result<Frame, LinkError> {
-        let body = self.sample_before(end).await?.encode();
-        Ok(Frame { header: TransferHeader { epoch: SAMPLE_MARKER, at: end, length: body.len() }, body })
-    }
-
-    /// Compares the follower's records before `common_end` with the leader's.
-    pub(crate) async fn compare_with_leader(
-        &self,
-        common_end: PhysicalOffset,
-        reports: &mut ReportSink,
-        frames: &mut FrameSource,
-    ) -> Result<History, LinkError> {
-        let own = self.sample_before(common_end).await?;
-        let Some(end) = own.end().map(|end| end.min(common_end)) else { return Ok(History::Unknown) };
-        reports.send(Report { epoch: SAMPLE_MARKER, end }).await?;
-        let frame = frames.next().await?;
-        let leaders = LogSample::decode(&frame.body)
-            .filter(|_| frame.header.epoch == SAMPLE_MARKER)
-            .ok_or(FrameError::Greeting)?;
-        Ok(match (own.compare(&leaders), leaders.end()) {
-            // In this place, the leader has damaged records or the unused end of a file.
-            (History::Unknown, Some(earlier)) if earlier < end => self.sample_before(earlier).await?.compare(&leaders),
-            (history, _) => history,
-        })
     }
 }

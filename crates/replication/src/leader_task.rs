@@ -16,9 +16,7 @@ use mqcontainer_env::{
     AcceptedConnection, Acceptor, ConnectionLimit, Env, HandshakeLimiter, Permit, Stream, TaskKind, WhenFull,
 };
 use mqcontainer_protocol::auto_switch::SlaveFrame;
-use mqcontainer_protocol::ha::{
-    Dialect, FrameError, Hello, LeaderInfo, Report, SAMPLE_MARKER, TransferHeader, Welcome,
-};
+use mqcontainer_protocol::ha::{Dialect, FrameError, Hello, Report, TransferHeader, Welcome};
 use mqcontainer_protocol::ids::{Moment, PhysicalOffset};
 use mqcontainer_protocol::raft::{MemberId, Term};
 use parking_lot::Mutex;
@@ -28,14 +26,14 @@ use tokio::sync::watch;
 use super::LinkEvent;
 use super::alarm::Alarm;
 use super::failing_followers::FailingFollowers;
-use super::history::LogReader;
+use super::history::{LogReader, sample_frame};
 use super::link::fallback::Fallback;
 use super::link::security::{LinkKind, LinkSecurity};
 use super::link::tcp::{self, FollowerHello, Listener};
 use super::link::{Frame, FrameSink, LinkError, ReportSource, auto_switch, local};
 use super::progress::{FollowerIdentity, Session, SessionId};
 use super::rate::Rate;
-use super::sender::{LinkCloseReason, LinkOptions, LogState, Sender, Step};
+use super::sender::{LinkCloseReason, LinkOptions, LogState, Reported, Sender, Step};
 use super::slave_ids::{SlaveIdentity, SlaveIds};
 
 /// Maximum number of links to one leader. A group has only a handful of members, so real followers never reach this
@@ -325,19 +323,12 @@ impl LeaderTask {
         if let Some(slave) = configured_slave(hello, host) {
             self.sessions.slave_ids.lock().check(slave)?;
         }
-        self.forward_hello_to_broker(hello, host).await;
-        self.build_welcome(hello)
-    }
-
-    /// Passes a slave's hello to the broker in plain master-slave mode, where hellos carry no term. A starting master
-    /// may be waiting to hear from its slaves before it goes online.
-    async fn forward_hello_to_broker(&self, hello: Hello, host: IpAddr) {
-        if hello.term.is_none() {
-            let address = (hello.port > 0).then(|| SocketAddr::new(host, hello.port).to_string());
-            let event = LinkEvent::SlaveHandshake { slave: hello.broker, address, end: hello.end };
+        if let Some(event) = Sender::announce(hello, host) {
             // The event does not matter if the broker has stopped.
             let _send_result = self.link_events.send(event).await;
         }
+        tracing::debug!(broker = %self.broker_label, replica = %hello.broker, end = %hello.end, "received a slave's hello");
+        Sender::welcome(hello, self.request_address, &self.log_state.borrow())
     }
 
     fn log_rejection(&self, remote: SocketAddr, reason: &dyn std::fmt::Display) {
@@ -349,24 +340,6 @@ impl LeaderTask {
                 tracing::debug!(broker = %self.broker_label, %remote, %reason, "a follower connected before this broker accepts followers")
             }
         }
-    }
-
-    /// Builds the response to a follower's hello. The follower's term must equal this leader's, because the log state
-    /// in the response is valid only for that term.
-    fn build_welcome(&self, hello: Hello) -> Result<Welcome, LinkCloseReason> {
-        tracing::debug!(broker = %self.broker_label, replica = %hello.broker, end = %hello.end, "received a slave's hello");
-        let log = self.log_state.borrow();
-        if hello.term != log.term || !log.accepts_followers {
-            return Err(LinkCloseReason::TermMismatch { link_term: hello.term, current_term: log.term });
-        }
-        let leader_info = hello.term.map(|term| LeaderInfo { term, requests: self.request_address });
-        // `reign` tells the follower this leader's term and request address.
-        let mut welcome = Welcome { end: log.end, epochs: log.epochs.list().to_vec(), reign: leader_info };
-        welcome.offer_samples();
-        if let Some(end) = log.restored_end.filter(|_| log.term.is_none()) {
-            welcome.announce_restored_end(end);
-        }
-        Ok(welcome)
     }
 
     /// Replicates to one follower until the link closes, and then logs the reason and notifies the broker.
@@ -470,7 +443,7 @@ impl ActiveSession<'_> {
         let mut log = self.leader.log_state.clone();
         if let Some(report) = first_report {
             let state = log.borrow().clone();
-            self.on_report(report, &state).await?;
+            self.on_report(report, &state, frames).await?;
         }
         let mut alarm = Alarm::new();
         loop {
@@ -494,10 +467,7 @@ impl ActiveSession<'_> {
             };
             tokio::select! {
                 biased;
-                report = reports.next() => match report? {
-                    Report { epoch: SAMPLE_MARKER, end } => self.queue_sample(end, frames).await?,
-                    report => self.on_report(report, &state).await?,
-                },
+                report = reports.next() => self.on_report(report?, &state, frames).await?,
                 sent = frames.flush(), if !frames.is_idle() => sent?,
                 changed = log.changed(), if frames.is_idle() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
                 () = alarm.wait(now, until) => {}
@@ -505,12 +475,12 @@ impl ActiveSession<'_> {
         }
     }
 
-    /// Answers a request for a sample, which is valid only before the follower's first report.
+    /// Answers a request for a sample. A follower asks again only after it has received the previous one.
     async fn queue_sample(&self, end: PhysicalOffset, frames: &mut FrameSink) -> Result<(), LinkError> {
-        if self.is_announced_to_broker || !frames.is_idle() {
+        if !frames.is_idle() {
             return Err(FrameError::Greeting.into());
         }
-        frames.put(self.leader.reader.sample_frame(end).await?, None);
+        frames.put(self.leader.reader.read(move |view, mode| sample_frame(view, end, mode)).await?, None);
         Ok(())
     }
 
@@ -541,28 +511,37 @@ impl ActiveSession<'_> {
         Ok(())
     }
 
-    async fn on_report(&mut self, report: Report, log: &LogState) -> Result<(), DisconnectReason> {
+    async fn on_report(
+        &mut self,
+        report: Report,
+        log: &LogState,
+        frames: &mut FrameSink,
+    ) -> Result<(), DisconnectReason> {
         let now = self.leader.now();
         if self.peer.slave.is_some() {
             self.leader.sessions.slave_ids.lock().on_report(self.id, now)?;
         }
-        let end = self.sender.on_report(now, report, log)?;
+        let reported = self.sender.on_report(now, report, log)?;
         self.publish_next_offset();
-        let event = if self.is_announced_to_broker {
-            if !std::mem::replace(&mut self.has_acknowledged, true)
-                && self.leader.sessions.failing_followers.lock().remove(self.peer.replica)
-            {
-                self.log_start();
+        let event = match reported {
+            Reported::SampleRequest(end) => return Ok(self.queue_sample(end, frames).await?),
+            Reported::Acknowledged(end) => {
+                if !std::mem::replace(&mut self.has_acknowledged, true)
+                    && self.leader.sessions.failing_followers.lock().remove(self.peer.replica)
+                {
+                    self.log_start();
+                }
+                LinkEvent::FollowerAcked { session: self.id, end }
             }
-            LinkEvent::FollowerAcked { session: self.id, end }
-        } else {
-            self.is_announced_to_broker = true;
-            let SessionPeer { replica, remote, term, .. } = self.peer;
-            if !self.leader.sessions.failing_followers.lock().contains(replica) {
-                self.log_start();
+            Reported::Start(end) => {
+                self.is_announced_to_broker = true;
+                let SessionPeer { replica, remote, term, .. } = self.peer;
+                if !self.leader.sessions.failing_followers.lock().contains(replica) {
+                    self.log_start();
+                }
+                let session = Session { replica, remote, opened_at: now, start_offset: end, acknowledged: end, term };
+                LinkEvent::FollowerSessionOpened { session: self.id, info: session, traffic: Arc::clone(&self.traffic) }
             }
-            let session = Session { replica, remote, opened_at: now, start_offset: end, acknowledged: end, term };
-            LinkEvent::FollowerSessionOpened { session: self.id, info: session, traffic: Arc::clone(&self.traffic) }
         };
         self.leader.link_events.send(event).await.map_err(|_| DisconnectReason::BrokerStopped)
     }

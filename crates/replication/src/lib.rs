@@ -38,6 +38,7 @@ pub mod epochs;
 mod failing_followers;
 pub mod follower;
 pub mod follower_task;
+mod handshake;
 pub mod history;
 pub mod leader_task;
 pub mod link;

@@ -7,21 +7,25 @@
 //! whose role comes from the configuration, has no term.
 //!
 //! ```text
-//!              first report                      further reports
-//! waiting ----------------------> streaming -------------------> acknowledged offset
-//!    | idle timeout: close            | step: read and send | heartbeat | wait
+//!       welcome            first report               further reports
+//! hello -------> waiting ----------------> streaming -----------------> acknowledged offset
+//!                  | request: send a sample    | step: read and send | heartbeat | wait
+//!                  | idle timeout: close
 //! ```
 //!
 //! Follows Java's `DefaultHAConnection`, but validates reports. A report closes the link if it exceeds what was sent,
 //! is lower than an earlier one, or lies beyond the end of the log.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use mqcontainer_protocol::ha::{Dialect, Report, TransferHeader};
+use mqcontainer_protocol::ha::{
+    Dialect, FrameError, Hello, LeaderInfo, Report, SAMPLE_MARKER, TransferHeader, Welcome,
+};
 use mqcontainer_protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use mqcontainer_protocol::raft::Term;
 
+use super::LinkEvent;
 use super::epochs::Epochs;
 use super::rate::Rate;
 
@@ -182,6 +186,12 @@ pub enum LinkCloseReason {
     /// The follower's store rejected an append of the received bytes, or a truncation.
     #[error("the received data could not be appended; see the broker's log output")]
     WriteRejected,
+    /// The peer has sent something that the handshake does not allow at this point.
+    #[error(transparent)]
+    InvalidHandshake(#[from] FrameError),
+    /// The follower must replicate from another leader now.
+    #[error("the leader has changed")]
+    LeaderChanged,
     /// The link's term differs from that of this member or its peer, or the leader has stepped down.
     #[error("{}", describe_term_mismatch(*.link_term, *.current_term))]
     TermMismatch {
@@ -226,6 +236,17 @@ pub enum Step {
     },
 }
 
+/// The meaning of a valid report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reported {
+    /// The follower asks for the records before this offset (`history::sample_frame`).
+    SampleRequest(PhysicalOffset),
+    /// The follower's log ends here. This is its first offset, which opens its session.
+    Start(PhysicalOffset),
+    /// The follower holds the log up to here.
+    Acknowledged(PhysicalOffset),
+}
+
 /// The leader's end of one link.
 #[derive(Clone, Debug)]
 pub struct Sender {
@@ -245,6 +266,31 @@ pub struct Sender {
 }
 
 impl Sender {
+    /// Returns the event that passes the hello of a slave on `host` to a static master, even if the hello is then
+    /// refused. A starting master may be waiting to hear from its slaves before it goes online.
+    #[must_use]
+    pub fn announce(hello: Hello, host: IpAddr) -> Option<LinkEvent> {
+        let address = (hello.port > 0).then(|| SocketAddr::new(host, hello.port).to_string());
+        hello.term.is_none().then_some(LinkEvent::SlaveHandshake { slave: hello.broker, address, end: hello.end })
+    }
+
+    /// Returns the response to a follower's hello. `requests` is the address on which the leader serves clients.
+    ///
+    /// # Errors
+    /// Fails unless the broker leads in the follower's term, because the response is valid only for that term.
+    pub fn welcome(hello: Hello, requests: SocketAddr, log: &LogState) -> Result<Welcome, LinkCloseReason> {
+        if hello.term != log.term || !log.accepts_followers {
+            return Err(LinkCloseReason::TermMismatch { link_term: hello.term, current_term: log.term });
+        }
+        let reign = hello.term.map(|term| LeaderInfo { term, requests });
+        let mut welcome = Welcome { end: log.end, epochs: log.epochs.list().to_vec(), reign };
+        welcome.offer_samples();
+        if let Some(end) = log.restored_end.filter(|_| log.term.is_none()) {
+            welcome.announce_restored_end(end);
+        }
+        Ok(welcome)
+    }
+
     /// Creates the sender for a new link. `term` is the link's term; `None` with a static master and slave.
     #[must_use]
     pub fn new(options: LinkOptions, dialect: Dialect, term: Option<Term>, now: Moment) -> Sender {
@@ -273,29 +319,29 @@ impl Sender {
         self.last_received.plus(self.options.idle_timeout_millis)
     }
 
-    /// Validates a report and returns the offset up to which the follower holds the log.
+    /// Validates a report.
     ///
     /// # Errors
     /// Returns the reason why the link must be closed.
-    pub fn on_report(
-        &mut self,
-        now: Moment,
-        report: Report,
-        log: &LogState,
-    ) -> Result<PhysicalOffset, LinkCloseReason> {
+    pub fn on_report(&mut self, now: Moment, report: Report, log: &LogState) -> Result<Reported, LinkCloseReason> {
         self.check_term(log)?;
-        self.last_received = now;
         let end = report.end;
+        // A request for a sample belongs to the handshake, whose time it does not extend.
+        if report.epoch == SAMPLE_MARKER {
+            let is_in_handshake = self.next_frame_offset.is_none();
+            return if is_in_handshake { Ok(Reported::SampleRequest(end)) } else { Err(FrameError::Greeting.into()) };
+        }
+        self.last_received = now;
         if let Some(sent) = self.next_frame_offset {
             if end < self.acknowledged || end > sent {
                 return Err(LinkCloseReason::InvalidReport { reported: end, acknowledged: self.acknowledged, sent });
             }
             self.acknowledged = end;
-            return Ok(end);
+            return Ok(Reported::Acknowledged(end));
         }
         self.next_frame_offset = Some(self.start_offset(end, log)?);
         self.acknowledged = end;
-        Ok(end)
+        Ok(Reported::Start(end))
     }
 
     /// Fails if the link's term is over. A deposed leader drops its followers, and needs a new handshake with them if
@@ -477,7 +523,7 @@ mod tests {
         let mut sender = Sender::new(OPTIONS, Dialect::Ours, None, Moment(0));
         let log = log(1_000, 2_300);
         assert_eq!(sender.step(Moment(0), &log), Ok(Step::Wait { until: Moment(20_000) }));
-        assert_eq!(sender.on_report(Moment(0), report(1_880), &log), Ok(PhysicalOffset(1_880)));
+        assert_eq!(sender.on_report(Moment(0), report(1_880), &log), Ok(Reported::Start(PhysicalOffset(1_880))));
         // Each pair is the expected step, as `send_step(epoch, offset, maximum bytes)`, and the bytes then sent.
         for (step, bytes) in [
             (send_step(1, 1_880, 100), 100),
@@ -498,13 +544,33 @@ mod tests {
     }
 
     #[test]
+    fn a_sample_is_offered_and_sent_only_in_the_handshake() {
+        let log = LogState { restored_end: Some(PhysicalOffset(2_150)), ..log(1_000, 2_300) };
+        let hello = Hello { broker: BrokerId(1), end: PhysicalOffset(1_880), port: 0, term: None };
+        let address = ([127, 0, 0, 1], 10_911).into();
+        let welcome = Sender::welcome(hello, address, &log).unwrap();
+        assert_eq!((welcome.offers_samples(), welcome.restored_end()), (true, log.restored_end));
+        assert!(Sender::welcome(Hello { term: Some(Term(1)), ..hello }, address, &log).is_err());
+        assert!(Sender::welcome(hello, address, &LogState { accepts_followers: false, ..log.clone() }).is_err());
+
+        let mut sender = Sender::new(OPTIONS, Dialect::Ours, None, Moment(0));
+        let request = Report { epoch: SAMPLE_MARKER, end: hello.end };
+        assert_eq!(sender.on_report(Moment(0), request, &log), Ok(Reported::SampleRequest(hello.end)));
+        assert_eq!(sender.on_report(Moment(0), report(1_880), &log), Ok(Reported::Start(hello.end)));
+        assert_eq!(sender.on_report(Moment(0), request, &log), Err(FrameError::Greeting.into()));
+    }
+
+    #[test]
     fn an_invalid_report_closes_the_link() {
         let log = log(1_000, 2_300);
         for invalid in [1_899, 1_951, 2_300, -1, i64::MIN] {
             let mut sender = Sender::new(OPTIONS, Dialect::Java, None, Moment(0));
             sender.on_report(Moment(0), report(1_880), &log).unwrap();
             sender.on_sent(Moment(0), 70);
-            assert_eq!(sender.on_report(Moment(1), report(1_900), &log), Ok(PhysicalOffset(1_900)));
+            assert_eq!(
+                sender.on_report(Moment(1), report(1_900), &log),
+                Ok(Reported::Acknowledged(PhysicalOffset(1_900)))
+            );
             let expected = LinkCloseReason::InvalidReport {
                 reported: PhysicalOffset(invalid),
                 acknowledged: PhysicalOffset(1_900),
