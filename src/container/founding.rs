@@ -15,7 +15,6 @@ use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::founding::FoundingFields;
 use mqcontainer_protocol::ids::BrokerIdentity;
 use mqcontainer_protocol::json;
-use mqcontainer_protocol::raft::{LogEnd, Term};
 use mqcontainer_quorum::founding::{
     FOUNDING_WAIT, Founder, NameRecord, Obstacle, QUERY_TIMEOUT, Report, Response, Survey,
 };
@@ -152,7 +151,7 @@ impl Surveyor {
             _ if reply.code == response::SYSTEM_BUSY => return Response::Starting,
             Ok(fields) => json::from_java::<EpochEntryCache>(&reply.body.to_bytes())
                 .is_ok_and(|body| body.broker_name == self.config.identity.name)
-                .then(|| to_report(&fields)),
+                .then(|| Report::from(fields)),
             Err(_) => self.query_older_replica(address).await,
         };
         report.map_or(Response::Silent, Response::Running)
@@ -173,11 +172,6 @@ impl Surveyor {
     fn admin(&self, client: &Client) -> AdminClient {
         AdminClient::over(client.clone(), Vec::new(), Arc::clone(&self.shared.env.clock)).with_timeout(QUERY_TIMEOUT)
     }
-}
-
-pub(super) fn to_report(fields: &FoundingFields) -> Report {
-    let FoundingFields { has_held_data, is_master, is_candidate, log_epoch, log_end } = *fields;
-    Report { has_held_data, is_master, is_candidate, log: LogEnd { epoch: Term(log_epoch), end: log_end } }
 }
 
 /// Tells the operator why a broker does not become master, and what to do.

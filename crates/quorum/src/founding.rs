@@ -8,7 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use mqcontainer_protocol::raft::LogEnd;
+use mqcontainer_protocol::headers::founding::FoundingFields;
+use mqcontainer_protocol::raft::{LogEnd, Term};
 
 /// How long a founder waits for listed replicas that do not respond. It then assumes that they are empty.
 pub const FOUNDING_WAIT: Duration = Duration::from_secs(10);
@@ -36,6 +37,13 @@ pub struct Report {
     pub is_candidate: bool,
     /// The end of its log.
     pub log: LogEnd,
+}
+
+impl From<FoundingFields> for Report {
+    fn from(fields: FoundingFields) -> Report {
+        let FoundingFields { has_held_data, is_master, is_candidate, log_epoch, log_end } = fields;
+        Report { has_held_data, is_master, is_candidate, log: LogEnd { epoch: Term(log_epoch), end: log_end } }
+    }
 }
 
 /// The result of querying a replica.

@@ -15,7 +15,7 @@ use mqcontainer_store::{Progress, owner};
 use tokio::sync::watch;
 
 use super::{LifecycleTask, StopReason};
-use crate::container::founding::{Surveyor, explain, to_report};
+use crate::container::founding::{Surveyor, explain};
 use crate::container::supervisor::status::State;
 use crate::container::supervisor::store_dirs::{check_for_overlooked_store, holds_messages};
 
@@ -100,7 +100,7 @@ impl LifecycleTask {
 /// Continues after a permission too, because a replica with data may still appear before the election.
 async fn survey_until_joined(mut surveyor: Surveyor, broker: &Handle, published: &watch::Sender<Option<Arc<str>>>) {
     while let Some(own) = broker.founding_fields().await.filter(|own| own.is_candidate) {
-        let obstacle = surveyor.find_obstacle(to_report(&own)).await;
+        let obstacle = surveyor.find_obstacle(own.into()).await;
         broker.set_may_found(obstacle.is_none()).await;
         let is_settled = !obstacle.as_ref().is_some_and(Obstacle::is_transient);
         match obstacle {

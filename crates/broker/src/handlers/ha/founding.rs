@@ -8,7 +8,7 @@ use crate::tables::metadata::Metadata;
 
 impl HaState {
     /// Sets whether this replica may win the first election of its group.
-    pub(crate) fn set_may_found(&mut self, may_found: bool) {
+    pub fn set_may_found(&mut self, may_found: bool) {
         if let Some(member) = &mut self.log.raft_member {
             member.set_may_found(may_found);
         }
