@@ -15,9 +15,6 @@ const QUICK_DIVISOR: u64 = 10;
 /// A run ends early after this many failed seeds.
 const FAILURES_MAX: usize = 20;
 
-/// The number of seeds within which a regression test must reach its situation.
-const SEARCHED_SEEDS: u64 = 100;
-
 pub fn env_number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
@@ -49,9 +46,25 @@ pub fn catch_panic<T>(simulation: impl FnOnce() -> Result<T, String>) -> Result<
     })
 }
 
+/// Runs a simulation that reports a violation by panicking, and returns that violation.
+pub fn violation_of(simulation: impl FnOnce()) -> Option<String> {
+    let run = || {
+        simulation();
+        Ok(())
+    };
+    catch_panic(run).err()
+}
+
 /// Runs the selected seeds of a test whose full set is `0..full_count`, and fails if any of them does. Returns the
 /// number of seeds. A test asserts that its seeds covered every situation only if that is at least `full_count`.
 pub fn run_seeds(full_count: u64, mut run: impl FnMut(u64) -> Result<(), String>) -> u64 {
+    // The harness names the thread after the test, unless it runs one test at a time.
+    if let Some((_, test)) = std::thread::current().name().and_then(|name| name.rsplit_once("::")) {
+        assert!(
+            test.contains("seeds"),
+            "put `seeds` in the name of {test}, so that .ci/simulations gives it fresh ones"
+        );
+    }
     if is_replay() {
         // The trace includes the product's log. Another test may have installed the subscriber already.
         let _installed = tracing_subscriber::fmt().without_time().with_ansi(false).with_test_writer().try_init();
@@ -71,20 +84,4 @@ pub fn run_panicking_seeds(full_count: u64, mut run: impl FnMut(u64)) -> u64 {
         run(seed);
         Ok(())
     })
-}
-
-/// Runs seeds from `first_seed` on until one reaches the situation of a fixed bug. `run` returns whether it has. Fails
-/// if a seed violates an invariant, or if none reaches the situation.
-pub fn run_until_reached(first_seed: u64, run: impl Fn(u64) -> Result<bool, String>) {
-    let first = env_number("SIM_SEED").or(env_number("SIM_FROM")).unwrap_or(first_seed);
-    let count = if is_replay() { 1 } else { env_number("SIM_SEEDS").unwrap_or(SEARCHED_SEEDS) };
-    for seed in first..first + count {
-        if catch_panic(|| run(seed)).unwrap_or_else(|violation| panic!("SIM_SEED={seed}: {violation}")) {
-            return println!("seed {seed} reaches the situation");
-        }
-    }
-    panic!(
-        "none of the {count} seeds from {first} on reaches this test's situation; run the test with SIM_SEEDS=10000 \
-         and --nocapture, and make the seed that it prints the first one"
-    );
 }

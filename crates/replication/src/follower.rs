@@ -9,15 +9,15 @@
 //! acknowledge the bytes (`LogState::acknowledgeable_end`): they are written and, with `SYNC_FLUSH`, also fsynced.
 //!
 //! ```text
-//!  Disconnected --connect--> Greeting --welcome--> Handshaking (`handshake.rs`) --> Following --frame--> append, report
-//!    ^                          \--a Java master's first frame--/                       |
-//!    +-- closed, idle or invalid: retry at once, then after 0.1 s .. 1 s ---------------+
+//!  Disconnected --connect--> Greeting --welcome--> Handshaking (handshake.rs) --> Following --> append, report
+//!    ^                          \--a Java master's first frame--/                     |
+//!    +-- closed, idle or invalid: retry at once, then after 0.1 s .. 1 s -------------+
 //! ```
 //!
 //! The follower behaves like Java's `DefaultHAClient`, but reports its offset and reconnects immediately instead of
 //! after 5 s.
 //!
-//! The caller carries out each [`Step`]. Before it waits, it passes the events of [`Follower::take_event`] to the broker.
+//! The caller passes the events of [`Follower::take_event`] to the broker, and then carries out the [`Step`].
 
 use std::collections::VecDeque;
 

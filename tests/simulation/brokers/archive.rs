@@ -9,8 +9,9 @@ use bytes::Bytes;
 use mqcontainer::config::Broker;
 use mqcontainer::env::ObjectStore;
 use mqcontainer::protocol::ids::{QueueId, QueueOffset};
-use mqcontainer::store::{ArchiveAccess, ArchiveCache, ReadMode, ScanLimit, Store, View};
+use mqcontainer::store::{ArchiveAccess, ArchiveCache, ReadMode, ScanLimit, View};
 
+use super::cluster::{Cluster, Mode};
 use crate::store::archive::coverage::Coverage;
 use crate::store::archive::network::{Connection, Network};
 
@@ -48,25 +49,26 @@ impl GroupArchive {
         let bucket = self.has_bucket.then(|| Arc::new(connection) as Arc<dyn ObjectStore>);
         ArchiveAccess { bucket, cache: ArchiveCache::new(0) }
     }
+}
 
-    /// Makes a running member and the others reachable for each other.
-    pub fn connect(&mut self, member: usize, incarnation: u64, store: &mut Store) {
-        if self.incarnations.insert(member, incarnation) != Some(incarnation) {
-            store.set_archive_peers(Arc::new(Connection::new(&self.network, member, member as u64)));
-            self.network.state().views.insert(member, store.view().with_archive_reads());
+impl<M: Mode> Cluster<M> {
+    /// Tells the archives of group 0 which members run and which one leads. It must be called regularly.
+    pub fn connect_archives(&mut self, leader: Option<usize>) {
+        let GroupArchive { network, incarnations, .. } = self.archive.as_mut().unwrap();
+        network.apply_late_changes(if self.is_fault_phase { 5 } else { 100 });
+        network.state().leader = leader;
+        network.state().failure_percent = if self.is_fault_phase { FAILURE_PERCENT } else { 0 };
+        for (index, member) in self.members.iter_mut().enumerate().filter(|(_, member)| member.group == 0) {
+            let incarnation = self.processes[index].incarnation;
+            match member.running.as_mut().map(|running| &mut running.machine.store) {
+                Some(_) if incarnations.insert(index, incarnation) == Some(incarnation) => {}
+                Some(store) => {
+                    store.set_archive_peers(Arc::new(Connection::new(network, index, index as u64)));
+                    network.state().views.insert(index, store.view().with_archive_reads());
+                }
+                None => drop(network.state().views.remove(&index)),
+            }
         }
-    }
-
-    pub fn disconnect(&self, member: usize) {
-        self.network.state().views.remove(&member);
-    }
-
-    /// Must be called regularly.
-    pub fn update(&self, leader: Option<usize>, is_fault_phase: bool) {
-        self.network.apply_late_changes(if is_fault_phase { 5 } else { 100 });
-        let mut network = self.network.state();
-        network.leader = leader;
-        network.failure_percent = if is_fault_phase { FAILURE_PERCENT } else { 0 };
     }
 }
 

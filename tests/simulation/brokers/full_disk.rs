@@ -214,7 +214,7 @@ fn run(seed: u64) {
 }
 
 #[test]
-fn pending_work_survives_a_nearly_full_disk() {
+fn nearly_full_disk_seeds_lose_no_pending_work() {
     runner::run_panicking_seeds(4, run);
 }
 

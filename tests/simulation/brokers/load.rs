@@ -11,8 +11,10 @@ use mqcontainer::protocol::message_id;
 use crate::brokers::invariants::offset_continuity::MaxOffsets;
 use crate::brokers::invariants::single_response::PendingRequests;
 use crate::brokers::invariants::unique_offsets::AssignedOffsets;
-use crate::brokers::member::DELAY_LEVEL_MILLIS;
 use crate::support::rng::SeededRng;
+
+/// The delay of each delay level, starting with level 1.
+pub const DELAY_LEVEL_MILLIS: [i64; 3] = [1_000, 3_000, 8_000];
 
 /// Returns unusual but legal properties for some messages: a disk sector's worth of zeros, or a property that looks
 /// like a record's CRC.
@@ -85,13 +87,11 @@ pub struct Load {
     /// Like `acknowledged`, but also keeps the messages that the leader was allowed to lose.
     pub ever_acknowledged: Vec<AcknowledgedMessage>,
     message_count: u64,
-    /// Whether some messages list light message queues.
-    pub uses_light_queues: bool,
 }
 
 impl Load {
     /// Generates the next message.
-    pub fn next_message(&mut self, now: i64, rng: &mut SeededRng) -> Message {
+    pub fn next_message(&mut self, now: i64, uses_light_queues: bool, rng: &mut SeededRng) -> Message {
         self.message_count += 1;
         let max_padding = if rng.percent(10) { 2_000 } else { 200 };
         let mut body = format!("{}:", self.message_count).into_bytes();
@@ -103,7 +103,7 @@ impl Load {
         let level = delay_level(self.message_count);
         let delay = level.map(|level| format!("DELAY\u{1}{level}\u{2}"));
         let mut properties = delay.or(unusual_properties(self.message_count));
-        if self.uses_light_queues {
+        if uses_light_queues {
             properties = Some(crate::light_queues::properties(self.message_count) + &properties.unwrap_or_default());
         }
         let header = SendRequest {

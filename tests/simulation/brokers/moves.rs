@@ -14,7 +14,7 @@ use mqcontainer::protocol::record::{BodyCrc, records};
 use mqcontainer::protocol::sys_flag;
 use serde_json::{Value, json};
 
-use super::older_tables::ResponseSlot;
+use super::cluster::AnyCluster;
 use super::pops::consumers::command;
 use crate::support::rng::SeededRng;
 
@@ -29,13 +29,10 @@ const COPIED_TOPICS: [&str; 3] = ["delayed", "timers", "transactions"];
 const POPPED_TOPICS: [&str; 3] = ["pop", "ordered", "lite"];
 
 /// A simulated group of `MEMBERS` brokers without faults.
-pub trait MovingGroup {
-    fn time(&self) -> i64;
-    fn advance(&mut self, millis: i64);
+pub trait MovingGroup: AnyCluster {
     fn current_master(&self) -> Option<usize>;
     /// Asks `master` to hand over its role. The request may have no effect.
     fn request_move(&mut self, master: usize, successor: usize);
-    fn submit(&mut self, member: usize, command: Command, slot: ResponseSlot);
 }
 
 /// The messages of one pop that are not acknowledged yet.
@@ -108,7 +105,7 @@ fn number(response: &Command, field: &str) -> i64 {
 
 impl<G: MovingGroup> Clients<G> {
     fn wait(&mut self, millis: i64, awaited: &dyn std::fmt::Debug) {
-        assert!(self.group.time() < RUN_MILLIS_MAX, "still waiting for {awaited:?}");
+        assert!(self.group.now() < RUN_MILLIS_MAX, "still waiting for {awaited:?}");
         self.group.advance(millis);
     }
 
@@ -122,8 +119,7 @@ impl<G: MovingGroup> Clients<G> {
     }
 
     fn call_member(&mut self, member: usize, request: &Command) -> Command {
-        let slot = ResponseSlot::default();
-        self.group.submit(member, request.clone(), slot.clone());
+        let slot = self.group.submit(member, request.clone());
         while slot.borrow().is_none() {
             self.wait(1, request);
         }

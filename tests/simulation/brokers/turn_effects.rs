@@ -1,6 +1,6 @@
-//! Recorded effects of one turn, in which a broker's state machine handles a batch of inputs. The simulator later
-//! executes the effects, drops them or makes them fail.
+//! The recorded effects of one turn. A simulation later carries them out, drops them or makes them fail.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,134 +8,221 @@ use mqcontainer::broker::MasterAddresses;
 use mqcontainer::broker::basics::scan::Scan;
 use mqcontainer::broker::engine::core::Core;
 use mqcontainer::broker::engine::machine::{Host, LogWrite, PrePersistHook};
+use mqcontainer::broker::features::pull::long_poll::Pull;
 use mqcontainer::broker::messages::action::{Action, AfterCall, AfterEscape, MetadataFile, RequestId};
+use mqcontainer::broker::messages::event::Event;
+use mqcontainer::config::Broker;
+use mqcontainer::env::{Computation, Disk};
 use mqcontainer::protocol::codes::response;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::PhysicalOffset;
-use mqcontainer::store::{Job, View};
+use mqcontainer::protocol::raft::{Gossip, MemberId, Message, Term};
+use mqcontainer::protocol::record::{BodyCrc, RecordView, records};
+use mqcontainer::raft::HardState;
+use mqcontainer::store::{Job, ReadMode, View};
 
-use crate::brokers::member::member_at;
-use mqcontainer::broker::messages::event::Event;
-use mqcontainer::env::Computation;
+use super::cluster::address;
 
-/// The kind of metadata file to write.
-#[derive(Clone, Copy)]
-pub enum FileKind {
-    /// A table in the `config` directory, such as the topics or the consumer offsets.
-    Table(MetadataFile),
-    /// The list of epochs, which records which master wrote each range of the commit log.
-    Epochs,
-    /// The list of slaves that a master knows.
-    Slaves,
-}
+/// A turn with this many actions is assumed to be in an endless loop.
+const ACTIONS_MAX: usize = 100_000;
+const UPSTREAM_TIMEOUT_MILLIS: i64 = 10_000;
 
-/// A file that the I/O pool is to write.
+/// A file that the I/O pool is to replace, or to remove if it has no content.
 pub struct FileWrite {
-    pub kind: FileKind,
-    pub content: Vec<u8>,
-    /// A hook that flushes the data which must be durable before this file is written.
-    pub before: Option<PrePersistHook>,
+    path: PathBuf,
+    content: Option<Vec<u8>>,
+    keeps_backup: bool,
+    /// Flushes the data that must be durable before this file is written.
+    before: Option<PrePersistHook>,
+    then: Box<dyn FnOnce(Result<(), String>) -> Event>,
 }
 
-/// A request to another member. If `to` is `None`, it goes to the member that the sender replicates from.
+impl FileWrite {
+    fn new(path: PathBuf, content: Vec<u8>, then: impl FnOnce(Result<(), String>) -> Event + 'static) -> FileWrite {
+        FileWrite { path, content: Some(content), keeps_backup: true, before: None, then: Box::new(then) }
+    }
+
+    /// Writes the file, and returns the event that reports the result.
+    pub fn run(self, disk: &dyn Disk) -> Event {
+        let FileWrite { path, content, keeps_backup, before, then } = self;
+        let backup = keeps_backup.then(|| path.with_added_extension("bak"));
+        let write = || content.map_or_else(|| disk.remove(&path), |it| disk.replace(&path, &it, backup.as_deref()));
+        let flushed = before.map_or(Ok(()), |before| before(disk)).map_err(|error| error.to_string());
+        then(flushed.and_then(|()| write().map_err(|error| error.to_string())))
+    }
+}
+
+/// A request to another process. Without an address, it goes to the broker's upstream.
 pub struct Call {
-    pub to: Option<usize>,
+    pub address: Option<String>,
     pub command: Command,
-    pub timeout_millis: u64,
-    /// Tells the calling broker what to do with the response.
+    pub timeout_millis: i64,
     pub then: AfterCall,
 }
 
-/// All effects of one turn, for the simulator to execute.
+/// The broker that another one follows. Both addresses are that of its request port, and either may be known first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Upstream {
+    pub term: Option<Term>,
+    /// Where requests go.
+    pub address: Option<String>,
+    /// Where the log comes from.
+    pub log_address: Option<String>,
+}
+
+impl Upstream {
+    fn from_master(term: Option<Term>, master: MasterAddresses) -> Upstream {
+        Upstream { term, log_address: master.ha_address.and(master.address.clone()), address: master.address }
+    }
+
+    pub fn has_same_log_source(&self, other: &Upstream) -> bool {
+        (self.term, &self.log_address) == (other.term, &other.log_address)
+    }
+}
+
 pub struct TurnEffects {
+    config: Arc<Broker>,
     view: View,
+    action_count: usize,
+    /// The ranges of the commit log in which the broker has appended messages itself, instead of replicating them.
+    appended: Vec<(PhysicalOffset, PhysicalOffset)>,
+    pub failure: Option<String>,
     pub replies: Vec<(RequestId, Command)>,
     /// Requests to clients, such as transaction checks.
     pub pushes: Vec<Command>,
     /// Blocking jobs of the store, such as fsyncs.
     pub jobs: Vec<Job>,
     pub files: Vec<FileWrite>,
+    pub scans: Vec<Arc<dyn Scan<Event>>>,
+    pub pulls: Vec<Pull>,
     pub calls: Vec<Call>,
     /// Whether the broker has asked for the addresses of the other replicas.
     pub finds_replicas: bool,
-    /// Store reads that the broker's internal tasks have requested.
-    pub scans: Vec<Arc<dyn Scan<Event>>>,
-    /// Bodies of messages that an acting master forwards (escapes) to another master, each with its follow-up action.
+    /// The broker to follow, if the turn has named one.
+    pub upstream: Option<Upstream>,
+    /// The bodies of the messages that an acting master forwards (escapes) to another master.
     pub escapes: Vec<(Vec<u8>, AfterEscape)>,
-    /// The broker to replicate from, if the turn changed it.
-    pub new_upstream: Option<MasterAddresses>,
-    /// The commit log ranges in which this broker appended messages itself, as opposed to replicating them.
-    pub appended: Vec<(PhysicalOffset, PhysicalOffset)>,
+    /// The terms, votes and memberships to save.
+    pub hard_states: Vec<HardState>,
+    pub raft_messages: Vec<(MemberId, Message, Option<Gossip>)>,
+    /// The DLedger members to try to connect to.
+    pub probes: Vec<MemberId>,
 }
 
 impl TurnEffects {
-    /// Creates an empty set of effects. `view` is a view of the broker's store.
-    pub fn new(view: View) -> TurnEffects {
+    pub fn new(config: &Arc<Broker>, view: View) -> TurnEffects {
+        let (appended, failure, replies, pushes, jobs, files, scans, pulls) = Default::default();
+        let (calls, finds_replicas, upstream, escapes, hard_states, raft_messages, probes) = Default::default();
         TurnEffects {
+            config: Arc::clone(config),
             view,
-            replies: Vec::new(),
-            pushes: Vec::new(),
-            jobs: Vec::new(),
-            files: Vec::new(),
-            calls: Vec::new(),
-            finds_replicas: false,
-            scans: Vec::new(),
-            escapes: Vec::new(),
-            new_upstream: None,
-            appended: Vec::new(),
+            action_count: 0,
+            appended,
+            failure,
+            replies,
+            pushes,
+            jobs,
+            files,
+            scans,
+            pulls,
+            calls,
+            finds_replicas,
+            upstream,
+            escapes,
+            hard_states,
+            raft_messages,
+            probes,
         }
+    }
+
+    /// Visits the records that the broker itself has appended in this turn.
+    pub fn for_each_appended(
+        &self,
+        mut visit: impl FnMut(&RecordView<'_>) -> Result<(), String>,
+    ) -> Result<(), String> {
+        for &(mut at, end) in &self.appended {
+            while at < end {
+                // A read ends with its commit log file.
+                let length = usize::try_from(end - at).unwrap();
+                let bytes = self.view.read_log_bytes(at, length, ReadMode::Blocking).unwrap().unwrap();
+                records(&bytes, BodyCrc::Trust).map_while(Result::ok).try_for_each(|record| visit(&record))?;
+                at = at + i64::try_from(bytes.len()).unwrap();
+            }
+        }
+        Ok(())
     }
 }
 
 impl Host for TurnEffects {
     fn run_log_write<T>(&mut self, write_kind: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
-        let end = |view: &View| view.log_range().1;
-        let from = end(&self.view);
+        let from = self.view.log_range().1;
         let result = work();
         if matches!(write_kind, LogWrite::Messages { .. }) {
-            self.appended.push((from, end(&self.view)));
+            self.appended.push((from, self.view.log_range().1));
         }
         (result, Duration::ZERO)
     }
 
     fn persist(&mut self, file: MetadataFile, content: Computation<Vec<u8>>, before: Option<PrePersistHook>) {
-        let content = content.run();
-        self.files.push(FileWrite { kind: FileKind::Table(file), content, before });
+        let path = self.config.store.config_dir().join(file.file_name());
+        let write = FileWrite::new(path, content.run(), move |result| Event::MetadataFileSaved { file, result });
+        self.files.push(FileWrite { before, ..write });
     }
 
     fn submit_job(&mut self, job: Job) {
         self.jobs.push(job);
     }
 
-    fn execute(&mut self, _: &Core, action: Action) {
-        let file = |kind, content: String| FileWrite { kind, content: content.into_bytes(), before: None };
+    fn execute(&mut self, core: &Core, action: Action) {
+        self.action_count += 1;
+        assert!(self.action_count < ACTIONS_MAX, "the broker is probably in an endless loop");
         match action {
             Action::Reply { to, response } => self.replies.push((to, response)),
-            Action::ForwardToMaster { reply_to, .. } => self.replies.push((reply_to, forwarding_refusal())),
             Action::ComputeResponse { to, response } => self.replies.push((to, response.run())),
+            // The simulated clients find the master themselves.
+            Action::ForwardToMaster { reply_to, .. } => {
+                self.replies.push((reply_to, Command { code: response::SERVICE_NOT_AVAILABLE, ..Command::default() }));
+            }
             Action::NotifyClient { command, .. } | Action::CheckTransaction { command, .. } => {
                 self.pushes.push(command)
             }
-            Action::SaveEpochs { content } => self.files.push(file(FileKind::Epochs, content)),
-            Action::SaveSlaves { content } => self.files.push(file(FileKind::Slaves, content)),
+            Action::SaveEpochs { content } => {
+                let then = |result| Event::EpochsSaved { result };
+                self.files.push(FileWrite::new(self.config.epoch_file(), content.into(), then));
+            }
+            Action::SaveSlaves { content } => {
+                let then = |result| Event::SlaveListSaved { result };
+                self.files.push(FileWrite::new(self.config.store.slaves_file(), content.into(), then));
+            }
+            Action::SaveReplicaFile { file, path, content } => {
+                let write = FileWrite::new(path, Vec::new(), move |result| Event::ReplicaFileSaved { file, result });
+                self.files.push(FileWrite { content: content.map(Vec::from), keeps_backup: false, ..write });
+            }
+            Action::SaveRaftState { hard_state } => self.hard_states.push(hard_state),
+            Action::Scan(scan) => self.scans.push(scan),
+            Action::Pull { pull } => self.pulls.push(*pull),
             Action::CallPeer { address, command, timeout_millis, then } => {
-                self.calls.push(Call { to: member_at(&address), command, timeout_millis, then });
+                let timeout_millis = timeout_millis.cast_signed();
+                self.calls.push(Call { address: Some(address), command, timeout_millis, then });
             }
             Action::CallUpstream { command, then } => {
-                self.calls.push(Call { to: None, command, timeout_millis: 10_000, then });
+                self.calls.push(Call { address: None, command, timeout_millis: UPSTREAM_TIMEOUT_MILLIS, then });
             }
             Action::FindReplicas => self.finds_replicas = true,
-            Action::Scan(scan) => self.scans.push(scan),
+            Action::SetUpstream(master) => self.upstream = Some(Upstream::from_master(None, master)),
+            Action::FollowMaster { term, master } => self.upstream = Some(Upstream::from_master(Some(term), master)),
+            Action::FollowMember { term, leader, request_address } => {
+                let log_address = leader.map(|leader| address(leader.0 as usize));
+                let address = request_address.map(|address| address.to_string());
+                self.upstream = Some(Upstream { term: Some(term), address, log_address });
+            }
             Action::Escape { message, then, .. } => self.escapes.push((message.body.to_vec(), then)),
-            Action::SetUpstream(upstream) => self.new_upstream = Some(upstream),
-            // The simulations do not pull messages or inspect NameServer registrations, so the other actions are
-            // ignored.
+            Action::SendRaftMessage { to, message } => {
+                self.raft_messages.push((to, message, core.ha.dledger_member().map(|member| member.gossip())));
+            }
+            Action::ProbeMember { member } => self.probes.push(member),
+            // The others concern NameServers, queries and connections, which are not simulated.
             _ => {}
         }
     }
-}
-
-/// The response to a request that a slave would forward. The simulated clients find the master themselves.
-pub fn forwarding_refusal() -> Command {
-    Command { code: response::SERVICE_NOT_AVAILABLE, ..Command::default() }
 }

@@ -4,8 +4,8 @@
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
 use mqcontainer::store::View;
 
+use super::World;
 use super::faults::Scenario;
-use super::{FAULTS_FROM, FAULTS_UNTIL, RECOVERY_DEADLINE, World};
 use crate::brokers::archive::{GroupArchive, is_healthy, read_whole_queue};
 use crate::brokers::load::TOPIC;
 use crate::runner;
@@ -20,16 +20,7 @@ impl World {
     /// Only the first group has an archive.
     fn update_archive(&mut self) {
         self.schedule(UPDATE_INTERVAL_MILLIS, World::update_archive);
-        let master = self.masters(0).pop();
-        let is_fault_phase = self.is_fault_phase();
-        let archive = self.archive.as_mut().unwrap();
-        archive.update(master, is_fault_phase);
-        for (index, broker) in self.brokers.iter_mut().enumerate().filter(|(_, broker)| broker.group == 0) {
-            match &mut broker.running {
-                Some(running) => archive.connect(index, self.processes[index].incarnation, &mut running.machine.store),
-                None => archive.disconnect(index),
-            }
-        }
+        self.connect_archives(self.masters(0).pop());
     }
 
     fn archived_views(&self) -> Vec<View> {
@@ -39,7 +30,7 @@ impl World {
     /// Lets the closed files of the first group expire, and returns whether they are all gone.
     fn expire_files(&mut self) -> bool {
         let mut are_gone = true;
-        for broker in self.brokers.iter_mut().filter(|broker| broker.group == 0) {
+        for broker in self.members.iter_mut().filter(|broker| broker.group == 0) {
             let Some(running) = &mut broker.running else { continue };
             let log_files =
                 broker.disk.paths().into_iter().filter(|it| it.starts_with(&broker.config.store.commit_log));
@@ -57,29 +48,21 @@ impl World {
 fn run(seed: u64) -> Result<bool, String> {
     let mut rng = SeededRng::new(seed);
     let scenario = Scenario::new(&mut rng);
-    let mut world = World::with_scenario(rng, scenario, None, runner::is_replay());
-    world.brokers.iter_mut().filter(|it| it.group == 0).for_each(|it| GroupArchive::configure(&mut it.config));
+    let mut world = World::with_scenario(rng, scenario, None);
+    world.members.iter_mut().filter(|it| it.group == 0).for_each(|it| GroupArchive::configure(&mut it.config));
     world.archive = Some(GroupArchive::new(seed));
     world.update_archive();
-    world.schedule(FAULTS_FROM, World::inject_faults);
-    world.schedule(FAULTS_FROM, World::produce);
-    world.run_until(FAULTS_UNTIL);
-    world.heal();
-    while let Some(problem) = world.recovery_problem() {
-        assert!(world.now < RECOVERY_DEADLINE, "not recovered after the faults healed: {problem}");
-        world.run_until(world.now + 250);
-    }
-    world.compare_logs();
+    world.run_with_faults();
 
     let master = world.masters(0)[0];
-    let expected = read_whole_queue(&world.running_broker(master).machine.store.view(), TOPIC, QueueId(0))?;
+    let expected = read_whole_queue(&world.store(master).view(), TOPIC, QueueId(0))?;
     let deadline = world.now + DELETION_MILLIS;
     while !world.expire_files() {
         if world.now > deadline {
             let statuses: Vec<_> = world.archived_views().iter().map(View::archive_status).collect();
             return Err(format!("the expired files are not deleted: {statuses:?}"));
         }
-        world.run_until(world.now + 500);
+        world.advance(500);
     }
     for view in world.archived_views() {
         if !read_whole_queue(&view, TOPIC, QueueId(0))?.starts_with(&expected) {

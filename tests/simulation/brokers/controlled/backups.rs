@@ -23,7 +23,7 @@ impl World {
         let id = status.id.filter(|_| status.master.is_some())?;
         let log = running.machine.log_state();
         let log_end = (log.epochs.newest_before(log.end).map_or(0, |epoch| epoch.number.into()), log.end.0);
-        let broker = &self.brokers[broker];
+        let broker = &self.members[broker];
         Some(Backup { files: broker.disk.snapshot(&broker.config.store.root), id, log_end })
     }
 
@@ -33,16 +33,16 @@ impl World {
     }
 
     pub fn replace_store(&mut self, broker: usize, files: FileSnapshot) {
-        let broker = &mut self.brokers[broker];
+        let broker = &mut self.members[broker];
         broker.disk.mount(&broker.config.store.root, files);
-        broker.may_have_lost_data = true;
+        broker.state.may_have_lost_data = true;
     }
 
     /// Starts the spare broker, which belongs to group 0, with a backup of `original`.
     pub fn start_copy(&mut self, original: usize, backup: &Backup) -> usize {
-        let copy = self.brokers.len() - 1;
+        let copy = self.members.len() - 1;
         self.restore(copy, backup);
-        self.oracle.twins = Some([original, copy]);
+        self.mode.oracle.twins = Some([original, copy]);
         self.release(copy);
         copy
     }
@@ -50,9 +50,9 @@ impl World {
     /// Takes a backup, and sometimes restarts the broker afterwards, as a backup of a stopped broker does.
     pub fn inject_backup(&mut self, broker: usize) {
         let backup = self.back_up(broker);
-        self.brokers[broker].backups.extend(backup);
+        self.members[broker].state.backups.extend(backup);
         if self.fault_rng.percent(30) {
-            self.crash_process(broker, Crash::Process);
+            self.crash(broker, Crash::Process);
         }
     }
 
@@ -61,11 +61,11 @@ impl World {
         let Some(backup) = self.outdated_backup(broker).or_else(|| self.recent_backup(broker)) else {
             return self.inject_backup(broker);
         };
-        self.record_coverage("replicas restored from a backup");
+        self.coverage.record("replicas restored from a backup");
         let is_site_down = self.fault_rng.percent(50);
         for process in (0..self.processes.len()).filter(|process| is_site_down || *process == broker) {
             if self.processes[process].is_up {
-                self.crash_process(process, Crash::Process);
+                self.crash(process, Crash::Process);
             }
         }
         self.restore(broker, &backup);
@@ -74,8 +74,8 @@ impl World {
 
     pub fn inject_copy(&mut self, original: usize) {
         match self.outdated_backup(original) {
-            Some(backup) if self.brokers[original].group == 0 && self.oracle.twins.is_none() => {
-                self.record_coverage("copies of a replica started");
+            Some(backup) if self.members[original].group == 0 && self.mode.oracle.twins.is_none() => {
+                self.coverage.record("copies of a replica started");
                 self.start_copy(original, &backup);
             }
             _ => self.inject_backup(original),
@@ -85,10 +85,10 @@ impl World {
     /// Sometimes returns the newest backup although the Controllers may not recognize it as old.
     fn recent_backup(&mut self, broker: usize) -> Option<Backup> {
         let id = self.running_broker(broker).replica().id()?;
-        let backup = self.brokers[broker].backups.last().filter(|backup| backup.id == id).cloned()?;
+        let backup = self.members[broker].state.backups.last().filter(|backup| backup.id == id).cloned()?;
         self.fault_rng.percent(40).then(|| {
-            self.record_coverage("replicas restored from a recent snapshot");
-            self.oracle.allows_displacement = true;
+            self.coverage.record("replicas restored from a recent snapshot");
+            self.mode.oracle.allows_displacement = true;
             backup
         })
     }
@@ -96,7 +96,7 @@ impl World {
     /// Returns the newest backup that the Controllers can recognize as old: all of them have saved a later start or a
     /// higher confirmed offset of the replica. A newer snapshot looks like a killed process.
     fn outdated_backup(&self, broker: usize) -> Option<Backup> {
-        let broker = &self.brokers[broker];
+        let broker = &self.members[broker];
         let id = broker.running.as_ref()?.replica().id()?;
         let is_known_as_old = |backup: &Backup, state_file: &[u8]| {
             // The last line of the file is the JSON array `[term, index, groups]`.
@@ -109,9 +109,9 @@ impl World {
             Some(confirmed > Some(backup.log_end) || !String::from_utf8_lossy(history).contains(&life))
         };
         let is_outdated = |backup: &&Backup| {
-            let mut state_files = self.controllers.iter().map(|controller| controller.state_file.as_deref());
+            let mut state_files = self.mode.controllers.iter().map(|controller| controller.state_file.as_deref());
             backup.id == id && state_files.all(|file| file.and_then(|file| is_known_as_old(backup, file)) == Some(true))
         };
-        broker.backups.iter().rev().find(is_outdated).cloned()
+        broker.state.backups.iter().rev().find(is_outdated).cloned()
     }
 }

@@ -1,14 +1,13 @@
-//! Simulated Controller process: runs the Controller's state machine and executes its outputs.
-//!
-//! The state machine works in turns, each of which handles all waiting inputs. `process` is an index into
-//! `World::processes`, in which the Controllers follow the brokers.
+//! A simulated Controller, which runs the product's state machine. The Controllers are the cluster's servers.
 
 use mqcontainer::config;
 use mqcontainer::controller::{Input, Machine, Output, ProbeId};
 use mqcontainer::protocol::command::Command;
 
-use super::network::{Reply, connection_id};
-use super::{Bug, Scenario, World, parse_config};
+use super::{Bug, Controlled, Scenario, World};
+use crate::brokers::cluster::{self, ProcessRef, parse_config};
+
+type Reply = cluster::Reply<Controlled>;
 
 pub struct Controller {
     config: config::Controller,
@@ -21,6 +20,11 @@ pub struct Controller {
 
 pub fn address(index: usize) -> String {
     format!("127.0.0.1:{}", 9_800 + index)
+}
+
+/// Returns the id of the connection from this incarnation to a Controller.
+fn connection_id((process, incarnation): ProcessRef) -> u64 {
+    incarnation << 8 | process as u64
 }
 
 impl Controller {
@@ -47,12 +51,11 @@ impl Controller {
 
 impl World {
     pub fn controller(&mut self, process: usize) -> &mut Controller {
-        &mut self.controllers[process - self.brokers.len()]
+        &mut self.mode.controllers[process - self.members.len()]
     }
 
     pub fn open_controller(&mut self, process: usize) {
         let (now, seed) = (self.clock(process).steady, self.io_rng.next());
-        self.processes[process].address = address(process - self.brokers.len());
         let Controller { config, state_file, machine, inputs } = self.controller(process);
         *machine = Some(Machine::open(config.clone(), state_file.as_deref(), now, seed).unwrap());
         inputs.clear();
@@ -64,19 +67,17 @@ impl World {
     }
 
     /// Delivers a request to a Controller. `reply` is called with the response.
-    pub fn request_controller(&mut self, process: usize, connection: u64, command: Command, reply: Reply) {
-        self.push_controller_input(process, Input::Request { connection, command, reply });
+    pub fn request_controller(&mut self, from: ProcessRef, process: usize, command: Command, reply: Reply) {
+        self.push_controller_input(process, Input::Request { connection: connection_id(from), command, reply });
     }
 
     /// Notifies the Controllers that the connections of `process` have closed.
     pub fn close_controller_connections(&mut self, process: usize) {
         let connection = connection_id(self.process_ref(process));
-        for controller in (self.brokers.len()..self.processes.len()).filter(|controller| *controller != process) {
-            self.send_in_order(
-                process,
-                self.process_ref(controller),
-                Box::new(move |world| world.push_controller_input(controller, Input::Closed { connection })),
-            );
+        for controller in (self.members.len()..self.processes.len()).filter(|controller| *controller != process) {
+            self.send_in_order(process, self.process_ref(controller), move |world| {
+                world.push_controller_input(controller, Input::Closed { connection })
+            });
         }
     }
 
@@ -87,7 +88,7 @@ impl World {
         let deadline = machine.next_deadline();
         for output in outputs {
             match output {
-                Output::Respond { reply, command } => reply(self, command),
+                Output::Respond { reply, command } => reply(self, Some(command)),
                 Output::SendToPeer { address, command } | Output::Notify { address, command } => {
                     self.notify(process, &address, command)
                 }
@@ -103,38 +104,24 @@ impl World {
     /// process has exited. The Controller gets a result only in that case, and none if the connection succeeds or the
     /// host is powered off or unreachable.
     fn probe(&mut self, from: usize, address: &str, probe: ProbeId) {
-        let Some(to) = self.resolve(address) else { return };
+        let Some(to) = self.resolve(from, address) else { return };
         let is_refused = !self.processes[to].is_up || self.bug == Some(Bug::TreatDisconnectAsExit);
-        if is_refused
-            && !self.processes[to].is_powered_off
-            && !self.is_partitioned(from, to)
-            && !self.is_partitioned(to, from)
+        if is_refused && !self.processes[to].is_powered_off && !self.is_blocked(from, to) && !self.is_blocked(to, from)
         {
-            self.record_coverage("process exits confirmed by a probe");
-            self.send_in_order(
-                to,
-                self.process_ref(from),
-                Box::new(move |world| world.push_controller_input(from, Input::ProbeRefused { probe })),
-            );
+            self.coverage.record("process exits confirmed by a probe");
+            self.send_in_order(to, self.process_ref(from), move |world| {
+                world.push_controller_input(from, Input::ProbeRefused { probe })
+            });
         }
     }
 
     /// Saves the Controller's state file after a delay. The process may crash before the file is written, or before it
     /// learns that the write has completed.
     fn save(&mut self, process: usize, content: Vec<u8>) {
-        let (process_ref, latency) =
-            (self.process_ref(process), 1 + self.io_rng.below(self.scenario.max_write_millis).cast_signed());
+        let latency = 1 + self.draw(self.conditions.file_write);
         if self.bug != Some(Bug::ControllerSkipsSave) {
-            self.schedule_for_process(
-                process_ref,
-                latency,
-                Box::new(move |world| world.controller(process).state_file = Some(content)),
-            );
+            self.schedule_in(process, latency, move |world| world.controller(process).state_file = Some(content));
         }
-        self.schedule_for_process(
-            process_ref,
-            latency + 2,
-            Box::new(move |world| world.push_controller_input(process, Input::Saved(Ok(())))),
-        );
+        self.schedule_in(process, latency + 2, move |world| world.push_controller_input(process, Input::Saved(Ok(()))));
     }
 }

@@ -1,37 +1,11 @@
 //! Runs the first group with damage to one replica's log (`brokers/damage/`).
 
 use super::{FAULTS_FROM, FAULTS_UNTIL, Scenario, World};
-use crate::brokers::damage::{DamagedGroup, Reference, Roles, StoreDir, run_seeds};
-use crate::disk::Crash;
+use crate::brokers::damage::{DamagedGroup, Reference, Roles, run_seeds};
 use crate::support::rng::SeededRng;
 
 impl DamagedGroup for World {
     const FAULTS_MILLIS: i64 = FAULTS_UNTIL;
-
-    fn reference(&mut self) -> &mut Reference {
-        self.reference.as_mut().unwrap()
-    }
-
-    fn store_dir(&self, member: usize) -> StoreDir {
-        StoreDir { disk: self.brokers[member].disk.clone(), options: self.brokers[member].config.store.clone() }
-    }
-
-    fn is_stopped(&self, member: usize) -> bool {
-        self.brokers[member].running.is_none()
-    }
-
-    fn crash_host(&mut self, member: usize) {
-        self.crash_process(member, Crash::Power);
-    }
-
-    fn advance(&mut self, millis: i64) -> Result<(), String> {
-        self.run_until(self.now + millis);
-        Ok(())
-    }
-
-    fn end_faults(&mut self) {
-        self.heal();
-    }
 
     fn check_recovered(&self) -> Result<(), String> {
         self.recovery_problem().map_or(Ok(()), Err)
@@ -40,10 +14,6 @@ impl DamagedGroup for World {
     fn check_end(&mut self) -> Result<(), String> {
         self.compare_logs();
         Ok(())
-    }
-
-    fn note(&self, line: String) {
-        self.trace(|| line);
     }
 }
 
@@ -61,10 +31,10 @@ fn damage_seeds_under_controllers() {
             max_send_interval_millis: 100,
             ..drawn
         };
-        let mut world = World::with_scenario(rng, scenario, None, crate::runner::is_replay());
-        world.reference = Some(Reference::new(Roles::choose(world.brokers.len(), damage_rng)));
+        let mut world = World::with_scenario(rng, scenario, None);
+        world.reference = Some(Reference::new(Roles::choose(world.members.len(), damage_rng)));
         world.uses_light_queues = crate::light_queues::are_used(seed);
-        world.schedule(FAULTS_FROM, World::inject_faults);
+        world.schedule_faults();
         world.schedule(FAULTS_FROM, World::produce);
         world
     });

@@ -5,7 +5,8 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::controller::ElectMasterRequest;
 use mqcontainer::protocol::ids::BrokerId;
 
-use super::{Bug, World};
+use super::{Bug, FAULTS_FROM, FAULTS_UNTIL, World};
+use crate::brokers::cluster::{Conditions, Latency};
 use crate::disk::Crash;
 use crate::support::rng::SeededRng;
 
@@ -25,6 +26,8 @@ pub enum Fault {
     Disconnect,
     /// Traffic between two hosts is blocked in one direction.
     PartitionOneWay,
+    /// Traffic between two hosts is blocked in both directions.
+    CutLink,
     /// All traffic to and from a host is blocked.
     Isolate,
     BlockOutbound,
@@ -45,7 +48,7 @@ pub enum Fault {
     StartCopy,
 }
 
-const FAULTS: [Fault; 15] = {
+const FAULTS: [Fault; 16] = {
     use Fault::*;
     [
         Kill,
@@ -55,6 +58,7 @@ const FAULTS: [Fault; 15] = {
         Suspend,
         Disconnect,
         PartitionOneWay,
+        CutLink,
         Isolate,
         BlockOutbound,
         BlockInbound,
@@ -101,20 +105,19 @@ pub struct Scenario {
     pub faults: Vec<Fault>,
 }
 
-fn pick<T: Copy>(rng: &mut SeededRng, choices: &[T]) -> T {
-    choices[usize::try_from(rng.below(choices.len() as u64)).unwrap()]
+pub fn pick<T: Copy>(rng: &mut SeededRng, choices: &[T]) -> T {
+    choices[rng.index(choices.len())]
 }
 
 impl Scenario {
     /// Returns this scenario with the faults and settings that expose the injected bug quickly.
     pub fn tuned_for_bug(self, bug: Option<Bug>) -> Scenario {
         let (faults, is_sync_flush) = match bug {
-            None | Some(Bug::HideHistory) => return self,
-            Some(Bug::HideLogLoss) => (vec![Fault::Blackout], false),
             Some(Bug::NoLease | Bug::ShrinkWithoutController | Bug::SkipTruncation) => (vec![Fault::Isolate], false),
             Some(Bug::TreatDisconnectAsExit) => (vec![Fault::Disconnect], false),
             Some(Bug::ControllerSkipsSave) => (vec![Fault::KillControllers, Fault::Isolate], false),
             Some(Bug::ReportBeforeFlush) => (vec![Fault::DiskHangs, Fault::PowerLoss], true),
+            _ => return self,
         };
         Scenario {
             faults,
@@ -161,8 +164,17 @@ impl Scenario {
         }
     }
 
-    pub fn has_disk_errors(&self) -> bool {
-        self.faults.iter().any(|fault| matches!(fault, Fault::DiskFails))
+    pub fn conditions(&self) -> Conditions {
+        let disk = Latency::up_to(self.max_write_millis);
+        Conditions {
+            turn: Latency::up_to(self.max_turn_delay_millis),
+            job: disk,
+            file_write: disk,
+            read: disk,
+            do_wall_clocks_drift: true,
+            lost_or_late_percent: self.lost_or_late_percent,
+            ..Conditions::CALM
+        }
     }
 
     pub fn new(rng: &mut SeededRng) -> Scenario {
@@ -190,13 +202,24 @@ impl Scenario {
 }
 
 impl World {
+    /// Schedules the random faults and their end.
+    pub fn schedule_faults(&mut self) {
+        self.conditions.start_crash_percent = 5;
+        self.conditions.truncation_crash_percent = 20;
+        self.conditions.disk_work_crash_permille = 1;
+        self.schedule(FAULTS_FROM, World::inject_faults);
+        self.schedule(FAULTS_UNTIL, World::end_faults);
+    }
+
     /// Injects one random fault and schedules the next one, until the fault phase ends.
-    pub fn inject_faults(&mut self) {
-        if !self.is_fault_phase() {
+    fn inject_faults(&mut self) {
+        if !self.is_fault_phase {
             return;
         }
-        let (fault, group) =
-            (pick(&mut self.fault_rng, &self.scenario.faults), self.fault_rng.index(self.scenario.groups.len()));
+        let (fault, group) = (
+            pick(&mut self.fault_rng, &self.mode.scenario.faults),
+            self.fault_rng.index(self.mode.scenario.groups.len()),
+        );
         let random_process = self.fault_rng.index(self.processes.len());
         let victim = self.masters(group).pop().filter(|_| self.fault_rng.percent(50)).unwrap_or(random_process);
         if self.processes[victim].is_up {
@@ -204,37 +227,44 @@ impl World {
             self.inject_fault(fault, victim);
         }
         // Often inject the next fault while the system is still recovering from this one.
-        let max_pause = if self.fault_rng.percent(30) { 150 } else { self.scenario.max_fault_interval_millis };
+        let max_pause = if self.fault_rng.percent(30) { 150 } else { self.mode.scenario.max_fault_interval_millis };
         let pause = self.fault_rng.below(max_pause).cast_signed();
         self.schedule(pause, World::inject_faults);
     }
 
     fn inject_fault(&mut self, fault: Fault, victim: usize) {
         let (all_processes, broker_count, duration) =
-            (0..self.processes.len(), self.brokers.len(), self.fault_rng.between(0, 5_000));
+            (0..self.processes.len(), self.members.len(), self.fault_rng.between(0, 5_000));
         match fault {
-            Fault::Kill => self.crash_process(victim, Crash::Process),
+            Fault::Kill => self.crash(victim, Crash::Process),
             Fault::PowerLoss | Fault::Blackout => {
                 let other_hosts_percent = if matches!(fault, Fault::Blackout) { 70 } else { 0 };
                 for process in all_processes {
                     if self.processes[process].host == self.processes[victim].host
                         || self.fault_rng.percent(other_hosts_percent)
                     {
-                        self.crash_process(process, Crash::Power);
+                        self.crash(process, Crash::Power);
                     }
                 }
             }
             Fault::KillControllers => {
-                all_processes.skip(broker_count).for_each(|process| self.crash_process(process, Crash::Process))
+                all_processes.skip(broker_count).for_each(|process| self.crash(process, Crash::Process))
             }
-            Fault::Suspend => {
-                self.processes[victim].suspended.get_or_insert_default();
-                self.schedule(duration, move |world| world.resume(victim));
+            Fault::Suspend => self.suspend(victim, duration),
+            Fault::Disconnect => {
+                self.close_controller_connections(victim);
+                if victim < broker_count {
+                    self.break_links(victim, 100);
+                }
             }
-            Fault::Disconnect => self.disconnect(victim),
-            Fault::PartitionOneWay => {
-                let (other, outwards) = (self.fault_rng.index(all_processes.end), self.fault_rng.percent(50));
-                self.partition(victim, other..other + 1, (outwards, !outwards), duration);
+            Fault::PartitionOneWay | Fault::CutLink => {
+                let other = self.fault_rng.index(all_processes.end);
+                match fault {
+                    Fault::CutLink => self.cut_link(victim, other),
+                    _ if self.fault_rng.percent(50) => self.partition_one_way(victim, other),
+                    _ => self.partition_one_way(other, victim),
+                }
+                self.schedule(duration, World::heal_partitions);
             }
             Fault::Isolate => self.partition(victim, all_processes, (true, true), duration),
             Fault::BlockOutbound => self.partition(victim, all_processes, (true, false), duration),
@@ -244,14 +274,14 @@ impl World {
             }
             // The remaining faults apply only to brokers.
             _ if victim >= broker_count => {}
-            Fault::DiskFails if self.fault_rng.percent(50) => self.brokers[victim].disk.fail_writes(1),
-            Fault::DiskFails => self.brokers[victim].disk.fail_syncs(1),
-            Fault::DiskHangs => self.brokers[victim].hangs_until = self.now + duration,
+            Fault::DiskFails if self.fault_rng.percent(50) => self.members[victim].disk.fail_writes(1),
+            Fault::DiskFails => self.members[victim].disk.fail_syncs(1),
+            Fault::DiskHangs => self.members[victim].hangs_until = self.now + duration,
             Fault::GracefulShutdown => self.shut_down(victim),
             Fault::ElectMaster => self.elect_master_manually(victim),
             Fault::Unreachable => {
-                self.record_coverage("brokers reachable in one direction only");
-                self.processes[victim].unreachable_until = self.now + 2 * duration;
+                self.coverage.record("brokers reachable in one direction only");
+                self.hide_until(victim, self.now + 2 * duration);
                 if self.fault_rng.percent(50) {
                     self.shut_down(victim);
                 }
@@ -277,10 +307,9 @@ impl World {
         (outwards, inwards): (bool, bool),
         duration: i64,
     ) {
-        let host = self.processes[victim].host;
-        for other in self.processes[others].iter().map(|other| other.host) {
-            let directions = [outwards.then_some((host, other)), inwards.then_some((other, host))];
-            directions.into_iter().flatten().for_each(|(from, to)| self.network.start_partition(from, to));
+        for other in others {
+            let directions = [outwards.then_some((victim, other)), inwards.then_some((other, victim))];
+            directions.into_iter().flatten().for_each(|(from, to)| self.block(from, to));
         }
         self.schedule(duration, World::heal_partitions);
     }
@@ -289,11 +318,11 @@ impl World {
     /// this runs only with SYNC_FLUSH, where a power failure loses no acknowledged data, and without restores or
     /// damage.
     fn elect_master_manually(&mut self, broker: usize) {
-        if self.scenario.is_sync_flush && !self.scenario.has_spare_broker && self.reference.is_none() {
+        if self.mode.scenario.is_sync_flush && !self.mode.scenario.has_spare_broker && self.reference.is_none() {
             let id = BrokerId(1 + self.fault_rng.between(0, 3));
             self.designate_master(broker, id, |world, response| {
                 if response.is_some_and(|response| response.code == 0) {
-                    world.record_coverage("masters designated by an operator");
+                    world.coverage.record("masters designated by an operator");
                 }
             });
         }
@@ -308,7 +337,7 @@ impl World {
     ) {
         let Some(controller_leader) = self.running_broker(broker).replica().status().controller else { return };
         let mut command = Command { code: request::CONTROLLER_ELECT_MASTER, ..Command::default() };
-        let identity = &self.brokers[broker].config.identity;
+        let identity = &self.members[broker].config.identity;
         ElectMasterRequest {
             cluster_name: Some(&identity.cluster),
             broker_name: &identity.name,
@@ -319,81 +348,9 @@ impl World {
         self.call(broker, (&controller_leader, command, 3_000), then);
     }
 
-    fn disconnect(&mut self, process: usize) {
-        self.close_controller_connections(process);
-        if process < self.brokers.len() {
-            self.close_links(process);
-        }
-    }
-
-    /// Runs the steps that were put off while the process was suspended. If one of them ends the process, the rest are
-    /// dropped.
-    fn resume(&mut self, process: usize) {
-        let process_ref = self.process_ref(process);
-        for step in self.processes[process].suspended.take().unwrap_or_default() {
-            if self.process_ref(process) == process_ref {
-                step(self);
-            }
-        }
-    }
-
-    /// Crashes a process and schedules its restart after a random delay.
-    pub fn crash_process(&mut self, process: usize, crash: Crash) {
-        self.trace(|| format!("process {process} crashes: {crash:?}"));
-        if crash == Crash::Process && self.processes[process].is_up {
-            self.disconnect(process);
-        }
-        match self.brokers.get_mut(process) {
-            Some(broker) => {
-                broker.disk.crash(crash);
-                broker.may_have_lost_data |= crash == Crash::Power && !self.scenario.is_sync_flush;
-                if let Some(running) = broker.running.take() {
-                    broker.log_end_at_stop = running.machine.store.written();
-                }
-            }
-            None => self.controller(process).machine = None,
-        }
-        let ended = &mut self.processes[process];
-        (ended.incarnation, ended.is_up, ended.is_powered_off) = (ended.incarnation + 1, false, crash == Crash::Power);
-        (ended.suspended, ended.turn_at) = (None, None);
-        let max_delay = pick(&mut self.fault_rng, &[100, 1_500, 4_000]);
-        self.start_within(process, max_delay);
-    }
-
     /// Schedules the start of a process after a random delay of up to about `millis` milliseconds.
     pub fn start_within(&mut self, process: usize, millis: u64) {
-        let pause = 10 + self.fault_rng.below(millis).cast_signed();
-        self.schedule(pause, move |world| world.start(process));
-    }
-
-    /// Starts a process that was held down.
-    pub fn release(&mut self, process: usize) {
-        self.processes[process].is_held = false;
-        self.start(process);
-    }
-
-    fn start(&mut self, process: usize) {
-        let started = &mut self.processes[process];
-        if started.is_up || started.is_held {
-            return;
-        }
-        (started.incarnation, started.is_up, started.is_powered_off) = (started.incarnation + 1, true, false);
-        self.trace(|| format!("process {process} starts"));
-        match process < self.brokers.len() {
-            true => self.open_broker(process),
-            false => self.open_controller(process),
-        }
-        self.wake(process, 0);
-    }
-
-    /// Ends all partitions, and resumes or starts every process.
-    pub fn heal(&mut self) {
-        self.trace(|| "all faults are healed".to_owned());
-        self.heal_partitions();
-        for process in 0..self.processes.len() {
-            self.processes[process].unreachable_until = 0;
-            self.resume(process);
-            self.start(process);
-        }
+        let pause = 10 + self.fault_rng.signed_below(millis);
+        self.start_after(process, pause);
     }
 }

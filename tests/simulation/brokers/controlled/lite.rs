@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use mqcontainer::broker::FetchedTable;
-use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::broker::messages::event::Event;
 use mqcontainer::broker::tables::offsets::{ConsumerOffsets, TopicGroup};
 use mqcontainer::protocol::codes::request;
@@ -47,57 +46,53 @@ impl World {
     /// each copy.
     fn sync_offsets_to_slaves(&mut self, master: usize, stale: Option<HighestOffsets>) {
         let on_offsets = move |world: &mut World, response: Command| {
-            let is_slave = |broker: &usize| *broker != master && world.brokers[*broker].group == 0;
-            let slaves: Vec<usize> = (0..world.brokers.len()).filter(is_slave).collect();
+            let is_slave = |broker: &usize| *broker != master && world.members[*broker].group == 0;
+            let slaves: Vec<usize> = (0..world.members.len()).filter(is_slave).collect();
             for slave in slaves.into_iter().filter(|_| response.code == 0) {
                 let mut offsets = ConsumerOffsets::from_json(&response.body.to_bytes()).unwrap();
                 stale.iter().for_each(|highest| keep_stale_offsets(&mut offsets, highest));
-                let input = Input::Event(Event::MetadataFetched(FetchedTable::ConsumerOffsets(Box::new(offsets))));
+                let event = Event::MetadataFetched(FetchedTable::ConsumerOffsets(Box::new(offsets)));
                 let latency = world.load_rng.between(0, 300);
-                world.schedule_for_process(
-                    world.process_ref(slave),
-                    latency,
-                    Box::new(move |world| world.push_broker_input(slave, input)),
-                );
+                world.push_event_after(slave, latency, event);
             }
         };
         let command = Command { code: request::GET_ALL_CONSUMER_OFFSET, ..Command::default() };
-        self.request_broker(master, command, Box::new(on_offsets));
+        self.request(master, command, on_offsets);
     }
 }
 
-/// Runs one seed and checks the clients' invariants. `number` is an index into the seeds whose scenario never loses
-/// acknowledged writes. Returns the clients for their statistics.
-fn run(number: u64, bug: Option<LiteBug>) -> Result<Clients, String> {
-    let (mut world, seed) = World::durable_with_faults(number);
+/// Runs one seed and checks the clients' invariants. Returns the clients for their statistics.
+fn run(seed: u64, bug: Option<LiteBug>) -> Result<Clients, String> {
+    let mut world = World::durable(seed);
+    world.schedule_faults();
     let (mut clients, responses) = (Clients::new(seed, bug), Rc::new(RefCell::new(Vec::new())));
     let stale = (bug == Some(LiteBug::SkipReplay)).then(HighestOffsets::default);
-    while world.now < RECOVERY_DEADLINE && (world.is_fault_phase() || !clients.is_done()) {
-        if world.is_fault_phase() && world.load_rng.between(0, 200) == 0 {
+    while world.now < RECOVERY_DEADLINE && (world.is_fault_phase || !clients.is_done()) {
+        if world.is_fault_phase && world.load_rng.between(0, 200) == 0 {
             // Set all wall clocks far enough forward that idle lite topics expire.
-            world.wall_clock_offset += JUMP_MILLIS;
+            world.set_all_wall_clocks_forward(JUMP_MILLIS);
         }
         for master in world.masters(0) {
             if world.load_rng.percent(1) {
                 world.sync_offsets_to_slaves(master, stale.clone());
             }
-            if !world.is_fault_phase() {
-                clients.read_journal(&world.running_broker(master).machine.store.view());
+            if !world.is_fault_phase {
+                clients.read_journal(&world.store(master).view());
             }
-            let (command, purpose) = clients.next_request(world.clock(master).wall, !world.is_fault_phase());
+            let (command, purpose) = clients.next_request(world.clock(master).wall, !world.is_fault_phase);
             let (responses, process_ref) = (Rc::clone(&responses), world.process_ref(master));
             let on_response =
                 move |_: &mut World, response| responses.borrow_mut().push((process_ref, purpose, response));
-            world.request_broker(master, command, Box::new(on_response));
+            world.request(master, command, on_response);
         }
         let pause = world.load_rng.between(0, 25);
-        world.run_until(world.now + pause);
+        world.advance(pause);
         for (process_ref, purpose, response) in responses.take() {
             clients.on_response(process_ref, purpose, &response)?;
         }
     }
-    for broker in 0..world.brokers.len() {
-        if let Some(running) = world.brokers[broker].running.as_ref().filter(|_| world.brokers[broker].group == 0) {
+    for broker in 0..world.members.len() {
+        if let Some(running) = world.members[broker].running.as_ref().filter(|_| world.members[broker].group == 0) {
             clients.read_journal(&running.machine.store.view());
         }
     }

@@ -1,7 +1,6 @@
 //! Planned moves of a master in Controller mode, under the clients of `brokers/moves.rs`. The slaves fetch tables only
 //! during a handover, so that no earlier fetch can hide a gap.
 
-use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::broker::messages::event::Event;
 use mqcontainer::protocol::codes::request::{
     GET_ALL_CONSUMER_OFFSET, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, GET_ALL_TOPIC_CONFIG,
@@ -9,10 +8,10 @@ use mqcontainer::protocol::codes::request::{
 use mqcontainer::protocol::command::Command;
 
 use super::pop_admin::parse_table;
-use super::{Callback, Scenario, World};
+use super::{Controlled, Scenario, World};
+use crate::brokers::cluster::Callback;
 use crate::brokers::moves::{self, MEMBERS, MovingGroup};
-use crate::brokers::older_tables::ResponseSlot;
-use crate::runner::{is_replay, run_panicking_seeds};
+use crate::runner::run_panicking_seeds;
 use crate::support::rng::SeededRng;
 
 /// Number of seeds that run by default.
@@ -20,37 +19,31 @@ const SEEDS: u64 = 4;
 
 impl World {
     /// Makes a slave fetch the tables with these request codes in turn, and then runs `then`.
-    pub(super) fn fetch_tables(&mut self, slave: usize, master: String, codes: &'static [i32], then: Callback) {
+    pub(super) fn fetch_tables(
+        &mut self,
+        slave: usize,
+        master: String,
+        codes: &'static [i32],
+        then: Callback<Controlled>,
+    ) {
         let Some((&code, remaining)) = codes.split_first() else { return then(self) };
         self.call(slave, (&master.clone(), Command { code, ..Command::default() }, 1_000), move |world, response| {
             let table = parse_table(code, &response.unwrap().body.to_bytes());
-            world.push_broker_input(slave, Input::Event(Event::MetadataFetched(table)));
+            world.push_event(slave, Event::MetadataFetched(table));
             world.fetch_tables(slave, master, remaining, then);
         });
     }
 }
 
 impl MovingGroup for World {
-    fn time(&self) -> i64 {
-        self.now
-    }
-
-    fn advance(&mut self, millis: i64) {
-        self.run_until(self.now + millis);
-    }
-
     fn current_master(&self) -> Option<usize> {
         self.masters(0).pop()
     }
 
     fn request_move(&mut self, master: usize, successor: usize) {
-        if let Some(id) = self.brokers[successor].running.as_ref().and_then(|running| running.replica().status().id) {
+        if let Some(id) = self.members[successor].running.as_ref().and_then(|running| running.replica().status().id) {
             self.designate_master(master, id, |_, _| {});
         }
-    }
-
-    fn submit(&mut self, member: usize, command: Command, slot: ResponseSlot) {
-        self.request_broker(member, command, Box::new(move |_, response| drop(slot.replace(Some(response)))));
     }
 }
 
@@ -66,11 +59,10 @@ fn move_seeds_under_controllers() {
             max_turn_delay_millis: 1 + rng.below(8),
             ..Scenario::calm(&[MEMBERS])
         };
-        let mut world = World::with_scenario(rng, scenario, None, is_replay());
-        world.may_crash_in_disk_jobs = false;
-        world.tables_fetched_at_handover =
+        let mut world = World::with_scenario(rng, scenario, None);
+        world.mode.tables_fetched_at_handover =
             &[GET_ALL_TOPIC_CONFIG, GET_ALL_SUBSCRIPTIONGROUP_CONFIG, GET_ALL_CONSUMER_OFFSET];
-        world.heal();
+        world.heal_cluster();
         moves::run(world, seed);
     });
 }

@@ -26,8 +26,8 @@ use mqcontainer::protocol::raft::Term;
 use mqcontainer::protocol::record::{BodyCrc, RecordView};
 use mqcontainer::store::{ReadMode, View};
 
-use super::brokers::{Broker, RunningBroker};
-use super::{ProcessRef, World};
+use super::{Member, RunningBroker, World};
+use crate::brokers::cluster::ProcessRef;
 use crate::brokers::damage::Reference;
 use crate::brokers::load::TOPIC;
 use crate::light_queues;
@@ -51,6 +51,12 @@ pub struct Oracle {
 }
 
 impl Oracle {
+    /// Forgets the epochs and ids that Controllers have assigned which have now lost their state.
+    pub fn forget_assignments(&mut self) {
+        (self.masters, self.brokers) = Default::default();
+        self.acknowledged.iter_mut().for_each(|message| message.epoch = 0);
+    }
+
     /// Returns whether both this broker and its twin have acted under one id.
     fn has_shared_id(&self, broker: usize) -> bool {
         self.has_copy_taken_over && self.twins.is_some_and(|twins| twins.contains(&broker))
@@ -79,7 +85,7 @@ struct AcknowledgedMessage {
 
 impl AcknowledgedMessage {
     /// Returns the name of the broker's quarantine directory that holds this message, if any.
-    fn quarantine_dir_on(&self, broker: &Broker) -> Option<String> {
+    fn quarantine_dir_on(&self, broker: &Member) -> Option<String> {
         let quarantine = broker.config.store.root.join("set-aside");
         broker.disk.snapshot(&quarantine).iter().find_map(|(path, content)| {
             let file_start: i64 = path.file_name()?.to_str()?.parse().ok()?;
@@ -91,7 +97,7 @@ impl AcknowledgedMessage {
     }
 
     /// Returns whether a running broker has this message in its log or, if it is displaced, in quarantine.
-    fn is_kept_by(&self, broker: &Broker, reference: Option<&Reference>) -> bool {
+    fn is_kept_by(&self, broker: &Member, reference: Option<&Reference>) -> bool {
         self.is_stored_in(&broker.running.as_ref().unwrap().machine.store.view(), reference)
             || self.is_displaced && self.quarantine_dir_on(broker).is_some()
     }
@@ -110,7 +116,7 @@ impl AcknowledgedMessage {
 
 impl World {
     pub fn running_brokers(&self, group: usize) -> impl Iterator<Item = (usize, &RunningBroker)> {
-        let group_members = self.brokers.iter().enumerate().filter(move |(_, broker)| broker.group == group);
+        let group_members = self.members.iter().enumerate().filter(move |(_, broker)| broker.group == group);
         group_members.filter_map(|(number, broker)| Some((number, broker.running.as_ref()?)))
     }
 
@@ -124,23 +130,24 @@ impl World {
 
     /// Sends a message to every master, including a partitioned one, and schedules the next round of sends.
     pub fn produce(&mut self) {
-        let groups = (0..self.scenario.groups.len()).filter(|group| !self.oracle.recovered.contains(group));
+        let groups = (0..self.mode.scenario.groups.len()).filter(|group| !self.mode.oracle.recovered.contains(group));
         for master in groups.flat_map(|group| self.masters(group)).collect::<Vec<_>>() {
             self.send_message(master);
         }
         let pause = self
             .load_rng
-            .below(if self.is_fault_phase() { self.scenario.max_send_interval_millis } else { 300 })
+            .below(if self.is_fault_phase { self.mode.scenario.max_send_interval_millis } else { 300 })
             .cast_signed();
         self.schedule(pause, World::produce);
     }
 
     pub fn send_message(&mut self, master: usize) {
         let max_length = if self.load_rng.percent(10) { 2_000 } else { 100 };
-        let body = Bytes::from(format!("{}:{}", self.next_id(), "x".repeat(self.load_rng.index(max_length))));
+        let number = self.next_id();
+        let body = Bytes::from(format!("{number}:{}", "x".repeat(self.load_rng.index(max_length))));
         let mut command = Command { code: request::SEND_MESSAGE_V2, body: body.clone().into(), ..Command::default() };
         let (producer_group, default_topic) = ("p", "TBW102");
-        let properties = self.uses_light_queues.then(|| light_queues::properties(self.last_id));
+        let properties = self.uses_light_queues.then(|| light_queues::properties(number));
         SendRequest {
             properties: properties.as_deref(),
             producer_group,
@@ -150,26 +157,22 @@ impl World {
             ..SendRequest::default()
         }
         .encode_v2(&mut command.ext);
-        self.request_broker(
-            master,
-            command,
-            Box::new(move |world, response| world.on_send_response(master, body, &response)),
-        );
+        self.request(master, command, move |world, response| world.on_send_response(master, body, &response));
     }
 
     fn on_send_response(&mut self, master: usize, body: Bytes, response: &Command) {
         if response.code != 0 {
-            return self.record_coverage("messages refused or late");
+            return self.coverage.record("messages refused or late");
         }
-        self.record_coverage("messages acknowledged");
-        let (group, status) = (self.brokers[master].group, self.running_broker(master).replica().status());
+        self.coverage.record("messages acknowledged");
+        let (group, status) = (self.members[master].group, self.running_broker(master).replica().status());
         if status.controller.is_none() {
-            self.record_coverage("messages acknowledged without a Controller");
+            self.coverage.record("messages acknowledged without a Controller");
         }
-        if !self.is_fault_phase() {
-            self.oracle.recovered.insert(group);
+        if !self.is_fault_phase {
+            self.mode.oracle.recovered.insert(group);
         }
-        if self.scenario.all_ack {
+        if self.mode.scenario.all_ack {
             let header = SendResponse::decode(&response.ext).unwrap();
             let at = message_id::decode(header.msg_id).unwrap().1;
             let mut message = AcknowledgedMessage {
@@ -185,36 +188,37 @@ impl World {
             // master's SyncStateSet. That is valid only while the master still leads: one that stepped down in the same
             // turn reports the latest set that it received, not the set whose acknowledgements it waited for.
             let is_reported_set_exact = self.running_broker(master).replica().is_leading();
-            let may_hold_message = |broker: &usize| match &self.brokers[*broker].running {
+            let may_hold_message = |broker: &usize| match &self.members[*broker].running {
                 Some(running) => message.is_stored_in(&running.machine.store.view(), self.reference.as_ref()),
                 // A delayed acknowledgement can be from an earlier run, whose unflushed data a power failure has taken.
                 None => {
-                    is_reported_set_exact && (self.scenario.is_sync_flush || at < self.brokers[*broker].log_end_at_stop)
+                    is_reported_set_exact
+                        && (self.mode.scenario.is_sync_flush || at < self.members[*broker].state.log_end_at_stop)
                 }
             };
             message.holders = status
                 .sync_state_set
                 .iter()
-                .map(|id| self.oracle.brokers[&(group, *id)])
-                .filter(|broker| !self.oracle.has_shared_id(*broker))
+                .map(|id| self.mode.oracle.brokers[&(group, *id)])
+                .filter(|broker| !self.mode.oracle.has_shared_id(*broker))
                 .filter(may_hold_message)
                 .collect();
             self.trace(|| format!("broker {master} acknowledges offset {at}, stored on {:?}", message.holders));
-            self.oracle.acknowledged.push(message);
+            self.mode.oracle.acknowledged.push(message);
         }
     }
 
     /// Checks that a restarted broker still has the messages that it acknowledged, unless a power failure excuses the
     /// loss.
     pub fn check_losses_after_restart(&mut self, broker: usize) {
-        let may_have_lost = std::mem::take(&mut self.brokers[broker].may_have_lost_data);
+        let may_have_lost = std::mem::take(&mut self.members[broker].state.may_have_lost_data);
         // Damage may cost the victim the end of its log. It stays a holder, so every master must have its messages.
         if self.reference.as_ref().is_some_and(|reference| reference.roles.victim == broker && reference.has_damage()) {
             return self.note_quarantined_sole_copies(broker);
         }
         let mut has_lost = false;
-        for message in self.oracle.acknowledged.iter_mut().filter(|message| message.holders.contains(&broker)) {
-            if !message.is_kept_by(&self.brokers[broker], self.reference.as_ref()) {
+        for message in self.mode.oracle.acknowledged.iter_mut().filter(|message| message.holders.contains(&broker)) {
+            if !message.is_kept_by(&self.members[broker], self.reference.as_ref()) {
                 assert!(
                     may_have_lost,
                     "broker {broker} has lost the message at {}, which it has acknowledged",
@@ -225,15 +229,15 @@ impl World {
             }
         }
         if has_lost {
-            self.record_coverage("restarts with acknowledged data lost");
+            self.coverage.record("restarts with acknowledged data lost");
         }
     }
 
     /// Marks the messages as displaced that only `victim` had, and that its recovery has quarantined. After a power
     /// failure, a zeroed block cannot be told from a torn write, so the log ends there.
     fn note_quarantined_sole_copies(&mut self, victim: usize) {
-        let broker = &self.brokers[victim];
-        for message in self.oracle.acknowledged.iter_mut().filter(|message| message.holders == [victim]) {
+        let broker = &self.members[victim];
+        for message in self.mode.oracle.acknowledged.iter_mut().filter(|message| message.holders == [victim]) {
             message.is_displaced |=
                 !message.is_kept_by(broker, self.reference.as_ref()) && message.quarantine_dir_on(broker).is_some();
         }
@@ -242,16 +246,16 @@ impl World {
     /// Checks the invariants after `broker` has handled a batch of inputs (a turn).
     pub fn check_invariants(&mut self, broker: usize) {
         let (group, process_ref, is_durable) = (
-            self.brokers[broker].group,
+            self.members[broker].group,
             self.process_ref(broker),
-            self.scenario.is_sync_flush && self.scenario.all_ack && !self.scenario.has_spare_broker,
+            self.mode.scenario.is_sync_flush && self.mode.scenario.all_ack && !self.mode.scenario.has_spare_broker,
         );
         self.check_id(broker);
         let writers = self
             .running_brokers(group)
             .filter(|(other, running)| running.replica().may_write(self.clock(*other).steady))
             .filter(|(other, running)| {
-                !self.oracle.has_shared_id(*other) || running.replica().status().sync_state_set.len() > 1
+                !self.mode.oracle.has_shared_id(*other) || running.replica().status().sync_state_set.len() > 1
             });
         assert!(writers.count() <= 1, "two masters accept writes at {}: {:?}", self.now, self.masters(group));
 
@@ -259,11 +263,11 @@ impl World {
         let (status, view, is_master) =
             (running.replica().status(), running.machine.store.view(), running.replica().is_leading());
         assert!(
-            !is_durable || view.dispatched() >= running.observed.dispatched,
+            !is_durable || view.dispatched() >= running.state.dispatched,
             "broker {broker} lost messages that were visible to consumers"
         );
-        running.observed.dispatched = view.dispatched();
-        let before = running.observed.status.replace(status.clone());
+        running.state.dispatched = view.dispatched();
+        let before = running.state.status.replace(status.clone());
         if before.as_ref() == Some(&status) {
             return;
         }
@@ -272,13 +276,13 @@ impl World {
         });
         assert!(status.role != ReplicaRole::Learner || !status.is_in_sync(), "a learner is in the SyncStateSet");
         if status.role == ReplicaRole::Fenced {
-            self.record_coverage("masters fenced");
+            self.coverage.record("masters fenced");
         }
         // `Some(None)` means that this broker is the first master seen for its epoch, and `None` that it is no master.
-        match is_master.then(|| self.oracle.masters.insert((group, status.epoch), process_ref)) {
+        match is_master.then(|| self.mode.oracle.masters.insert((group, status.epoch), process_ref)) {
             Some(Some(known)) => assert_eq!(known, process_ref, "two masters of epoch {}", status.epoch),
             Some(None) => {
-                self.record_coverage(if before.is_some_and(|before| before.in_doubt) {
+                self.coverage.record(if before.is_some_and(|before| before.in_doubt) {
                     "masters elected with suspected log loss"
                 } else {
                     "masters"
@@ -303,7 +307,7 @@ impl World {
 
     /// Marks the messages that the new master of `epoch` lacks as displaced, if a restore excuses that.
     pub fn note_displaced_messages(&mut self, group: usize, epoch: Term, master_log: &View) {
-        let Oracle { acknowledged, allows_displacement: true, .. } = &mut self.oracle else { return };
+        let Oracle { acknowledged, allows_displacement: true, .. } = &mut self.mode.oracle else { return };
         for message in acknowledged.iter_mut().filter(|message| message.group == group && message.epoch <= epoch.0) {
             message.is_displaced |= !message.is_stored_in(master_log, None);
         }
@@ -311,21 +315,21 @@ impl World {
 
     /// Returns, for each displaced message, the name of the directory in which `broker` has quarantined it.
     pub fn quarantine_dirs_of_displaced(&self, broker: usize) -> Vec<Option<String>> {
-        let displaced = self.oracle.acknowledged.iter().filter(|message| message.is_displaced);
-        displaced.map(|message| message.quarantine_dir_on(&self.brokers[broker])).collect()
+        let displaced = self.mode.oracle.acknowledged.iter().filter(|message| message.is_displaced);
+        displaced.map(|message| message.quarantine_dir_on(&self.members[broker])).collect()
     }
 
     /// Checks that no other broker has the id of this one. A copied or restored store may hold the id of another
     /// broker, but must not get an assignment while it does.
     fn check_id(&mut self, broker: usize) {
-        let (group, replica) = (self.brokers[broker].group, self.brokers[broker].running.as_ref().unwrap().replica());
+        let (group, replica) = (self.members[broker].group, self.members[broker].running.as_ref().unwrap().replica());
         let Some(id) = replica.id().filter(|_| replica.term().0 > 0) else { return };
-        let owner = *self.oracle.brokers.entry((group, id)).or_insert(broker);
+        let owner = *self.mode.oracle.brokers.entry((group, id)).or_insert(broker);
         if owner != broker {
-            assert!(self.oracle.twins == Some([owner, broker]), "two replicas have the id {id}");
-            if !std::mem::replace(&mut self.oracle.has_copy_taken_over, true) {
-                self.record_coverage("ids taken over by a copy");
-                for message in &mut self.oracle.acknowledged {
+            assert!(self.mode.oracle.twins == Some([owner, broker]), "two replicas have the id {id}");
+            if !std::mem::replace(&mut self.mode.oracle.has_copy_taken_over, true) {
+                self.coverage.record("ids taken over by a copy");
+                for message in &mut self.mode.oracle.acknowledged {
                     message.holders.retain(|holder| *holder != owner);
                 }
             }
@@ -334,7 +338,8 @@ impl World {
 
     /// Returns the group's acknowledged messages that at least one broker must still have in its log.
     fn surviving_messages(&self, group: usize) -> impl Iterator<Item = &AcknowledgedMessage> {
-        self.oracle
+        self.mode
+            .oracle
             .acknowledged
             .iter()
             .filter(move |message| message.group == group && !message.holders.is_empty() && !message.is_displaced)
@@ -342,13 +347,13 @@ impl World {
 
     /// Describes a broker that has not recovered yet, or returns `None` if all have recovered.
     pub fn recovery_problem(&self) -> Option<String> {
-        let group = (0..self.scenario.groups.len()).find(|group| !self.oracle.recovered.contains(group));
+        let group = (0..self.mode.scenario.groups.len()).find(|group| !self.mode.oracle.recovered.contains(group));
         self.unready_broker().or(group.map(|group| format!("group {group} accepts no message")))
     }
 
     /// Describes a broker that is down but not held, is not ready, differs from another one or has the id of another.
     pub fn unready_broker(&self) -> Option<String> {
-        let mut expected = self.brokers.iter().enumerate().filter(|(number, _)| !self.processes[*number].is_held);
+        let mut expected = self.members.iter().enumerate().filter(|(number, _)| !self.processes[*number].is_held);
         expected.find_map(|(number, broker)| {
             let Some(running) = &broker.running else { return Some(format!("broker {number} is down")) };
             let (status, dispatched) = (running.replica().status(), running.machine.store.view().dispatched());
@@ -363,15 +368,15 @@ impl World {
 
     /// Checks that the brokers of each group have identical logs and queues, which hold every surviving message.
     pub fn compare_logs(&self) {
-        for message in self.oracle.acknowledged.iter().filter(|message| message.is_displaced) {
-            let holders = message.holders.iter().map(|holder| &self.brokers[*holder]);
+        for message in self.mode.oracle.acknowledged.iter().filter(|message| message.is_displaced) {
+            let holders = message.holders.iter().map(|holder| &self.members[*holder]);
             assert!(
                 holders.filter(|holder| holder.running.is_some()).all(|holder| message.is_kept_by(holder, None)),
                 "the displaced message at {} is not quarantined",
                 message.physical_offset
             );
         }
-        for group in 0..self.scenario.groups.len() {
+        for group in 0..self.mode.scenario.groups.len() {
             let views: Vec<View> =
                 self.running_brokers(group).map(|(_, running)| running.machine.store.view()).collect();
             if self.uses_light_queues {

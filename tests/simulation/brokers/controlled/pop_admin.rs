@@ -9,7 +9,6 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use mqcontainer::broker::FetchedTable;
-use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::broker::messages::event::Event;
 use mqcontainer::broker::tables::offsets::ConsumerOffsets;
 use mqcontainer::protocol::codes::{request, response};
@@ -49,38 +48,30 @@ impl World {
                         format!("offsets of {master}: {}", String::from_utf8_lossy(&response.body.to_bytes()))
                     });
                 }
-                for slave in (0..world.scenario.groups[0]).filter(|slave| *slave != master) {
+                for slave in (0..world.mode.scenario.groups[0]).filter(|slave| *slave != master) {
                     if world.processes[slave].is_up && response.code == response::SUCCESS {
                         let fetched = parse_table(code, &response.body.to_bytes());
-                        world.push_broker_input(slave, Input::Event(Event::MetadataFetched(fetched)));
+                        world.push_event(slave, Event::MetadataFetched(fetched));
                     }
                 }
             };
-            self.request_broker(master, Command { code, ..Command::default() }, Box::new(copy_to_slaves));
+            self.request(master, Command { code, ..Command::default() }, copy_to_slaves);
         }
-        self.run_until(self.now + self.scenario.max_turn_delay_millis.cast_signed());
+        self.advance(self.mode.scenario.max_turn_delay_millis.cast_signed());
     }
 }
 
-/// Runs one seed, the `number`th of those whose scenario never loses acknowledged writes, and checks the client's
-/// invariants. Returns the client for its statistics.
-fn run(number: u64) -> Result<AdminClient, String> {
-    run_with(number, |seed| AdminClient::new(seed, None))
-}
-
-fn run_with(number: u64, client_for_seed: fn(u64) -> AdminClient) -> Result<AdminClient, String> {
-    let (mut world, seed) = World::durable_without_faults(number);
-    // Disable lost and late messages and random crashes. They could cost a master its lease or its power at any time,
-    // and a slave that lacks its metadata could then replace it.
-    world.scenario.lost_or_late_percent = 0;
-    world.may_crash_in_disk_jobs = false;
-    world.is_tracing = crate::runner::is_replay();
-    let mut client = client_for_seed(seed);
+/// Runs one seed and checks the client's invariants. Returns the client for its statistics.
+fn run(seed: u64, mut client: AdminClient) -> Result<AdminClient, String> {
+    let mut world = World::durable(seed);
+    // Disable lost and late messages. They could cost a master its lease at any time, and a slave that lacks its
+    // metadata could then replace it.
+    world.conditions.lost_or_late_percent = 0;
     let mut all_up_since = 0;
     let responses = Rc::new(RefCell::new(Vec::new()));
     while world.now < RECOVERY_DEADLINE && (world.now < ADMIN_OPERATIONS_UNTIL || client.check_done().is_err()) {
         let pause = 1 + world.load_rng.between(0, 20);
-        world.run_until(world.now + pause);
+        world.advance(pause);
         if world.processes.iter().any(|process| !process.is_up) {
             all_up_since = world.now;
         }
@@ -95,7 +86,7 @@ fn run_with(number: u64, client_for_seed: fn(u64) -> AdminClient) -> Result<Admi
             }
             client.on_response(request, &response)?;
             if kills_master {
-                world.crash_process(master, if seed.is_multiple_of(2) { Crash::Process } else { Crash::Power });
+                world.crash(master, if seed.is_multiple_of(2) { Crash::Process } else { Crash::Power });
             }
         }
         if world.processes[master].is_up
@@ -107,7 +98,7 @@ fn run_with(number: u64, client_for_seed: fn(u64) -> AdminClient) -> Result<Admi
             let responses = Rc::clone(&responses);
             let collect_response =
                 move |_: &mut World, response| responses.borrow_mut().push((request, response, is_admin_operation));
-            world.request_broker(master, command, Box::new(collect_response));
+            world.request(master, command, collect_response);
         }
     }
     client.check_done().map(|()| client)
@@ -115,10 +106,10 @@ fn run_with(number: u64, client_for_seed: fn(u64) -> AdminClient) -> Result<Admi
 
 #[test]
 fn pop_admin_seeds_under_controllers() {
-    run_seeds(SEEDS, run);
+    run_seeds(SEEDS, |seed| run(seed, AdminClient::new(seed, None)));
 }
 
 #[test]
 fn purge_seeds_under_controllers() {
-    run_seeds(SEEDS, |number| run_with(number, AdminClient::that_purges));
+    run_seeds(SEEDS, |seed| run(seed, AdminClient::that_purges(seed)));
 }

@@ -1,23 +1,24 @@
-//! Tests that run the simulation of Controllers and broker groups: ranges of seeds and injected bugs.
+//! Random runs of Controllers and their broker groups.
 
-use super::{Bug, Coverage, run};
-use crate::runner::{catch_panic, is_replay, run_panicking_seeds, selected_bugs};
+use super::{Bug, Scenario, World};
+use crate::brokers::cluster::{Coverage, assert_seeds_catch};
+use crate::runner::{run_panicking_seeds, selected_bugs};
+use crate::support::rng::SeededRng;
 
 /// Number of seeds that run by default.
 const SEEDS: u64 = 30;
 
 /// Number of seeds within which each bug in `BUGS` must cause the violation listed with it.
 const BUG_SEEDS: u64 = 200;
-/// Each injected bug, with a part of the violation message that it must cause.
-const BUGS: [(Bug, &str); 7] = [
-    (Bug::HideLogLoss, "lacks the message"),
+/// The bugs that many seeds expose, each with a part of its violation. `stories.rs` catches the others.
+const BUGS: [(Bug, &str); 6] = [
     (Bug::NoLease, "two masters accept writes"),
     (Bug::ShrinkWithoutController, "two masters accept writes"),
     (Bug::TreatDisconnectAsExit, "two masters accept writes"),
     // Several violations start with this word, such as "two masters of epoch" and "two replicas have the id".
     (Bug::ControllerSkipsSave, "two "),
     (Bug::ReportBeforeFlush, "has lost the message"),
-    (Bug::SkipTruncation, "not recovered"),
+    (Bug::SkipTruncation, "lacks the message"),
 ];
 
 /// A run of at least this many seeds must cover every situation in `REQUIRED_COVERAGE`.
@@ -41,37 +42,37 @@ const REQUIRED_COVERAGE: [&str; 15] = [
     "graceful shutdowns",
 ];
 
-fn run_seed(seed: u64, bug: Option<Bug>) -> Result<Coverage, String> {
-    catch_panic(|| Ok(run(seed, bug, is_replay()))).map_err(|violation| format!("seed {seed}: {violation}"))
+fn run(seed: u64, bug: Option<Bug>) -> Coverage {
+    let mut rng = SeededRng::new(seed);
+    let mut scenario = Scenario::new(&mut rng).tuned_for_bug(bug);
+    if bug.is_none() && seed.is_multiple_of(2) {
+        scenario = scenario.with_restores(&mut rng);
+    }
+    let mut world = World::with_scenario(rng, scenario, bug);
+    world.choose_store_features(seed);
+    world.run_with_faults();
+    world.coverage
 }
 
 #[test]
 fn controlled_injected_bugs_are_caught() {
     for (bug, expected) in selected_bugs(&BUGS, |(bug, _)| format!("{bug:?}")) {
-        let caught = (0..BUG_SEEDS)
-            .filter_map(|seed| run_seed(seed, Some(bug)).err())
-            .find(|violation| violation.contains(expected));
-        println!("{bug:?}: {}", caught.unwrap_or_else(|| panic!("{bug:?} is not caught within {BUG_SEEDS} seeds")));
+        assert_seeds_catch(bug, expected, BUG_SEEDS, |seed| drop(run(seed, Some(bug))));
     }
 }
 
 /// Without restores, the Controllers need none of the fields that 0.1.0 brokers lack.
 #[test]
 fn brokers_that_report_no_history_keep_their_guarantees() {
-    (0..3).for_each(|seed| drop(run_seed(seed, Some(Bug::HideHistory)).unwrap()));
+    (0..3).for_each(|seed| drop(run(seed, Some(Bug::HideHistory))));
 }
 
 #[test]
 fn controlled_seeds() {
-    let mut total_coverage = Coverage::new();
-    let count = run_panicking_seeds(SEEDS, |seed| {
-        for (name, times) in run(seed, None, is_replay()) {
-            *total_coverage.entry(name).or_default() += times;
-        }
-    });
-    println!("{total_coverage:#?}");
-    assert!(
-        count < FULL_COVERAGE_SEEDS || REQUIRED_COVERAGE.iter().all(|what| total_coverage.contains_key(what)),
-        "the seeds did not cover all of {REQUIRED_COVERAGE:?}"
-    );
+    let mut coverage = Coverage::default();
+    let count = run_panicking_seeds(SEEDS, |seed| coverage.add(&run(seed, None)));
+    println!("{coverage:#?}");
+    if count >= FULL_COVERAGE_SEEDS {
+        coverage.assert_covers(&REQUIRED_COVERAGE);
+    }
 }

@@ -13,9 +13,9 @@ use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::protocol::raft::Term;
 use mqcontainer::raft::HardState;
 
-use super::{Scenario, World, controllers};
+use super::{Bug, Scenario, World, controllers};
+use crate::brokers::cluster::assert_script_catches;
 use crate::brokers::load::TOPIC;
-use crate::brokers::older_tables::ResponseSlot;
 use crate::brokers::pops::consumers::command;
 use crate::disk::Crash;
 use crate::support::rng::SeededRng;
@@ -29,23 +29,10 @@ const SAVE_MILLIS: i64 = 2_000;
 impl World {
     /// Returns a world without faults in which one group is ready and has some messages.
     pub(super) fn calm(scenario: Scenario) -> World {
-        let mut world = World::with_scenario(SeededRng::new(1), scenario, None, crate::runner::is_replay());
-        world.may_crash_in_disk_jobs = false;
+        let mut world = World::with_scenario(SeededRng::new(1), scenario, None);
         world.settle();
         world.send(3);
         world
-    }
-
-    pub(super) fn advance(&mut self, millis: i64) {
-        self.run_until(self.now + millis);
-    }
-
-    pub(super) fn wait_until(&mut self, description: &str, condition: impl Fn(&World) -> bool) {
-        let deadline = self.now + 4 * LONG_MILLIS;
-        while !condition(self) {
-            assert!(self.now < deadline, "timed out waiting until {description}: {:?}", self.unready_broker());
-            self.advance(10);
-        }
     }
 
     /// Waits until all running brokers are ready and have the same log.
@@ -72,7 +59,7 @@ impl World {
 
     /// Sends messages until `count` more are acknowledged.
     pub(super) fn send(&mut self, count: u64) {
-        let acknowledged = |world: &World| world.coverage.get("messages acknowledged").copied().unwrap_or(0);
+        let acknowledged = |world: &World| world.coverage.count("messages acknowledged");
         let (expected, deadline) = (acknowledged(self) + count, self.now + LONG_MILLIS);
         while acknowledged(self) < expected {
             assert!(self.now < deadline, "no master accepts messages: {:?}", self.unready_broker());
@@ -81,16 +68,8 @@ impl World {
         }
     }
 
-    /// Kills processes, which stay down until they are released.
-    pub(super) fn stop(&mut self, processes: impl IntoIterator<Item = usize>) {
-        for process in processes {
-            self.processes[process].is_held = true;
-            self.crash_process(process, Crash::Process);
-        }
-    }
-
     fn controller_processes(&self) -> std::ops::Range<usize> {
-        self.brokers.len()..self.processes.len()
+        self.members.len()..self.processes.len()
     }
 
     /// Kills the Controllers together with these brokers, and restarts only the Controllers.
@@ -100,7 +79,7 @@ impl World {
     }
 
     fn back_up_controllers(&self) -> Vec<Option<Vec<u8>>> {
-        self.controllers.iter().map(|controller| controller.state_file.clone()).collect()
+        self.mode.controllers.iter().map(|controller| controller.state_file.clone()).collect()
     }
 
     fn restore_controllers(&mut self, state_files: Vec<Option<Vec<u8>>>) {
@@ -131,25 +110,17 @@ impl World {
     /// Starts `stale` alone and lets it take messages. Then starts `newer`, and checks that it quarantines the
     /// acknowledged messages that `stale` lacks in a directory that only an operator deletes.
     fn assert_quarantines(&mut self, stale: usize, newer: usize) {
-        self.oracle.allows_displacement = true;
+        self.mode.oracle.allows_displacement = true;
         self.release(stale);
         self.send(10);
         // Restored Controllers skip a random number of epochs, so the missing messages may have a higher one.
-        let stale_log = self.running_broker(stale).machine.store.view();
+        let stale_log = self.store(stale).view();
         self.note_displaced_messages(0, Term(i32::MAX), &stale_log);
         self.release(newer);
         self.assert_recovers();
         let dirs = self.quarantine_dirs_of_displaced(newer);
         let is_kept = |dir: &Option<String>| dir.as_ref().is_some_and(|dir| !dir.ends_with("-tail"));
         assert!(!dirs.is_empty() && dirs.iter().all(is_kept), "{dirs:?}");
-    }
-
-    fn response_of(&mut self, broker: usize, command: Command) -> Command {
-        let slot = ResponseSlot::default();
-        let result = slot.clone();
-        self.request_broker(broker, command, Box::new(move |_, response| drop(result.replace(Some(response)))));
-        self.wait_until("the broker responds", |_| slot.borrow().is_some());
-        slot.take().unwrap()
     }
 
     /// Runs `mqadmin electMaster` and returns the response code.
@@ -245,10 +216,27 @@ fn a_replica_that_returns_after_a_recent_snapshot_was_elected_keeps_its_messages
     world.stop(world.controller_processes());
     let backup = world.back_up(master).unwrap();
     world.send(3);
-    world.crash_process(slave, Crash::Power);
+    world.crash(slave, Crash::Power);
     world.site_fails(&[master, slave]);
     world.restore(master, &backup);
     world.assert_quarantines(master, slave);
+}
+
+/// The Controllers are down meanwhile, so they have not saved that the messages were confirmed.
+#[test]
+fn a_replica_that_has_lost_unflushed_messages_is_not_elected_without_the_other() {
+    assert_script_catches(Bug::HideLogLoss, "lacks the message", |bug| {
+        let mut world = World::calm(Scenario { is_sync_flush: false, ..Scenario::calm(&[2]) });
+        let (master, slave) = (world.master(), 1 - world.master());
+        world.advance(LONG_MILLIS);
+        world.stop(world.controller_processes());
+        world.members[slave].hangs_until = world.now + 1_000;
+        world.send(20);
+        world.bug = bug;
+        world.crash(slave, Crash::Power);
+        world.site_fails(&[master, slave]);
+        world.assert_waits_for(slave, &[master]);
+    });
 }
 
 #[test]
@@ -317,7 +305,7 @@ fn a_copy_with_a_new_id_does_not_take_the_old_one_when_its_original_stops() {
         let (id, backup) = (world.id(original), world.back_up(original).unwrap());
         let copy = world.start_copy(original, &backup);
         world.wait_until("the copy has a new id", |world| {
-            let new_id = world.brokers[copy].running.as_ref().and_then(|running| running.replica().id());
+            let new_id = world.members[copy].running.as_ref().and_then(|running| running.replica().id());
             new_id.is_some_and(|new_id| new_id.0 != id)
         });
         world.advance(delay_millis);
@@ -341,7 +329,7 @@ fn a_new_epoch_shuts_out_an_original_that_lost_its_id_while_it_was_cut_off_from_
     let copy = world.start_copy(original, &backup);
     world.advance(LONG_MILLIS);
     world.send(3);
-    let [original_end, copy_end] = [original, copy].map(|broker| world.running_broker(broker).machine.store.written());
+    let [original_end, copy_end] = [original, copy].map(|broker| world.store(broker).written());
     assert!(original_end < copy_end, "two processes replicate under one id");
     assert_eq!((world.master(), world.epoch()), (master, epoch + 1));
     world.assert_recovers();
@@ -355,7 +343,7 @@ fn a_copy_that_advertises_the_address_of_its_running_original_gets_no_role() {
         let original = world.roles()[role];
         world.settle();
         let (before, backup) = ((world.id(original), world.epoch()), world.back_up(original).unwrap());
-        world.brokers[3].advertised_port = Some(world.brokers[original].config.ports.main);
+        std::sync::Arc::make_mut(&mut world.members[3].config).ports.main = world.members[original].config.ports.main;
         let copy = world.start_copy(original, &backup);
         world.advance(LONG_MILLIS);
         world.send(3);
@@ -433,10 +421,10 @@ fn an_operator_lets_an_older_copy_replace_a_sole_master_that_is_gone() {
 fn a_restored_log_is_kept_apart_from_one_that_an_empty_replica_has_begun() {
     for restored in [0, 1] {
         let mut world = World::calm(Scenario::calm(&[2]));
-        let end = world.running_broker(restored).machine.store.written();
+        let end = world.store(restored).written();
         world.stop([0, 1]);
         world.restore_controllers(vec![None]);
-        world.oracle = Default::default();
+        world.mode.oracle = Default::default();
         world.replace_store(1 - restored, Vec::new());
         world.release(1 - restored);
         world.send(10);
@@ -449,6 +437,23 @@ fn a_restored_log_is_kept_apart_from_one_that_an_empty_replica_has_begun() {
         let running = world.running_broker(restored);
         assert_eq!((running.replica().status().is_ready(), running.machine.store.written()), (false, end));
     }
+}
+
+#[test]
+fn an_empty_replica_does_not_found_a_group_whose_controllers_have_lost_their_state() {
+    assert_script_catches(Bug::FoundWithoutSurvey, "lacks the message", |bug| {
+        let mut world = World::calm(Scenario::calm(&[2]));
+        world.bug = bug;
+        world.settle();
+        world.stop([0, 1]);
+        world.restore_controllers(vec![None]);
+        world.mode.oracle.forget_assignments();
+        world.replace_store(0, Vec::new());
+        world.release(0);
+        world.advance(8_000);
+        world.release(1);
+        world.assert_recovers();
+    });
 }
 
 #[test]
@@ -522,7 +527,7 @@ fn controllers_in_copied_directories_wait_for_all_replicas_unless_the_master_run
 fn restart_unreachable(world: &mut World, broker: usize) {
     world.stop([broker]);
     world.advance(SAVE_MILLIS);
-    world.processes[broker].unreachable_until = i64::MAX;
+    world.hide_until(broker, i64::MAX);
     world.release(broker);
     world.settle();
 }
@@ -534,7 +539,7 @@ fn the_master_role_moves_to_the_preferred_replica_only_when_the_others_reach_it(
     let epoch = world.epoch();
     world.advance(LONG_MILLIS);
     assert_eq!(world.epoch(), epoch);
-    world.processes[0].unreachable_until = 0;
+    world.hide_until(0, 0);
     world.wait_until("the preferred replica is master", |world| world.masters(0) == [0]);
     world.assert_recovers();
 }
@@ -566,13 +571,13 @@ impl World {
         }
         let mut command = Command { code: request::DELETE_TOPIC_IN_BROKER, ..Command::default() };
         command.ext.set("topic", TOPIC);
-        self.request_broker(master, command, Box::new(|_, _| {}));
+        self.request(master, command, |_, _| {});
         self.advance(100);
     }
 
     /// Returns the max offset of the topic's queue on each broker of a group of three.
     fn max_offsets(&mut self) -> [i64; 3] {
-        [0, 1, 2].map(|broker| self.running_broker(broker).machine.store.view().queue_range(TOPIC, QueueId(0)).max.0)
+        [0, 1, 2].map(|broker| self.store(broker).view().queue_range(TOPIC, QueueId(0)).max.0)
     }
 }
 
@@ -614,11 +619,11 @@ fn a_slave_exposes_no_message_that_its_master_may_still_lose() {
     let [master, slaves @ ..] = world.roles();
     world.advance(SAVE_MILLIS);
     let visible = world.max_offsets();
-    world.brokers[master].hangs_until = world.now + LONG_MILLIS;
+    world.members[master].hangs_until = world.now + LONG_MILLIS;
     world.send_message(master);
     // Long enough for a heartbeat, which carries the confirmed offset.
     world.advance(1_200);
-    let flushed = [0, 1, 2].map(|broker| world.running_broker(broker).machine.store.flushed());
+    let flushed = [0, 1, 2].map(|broker| world.store(broker).flushed());
     assert!(slaves.iter().all(|slave| flushed[*slave] > flushed[master]));
     assert_eq!(world.max_offsets(), visible);
 }
@@ -630,7 +635,7 @@ fn a_restarted_replica_grants_no_lease_to_a_master_that_it_replaced() {
         let (master, other) = (world.master(), 1 - world.master());
         let term = world.running_broker(master).replica().term();
         // No notification tells the master of an election.
-        world.processes[master].unreachable_until = i64::MAX;
+        world.hide_until(master, i64::MAX);
         if is_replaced {
             world.partition(master, 0..world.processes.len(), (true, false), 4 * LONG_MILLIS);
             world.wait_until("the other replica is master", |world| world.masters(0).contains(&other));
@@ -654,7 +659,7 @@ fn old_offsets_do_not_come_back_from_a_former_slaves_file() {
         &[("topic", &TOPIC), ("group", &"g"), ("timestamp", &-1), ("isForce", &true)],
     );
     let saved_offset = |world: &World, broker: usize| {
-        let broker = &world.brokers[broker];
+        let broker = &world.members[broker];
         let name = MetadataFile::offsets(&broker.config.store).file_name();
         let file = broker.disk.durable_content(&broker.config.store.config_dir().join(name));
         ConsumerOffsets::from_json(&file?).unwrap().get(TOPIC, "g", QueueId(0))
@@ -672,7 +677,7 @@ fn old_offsets_do_not_come_back_from_a_former_slaves_file() {
         world.sync_metadata_to_slaves(master);
         world.wait_until("the slave has saved the offset", |world| saved_offset(world, slave).is_some());
         let old_offset = saved_offset(&world, slave);
-        let interval = world.brokers[slave].config.consumer_offset_flush_interval;
+        let interval = world.members[slave].config.consumer_offset_flush_interval;
         let next_periodic_save = world.now + interval.as_millis() as i64;
 
         assert_eq!(world.response_of(master, change).code, response::SUCCESS);

@@ -2,19 +2,21 @@
 
 use mqcontainer::protocol::codes::{request, response};
 
-use super::{Scenario, World, run_with_faults};
-use crate::runner::{is_replay, run_panicking_seeds};
+use super::{Scenario, World};
+use crate::brokers::cluster::LONE_CONFIRM_OFFSETS;
+use crate::runner::run_panicking_seeds;
 use crate::support::rng::SeededRng;
 
 const HEARTBEATS: &str = "heartbeats to Controllers";
 const REPLICA_CALLS: &str = "pings and other exchanges between replicas";
-pub const LONE_CONFIRM_OFFSETS: &str = "confirm offsets sent without data";
+/// Longer than any of these tests.
+const FOREVER_MILLIS: i64 = 1_000_000;
 
 impl World {
     pub fn record_call(&mut self, code: i32) {
         match code {
-            request::BROKER_HEARTBEAT => self.record_coverage(HEARTBEATS),
-            request::EXCHANGE_BROKER_HA_INFO => self.record_coverage(REPLICA_CALLS),
+            request::BROKER_HEARTBEAT => self.coverage.record(HEARTBEATS),
+            request::EXCHANGE_BROKER_HA_INFO => self.coverage.record(REPLICA_CALLS),
             _ => {}
         }
     }
@@ -25,7 +27,7 @@ impl World {
 fn idle_world(extra_seconds: i64) -> World {
     let mut world = World::calm(Scenario { controllers: 3, heartbeat_timeout: 10_000, ..Scenario::calm(&[3]) });
     world.advance(5_000 + extra_seconds * 1_000);
-    world.coverage.clear();
+    world.coverage = Default::default();
     world
 }
 
@@ -45,8 +47,8 @@ fn an_idle_group_sends_few_heartbeats_and_pings() {
     let mut world = idle_world(0);
     world.advance(30_000);
     // Each replica sends 30 to the leader and 10 to each follower. Its clock is slightly fast or slow.
-    assert!((3 * 47..=3 * 53).contains(&world.coverage[HEARTBEATS]), "{:?}", world.coverage);
-    assert!((6 * 4..=6 * 7).contains(&world.coverage[REPLICA_CALLS]), "{:?}", world.coverage);
+    assert!((3 * 47..=3 * 53).contains(&world.coverage.count(HEARTBEATS)), "{:?}", world.coverage);
+    assert!((6 * 4..=6 * 7).contains(&world.coverage.count(REPLICA_CALLS)), "{:?}", world.coverage);
 }
 
 #[test]
@@ -55,7 +57,7 @@ fn only_the_last_confirm_offset_of_a_series_of_sends_travels_alone() {
     world.send(20);
     world.advance(250);
     assert_eq!(world.unready_broker(), None, "the slaves have dispatched everything");
-    assert_eq!(world.coverage[LONE_CONFIRM_OFFSETS], 2);
+    assert_eq!(world.coverage.count(LONE_CONFIRM_OFFSETS), 2);
 }
 
 #[test]
@@ -64,7 +66,7 @@ fn an_idle_group_keeps_its_master_when_the_controller_leader_hangs() {
         let mut world = idle_world(extra_seconds);
         let epoch = world.epoch();
         let leader = controller_leader(&mut world);
-        world.processes[leader].suspended = Some(Vec::new());
+        world.suspend(leader, FOREVER_MILLIS);
         world.advance(15_000);
         assert_ne!(controller_leader(&mut world), leader);
         assert_eq!(world.epoch(), epoch);
@@ -88,7 +90,7 @@ fn an_idle_master_that_dies_with_the_controller_leader_is_replaced_at_once() {
 fn an_idle_master_that_hangs_is_replaced_after_the_heartbeat_timeout() {
     let mut world = idle_world(0);
     let master = world.master();
-    world.processes[master].suspended = Some(Vec::new());
+    world.suspend(master, FOREVER_MILLIS);
     let millis = millis_until_replaced(&mut world, master);
     assert!((8_500..10_500).contains(&millis), "{millis} ms");
 }
@@ -98,14 +100,14 @@ fn an_idle_slave_that_hangs_is_soon_refused_as_a_successor() {
     for extra_seconds in 0..5 {
         let mut world = idle_world(extra_seconds);
         let [master, slave, _] = world.roles();
-        world.processes[slave].suspended = Some(Vec::new());
+        world.suspend(slave, FOREVER_MILLIS);
         world.advance(3_500);
         assert_eq!(world.elect_from(master, slave), response::CONTROLLER_ELECT_MASTER_FAILED);
     }
 }
 
 #[test]
-fn mostly_idle_groups_keep_their_guarantees_under_random_faults() {
+fn idle_group_seeds() {
     run_panicking_seeds(10, |seed| {
         let mut rng = SeededRng::new(seed);
         let scenario = Scenario {
@@ -114,6 +116,6 @@ fn mostly_idle_groups_keep_their_guarantees_under_random_faults() {
             max_send_interval_millis: 8_000,
             ..Scenario::new(&mut rng)
         };
-        run_with_faults(World::with_scenario(rng, scenario, None, is_replay()));
+        World::with_scenario(rng, scenario, None).run_with_faults();
     });
 }

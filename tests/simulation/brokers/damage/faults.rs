@@ -80,7 +80,7 @@ impl Injector {
     /// Flips a bit or zeroes a block of the victim's log. Returns whether it found a place for that.
     fn damage(&mut self, group: &mut impl DamagedGroup, coverage: &mut Coverage) -> bool {
         let dir = group.store_dir(self.roles.victim);
-        let has_own_store = group.config_dir(self.roles.victim).is_some();
+        let has_own_store = group.has_own_store(self.roles.victim);
         let reference = group.reference();
         let records = &reference.records;
         let first = records.partition_point(|record| record.range.start < self.flushed.start);

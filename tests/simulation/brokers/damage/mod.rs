@@ -8,8 +8,6 @@
 //! faults, damage and reads -> the group recovers and repairs what it has found -> verification -> identical logs
 //!                          -> a second verification finds nothing -> the world's own final checks
 //! ```
-//!
-//! `SIM_SEEDS=n cargo test --test simulation damage_seeds` runs n seeds of each world, starting at `SIM_FROM`.
 
 mod faults;
 mod reference;
@@ -17,11 +15,8 @@ mod verification;
 
 use std::collections::BTreeMap;
 
-use mqcontainer::config::StoreOptions;
-use mqcontainer::store::View;
-
+use crate::brokers::cluster::StoreDir;
 use crate::brokers::older_tables::ReplicaGroup;
-use crate::disk::SimDisk;
 use crate::runner;
 use crate::support::rng::SeededRng;
 use faults::Injector;
@@ -65,35 +60,17 @@ impl Coverage {
     }
 }
 
-/// A member's disk and the paths of its store.
-pub struct StoreDir {
-    pub disk: SimDisk,
-    pub options: StoreOptions,
-}
-
 /// A replica group whose victim can be damaged.
 pub trait DamagedGroup: ReplicaGroup {
     /// The length of the fault phase.
     const FAULTS_MILLIS: i64;
 
-    fn reference(&mut self) -> &mut Reference;
-    fn store_dir(&self, member: usize) -> StoreDir;
-    /// Returns whether the member has no process, not even a suspended one.
-    fn is_stopped(&self, member: usize) -> bool;
-    /// Crashes a member's host, which restarts later.
-    fn crash_host(&mut self, member: usize);
-    fn advance(&mut self, millis: i64) -> Result<(), String>;
-    /// Ends the faults, in a world that has not scheduled their end.
-    fn end_faults(&mut self) {}
+    /// Ends the faults, in an HA mode that has not scheduled their end.
+    fn stop_faults(&mut self) {}
     /// Checks that the load has finished and that all members have caught up.
     fn check_recovered(&self) -> Result<(), String>;
     /// Runs the world's final checks, which look for every acknowledged message.
     fn check_end(&mut self) -> Result<(), String>;
-    fn note(&self, line: String);
-
-    fn view(&self, member: usize) -> Option<View> {
-        self.running(member).map(|(_, machine)| machine.store.view())
-    }
 }
 
 /// The members that have a role in a run.
@@ -130,9 +107,9 @@ fn run<G: DamagedGroup>(group: &mut G, mut injector: Injector, coverage: &mut Co
     for _ in 0..G::FAULTS_MILLIS / STEP_MILLIS {
         extend_reference(group);
         injector.step(group, coverage)?;
-        group.advance(STEP_MILLIS)?;
+        group.advance(STEP_MILLIS);
     }
-    group.end_faults();
+    group.stop_faults();
     wait_until(group, |group| check_no_findings(group).and_then(|()| group.check_recovered()))?;
 
     let has_damage = group.reference().has_damage();
@@ -177,7 +154,7 @@ fn extend_reference(group: &mut impl DamagedGroup) {
 fn wait_until<G: DamagedGroup>(group: &mut G, check: impl Fn(&G) -> Result<(), String>) -> Result<(), String> {
     let deadline = group.now() + WAIT_MILLIS;
     while group.now() < deadline && check(group).is_err() {
-        group.advance(POLL_MILLIS)?;
+        group.advance(POLL_MILLIS);
     }
     check(group)
 }

@@ -7,7 +7,8 @@ use mqcontainer::protocol::command::Command;
 use serde::Deserialize;
 
 use super::{DamagedGroup, POLL_MILLIS, WAIT_MILLIS};
-use crate::brokers::older_tables::{CALL_TIMEOUT_MILLIS, ResponseSlot};
+use crate::brokers::cluster::ResponseSlot;
+use crate::brokers::older_tables::CALL_TIMEOUT_MILLIS;
 
 const BYTES_PER_SECOND: u64 = 2 << 20;
 
@@ -34,7 +35,7 @@ fn call(group: &mut impl DamagedGroup, member: usize, action: &str) -> Result<Re
     let slot = send(group, member, action);
     let deadline = group.now() + CALL_TIMEOUT_MILLIS;
     while slot.borrow().is_none() && group.now() < deadline {
-        group.advance(POLL_MILLIS)?;
+        group.advance(POLL_MILLIS);
     }
     let Some(response) = slot.take() else { return Ok(Report::default()) };
     if response.code != response::SUCCESS {

@@ -7,7 +7,7 @@ use mqcontainer::store::View;
 
 use super::clients::{QUEUES, TOPIC};
 use super::scenario::Fault;
-use super::{SimEvent, World, new_world, run_world};
+use super::{World, new_world, run_world};
 use crate::brokers::archive::{GroupArchive, is_healthy, read_whole_queue};
 use crate::runner;
 
@@ -16,20 +16,13 @@ const UPDATE_INTERVAL_MILLIS: i64 = 10;
 
 impl World {
     pub(super) fn update_archive(&mut self) {
-        self.schedule(UPDATE_INTERVAL_MILLIS, SimEvent::UpdateArchive);
+        self.schedule(UPDATE_INTERVAL_MILLIS, World::update_archive);
         let leader = self.leader();
-        let archive = self.archive.as_mut().unwrap();
-        archive.update(leader, self.is_fault_phase);
-        for (member, node) in self.nodes.iter_mut().enumerate() {
-            match &mut node.running {
-                Some(running) => archive.connect(member, running.incarnation, &mut running.machine.store),
-                None => archive.disconnect(member),
-            }
-        }
+        self.connect_archives(leader);
     }
 
     fn member_views(&self) -> impl Iterator<Item = View> {
-        let running = self.current_members().into_iter().filter_map(|member| self.nodes[member].running.as_ref());
+        let running = self.current_members().into_iter().filter_map(|member| self.members[member].running.as_ref());
         running.map(|running| running.machine.store.view())
     }
 
@@ -45,7 +38,7 @@ impl World {
             for queue in 0..QUEUES as i32 {
                 for record in read_whole_queue(&view, TOPIC, QueueId(queue))? {
                     let position = RecordView::parse(&record, BodyCrc::Check).unwrap().physical_offset;
-                    if !self.committed_log.bytes[position.0 as usize..].starts_with(&record) {
+                    if !self.mode.committed_log.bytes[position.0 as usize..].starts_with(&record) {
                         return Err(format!("a member serves a record at {position} that was not committed"));
                     }
                     archived += usize::from(position < view.log_range().0);
@@ -53,7 +46,7 @@ impl World {
                 }
             }
             positions.sort_unstable();
-            let mut acknowledged = self.clients.acknowledged.iter().map(|message| message.physical_offset);
+            let mut acknowledged = self.mode.clients.acknowledged.iter().map(|message| message.physical_offset);
             if let Some(lost) = acknowledged.find(|position| positions.binary_search(position).is_err()) {
                 return Err(format!("the message at {lost} is lost on the member with the log {:?}", view.log_range()));
             }
@@ -65,11 +58,11 @@ impl World {
 fn run(seed: u64) -> Result<usize, String> {
     let mut world = new_world(seed, None);
     // A flipped bit may cost its message.
-    world.scenario.faults.retain(|fault| *fault != Fault::FlipBit);
-    world.scenario.faults.extend([Fault::RunRetention; 4]);
-    world.nodes.iter_mut().for_each(|node| GroupArchive::configure(&mut node.config));
+    world.mode.scenario.faults.retain(|fault| *fault != Fault::FlipBit);
+    world.mode.scenario.faults.extend([Fault::RunRetention; 4]);
+    world.members.iter_mut().for_each(|node| GroupArchive::configure(&mut node.config));
     world.archive = Some(GroupArchive::new(seed));
-    world.schedule(0, SimEvent::UpdateArchive);
+    world.schedule(0, World::update_archive);
     run_world(&mut world)?;
     world.check_archived_messages()
 }

@@ -1,12 +1,10 @@
-//! Injection of bugs into a single member, by altering the inputs of its state machine or the effects of a turn.
-//!
-//! A member is one broker of a DLedger group. In a turn, its state machine handles a batch of inputs and returns
-//! effects, such as responses and file writes.
+//! Injects the bugs of a DLedger group, by altering the inputs of a member or the effects of its turn.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mqcontainer::broker::engine::machine::{Host as _, Input, LogWrite};
+use mqcontainer::broker::features::ha::dledger::Member;
 use mqcontainer::broker::messages::action::{Action, AfterCall, RequestId};
 use mqcontainer::broker::messages::event::Event;
 use mqcontainer::protocol::body::queue_ends::QueueEnds;
@@ -14,13 +12,17 @@ use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::Now;
 use mqcontainer::protocol::json;
-use mqcontainer::raft;
+use mqcontainer::protocol::raft::Message;
+use mqcontainer::protocol::record::RecordView;
+use mqcontainer::protocol::topic_name::DLEDGER_TABLES;
+use mqcontainer::raft::{self, HardState, Options, Raft};
 use mqcontainer::replication::LinkEvent;
 use mqcontainer::store;
 
-use super::bugs::Bug;
-use super::member::RunningBroker;
-use super::turn::TurnEffects;
+use super::RunningBroker;
+use super::member::{ELECTION_MILLIS, HEARTBEAT_MILLIS};
+use crate::brokers::bugs::Bug;
+use crate::brokers::turn_effects::TurnEffects;
 
 /// State that the injected bugs keep between turns.
 #[derive(Default)]
@@ -75,16 +77,30 @@ impl RunningBroker {
             (Bug::AcceptSendBeforeTurn, Input::Event(event @ Event::Request { .. }))
                 if has_request_code(&event, &SEND_CODES) =>
             {
-                core.handle(now, event, &mut self.injection.early_actions);
+                core.handle(now, event, &mut self.state.injection.early_actions);
                 None
             }
             (Bug::RespondBeforeCommit, Input::Event(event)) => {
                 if let Event::Request { id, .. } = &event
                     && has_request_code(&event, &METADATA_CHANGE_CODES)
                 {
-                    self.injection.pending_changes.insert(*id);
+                    self.state.injection.pending_changes.insert(*id);
                 }
                 Some(Input::Event(event))
+            }
+            // The other members' marks would also reveal the loss.
+            (Bug::VoteDespiteLogLoss, Input::Event(Event::Raft(raft::Event::Gossip { from, mut gossip }))) => {
+                gossip.marks.clear();
+                Some(Input::Event(Event::Raft(raft::Event::Gossip { from, gossip })))
+            }
+            (
+                Bug::IgnoreLiveLeader,
+                input @ Input::Event(Event::Raft(raft::Event::Message { message: Message::PreVote { .. }, .. })),
+            ) => {
+                if let Some(member) = core.ha.dledger_member().and_then(|member| member.raft().leader()) {
+                    self.inputs.push(Input::Event(Event::Raft(raft::Event::ProcessEnded { member })));
+                }
+                Some(input)
             }
             (_, input) => Some(input),
         }
@@ -94,34 +110,48 @@ impl RunningBroker {
     pub(super) fn inject_after_turn(&mut self, bug: Bug, now: Now, effects: &mut TurnEffects) {
         match bug {
             Bug::CommitAll => self.machine.store.commit(self.machine.store.written()),
-            Bug::ReportBeforeFlush => self.log.acknowledgeable_end = self.log.end,
-            Bug::IgnoreDiskFailure => {
-                effects.failed = effects.failed.take().filter(|failure| failure.lost_committed_data)
+            Bug::IgnoreDiskFailure => effects.failure = None,
+            Bug::RenewLeaseOnSend => {
+                for (from, message, _) in &effects.raft_messages {
+                    let &Message::Heartbeat { term, sent, ref membership, .. } = message else { continue };
+                    let message = Message::HeartbeatAnswer { term, sent, membership: membership.id, has_room: true };
+                    self.inputs.push(Input::Event(Event::Raft(raft::Event::Message { from: *from, message })));
+                }
             }
-            Bug::VoteBeforeSave => self.report_saved_early(now, effects),
             Bug::RespondBeforeCommit => self.respond_early(effects),
             Bug::AcceptSendBeforeTurn => self.append_early_messages(now, effects),
             _ => {}
         }
     }
 
-    /// Tells Raft that its term and vote (the hard state) are saved, before the write has run.
-    fn report_saved_early(&mut self, now: Now, effects: &mut TurnEffects) {
-        for write in &mut effects.files {
-            let Some(hard_state) = write.hard_state.clone() else { continue };
-            self.push_input(now, Input::Event(Event::Raft(raft::Event::Saved { hard_state })));
-            // Replace the write's completion event, so that success is not reported a second time.
-            write.then = Box::new(|_| Event::Raft(raft::Event::SaveFailed { reason: String::new() }));
+    /// Clears the flag that says that the member may have lost log data, so that it votes as if it had all its data.
+    pub(super) fn vote_despite_log_loss(&mut self, now: Now, seed: u64) {
+        let member = self.machine.core.ha.dledger_member().unwrap();
+        if member.raft().suspected_log_loss().is_none() {
+            return;
         }
+        let hard_state = HardState { suspected_log_loss: None, ..member.raft().saved_hard_state().clone() };
+        let (election_min_millis, election_max_millis) = ELECTION_MILLIS;
+        let options = Options {
+            heartbeat_millis: HEARTBEAT_MILLIS,
+            election_min_millis,
+            election_max_millis,
+            ..Options::default()
+        };
+        let (me, group) = (member.me(), member.group().to_string());
+        let raft = Raft::new(options, me, hard_state, self.machine.store.committed(), now.steady, seed);
+        self.machine.core.ha.set_raft_member(Member::new(raft, me, &group, now.steady));
     }
 
     /// Reports success for the pending topic and group changes as soon as a change is appended, and drops the real
     /// responses later.
     fn respond_early(&mut self, effects: &mut TurnEffects) {
-        let InjectionState { pending_changes, responded_early, .. } = &mut self.injection;
+        let InjectionState { pending_changes, responded_early, .. } = &mut self.state.injection;
         effects.replies.retain(|(id, _)| !responded_early.remove(id));
         pending_changes.retain(|id| !effects.replies.iter().any(|(replied_id, _)| replied_id == id));
-        if effects.changed_metadata {
+        let stop_at_change =
+            |record: &RecordView<'_>| if record.topic == DLEDGER_TABLES { Err(String::new()) } else { Ok(()) };
+        if effects.for_each_appended(stop_at_change).is_err() {
             let success = Command { code: response::SUCCESS, ..Command::default() };
             effects.replies.extend(pending_changes.iter().map(|id| (*id, success.clone())));
             responded_early.append(pending_changes);
@@ -132,7 +162,7 @@ impl RunningBroker {
     fn append_early_messages(&mut self, now: Now, effects: &mut TurnEffects) {
         let (core, store) = (&mut self.machine.core, &mut self.machine.store);
         let (mut batch, mut continuations, mut follow_ups) = (Vec::new(), Vec::new(), Vec::new());
-        for action in self.injection.early_actions.drain(..) {
+        for action in self.state.injection.early_actions.drain(..) {
             match action {
                 Action::Append { messages, then } => {
                     batch.push(messages);
@@ -149,7 +179,13 @@ impl RunningBroker {
             reject_sends_after: Duration::MAX,
             max_send_wait: Duration::MAX,
         };
+        // The store would refuse the write once it follows.
+        let is_deposed = store.is_following();
+        store.try_promote();
         let (results, _) = effects.run_log_write(write_kind, || store.append(&batch, now.wall));
+        if is_deposed {
+            store.follow_master();
+        }
         for (then, result) in continuations.into_iter().zip(results) {
             core.on_appended(now, Duration::ZERO, then, result, &mut follow_ups);
         }

@@ -1,30 +1,23 @@
 //! Simulated clients: producers that send one message at a time, consumers that pull from any member, and an operator
-//! who creates topics. A member is one broker of the DLedger group, and an incarnation is one run of its process.
+//! who creates topics.
 //!
 //! One queue stays idle for so long that the commit log files with its messages expire before it gets new ones.
 
-use std::collections::BTreeMap;
-
-use mqcontainer::broker::FetchedTable;
-use mqcontainer::broker::engine::core::Client;
-use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::broker::features::pull::long_poll::Pull;
-use mqcontainer::broker::messages::action::{AfterCall, RequestId};
 use mqcontainer::broker::messages::event::{Event, PullCompleted};
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::pull::{PullRequest, PullResponse};
 use mqcontainer::protocol::headers::send::{SendRequest, SendResponse};
-use mqcontainer::protocol::headers::topic_admin::CreateTopicRequest;
 use mqcontainer::protocol::ids::{QueueId, QueueOffset};
 use mqcontainer::protocol::message_id;
 use mqcontainer::protocol::record::{BodyCrc, RecordError, RecordHeader, RecordView, records};
 use mqcontainer::protocol::sys_flag;
-use mqcontainer::remoting::ConnectionId;
 use mqcontainer::store::{GetStatus, ReadMode, ReadRequest};
 
-use super::member::{RunningBroker, SEGMENT_BYTES};
-use super::{SimEvent, World};
+use super::metadata::create_topic;
+use super::{RunningBroker, World};
+use crate::brokers::cluster::SEGMENT_BYTES;
 use crate::brokers::invariants::ordered;
 use crate::brokers::invariants::stable_offsets::{self, ObservedMessages};
 use crate::light_queues;
@@ -39,42 +32,6 @@ const QUIET_QUEUE_ONE_IN: u64 = 10;
 const QUIET_FROM: i64 = 1_200;
 const PRODUCERS: usize = 6;
 const CONSUMERS: usize = 4;
-
-/// Origin and purpose of a request, which determine how its response is handled.
-#[derive(Clone, Debug)]
-pub enum RequestKind {
-    /// A request of the timer message workload.
-    Timer,
-    /// A request from a POP consumer.
-    Pop(crate::brokers::pops::consumers::RequestPurpose),
-    /// A request from the POP admin client, with its request number.
-    PopAdmin(u64),
-    /// A producer's send of a message with this body.
-    Send { producer: usize, body: Vec<u8> },
-    /// A request from a lite topic client.
-    Lite(crate::brokers::lite::clients::BrokerIncarnation, crate::brokers::lite::clients::RequestPurpose),
-    /// A consumer's pull.
-    Pull { consumer: usize },
-    /// An operator's request to create a topic.
-    CreateTopic,
-    /// A change to a topic or group, or a send that may create the topic. `number` counts such changes.
-    ChangeMetadata { name: String, number: u64 },
-    /// A query for the configuration of a topic or group. With `checks_history`, the response is checked against the history
-    /// of changes. Otherwise it is only recorded, to compare the members at the end of the run.
-    QueryMetadata { name: String, checks_history: bool },
-    /// An operator's `updateBrokerConfig` request.
-    UpdateConfig,
-    /// A request of the transaction workload.
-    Transaction(super::transactions::TransactionRequest),
-    /// A send of the delayed message with this sequence number.
-    Delayed { number: u64 },
-    /// A member's request for a metadata table. `read` parses the response body.
-    SyncTable { member: usize, incarnation: u64, read: fn(&[u8]) -> Result<FetchedTable, String> },
-    /// A request whose response goes into this slot.
-    ForSlot(crate::brokers::older_tables::ResponseSlot),
-    /// Any other request from one member to another. `then` tells the calling member what to do with the response.
-    MemberCall { member: usize, incarnation: u64, then: AfterCall },
-}
 
 struct Producer {
     sequence: u64,
@@ -102,8 +59,6 @@ pub struct AcknowledgedMessage {
 pub struct Clients {
     producers: Vec<Producer>,
     consumers: Vec<Consumer>,
-    /// Requests that await a response, by the member and incarnation that received them and by request ID.
-    pub waiting: BTreeMap<(usize, u64, RequestId), RequestKind>,
     pub acknowledged: Vec<AcknowledgedMessage>,
     /// The commit log offset that clients have seen for each queue offset.
     delivered: ObservedMessages,
@@ -118,15 +73,12 @@ impl Clients {
             consumers: (0..CONSUMERS)
                 .map(|consumer| Consumer { queue: queue(consumer), next: 0, is_waiting: false })
                 .collect(),
-            waiting: BTreeMap::new(),
             acknowledged: Vec::new(),
             delivered: ObservedMessages::default(),
             topics_created: 0,
         }
     }
-}
 
-impl Clients {
     /// Returns the queue offset at which the response `body` to a pull at offset `from` must start. Messages that
     /// expired during the read may be skipped. `log_start` is the current start of the responding member's commit log.
     fn first_unexpired_offset(&self, queue: i32, from: i64, body: &[u8], log_start: i64) -> i64 {
@@ -138,11 +90,6 @@ impl Clients {
                 && message.physical_offset >= log_start
         };
         if log_start == 0 || self.acknowledged.iter().any(is_wrongly_skipped) { from } else { first.max(from) }
-    }
-
-    /// Returns the member that gets the producer's next send.
-    pub fn producer_target(&self, producer: usize) -> usize {
-        self.producers[producer].target
     }
 }
 
@@ -162,32 +109,22 @@ fn producer_and_sequence(body: &[u8]) -> Option<(u64, u64)> {
 impl World {
     pub(super) fn start_load(&mut self) {
         for producer in 0..PRODUCERS {
-            self.schedule(400, SimEvent::Send { producer });
+            self.schedule(400, move |world| world.produce(producer));
         }
         for consumer in 0..CONSUMERS {
-            self.schedule(400, SimEvent::Consume { consumer });
+            self.schedule(400, move |world| world.consume(consumer));
         }
-        self.schedule(800, SimEvent::CreateTopic);
+        self.schedule(800, World::create_random_topic);
     }
 
-    /// Delivers a client request to `member`. Returns `false` if the member is not running.
-    pub(super) fn send_request(&mut self, member: usize, command: Command, kind: RequestKind) -> bool {
-        let Some(running) = &mut self.nodes[member].running else { return false };
-        let (id, incarnation) = (RequestId(running.next_request_id()), running.incarnation);
-        self.clients.waiting.insert((member, incarnation, id), kind);
-        let client = Client { connection: ConnectionId(1), remote: ([127, 0, 0, 1], 40_001).into() };
-        self.push_input(member, Input::Event(Event::Request { id, client, command }));
-        true
-    }
-
-    pub(super) fn send(&mut self, producer: usize) {
-        if self.is_load_finished() || self.clients.producers[producer].is_waiting {
+    fn produce(&mut self, producer: usize) {
+        if self.is_load_finished() || self.mode.clients.producers[producer].is_waiting {
             return;
         }
         if self.load_rng.percent(20) {
-            self.clients.producers[producer].target = self.load_rng.index(self.nodes.len());
+            self.mode.clients.producers[producer].target = self.load_rng.index(self.members.len());
         }
-        let member = self.clients.producers[producer].target;
+        let member = self.mode.clients.producers[producer].target;
         let max_padding = if self.load_rng.percent(10) { 2_000 } else { 200 };
         let padding = self.load_rng.signed_below(max_padding);
         let uses_quiet_queue = self.now < QUIET_FROM || !self.is_fault_phase;
@@ -197,25 +134,32 @@ impl World {
             // The idle queue is the last one, so this selects one of the others.
             i32::try_from(producer).unwrap() % QUIET_QUEUE
         };
-        let client = &mut self.clients.producers[producer];
+        let client = &mut self.mode.clients.producers[producer];
         client.sequence += 1;
         client.is_waiting = true;
         let mut body = format!("{producer}:{}:", client.sequence).into_bytes();
         body.resize(body.len() + usize::try_from(padding).unwrap(), b'x');
         let properties = self.uses_light_queues.then(|| light_queues::properties(client.sequence));
         let command = self.send_command((TOPIC, QueueId(queue), QUEUES as u64), body.clone(), properties.as_deref());
-        if !self.send_request(member, command, RequestKind::Send { producer, body }) {
-            self.retry_send(producer);
-        }
+        let was_running = self.processes[member].is_up;
+        let reply = move |world: &mut World, response: Option<Command>| {
+            let Some(response) = response else {
+                world.coverage.record_times("sends with unknown outcome", was_running.into());
+                return world.retry_send(producer);
+            };
+            let outcome = world.on_send_response(member, producer, body, &response);
+            world.verify(outcome);
+        };
+        self.request_with_reply(member, command, Box::new(reply));
     }
 
     /// Checks the light message queues of the members that have dispatched the whole committed log.
     pub(super) fn check_light_queues(&self) -> Result<(), String> {
-        if !self.uses_light_queues || self.corruption.has_occurred() {
+        if !self.uses_light_queues || self.mode.corruption.has_occurred() {
             return Ok(());
         }
-        let views = self.nodes.iter().flat_map(|node| &node.running).map(|running| running.machine.store.view());
-        let end = self.committed_log.bytes.len();
+        let views = self.members.iter().flat_map(|node| &node.running).map(|running| running.machine.store.view());
+        let end = self.mode.committed_log.bytes.len();
         light_queues::check_replicas(views.filter(|view| usize::try_from(view.dispatched().0) == Ok(end)))
     }
 
@@ -233,111 +177,19 @@ impl World {
             default_topic: "TBW102",
             default_topic_queue_nums: i32::try_from(queues).unwrap(),
             queue_id,
-            sys_flag: 0,
             born_timestamp: self.wall(),
-            flag: 0,
             properties,
-            reconsume_times: None,
-            unit_mode: false,
-            max_reconsume_times: None,
-            batch: false,
-            broker_name: None,
+            ..SendRequest::default()
         };
         header.encode_v2(&mut command.ext);
         command
     }
 
     fn retry_send(&mut self, producer: usize) {
-        self.clients.producers[producer].is_waiting = false;
-        self.clients.producers[producer].target = self.load_rng.index(self.nodes.len());
+        self.mode.clients.producers[producer].is_waiting = false;
+        self.mode.clients.producers[producer].target = self.load_rng.index(self.members.len());
         let pause = 20 + self.load_rng.signed_below(60);
-        self.schedule(pause, SimEvent::Send { producer });
-    }
-
-    /// Handles a request that gets no response because the target member is down.
-    pub(super) fn on_request_lost(&mut self, kind: &RequestKind) {
-        match kind {
-            RequestKind::Send { producer, .. } => {
-                self.coverage.record("sends with unknown outcome");
-                self.retry_send(*producer);
-            }
-            RequestKind::Pull { consumer } => self.pull_again(*consumer),
-            RequestKind::MemberCall { member, incarnation, then } => {
-                let event = Event::CallCompleted { then: then.clone(), response: Err("the member is down".to_owned()) };
-                self.schedule(
-                    1,
-                    SimEvent::Input { member: *member, incarnation: *incarnation, input: Input::Event(event) },
-                );
-            }
-            _ => {}
-        }
-    }
-
-    pub(super) fn on_response(&mut self, member: usize, kind: RequestKind, response: &Command) -> Result<(), String> {
-        match kind {
-            RequestKind::Send { producer, body } => self.on_send_response(member, producer, body, response),
-            RequestKind::Pull { consumer } => self.on_pull_response(member, consumer, response),
-            RequestKind::CreateTopic => {
-                match response.code {
-                    response::SUCCESS => self.coverage.record("topics created"),
-                    _ => self.coverage.record("topics not confirmed in time"),
-                }
-                Ok(())
-            }
-            RequestKind::ChangeMetadata { name, number } => {
-                self.on_metadata_change_response(&name, number, response);
-                Ok(())
-            }
-            RequestKind::QueryMetadata { name, checks_history } => {
-                self.on_metadata_response(member, &name, checks_history, response)
-            }
-            RequestKind::Transaction(purpose) => {
-                self.on_transaction_response(member, purpose, response);
-                Ok(())
-            }
-            RequestKind::UpdateConfig => {
-                self.coverage.record(if response.code == 0 {
-                    "operator reconfigurations"
-                } else {
-                    "operator reconfigurations refused"
-                });
-                Ok(())
-            }
-            RequestKind::Pop(purpose) => {
-                self.trace(|| {
-                    format!(
-                        "n{member} responds to {purpose:?} with {} {:?}",
-                        response.code,
-                        response.ext.get("msgOffsetInfo")
-                    )
-                });
-                let now = self.wall();
-                self.pops.as_mut().unwrap().on_response(purpose, response, now)
-            }
-            RequestKind::PopAdmin(request) => self.pop_admin.as_mut().unwrap().on_response(request, response),
-            RequestKind::Lite(broker, purpose) => self.lite.as_mut().unwrap().on_response(broker, purpose, response),
-            RequestKind::ForSlot(slot) => {
-                slot.replace(Some(response.clone()));
-                Ok(())
-            }
-            RequestKind::Timer => {
-                self.timers.on_response(response);
-                Ok(())
-            }
-            RequestKind::Delayed { number } => {
-                self.on_delayed_response(number, response);
-                Ok(())
-            }
-            RequestKind::SyncTable { member, incarnation, read } => {
-                self.on_table_response((member, incarnation), read, response)
-            }
-            RequestKind::MemberCall { member, incarnation, then } => {
-                let event = Event::CallCompleted { then, response: Ok(response.clone()) };
-                let latency = 1 + self.load_rng.signed_below(10);
-                self.schedule(latency, SimEvent::Input { member, incarnation, input: Input::Event(event) });
-                Ok(())
-            }
-        }
+        self.schedule(pause, move |world| world.produce(producer));
     }
 
     fn on_send_response(
@@ -347,7 +199,7 @@ impl World {
         body: Vec<u8>,
         response: &Command,
     ) -> Result<(), String> {
-        let client = &mut self.clients.producers[producer];
+        let client = &mut self.mode.clients.producers[producer];
         client.is_waiting = false;
         match response.code {
             response::SUCCESS => {
@@ -356,28 +208,28 @@ impl World {
                 let position = message_id::decode(header.msg_id).map(|(_, physical_offset)| physical_offset.0);
                 let physical_offset = position.ok_or("the send response has no commit log offset")?;
                 let (queue, queue_offset) = (header.queue_id.0, header.queue_offset.0);
-                self.clients.delivered.record(queue, queue_offset, physical_offset)?;
-                self.clients.acknowledged.push(AcknowledgedMessage { physical_offset, queue, queue_offset, body });
+                self.mode.clients.delivered.record(queue, queue_offset, physical_offset)?;
+                self.mode.clients.acknowledged.push(AcknowledgedMessage { physical_offset, queue, queue_offset, body });
                 self.coverage.record("messages acknowledged");
             }
             _ => {
                 let is_full = response.remark.as_ref().is_some_and(|remark| remark.contains("full"));
                 self.coverage.record(if is_full { "appends refused by a full disk" } else { "messages refused" });
-                self.clients.producers[producer].target = self.load_rng.index(self.nodes.len());
+                self.mode.clients.producers[producer].target = self.load_rng.index(self.members.len());
             }
         }
         let pause = 3 + self.load_rng.signed_below(40);
-        self.schedule(pause, SimEvent::Send { producer });
+        self.schedule(pause, move |world| world.produce(producer));
         Ok(())
     }
 
     pub(super) fn consume(&mut self, consumer: usize) {
-        if self.is_load_finished() || self.clients.consumers[consumer].is_waiting {
+        if self.is_load_finished() || self.mode.clients.consumers[consumer].is_waiting {
             return;
         }
-        let member = self.load_rng.index(self.nodes.len());
+        let member = self.load_rng.index(self.members.len());
         let is_long_poll = self.load_rng.percent(50);
-        let client = &mut self.clients.consumers[consumer];
+        let client = &mut self.mode.clients.consumers[consumer];
         let mut command = Command { code: request::PULL_MESSAGE, ..Command::default() };
         PullRequest {
             consumer_group: "TOOLS_CONSUMER",
@@ -386,33 +238,29 @@ impl World {
             queue_offset: QueueOffset(client.next),
             max_msg_nums: 32,
             sys_flag: sys_flag::pull::SUBSCRIPTION | if is_long_poll { sys_flag::pull::SUSPEND } else { 0 },
-            commit_offset: QueueOffset(0),
             suspend_timeout_millis: 300,
             subscription: Some("*"),
-            sub_version: 0,
-            expression_type: None,
-            max_msg_bytes: None,
-            request_source: None,
-            proxy_forward_client_id: None,
-            lite_topic: None,
+            ..PullRequest::default()
         }
         .encode(&mut command.ext);
         client.is_waiting = true;
-        if !self.send_request(member, command, RequestKind::Pull { consumer }) {
-            self.pull_again(consumer);
-        }
+        let reply = move |world: &mut World, response: Option<Command>| {
+            let outcome = response.map_or(Ok(()), |response| world.on_pull_response(member, consumer, &response));
+            world.verify(outcome);
+            world.pull_again(consumer);
+        };
+        self.request_with_reply(member, command, Box::new(reply));
     }
 
     fn pull_again(&mut self, consumer: usize) {
-        self.clients.consumers[consumer].is_waiting = false;
+        self.mode.clients.consumers[consumer].is_waiting = false;
         let pause = 10 + self.load_rng.signed_below(60);
-        self.schedule(pause, SimEvent::Consume { consumer });
+        self.schedule(pause, move |world| world.consume(consumer));
     }
 
     /// Executes a pull against the member's store, as a reader thread does shortly after the broker has validated the
     /// request.
-    pub(super) fn execute_pull(&mut self, member: usize, pull: Box<Pull>) -> Result<(), String> {
-        let Some(running) = &self.nodes[member].running else { return Ok(()) };
+    pub(super) fn execute_pull(&mut self, member: usize, pull: Pull) -> Result<(), String> {
         let request = ReadRequest {
             topic: &pull.topic,
             queue: pull.queue,
@@ -421,13 +269,14 @@ impl World {
             max_bytes: 1 << 20,
             filter: None,
         };
-        let view = running.machine.store.view().with_archive_reads();
+        let view = self.store(member).view().with_archive_reads();
         let batch = match view.read_batch(&request, ReadMode::Blocking) {
             Err(error)
                 if error.is_awaiting_repair() || view.archive_status().is_some_and(|status| status.is_impaired()) =>
             {
                 let response = Command { code: response::SYSTEM_ERROR, ..Command::default() };
-                return self.reply(member, running.incarnation, pull.request_id, &response);
+                self.respond(member, pull.request_id, response);
+                return Ok(());
             }
             result => result.map_err(|error| format!("{error:?}"))?,
         };
@@ -436,50 +285,50 @@ impl World {
             if pull.hold_until.is_some() {
                 self.coverage.record("long polls suspended");
             }
-            self.push_input(member, Input::Event(Event::PullEmpty { pull, read }));
+            self.push_event(member, Event::PullEmpty { pull: Box::new(pull), read });
             return Ok(());
         }
         let (next, messages, bytes) = (batch.result.next, batch.lengths.len(), batch.result.bytes);
         let response = pull_response(&pull, &batch.result, batch.records);
-        let (incarnation, id) = (running.incarnation, pull.request_id);
-        let credit = pull.credit.messages();
+        let (id, credit) = (pull.request_id, pull.credit.messages());
         let pulled =
             PullCompleted { topic: pull.topic, group: pull.group, queue: pull.queue, next, messages, bytes, credit };
-        self.push_input(member, Input::Event(Event::PullCompleted(pulled)));
-        self.reply(member, incarnation, id, &response)
+        self.push_event(member, Event::PullCompleted(pulled));
+        self.respond(member, id, response);
+        Ok(())
     }
 
     fn on_pull_response(&mut self, member: usize, consumer: usize, response: &Command) -> Result<(), String> {
-        let (queue, from) = (self.clients.consumers[consumer].queue, self.clients.consumers[consumer].next);
+        let (queue, from) = (self.mode.clients.consumers[consumer].queue, self.mode.clients.consumers[consumer].next);
         if let Ok(header) = PullResponse::decode(&response.ext) {
             let next = header.next_begin_offset.0;
             match response.code {
                 response::SUCCESS => {
-                    let running = self.nodes[member].running.as_ref();
+                    let running = self.members[member].running.as_ref();
                     // With an archive, no message expires.
                     let expiring = running.filter(|_| self.archive.is_none());
                     let log_start = expiring.map_or(0, |running| running.machine.store.view().log_range().0.0);
                     let is_leader = running.is_some_and(RunningBroker::is_leader);
-                    let from = self.clients.first_unexpired_offset(queue, from, &response.body.to_bytes(), log_start);
+                    let from =
+                        self.mode.clients.first_unexpired_offset(queue, from, &response.body.to_bytes(), log_start);
                     let count = self.check_pulled(queue, from, &response.body.to_bytes())?;
                     self.coverage.record_times(
                         if is_leader { "messages pulled from leaders" } else { "messages pulled from followers" },
                         count,
                     );
                     check_next_offset(member, (queue, from, next), response)?;
-                    self.clients.consumers[consumer].next = next;
+                    self.mode.clients.consumers[consumer].next = next;
                 }
                 response::PULL_OFFSET_MOVED if self.archive.is_some() && next > from => {
                     return Err(format!("n{member} moves a consumer of archived queue {queue} from {from} to {next}"));
                 }
                 response::PULL_OFFSET_MOVED => {
                     check_next_offset(member, (queue, from, next), response)?;
-                    self.clients.consumers[consumer].next = next;
+                    self.mode.clients.consumers[consumer].next = next;
                 }
                 _ => {}
             }
         }
-        self.pull_again(consumer);
         Ok(())
     }
 
@@ -491,22 +340,22 @@ impl World {
             let record = record.map_err(|error| format!("a consumer received an invalid record: {error}"))?;
             let at = usize::try_from(record.physical_offset.0).unwrap();
             // The simulator may have flipped a bit in one record. That record is not checked and may be missing.
-            if self.corruption.is_corrupt_at(at) {
+            if self.mode.corruption.is_corrupt_at(at) {
                 queue_offset = record.queue_offset.0 + 1;
                 continue;
             }
-            if record.queue_offset.0 != queue_offset && self.corruption.may_be_missing(queue, queue_offset) {
+            if record.queue_offset.0 != queue_offset && self.mode.corruption.may_be_missing(queue, queue_offset) {
                 queue_offset += 1;
             }
             if (record.queue_id.0, record.queue_offset.0) != (queue, queue_offset) {
                 return Err(format!("a consumer at offset {queue_offset} of queue {queue} received {record:?}"));
             }
-            if self.committed_log.bytes.get(at..at + record.bytes.len()) != Some(record.bytes) {
+            if self.mode.committed_log.bytes.get(at..at + record.bytes.len()) != Some(record.bytes) {
                 return Err(format!(
                     "a consumer received message {queue_offset} of queue {queue}, which is not committed"
                 ));
             }
-            self.clients.delivered.record(queue, queue_offset, record.physical_offset.0)?;
+            self.mode.clients.delivered.record(queue, queue_offset, record.physical_offset.0)?;
             queue_offset += 1;
         }
         Ok((queue_offset - from).unsigned_abs())
@@ -517,34 +366,23 @@ impl World {
             return;
         }
         let pause = 300 + self.load_rng.signed_below(2_000);
-        self.schedule(pause, SimEvent::CreateTopic);
+        self.schedule(pause, World::create_random_topic);
         let Some(leader) = self.leader() else { return };
-        self.clients.topics_created += 1;
-        let topic = format!("made-{}", self.clients.topics_created);
-        let queues = 1 + i32::try_from(self.load_rng.signed_below(9)).unwrap();
-        let mut command = Command { code: request::UPDATE_AND_CREATE_TOPIC, ..Command::default() };
-        CreateTopicRequest {
-            topic: &topic,
-            default_topic: Some("TBW102"),
-            read_queue_nums: queues,
-            write_queue_nums: queues,
-            perm: 6,
-            topic_filter_type: "SINGLE_TAG",
-            topic_sys_flag: None,
-            order: false,
-            attributes: None,
-            force: false,
-        }
-        .encode(&mut command.ext);
-        self.send_request(leader, command, RequestKind::CreateTopic);
+        self.mode.clients.topics_created += 1;
+        let topic = format!("made-{}", self.mode.clients.topics_created);
+        let command = create_topic(&topic, 1 + self.load_rng.signed_below(9));
+        self.request(leader, command, |world, response| {
+            let is_created = response.code == response::SUCCESS;
+            world.coverage.record(if is_created { "topics created" } else { "topics not confirmed in time" });
+        });
     }
 
     /// Checks the committed log: every acknowledged message is at its offset, each producer's messages are in order,
     /// and the queues have no gaps.
     pub(super) fn check_log(&self) -> Result<(), String> {
-        for message in &self.clients.acknowledged {
+        for message in &self.mode.clients.acknowledged {
             let at = usize::try_from(message.physical_offset).unwrap();
-            let record = RecordView::parse(self.committed_log.bytes.get(at..).unwrap_or_default(), BodyCrc::Check);
+            let record = RecordView::parse(self.mode.committed_log.bytes.get(at..).unwrap_or_default(), BodyCrc::Check);
             let record = record.map_err(|error| format!("the acknowledged message at {at} is lost: {error}"))?;
             let is_same_message = record.body == message.body
                 && (record.queue_id.0, record.queue_offset.0) == (message.queue, message.queue_offset);
@@ -554,13 +392,13 @@ impl World {
         }
         let (mut checker, mut at) = (ordered::OrderChecker::default(), 0);
         let segment = usize::try_from(SEGMENT_BYTES).unwrap();
-        while at < self.committed_log.bytes.len() {
-            match RecordHeader::parse(&self.committed_log.bytes[at..]) {
+        while at < self.mode.committed_log.bytes.len() {
+            match RecordHeader::parse(&self.mode.committed_log.bytes[at..]) {
                 Err(RecordError::Blank { .. }) => at = (at / segment + 1) * segment,
                 Err(error) => return Err(format!("no record at {at}: {error}")),
                 Ok(_) => {
-                    let stored = &self.committed_log.bytes[at..];
-                    let original = self.corruption.original_of(at, stored);
+                    let stored = &self.mode.committed_log.bytes[at..];
+                    let original = self.mode.corruption.original_of(at, stored);
                     let record = RecordView::parse(original.unwrap_or(stored), BodyCrc::Check);
                     let record = record.map_err(|error| format!("no record at {at}: {error}"))?;
                     if record.topic == TOPIC {

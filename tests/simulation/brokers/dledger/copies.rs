@@ -8,8 +8,8 @@ use mqcontainer::broker::messages::event::Event;
 use mqcontainer::protocol::ids::PhysicalOffset;
 use mqcontainer::raft::{self, HardState, HighWaterMark, MemberId};
 
-use super::member::RunningBroker;
-use super::{Node, SimEvent, World};
+use super::member::save_hard_state;
+use super::{Member, RunningBroker, World};
 use crate::disk::{Crash, FileSnapshot, SimDisk};
 
 /// Interval at which the operator checks whether the copy may be restored.
@@ -18,7 +18,7 @@ const CHECK_INTERVAL_MILLIS: i64 = 100;
 const RESTORE_MILLIS: i64 = 1_000;
 
 /// A snapshot of one member's store.
-pub struct StoreCopy {
+struct StoreCopy {
     member: usize,
     files: FileSnapshot,
     hard_state: HardState,
@@ -33,10 +33,10 @@ fn mark_of(hard_state: &HardState, member: usize) -> HighWaterMark {
     hard_state.marks.get(&member_id(member)).copied().unwrap_or_default()
 }
 
-impl Node {
+impl Member {
     /// Returns whether this node, which hosts `member`, was restored and has not counted a start since.
     pub(super) fn lacks_data_after_restore(&self, member: usize) -> bool {
-        self.starts_before_restore.is_some_and(|starts| mark_of(&self.saved_state, member).starts <= starts)
+        self.state.starts_before_restore.is_some_and(|starts| mark_of(&self.state.saved_state, member).starts <= starts)
     }
 }
 
@@ -44,17 +44,20 @@ impl World {
     /// Takes a snapshot of a running member, to be restored later.
     pub(super) fn back_up(&mut self, member: usize) -> Result<(), String> {
         if let Some(copy) = self.copy_store(member)? {
-            self.schedule(CHECK_INTERVAL_MILLIS, SimEvent::Restore(Box::new(copy)));
+            self.schedule(CHECK_INTERVAL_MILLIS, |world| world.restore(copy));
         }
         Ok(())
     }
 
     /// Returns a copy of the store of a running member. As with lost disks, the membership must be fixed and known.
     fn copy_store(&self, member: usize) -> Result<Option<StoreCopy>, String> {
-        let node = &self.nodes[member];
-        let has_stable_membership = self.scenario.reconfiguration_pause.is_none()
-            && self.nodes[..self.scenario.voters].iter().all(|node| node.saved_state.membership.id.term.0 > 0);
-        let Some(running) = node.running.as_ref().filter(|_| has_stable_membership && member < self.scenario.voters)
+        let node = &self.members[member];
+        let has_stable_membership = self.mode.scenario.reconfiguration_pause.is_none()
+            && self.members[..self.mode.scenario.voters]
+                .iter()
+                .all(|node| node.state.saved_state.membership.id.term.0 > 0);
+        let Some(running) =
+            node.running.as_ref().filter(|_| has_stable_membership && member < self.mode.scenario.voters)
         else {
             return Ok(None);
         };
@@ -68,28 +71,28 @@ impl World {
 
     /// Restores a copy as soon as the group can survive the loss and can know about it: the copy suspects log loss
     /// itself, or every other voter has saved a mark that is above the copy.
-    pub(super) fn restore(&mut self, copy: Box<StoreCopy>) {
+    fn restore(&mut self, copy: StoreCopy) {
         if !self.is_fault_phase {
             return;
         }
         let member = copy.member;
         let state_of_copy = HighWaterMark { held: copy.log_end, ..mark_of(&copy.hard_state, member) };
-        let mut others = (0..self.scenario.voters).filter(|other| *other != member);
+        let mut others = (0..self.mode.scenario.voters).filter(|other| *other != member);
         let is_detectable = copy.hard_state.suspected_log_loss == Some(raft::SuspectedLogLoss::AnyData)
-            || others.all(|other| mark_of(&self.nodes[other].saved_state, member) > state_of_copy);
-        if !is_detectable || !self.may_lose_data(member) || self.nodes[member].running.is_none() {
-            return self.schedule(CHECK_INTERVAL_MILLIS, SimEvent::Restore(copy));
+            || others.all(|other| mark_of(&self.members[other].state.saved_state, member) > state_of_copy);
+        if !is_detectable || !self.may_lose_data(member) || self.members[member].running.is_none() {
+            return self.schedule(CHECK_INTERVAL_MILLIS, |world| world.restore(copy));
         }
         self.crash(member, Crash::Process);
         self.repair_disk(member);
-        self.votes.forget(member);
-        let known_starts = self.nodes.iter().map(|node| mark_of(&node.saved_state, member).starts).max();
-        let node = &mut self.nodes[member];
+        self.mode.votes.forget(member);
+        let known_starts = self.members.iter().map(|node| mark_of(&node.state.saved_state, member).starts).max();
+        let node = &mut self.members[member];
         node.disk.mount(&node.config.store.root, copy.files);
-        node.acknowledged_before_loss = node.acknowledged_before_loss.max(node.durable_end);
-        node.saved_state = copy.hard_state;
-        node.starts_before_restore = known_starts;
-        node.down_until = self.now + RESTORE_MILLIS;
+        node.state.acknowledged_before_loss = node.state.acknowledged_before_loss.max(node.state.durable_end);
+        node.state.saved_state = copy.hard_state;
+        node.state.starts_before_restore = known_starts;
+        self.processes[member].down_until = self.now + RESTORE_MILLIS;
         self.trace(|| format!("n{member} is restored to {state_of_copy:?}"));
         self.coverage.record("members restored from a copy");
     }
@@ -98,34 +101,37 @@ impl World {
     /// members that know the original refuse the copy, and `other`, which has met the copy first, refuses the
     /// original. The copy later takes the original's place.
     pub(super) fn start_copy(&mut self, member: usize, other: usize) -> Result<(), String> {
-        let Some(copy) = self.copy_store(member)?.filter(|_| member != other && other < self.scenario.voters) else {
+        let Some(copy) = self.copy_store(member)?.filter(|_| member != other && other < self.mode.scenario.voters)
+        else {
             return Ok(());
         };
         let refusal = || Input::Event(Event::Raft(raft::Event::Refused { by: member_id(other) }));
-        let config = Arc::clone(&self.nodes[member].config);
-        let disk = SimDisk::new(self.loss_rng.next());
+        let config = Arc::clone(&self.members[member].config);
+        let disk = SimDisk::new(self.mode.loss_rng.next());
         disk.mount(&config.store.root, copy.files);
-        let now = self.clocks(member);
-        let mut second = RunningBroker::open(&config, &disk, (0, None), now, self.loss_rng.next(), None)?;
-        second.push_input(now, refusal());
+        let now = self.clock(member);
+        let mut second = RunningBroker::open(&config, &disk, now, self.mode.loss_rng.next(), None)?;
+        second.inputs.push(refusal());
         let mut hard_state = second.machine.core.ha.dledger_member().unwrap().raft().saved_hard_state().clone();
-        for write in second.turn(now).files {
-            (write.write)(&disk)?;
-            hard_state = write.hard_state.unwrap_or(hard_state);
+        let effects = second.turn(now);
+        effects.files.into_iter().for_each(|write| drop(write.run(&disk)));
+        for saved in effects.hard_states {
+            save_hard_state(&config, &disk, &saved)?;
+            hard_state = saved;
         }
         let is_reported = second.machine.core.ha.raft_status().is_some_and(|status| status.is_duplicate);
         if !is_reported || matches!(hard_state.suspected_log_loss, None | Some(raft::SuspectedLogLoss::Tail)) {
             return Err(format!("a refused copy of n{member} still trusts its vote or does not report the refusal"));
         }
         self.coverage.record("copies of members refused");
-        self.raft_blocked.extend([(member, other), (other, member)]);
+        self.mode.raft_blocked.extend([(member, other), (other, member)]);
         if self.may_lose_data(member) {
             self.push_input(member, refusal());
         }
         let files = disk.snapshot(&config.store.root);
         let copy = StoreCopy { member, files, hard_state, log_end: second.machine.store.written() };
         let delay = self.fault_rng.signed_below(3_000);
-        self.schedule(delay, SimEvent::Restore(Box::new(copy)));
+        self.schedule(delay, |world| world.restore(copy));
         Ok(())
     }
 }

@@ -1,7 +1,4 @@
 //! Corruption faults: a bit flips in the commit log of a stopped member, or files derived from the log are deleted.
-//!
-//! A member is one broker of the DLedger group. The committed log is the simulator's reference copy of everything that
-//! any member has committed.
 
 use std::ops::Range;
 
@@ -12,9 +9,9 @@ use mqcontainer::protocol::record::{BodyCrc, RecordView};
 use mqcontainer::protocol::topic_name::DLEDGER_TABLES;
 use mqcontainer::store::ReadMode;
 
+use super::RunningBroker;
 use super::World;
 use super::clients::TOPIC;
-use super::member::RunningBroker;
 use crate::brokers::invariants::log_agreement::CommittedLog;
 use crate::disk::Crash;
 
@@ -113,15 +110,15 @@ impl World {
     /// Crashes a member and flips a bit in a random record of its log. May also delete files derived from the log.
     pub(super) fn flip_random_bit(&mut self, member: usize) {
         // Skip simulations with transactions, because a corrupt half message would lose its transaction.
-        if self.transactions.is_enabled
-            || self.corruption.has_occurred()
+        if self.mode.transactions.is_enabled
+            || self.mode.corruption.has_occurred()
             || !self.may_lose_data(member)
-            || self.nodes[member].running.is_none()
+            || self.members[member].running.is_none()
         {
             return;
         }
         self.crash(member, Crash::Process);
-        let records = self.nodes[member].disk.records(&self.nodes[member].config.store.commit_log);
+        let records = self.members[member].disk.records(&self.members[member].config.store.commit_log);
         if records.is_empty() {
             return;
         }
@@ -131,15 +128,15 @@ impl World {
             first_candidate + usize::try_from(self.fault_rng.below((records.len() - first_candidate) as u64)).unwrap();
         // `base` is the commit log offset at which `file` starts, and `range` is the record's position within the file.
         let (file, base, range) = records[index].clone();
-        let byte_offset = range.start + usize::try_from(self.fault_rng.below(range.len() as u64)).unwrap();
+        let byte_offset = range.start + self.fault_rng.index(range.len());
         let bit = u8::try_from(self.fault_rng.below(8)).unwrap();
-        let node = &mut self.nodes[member];
+        let node = &mut self.members[member];
         let original = node.disk.content(&file).unwrap_or_default()[range.clone()].to_vec();
         let record = RecordView::parse(&original, BodyCrc::Trust);
         let queue_position = record.ok().filter(|record| record.topic == TOPIC);
         let queue_position = queue_position.map(|record| (record.queue_id.0, record.queue_offset.0));
         node.disk.flip_bit(&file, byte_offset, bit);
-        node.acknowledged_before_loss = node.acknowledged_before_loss.max(node.durable_end);
+        node.state.acknowledged_before_loss = node.state.acknowledged_before_loss.max(node.state.durable_end);
         let is_detectable =
             is_detectable(&node.disk.content(&file).unwrap_or_default()[range.clone()], base + range.start);
         let corrupt =
@@ -148,9 +145,9 @@ impl World {
         self.trace(|| {
             format!("flipped bit {bit} of n{member} at {at}, in {corrupt_range:?}, record {index} of {count}")
         });
-        self.corruption.corrupt = Some(corrupt);
+        self.mode.corruption.corrupt = Some(corrupt);
         if !is_detectable {
-            self.delayed_messages.stop_tracking(PhysicalOffset(i64::try_from(base + range.start).unwrap()));
+            self.mode.delayed_messages.stop_tracking(PhysicalOffset(i64::try_from(base + range.start).unwrap()));
         }
         self.coverage.record("bits flipped");
         if self.fault_rng.percent(50) {
@@ -161,7 +158,7 @@ impl World {
     /// Crashes a member and deletes a random selection of its consume queues, index and checkpoint.
     pub(super) fn delete_derived_files(&mut self, member: usize) {
         self.crash(member, Crash::Process);
-        let node = &self.nodes[member];
+        let node = &self.members[member];
         let store = &node.config.store;
         let derived = [store.consume_queue(), store.index_dir(), store.checkpoint()];
         // Each bit of the mask selects one entry of `derived`.
@@ -184,13 +181,13 @@ impl World {
     pub(super) fn has_corrupt_leader(&self) -> bool {
         let is_corrupt_leader =
             |running: &RunningBroker| running.is_leader() && running.machine.store.has_lost_messages();
-        self.nodes.iter().filter_map(|node| node.running.as_ref()).any(is_corrupt_leader)
+        self.members.iter().filter_map(|node| node.running.as_ref()).any(is_corrupt_leader)
     }
 
     /// Returns whether the leader may lack a change of this topic or group, because its record was corrupted. If the
     /// corruption is detectable, the next leader must have the change.
     pub(super) fn may_lack_change_of(&self, name: &str) -> bool {
-        let Some(corrupt) = &self.corruption.corrupt else { return false };
+        let Some(corrupt) = &self.mode.corruption.corrupt else { return false };
         let is_change = RecordView::parse(&corrupt.original, BodyCrc::Trust)
             .is_ok_and(|record| record.topic == DLEDGER_TABLES && String::from_utf8_lossy(record.body).contains(name));
         is_change && (!corrupt.is_detectable || self.has_corrupt_leader())
@@ -199,13 +196,13 @@ impl World {
     /// Checks at the end of a run that some member still has the corrupted message, if it was acknowledged and has not
     /// expired.
     pub(super) fn check_corrupt_message_survives(&self) -> Result<(), String> {
-        let Some(corrupt) = &self.corruption.corrupt else { return Ok(()) };
+        let Some(corrupt) = &self.mode.corruption.corrupt else { return Ok(()) };
         let is_corrupt_message = |message: &&super::clients::AcknowledgedMessage| {
             usize::try_from(message.physical_offset) == Ok(corrupt.range.start)
         };
-        let Some(message) = self.clients.acknowledged.iter().find(is_corrupt_message) else { return Ok(()) };
+        let Some(message) = self.mode.clients.acknowledged.iter().find(is_corrupt_message) else { return Ok(()) };
         let views =
-            || self.nodes.iter().filter_map(|node| node.running.as_ref()).map(|running| running.machine.store.view());
+            || self.members.iter().filter_map(|node| node.running.as_ref()).map(|running| running.machine.store.view());
         let at = PhysicalOffset(message.physical_offset);
         if views().any(|view| view.log_range().0 > at) {
             return Ok(());

@@ -15,9 +15,9 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 impl World {
     /// Boots the member's machine, which gives it a new boot ID. A broker detects a power failure by this change.
     pub(super) fn boot(&mut self, member: usize) {
-        let boot_id = self.loss_rng.next().to_string().into_bytes();
+        let boot_id = self.mode.loss_rng.next().to_string().into_bytes();
         // Mount the file separately, because a full or broken disk does not affect `/proc`.
-        self.nodes[member].disk.mount(Path::new(BOOT_ID), vec![(BOOT_ID.into(), Arc::new(boot_id))]);
+        self.members[member].disk.mount(Path::new(BOOT_ID), vec![(BOOT_ID.into(), Arc::new(boot_id))]);
     }
 
     /// Cuts the power of the member's machine, and sometimes also replaces its disk. If the group could not survive the
@@ -25,10 +25,13 @@ impl World {
     pub(super) fn lose_power(&mut self, member: usize) {
         // A disk is replaced only in scenarios without membership changes, and only after every member has saved a
         // membership (the list of voters and learners) from a leader.
-        let replaces_disk =
-            self.loss_rng.percent(25) && self.scenario.reconfiguration_pause.is_none() && self.all_know_membership();
-        // If the member is already down, or uses SYNC_FLUSH and keeps its disk, cut the power without further checks.
-        if self.nodes[member].running.is_none() || self.scenario.is_sync_flush && !replaces_disk {
+        let replaces_disk = self.mode.loss_rng.percent(25)
+            && self.mode.scenario.reconfiguration_pause.is_none()
+            && self.all_know_membership();
+        if !self.processes[member].is_up {
+            return self.boot(member);
+        }
+        if self.mode.scenario.is_sync_flush && !replaces_disk {
             self.crash(member, Crash::Power);
             return self.boot(member);
         }
@@ -40,9 +43,9 @@ impl World {
             self.coverage.record("disks replaced by empty ones");
             return self.install_empty_disk(member);
         }
-        let node = &mut self.nodes[member];
+        let node = &mut self.members[member];
         // Remember how much the member had acknowledged, because its leader may still count on that data.
-        node.acknowledged_before_loss = node.acknowledged_before_loss.max(node.durable_end);
+        node.state.acknowledged_before_loss = node.state.acknowledged_before_loss.max(node.state.durable_end);
         self.coverage.record("power failures that may lose acknowledged data");
         self.boot(member);
     }
@@ -52,7 +55,7 @@ impl World {
     pub(super) fn may_lose_data(&self, candidate: usize) -> bool {
         // Allow no loss once a record has been corrupted on one member, nor in a scenario in which an operator replaces
         // all disks one after another.
-        if self.corruption.has_occurred() || self.scenario.replaces_disks {
+        if self.mode.corruption.has_occurred() || self.mode.scenario.replaces_disks {
             return false;
         }
         let roles = self.reference.as_ref().map(|reference| reference.roles);
@@ -60,15 +63,15 @@ impl World {
             return false;
         }
         let lacks_data = |member: usize| {
-            let node = &self.nodes[member];
+            let node = &self.members[member];
             member == candidate
                 || roles.is_some_and(|roles| roles.victim == member)
-                || node.saved_state.suspected_log_loss.is_some()
+                || node.state.saved_state.suspected_log_loss.is_some()
                 || node.running.is_none()
                 || node.lacks_data_after_restore(member)
         };
-        self.nodes.iter().all(|node| {
-            let voters = &node.saved_state.membership.voters;
+        self.members.iter().all(|node| {
+            let voters = &node.state.saved_state.membership.voters;
             voters.iter().filter(|voter| lacks_data(voter.0 as usize)).count() * 2 < voters.len().max(1)
         })
     }
@@ -77,11 +80,11 @@ impl World {
 #[test]
 fn a_reboot_changes_the_boot_id_even_on_a_full_or_broken_disk() {
     let mut world = new_world(0, None);
-    let boot_id = |world: &World| world.nodes[0].disk.content(Path::new(BOOT_ID));
+    let boot_id = |world: &World| world.members[0].disk.content(Path::new(BOOT_ID));
     world.boot(0);
     let before = boot_id(&world);
-    world.nodes[0].disk.limit_space(Some(0));
-    world.nodes[0].disk.fail_writes(usize::MAX);
+    world.members[0].disk.limit_space(Some(0));
+    world.members[0].disk.fail_writes(usize::MAX);
     world.boot(0);
     assert!(before.is_some() && boot_id(&world) != before);
 }

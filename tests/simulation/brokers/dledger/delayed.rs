@@ -9,11 +9,10 @@ use mqcontainer::protocol::codes::response;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
 use mqcontainer::protocol::record::{BodyCrc, RecordHeader, RecordView};
+use mqcontainer::protocol::topic_name::SCHEDULE;
 
-use super::clients::RequestKind;
-use super::member::SEGMENT_BYTES;
-use super::turn::DelayedEvent;
-use super::{FAULTS_MILLIS, SimEvent, World};
+use super::{FAULTS_MILLIS, World};
+use crate::brokers::cluster::SEGMENT_BYTES;
 use crate::brokers::invariants::delay_bounds;
 
 /// Destination topic of the delayed messages.
@@ -100,43 +99,40 @@ impl World {
             return;
         }
         let pause = 50 + self.load_rng.signed_below(200);
-        self.schedule(pause, SimEvent::SendDelayed);
+        self.schedule(pause, World::send_delayed);
         let Some(leader) = self.leader() else { return };
-        self.delayed_messages.sent += 1;
-        let number = self.delayed_messages.sent;
+        self.mode.delayed_messages.sent += 1;
+        let number = self.mode.delayed_messages.sent;
         let level = 1 + number % 2;
         let properties = format!("DELAY\u{1}{level}\u{2}");
         let body = format!("delayed:{number}").into_bytes();
         let command = self.send_command((TOPIC, QueueId(0), 1), body, Some(&properties));
-        self.send_request(leader, command, RequestKind::Delayed { number });
+        self.request(leader, command, move |world, response| world.on_delayed_response(number, &response));
     }
 
-    pub(super) fn on_delayed_response(&mut self, number: u64, response: &Command) {
+    fn on_delayed_response(&mut self, number: u64, response: &Command) {
         if response.code == response::SUCCESS {
             self.coverage.record("delayed messages acknowledged");
             // The message is no longer tracked if it has already been delivered.
-            if let Some(message) = self.delayed_messages.waiting.get_mut(&number) {
+            if let Some(message) = self.mode.delayed_messages.waiting.get_mut(&number) {
                 message.is_acknowledged = true;
             }
         }
     }
 
-    /// Tracks the delayed messages that a leader stored or delivered while it handled one batch of inputs.
-    pub(super) fn track_delayed(&mut self, member: usize, delayed: Vec<DelayedEvent>) -> Result<(), String> {
-        for message in delayed {
-            match message {
-                DelayedEvent::Stored(body, at) => {
-                    let Some(number) = parse_message_number(&body) else { continue };
-                    let (stored_at, clock_offset) = (self.now, self.nodes[member].clock_offset());
-                    let delay = LEVEL_DELAYS_MILLIS[usize::try_from(number % 2).unwrap()];
-                    self.trace(|| format!("n{member} stores message {number} with a delay of {delay} ms at {at}"));
-                    self.delayed_messages
-                        .waiting
-                        .insert(number, PendingMessage { at, stored_at, delay, clock_offset, is_acknowledged: false });
-                }
-                DelayedEvent::Delivered(body) => self.on_delayed_delivery(member, &body)?,
-            }
+    /// Tracks a record that a leader has appended, if it stores or delivers a delayed message.
+    pub(super) fn track_delayed(&mut self, member: usize, record: &RecordView<'_>) -> Result<(), String> {
+        if record.topic == TOPIC {
+            return self.on_delayed_delivery(member, record.body);
         }
+        let Some(number) = parse_message_number(record.body).filter(|_| record.topic == SCHEDULE) else {
+            return Ok(());
+        };
+        let (at, stored_at, clock_offset) = (record.physical_offset, self.now, self.processes[member].clock_offset());
+        let delay = LEVEL_DELAYS_MILLIS[usize::try_from(number % 2).unwrap()];
+        self.trace(|| format!("n{member} stores message {number} with a delay of {delay} ms at {at}"));
+        let message = PendingMessage { at, stored_at, delay, clock_offset, is_acknowledged: false };
+        self.mode.delayed_messages.waiting.insert(number, message);
         Ok(())
     }
 
@@ -145,13 +141,13 @@ impl World {
             return Err("a delayed message was delivered that was never sent".to_owned());
         };
         self.coverage.record("delayed messages delivered");
-        let Some(message) = self.delayed_messages.waiting.get(&number) else {
+        let Some(message) = self.mode.delayed_messages.waiting.get(&number) else {
             self.coverage.record("delayed messages delivered again");
             self.trace(|| format!("n{member} delivers {number} again"));
             return Ok(());
         };
         let waited = self.now - message.stored_at;
-        let relative_clock_offsets = self.nodes[member]
+        let relative_clock_offsets = self.processes[member]
             .clock_offsets_since(message.stored_at)
             .map(|clock_offset| clock_offset - message.clock_offset);
         let relative_clock_offsets: Vec<i64> = relative_clock_offsets.collect();
@@ -165,7 +161,7 @@ impl World {
         if self.now < FAULTS_MILLIS + MAX_LATENESS_MILLIS {
             return Ok(());
         }
-        let acknowledged = self.delayed_messages.waiting.iter().filter(|(_, message)| message.is_acknowledged);
+        let acknowledged = self.mode.delayed_messages.waiting.iter().filter(|(_, message)| message.is_acknowledged);
         for (number, message) in acknowledged {
             let due = (message.stored_at + message.delay).max(FAULTS_MILLIS);
             delay_bounds::check_late(self.now - due, MAX_LATENESS_MILLIS)

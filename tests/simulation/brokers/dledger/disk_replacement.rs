@@ -4,9 +4,9 @@
 use mqcontainer::protocol::ids::PhysicalOffset;
 use mqcontainer::raft::HardState;
 
-use super::bugs::Bug;
-use super::member::RunningBroker;
-use super::{SimEvent, World};
+use super::RunningBroker;
+use super::World;
+use crate::brokers::bugs::Bug;
 use crate::disk::{Crash, SimDisk};
 
 /// Interval at which the operator checks whether the next disk may be replaced.
@@ -26,15 +26,15 @@ pub struct DiskReplacement {
 impl World {
     /// Returns whether disks remain to be replaced or the last replaced member is not ready yet.
     pub(super) fn is_replacing_disks(&self) -> bool {
-        self.scenario.replaces_disks
-            && (self.disk_replacement.replaced < self.scenario.voters || !self.is_last_replaced_ready())
+        self.mode.scenario.replaces_disks
+            && (self.mode.disk_replacement.replaced < self.mode.scenario.voters || !self.is_last_replaced_ready())
     }
 
     /// Returns whether the member whose disk was replaced last reports ready, so that the next disk may be replaced.
     fn is_last_replaced_ready(&self) -> bool {
-        let Some(last) = self.disk_replacement.replaced.checked_sub(1) else { return true };
+        let Some(last) = self.mode.disk_replacement.replaced.checked_sub(1) else { return true };
         let is_ready = |running: &RunningBroker| self.bug == Some(Bug::ReadyAtOnce) || running.is_ready();
-        self.nodes[last].running.as_ref().is_some_and(is_ready)
+        self.members[last].running.as_ref().is_some_and(is_ready)
     }
 
     /// Replaces the next member's disk if that is safe now, and schedules the next attempt.
@@ -42,33 +42,33 @@ impl World {
         if !self.is_replacing_disks() {
             return;
         }
-        self.schedule(CHECK_INTERVAL_MILLIS, SimEvent::ReplaceDisk);
-        let member = self.disk_replacement.replaced;
-        if member == self.scenario.voters || !self.all_know_membership() || !self.is_last_replaced_ready() {
+        self.schedule(CHECK_INTERVAL_MILLIS, World::replace_disk);
+        let member = self.mode.disk_replacement.replaced;
+        if member == self.mode.scenario.voters || !self.all_know_membership() || !self.is_last_replaced_ready() {
             return;
         }
-        self.disk_replacement.replaced += 1;
-        self.disk_replacement.last_at = self.now;
+        self.mode.disk_replacement.replaced += 1;
+        self.mode.disk_replacement.last_at = self.now;
         self.crash(member, Crash::Power);
         self.install_empty_disk(member);
         self.coverage.record("disks replaced in turn");
-        self.nodes[member].down_until = self.now + REPLACEMENT_MILLIS + self.fault_rng.signed_below(1_000);
+        self.processes[member].down_until = self.now + REPLACEMENT_MILLIS + self.fault_rng.signed_below(1_000);
     }
 
     /// Returns whether every member has saved a membership (the list of voters and learners) from a leader. The
     /// simulation replaces no disk before then, because a member that has never had contact with a leader cannot
     /// distinguish a wiped member from a new one.
     pub(super) fn all_know_membership(&self) -> bool {
-        self.nodes.iter().all(|node| node.saved_state.membership.id.term.0 > 0)
+        self.members.iter().all(|node| node.state.saved_state.membership.id.term.0 > 0)
     }
 
     /// Gives a stopped member an empty disk.
     pub(super) fn install_empty_disk(&mut self, member: usize) {
-        let node = &mut self.nodes[member];
-        node.acknowledged_before_loss = node.acknowledged_before_loss.max(node.durable_end);
-        (node.disk, node.saved_state) = (SimDisk::new(self.loss_rng.next()), HardState::default());
-        (node.durable_end, node.errors_before) = (PhysicalOffset(0), 0);
-        self.votes.forget(member);
+        let node = &mut self.members[member];
+        node.state.acknowledged_before_loss = node.state.acknowledged_before_loss.max(node.state.durable_end);
+        (node.disk, node.state.saved_state) = (SimDisk::new(self.mode.loss_rng.next()), HardState::default());
+        node.state.durable_end = PhysicalOffset(0);
+        self.mode.votes.forget(member);
         self.trace(|| format!("n{member} has an empty disk"));
         self.boot(member);
     }
@@ -76,12 +76,12 @@ impl World {
     /// Starts `member` with the store directory of `other` and checks that the start fails without modifying the
     /// directory. Then restores the member's own directory.
     pub(super) fn swap_store_dir(&mut self, member: usize, other: usize) -> Result<(), String> {
-        if member == other || self.nodes[member].running.is_none() {
+        if member == other || self.members[member].running.is_none() {
             return Ok(());
         }
         self.crash(member, Crash::Process);
-        let (now, seed) = (self.clocks(member), self.loss_rng.next());
-        let (own_node, other_node) = (&self.nodes[member], &self.nodes[other]);
+        let (now, seed) = (self.clock(member), self.mode.loss_rng.next());
+        let (own_node, other_node) = (&self.members[member], &self.members[other]);
         let (root, other_root) = (&own_node.config.store.root, &other_node.config.store.root);
         let own_files = own_node.disk.snapshot(root);
         let relocate =
@@ -93,8 +93,7 @@ impl World {
             return Ok(());
         }
         own_node.disk.mount(root, foreign_files.clone());
-        let (incarnation, bug) = (0, None);
-        let refused = RunningBroker::open(&own_node.config, &own_node.disk, (incarnation, bug), now, seed, None).err();
+        let refused = RunningBroker::open(&own_node.config, &own_node.disk, now, seed, None).err();
         let is_untouched = own_node.disk.snapshot(root) == foreign_files;
         own_node.disk.crash(Crash::Process);
         own_node.disk.mount(root, own_files);

@@ -1,9 +1,8 @@
-//! Simulation of lite topics in a DLedger group. The clients in `lite/clients.rs` send their requests to a member (a
-//! broker of the group) that considers itself leader.
+//! Simulation of lite topics in a DLedger group. The clients in `lite/clients.rs` send their requests to a member
+//! that considers itself leader.
 
-use super::clients::RequestKind;
 use super::scenario::Fault;
-use super::{SimEvent, World, new_world, run_world};
+use super::{World, new_world, run_world};
 use crate::brokers::lite::clients::{Clients, LiteBug};
 use crate::brokers::lite::{JUMP_MILLIS, assert_bug_is_caught, expire_at_replica, run_seeds};
 
@@ -15,26 +14,25 @@ impl World {
     /// that lite topics expire.
     pub(super) fn step_lite_clients(&mut self) {
         let pause = self.load_rng.signed_below(20);
-        self.schedule(pause, SimEvent::Lite);
+        self.schedule(pause, World::step_lite_clients);
         if self.is_fault_phase && self.load_rng.signed_below(250) == 0 {
-            let now = self.now;
-            self.nodes.iter_mut().for_each(|node| node.clock_offsets.push((now, node.clock_offset() + JUMP_MILLIS)));
+            self.set_all_wall_clocks_forward(JUMP_MILLIS);
         }
         let (is_healed, triggers_bug, any_member) = (
             !self.is_fault_phase,
             self.is_fault_phase && self.load_rng.percent(10),
-            self.load_rng.index(self.nodes.len()),
+            self.load_rng.index(self.members.len()),
         );
         let Some(member) = self.leader() else { return };
-        let (now, incarnation) = (self.clocks(member).wall, self.nodes[member].incarnations);
-        let Some(clients) = &mut self.lite else { return };
+        let (now, incarnation) = (self.clock(member).wall, self.processes[member].incarnation);
+        let Some(clients) = &mut self.mode.lite else { return };
         if triggers_bug
             && clients.bug == Some(LiteBug::ReplicaExpires)
-            && let Some(replica) = self.nodes[any_member].running.as_mut().filter(|running| !running.is_leader())
+            && let Some(replica) = self.members[any_member].running.as_mut().filter(|running| !running.is_leader())
         {
             expire_at_replica(&mut replica.machine.store);
         }
-        if is_healed && let Some(leader) = &self.nodes[member].running {
+        if is_healed && let Some(leader) = &self.members[member].running {
             // The journal is the system topic in which the leader records which lite topics have expired.
             clients.read_journal(&leader.machine.store.view());
             if clients.is_done() {
@@ -43,7 +41,9 @@ impl World {
         }
         let (command, purpose) = clients.next_request(now, is_healed);
         self.trace(|| format!("n{member} receives request {} for {purpose:?}", command.code));
-        self.send_request(member, command, RequestKind::Lite((member, incarnation), purpose));
+        self.request(member, command, move |world, response| {
+            world.mode.lite.as_mut().unwrap().on_response((member, incarnation), purpose, &response)
+        });
     }
 
     /// Checks that the members, which have dispatched the whole log by now, have the same lite topics.
@@ -52,7 +52,7 @@ impl World {
     /// queues stay ahead of its dispatch offset.
     fn check_lite_topics(&self) -> Result<(), String> {
         let mut first_ends = None;
-        for running in self.current_members().into_iter().flat_map(|member| &self.nodes[member].running) {
+        for running in self.current_members().into_iter().flat_map(|member| &self.members[member].running) {
             let view = running.machine.store.view();
             let queues = view.lite_queues(None).into_iter();
             let ends = queues.map(|queue| (view.queue_range(&queue, mqcontainer::store::LMQ_QUEUE_ID).max.0, queue));
@@ -70,14 +70,18 @@ fn run(seed: u64, bug: Option<LiteBug>) -> Result<Clients, String> {
     let mut world = new_world(seed, None);
     // The clients' checks assume that messages disappear only when a leader expires them, and that a message's age is
     // known. Exclude the faults that break these assumptions.
-    world.scenario.faults.retain(|fault| ![Fault::StepWallClock, Fault::FlipBit, Fault::RunRetention].contains(fault));
+    world
+        .mode
+        .scenario
+        .faults
+        .retain(|fault| ![Fault::StepWallClock, Fault::FlipBit, Fault::RunRetention].contains(fault));
     let mut clients = Clients::new(seed, bug);
     // In every third seed, the clients also delete the parent topic and the consumer group.
     clients.deletes = seed % 3 == 2;
-    world.lite = Some(clients);
-    world.schedule(500, SimEvent::Lite);
-    let outcome = run_world(&mut world).and_then(|_| world.check_lite_topics());
-    let clients = world.lite.unwrap();
+    world.mode.lite = Some(clients);
+    world.schedule(500, World::step_lite_clients);
+    let outcome = run_world(&mut world).and_then(|()| world.check_lite_topics());
+    let clients = world.mode.lite.unwrap();
     match outcome {
         // An error of the form "at TIME: ..." means that a violation aborted the run, so skip the clients' final check:
         // some messages are still undelivered.

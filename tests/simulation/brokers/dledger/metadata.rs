@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 
 use mqcontainer::broker::FetchedTable;
-use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::broker::messages::event::Event;
 use mqcontainer::broker::tables::metadata::topics::TopicsFile;
 use mqcontainer::protocol::body::group::SubscriptionGroupConfig;
@@ -20,10 +19,10 @@ use mqcontainer::protocol::headers::topic_admin::{CreateTopicRequest, TopicConfi
 use mqcontainer::protocol::ids::QueueId;
 use mqcontainer::protocol::json;
 
-use super::bugs::Bug;
-use super::clients::RequestKind;
-use super::member::RunningBroker;
-use super::{SimEvent, World};
+use super::RunningBroker;
+use super::World;
+use crate::brokers::bugs::Bug;
+use crate::brokers::cluster::ProcessRef;
 use crate::brokers::invariants::durable_metadata::{ChangeHistory, MetadataChange};
 
 /// Number of topics. There are few topics and groups, so that each is created and deleted repeatedly.
@@ -51,7 +50,7 @@ fn is_topic(name: &str) -> bool {
 }
 
 /// Returns the names of all topics and consumer groups of this workload.
-fn metadata_names() -> Vec<String> {
+pub(super) fn metadata_names() -> Vec<String> {
     let topics = (0..TOPICS).map(|number| format!("topic-{number}"));
     topics.chain((0..GROUPS).map(|number| format!("group-{number}"))).collect()
 }
@@ -61,12 +60,12 @@ type ParseTable = fn(&[u8]) -> Result<FetchedTable, String>;
 
 impl World {
     pub(super) fn start_metadata_load(&mut self) {
-        if self.metadata.is_disabled {
+        if self.mode.metadata.is_disabled {
             return;
         }
-        self.schedule(600, SimEvent::ChangeMetadata);
-        self.schedule(650, SimEvent::QueryMetadata);
-        self.schedule(700, SimEvent::SyncMetadata);
+        self.schedule(600, World::change_random_metadata);
+        self.schedule(650, World::query_leader_metadata);
+        self.schedule(700, World::sync_random_metadata);
     }
 
     pub(super) fn change_random_metadata(&mut self) {
@@ -74,22 +73,29 @@ impl World {
             return;
         }
         let pause = 10 + self.load_rng.signed_below(150);
-        self.schedule(pause, SimEvent::ChangeMetadata);
+        self.schedule(pause, World::change_random_metadata);
         let member = match self.leader() {
             Some(leader) if !self.load_rng.percent(10) => leader,
-            _ => self.load_rng.index(self.nodes.len()),
+            _ => self.load_rng.index(self.members.len()),
         };
-        if self.nodes[member].running.is_none() || self.nodes[member].suspended_until > self.now {
+        if self.members[member].running.is_none() || self.processes[member].is_suspended() {
             return;
         }
         let names = metadata_names();
-        let name = names[usize::try_from(self.load_rng.below(names.len() as u64)).unwrap()].clone();
-        self.metadata.changes_requested += 1;
-        let number = self.metadata.changes_requested;
+        let name = names[self.load_rng.index(names.len())].clone();
+        self.change_metadata(member, name);
+    }
+
+    /// Asks `member` for a random change of the topic or group `name`.
+    pub(super) fn change_metadata(&mut self, member: usize, name: String) {
+        self.mode.metadata.changes_requested += 1;
+        let number = self.mode.metadata.changes_requested;
         let (change, command) = self.random_change(&name, i64::try_from(number).unwrap());
         self.trace(|| format!("{name} change {number}: {change:?} sent to n{member}"));
-        self.metadata.histories.entry(name.clone()).or_default().request(number, change);
-        self.send_request(member, command, RequestKind::ChangeMetadata { name, number });
+        self.mode.metadata.histories.entry(name.clone()).or_default().request(number, change);
+        self.request(member, command, move |world, response| {
+            world.on_metadata_change_response(&name, number, &response)
+        });
     }
 
     /// Returns a random change of the topic or group `name`, and the request that makes it.
@@ -127,13 +133,13 @@ impl World {
         }
     }
 
-    pub(super) fn on_metadata_change_response(&mut self, name: &str, number: u64, response: &Command) {
+    fn on_metadata_change_response(&mut self, name: &str, number: u64, response: &Command) {
         if response.code != response::SUCCESS {
-            self.metadata.histories.entry(name.to_owned()).or_default().fail(number);
+            self.mode.metadata.histories.entry(name.to_owned()).or_default().fail(number);
             return self.coverage.record("metadata changes not acknowledged");
         }
         self.trace(|| format!("{name} change {number} is acknowledged"));
-        let history = self.metadata.histories.entry(name.to_owned()).or_default();
+        let history = self.mode.metadata.histories.entry(name.to_owned()).or_default();
         history.acknowledge(number);
         let is_deleted = history.is_deleted();
         self.coverage.record(if is_deleted { "deletions acknowledged" } else { "metadata changes acknowledged" });
@@ -145,27 +151,27 @@ impl World {
         if self.is_load_finished() {
             return;
         }
-        self.schedule(25, SimEvent::QueryMetadata);
-        let Some(leader) = (0..self.nodes.len()).find(|member| self.may_write(*member)) else { return };
+        self.schedule(25, World::query_leader_metadata);
+        let Some(leader) = (0..self.members.len()).find(|member| self.may_write(*member)) else { return };
         let names = metadata_names();
-        let is_new_leadership = self.metadata.last_leadership != self.leadership_id(leader);
-        self.metadata.last_leadership = self.leadership_id(leader);
+        let is_new_leadership = self.mode.metadata.last_leadership != self.leadership_id(leader);
+        self.mode.metadata.last_leadership = self.leadership_id(leader);
         if is_new_leadership {
             self.coverage.record("new leaders queried");
             return names.into_iter().for_each(|name| self.query_metadata(leader, name, true));
         }
-        let name = names[usize::try_from(self.load_rng.below(names.len() as u64)).unwrap()].clone();
+        let name = names[self.load_rng.index(names.len())].clone();
         self.query_metadata(leader, name, true);
     }
 
     /// Identifies a period of leadership by the member's index, incarnation and term.
     fn leadership_id(&self, member: usize) -> Option<(usize, u64, i32)> {
-        let running = self.nodes[member].running.as_ref()?;
-        Some((member, running.incarnation, running.machine.core.ha.dledger_member()?.term().0))
+        let running = self.members[member].running.as_ref()?;
+        Some((member, self.processes[member].incarnation, running.machine.core.ha.dledger_member()?.term().0))
     }
 
-    /// Queries a member for a topic or group. With `checks_history`, the response is checked against the history of changes.
-    /// Otherwise it is recorded in `observed`, to compare the members.
+    /// Queries a member for a topic or group. With `checks_history`, the response is checked against the history of
+    /// changes. Otherwise it is recorded in `observed`, to compare the members.
     fn query_metadata(&mut self, member: usize, name: String, checks_history: bool) {
         let mut command = Command::default();
         match is_topic(&name) {
@@ -179,10 +185,12 @@ impl World {
                 GroupLookup { existing_only: true }.encode(&mut command.ext);
             }
         }
-        self.send_request(member, command, RequestKind::QueryMetadata { name, checks_history });
+        self.request(member, command, move |world, response| {
+            world.on_metadata_response(member, &name, checks_history, &response)
+        });
     }
 
-    pub(super) fn on_metadata_response(
+    fn on_metadata_response(
         &mut self,
         member: usize,
         name: &str,
@@ -205,7 +213,7 @@ impl World {
             }
         };
         if !checks_history {
-            self.metadata.observed.insert((name.to_owned(), member), observed);
+            self.mode.metadata.observed.insert((name.to_owned(), member), observed);
             return Ok(());
         }
         if !self.may_write(member) {
@@ -217,16 +225,16 @@ impl World {
             return Ok(());
         }
         self.coverage.record("metadata queries checked");
-        self.metadata.histories.entry(name.to_owned()).or_default().check(name, member, observed)
+        self.mode.metadata.histories.entry(name.to_owned()).or_default().check(name, member, observed)
     }
 
     /// Makes a random member fetch the metadata tables from its leader, or from another member that claims to be
     /// leader. The tables may be stale when they arrive.
     pub(super) fn sync_random_metadata(&mut self) {
         let pause = 20 + self.load_rng.signed_below(400);
-        self.schedule(pause, SimEvent::SyncMetadata);
-        let (other, member) = (self.load_rng.index(self.nodes.len()), self.load_rng.index(self.nodes.len()));
-        let known_leader = self.nodes[member].running.as_ref().and_then(|running| running.source);
+        self.schedule(pause, World::sync_random_metadata);
+        let (other, member) = (self.load_rng.index(self.members.len()), self.load_rng.index(self.members.len()));
+        let known_leader = self.upstream_of(member);
         let source = known_leader.filter(|_| self.load_rng.percent(60)).unwrap_or(other);
         self.sync_metadata_from(source, member);
     }
@@ -234,9 +242,8 @@ impl World {
     /// Makes `member` fetch the metadata tables from `source`. This also runs as soon as a member learns of a new
     /// leader.
     pub(super) fn sync_metadata_from(&mut self, source: usize, member: usize) {
-        let Some(incarnation) = self.nodes[member].running.as_ref().map(|running| running.incarnation) else { return };
-        let leads = self.nodes[source].running.as_ref().is_some_and(RunningBroker::is_leader);
-        if !leads || source == member || self.metadata.is_disabled {
+        let leads = self.members[source].running.as_ref().is_some_and(RunningBroker::is_leader);
+        if !leads || !self.processes[member].is_up || source == member || self.mode.metadata.is_disabled {
             return;
         }
         self.coverage.record("metadata tables fetched");
@@ -251,30 +258,28 @@ impl World {
         for (code, read) in tables {
             let mut command = Command { code, ..Command::default() };
             command.ext.set_text(WITH_RECORDS_FIELD, "true");
-            self.send_request(source, command, RequestKind::SyncTable { member, incarnation, read });
+            let caller = self.process_ref(member);
+            self.request(source, command, move |world, response| world.on_table_response(caller, read, &response));
         }
     }
 
-    pub(super) fn on_table_response(
-        &mut self,
-        (member, incarnation): (usize, u64),
-        read: fn(&[u8]) -> Result<FetchedTable, String>,
-        response: &Command,
-    ) -> Result<(), String> {
+    fn on_table_response(&mut self, caller: ProcessRef, read: ParseTable, response: &Command) -> Result<(), String> {
         if response.code != response::SUCCESS {
             return Ok(());
         }
-        let input = Input::Event(Event::MetadataFetched(read(&response.body.to_bytes())?));
+        let event = Event::MetadataFetched(read(&response.body.to_bytes())?);
         let latency =
             if self.load_rng.percent(70) { self.load_rng.signed_below(20) } else { self.load_rng.signed_below(1_500) };
-        self.schedule(latency, SimEvent::Input { member, incarnation, input });
+        if self.is_alive(caller) {
+            self.push_event_after(caller.0, latency, event);
+        }
         Ok(())
     }
 
     /// Returns the members in the current leader's membership.
     pub(super) fn current_members(&self) -> Vec<usize> {
-        let leader = (0..self.nodes.len()).find(|member| self.may_write(*member));
-        let running = leader.and_then(|leader| self.nodes[leader].running.as_ref());
+        let leader = (0..self.members.len()).find(|member| self.may_write(*member));
+        let running = leader.and_then(|leader| self.members[leader].running.as_ref());
         let group = running.and_then(|running| running.machine.core.ha.dledger_member());
         group.map(|group| group.raft().membership().members().map(|id| id.0 as usize).collect()).unwrap_or_default()
     }
@@ -283,23 +288,25 @@ impl World {
     pub(super) fn is_dispatched(&self) -> bool {
         let is_dispatched =
             |running: &RunningBroker| running.machine.store.view().dispatched() == running.machine.store.written();
-        self.current_members().into_iter().all(|member| self.nodes[member].running.as_ref().is_some_and(is_dispatched))
+        self.current_members()
+            .into_iter()
+            .all(|member| self.members[member].running.as_ref().is_some_and(is_dispatched))
     }
 
     /// Checks at the end of a run that the leader has all acknowledged changes, and that every member has the same
     /// topics, groups and queue offsets as the leader.
     pub(super) fn check_metadata(&mut self) -> Result<(), String> {
-        let Some(leader) = (0..self.nodes.len()).find(|member| self.may_write(*member)) else { return Ok(()) };
+        let Some(leader) = (0..self.members.len()).find(|member| self.may_write(*member)) else { return Ok(()) };
         let members = self.current_members();
         for name in metadata_names() {
             self.query_metadata(leader, name.clone(), true);
             members.iter().for_each(|member| self.query_metadata(*member, name.clone(), false));
         }
-        members.iter().try_for_each(|member| self.turn(*member))?;
+        members.iter().for_each(|member| self.turn(*member));
         for name in metadata_names() {
             for member in &members {
                 let state_at = |member: usize| {
-                    (&self.metadata.observed[&(name.clone(), member)], self.first_queue_max_offset(member, &name))
+                    (&self.mode.metadata.observed[&(name.clone(), member)], self.first_queue_max_offset(member, &name))
                 };
                 if state_at(*member) != state_at(leader) {
                     return Err(format!(
@@ -315,9 +322,9 @@ impl World {
 
     /// Returns the max offset of queue 0 of `topic` on `member`.
     fn first_queue_max_offset(&self, member: usize, topic: &str) -> Option<i64> {
-        let ends = self.nodes[member].running.as_ref()?.machine.store.view().queue_ends().ends;
+        let ends = self.members[member].running.as_ref()?.machine.store.view().queue_ends().ends;
         // Ignore the offset after a corruption, because the corrupt message may have been the last one in the queue.
-        ends.get(topic)?.get(&0).copied().filter(|_| !self.corruption.has_occurred())
+        ends.get(topic)?.get(&0).copied().filter(|_| !self.mode.corruption.has_occurred())
     }
 }
 

@@ -5,19 +5,18 @@ use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::raft::MemberId;
 
-use super::clients::RequestKind;
-use super::{SimEvent, World, member};
+use super::{World, member};
 
 impl World {
     /// Picks a random member and asks the leader to change its role (voter, learner or none) or to transfer leadership
     /// to it. Schedules the next change.
     pub(super) fn reconfigure_group(&mut self) {
-        let Some(pause) = self.scenario.reconfiguration_pause.filter(|_| self.is_fault_phase) else { return };
+        let Some(pause) = self.mode.scenario.reconfiguration_pause.filter(|_| self.is_fault_phase) else { return };
         let pause = pause / 4 + self.fault_rng.below(pause);
-        self.schedule(i64::try_from(pause).unwrap(), SimEvent::Reconfigure);
+        self.schedule(i64::try_from(pause).unwrap(), World::reconfigure_group);
         let Some(leader) = self.leader() else { return };
-        let target_member = usize::try_from(self.fault_rng.below(self.nodes.len() as u64)).unwrap();
-        let Some(running) = &self.nodes[leader].running else { return };
+        let target_member = self.fault_rng.index(self.members.len());
+        let Some(running) = &self.members[leader].running else { return };
         let Some(group) = running.machine.core.ha.dledger_member() else { return };
         let current = group.raft().membership().clone();
         let (mut voters, mut learners) = (current.voters.clone(), current.learners.clone());
@@ -53,6 +52,13 @@ impl World {
         self.trace(|| format!("an operator reconfigures n{leader}: {}", properties.replace('\n', " ")));
         let command =
             Command { code: request::UPDATE_BROKER_CONFIG, body: properties.into_bytes().into(), ..Command::default() };
-        self.send_request(leader, command, RequestKind::UpdateConfig);
+        self.request(leader, command, |world, response| {
+            let is_refused = response.code != 0;
+            world.coverage.record(if is_refused {
+                "operator reconfigurations refused"
+            } else {
+                "operator reconfigurations"
+            });
+        });
     }
 }

@@ -1,14 +1,16 @@
-//! Simulated transport for Raft messages. It checks each message against the sender's saved hard state (its term and
-//! vote on disk), and may then drop, duplicate or delay it.
+//! Raft's transport and disk. Each message is checked against the sender's saved hard state (its term, vote and
+//! membership on disk), and may then be dropped, duplicated or delayed.
 
-use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::broker::messages::event::Event;
 use mqcontainer::protocol::raft::{Content, Gossip, Message};
-use mqcontainer::raft;
+use mqcontainer::raft::{self, HardState};
 
 use super::copies::member_id;
-use super::{SimEvent, World};
+use super::member::save_hard_state;
+use super::{Bug, World};
+use crate::brokers::cluster::Kind;
 use crate::brokers::invariants::durable_hard_state;
+use crate::disk::Crash;
 
 impl World {
     pub(super) fn send_raft_message(
@@ -18,7 +20,7 @@ impl World {
         message: Message,
         gossip: Option<Gossip>,
     ) -> Result<(), String> {
-        durable_hard_state::check(member_id(from), member_id(to), &message, &self.nodes[from].saved_state)?;
+        durable_hard_state::check(member_id(from), member_id(to), &message, &self.members[from].state.saved_state)?;
         // The term and candidate that the sender votes for, if any. A candidate that requests votes has voted for
         // itself.
         let vote = match &message {
@@ -27,26 +29,22 @@ impl World {
             _ => None,
         };
         if let Some((term, candidate)) = vote {
-            let is_new = self.votes.record(from, term, candidate)?;
+            let is_new = self.mode.votes.record(from, term, candidate)?;
             self.coverage.record(if is_new { "votes given" } else { "votes repeated" });
-            if is_new
-                && candidate != from
-                && self.is_fault_phase
-                && self.io_rng.percent(self.scenario.voter_kill_percent)
-            {
+            if is_new && candidate != from && self.strikes(self.mode.scenario.voter_kill_percent) {
                 // Kill the voter to check that it still honors the vote after its restart.
                 let latency = self.io_rng.signed_below(20);
                 self.coverage.record("voters killed after a vote");
-                self.schedule(latency, SimEvent::Kill { member: from });
+                self.schedule(latency, move |world| world.crash(from, Crash::Process));
             }
         }
-        if to >= self.nodes.len() || self.partitioned.contains(&(from, to)) || self.raft_blocked.contains(&(from, to)) {
+        if to >= self.members.len() || self.drops_raft_messages(from, to) {
             self.coverage.record("Raft messages lost");
             return Ok(());
         }
         let copies = match self.is_fault_phase {
-            true if self.io_rng.percent(self.scenario.lost_percent) => 0,
-            true if self.io_rng.percent(self.scenario.duplicated_percent) => 2,
+            true if self.io_rng.percent(self.mode.scenario.lost_percent) => 0,
+            true if self.io_rng.percent(self.mode.scenario.duplicated_percent) => 2,
             _ => 1,
         };
         match copies {
@@ -55,26 +53,63 @@ impl World {
             _ => {}
         }
         for _ in 0..copies {
-            let is_late = self.is_fault_phase && self.io_rng.percent(self.scenario.late_percent);
+            let is_late = self.strikes(self.mode.scenario.late_percent);
             if is_late {
                 self.coverage.record("Raft messages delayed");
             }
             let latency = 1 + self.io_rng.signed_below(if is_late { 700 } else { 15 });
             let content = Content::Message { message: message.clone(), gossip: gossip.clone() };
-            self.schedule(latency, SimEvent::RaftMessage { from, to, content });
+            // The message may reach a later incarnation.
+            self.schedule(latency, move |world| {
+                world.run_in(world.process_ref(to), Kind::Other, move |world| {
+                    world.deliver_raft_message(from, to, content)
+                });
+            });
         }
         Ok(())
     }
 
-    pub(super) fn deliver_raft_message(&mut self, from: usize, to: usize, mut content: Content) {
-        // The other members' marks would also reveal the loss.
-        if let (Some(super::Bug::VoteDespiteLogLoss), Content::Message { gossip: Some(gossip), .. }) =
-            (self.bug, &mut content)
-        {
-            gossip.marks.clear();
+    pub(super) fn drops_raft_messages(&self, from: usize, to: usize) -> bool {
+        self.is_blocked(from, to) || self.mode.raft_blocked.contains(&(from, to))
+    }
+
+    fn deliver_raft_message(&mut self, from: usize, to: usize, content: Content) {
+        raft::Event::received(member_id(from), content).for_each(|event| self.push_event(to, Event::Raft(event)));
+    }
+
+    pub(super) fn schedule_save(&mut self, member: usize, hard_state: HardState) {
+        self.members[member].state.is_saving = true;
+        if self.bug == Some(Bug::VoteBeforeSave) {
+            self.push_event(member, Event::Raft(raft::Event::Saved { hard_state: hard_state.clone() }));
         }
-        for event in raft::Event::received(member_id(from), content) {
-            self.push_input(to, Input::Event(Event::Raft(event)));
+        let latency = self.draw(self.conditions.file_write);
+        self.schedule_in(member, latency, move |world| world.save(member, hard_state));
+    }
+
+    /// Writes the hard state. The write may report a failure before or after its data has reached the disk.
+    fn save(&mut self, member: usize, hard_state: HardState) -> Result<(), String> {
+        let fails = self.strikes(self.mode.scenario.save_failure_percent);
+        let is_attempted = !fails || self.io_rng.percent(50);
+        let node = &mut self.members[member];
+        let is_written = is_attempted && save_hard_state(&node.config, &node.disk, &hard_state).is_ok();
+        if is_written {
+            let previous = std::mem::replace(&mut node.state.saved_state, hard_state.clone());
+            durable_hard_state::check_monotone(&previous, &hard_state)?;
+            let has_recovered = previous.suspected_log_loss.is_some() && hard_state.suspected_log_loss.is_none();
+            self.coverage.record_times("recoveries from suspected log loss", has_recovered.into());
         }
+        self.coverage.record_times("Raft state saves failed", (!is_written).into());
+        self.coverage.record_times("Raft state saved but reported as failed", (is_written && fails).into());
+        // With the injected bug, the success has been reported already.
+        let event = match is_written && !fails && self.bug != Some(Bug::VoteBeforeSave) {
+            true => raft::Event::Saved { hard_state },
+            false => raft::Event::SaveFailed { reason: "the write has failed".to_owned() },
+        };
+        let latency = self.io_rng.signed_below(3);
+        self.schedule_in(member, latency, move |world| {
+            world.members[member].state.is_saving = false;
+            world.push_event(member, Event::Raft(event));
+        });
+        Ok(())
     }
 }

@@ -3,8 +3,8 @@
 
 use mqcontainer::protocol::ids::PhysicalOffset;
 
-use super::member::SEGMENT_BYTES;
-use super::{START_MILLIS, World};
+use super::World;
+use crate::brokers::cluster::{SEGMENT_BYTES, START_MILLIS};
 
 /// A modification time old enough to exceed every member's `fileReservedTime`, even with a wrong clock.
 const EXPIRED_MILLIS: i64 = START_MILLIS - 1_000 * 3_600_000;
@@ -17,15 +17,16 @@ impl World {
         let on_all_members = self.fault_rng.percent(60);
         let unexpired_files = usize::try_from(self.fault_rng.below(UNEXPIRED_FILES_MAX)).unwrap();
         // Keep the files from the oldest undelivered delayed message onwards.
-        let oldest_pending = self.delayed_messages.oldest_pending_offset(self.now).unwrap_or(PhysicalOffset(i64::MAX));
+        let oldest_pending =
+            self.mode.delayed_messages.oldest_pending_offset(self.now).unwrap_or(PhysicalOffset(i64::MAX));
         // The keeper of `damage.rs` must neither delete its files nor fall so far behind that it discards them.
         let keeper = self.reference.as_ref().map(|reference| reference.roles.keeper);
         let oldest_pending =
             self.reference.as_ref().map_or(oldest_pending, |reference| reference.end().min(oldest_pending));
         for member in
-            (0..self.nodes.len()).filter(|other| (on_all_members || *other == member) && Some(*other) != keeper)
+            (0..self.members.len()).filter(|other| (on_all_members || *other == member) && Some(*other) != keeper)
         {
-            let node = &mut self.nodes[member];
+            let node = &mut self.members[member];
             let Some(running) = &mut node.running else { continue };
             let log_dir = &node.config.store.commit_log;
             let mut files = node.disk.paths();
@@ -41,7 +42,7 @@ impl World {
             let expired = files.last().map(|path| path.display().to_string());
             running.machine.store.request_expired_deletion();
             self.trace(|| format!("the log of n{member} has expired up to {expired:?}"));
-            self.schedule_turn(member, 0);
+            self.wake(member, 0);
             self.coverage.record("retention runs");
         }
     }

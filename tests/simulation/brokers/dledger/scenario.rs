@@ -1,6 +1,6 @@
-//! Scenario parameters of the DLedger simulation, which are derived from the seed once per run. A member is one broker
-//! of the group.
+//! Scenario parameters of the DLedger simulation, which are derived from the seed once per run.
 
+use crate::brokers::cluster::{Conditions, Latency};
 use crate::support::rng::SeededRng;
 
 /// A kind of fault.
@@ -14,13 +14,15 @@ pub enum Fault {
     Suspend,
     /// One direction between two machines is blocked, for both Raft messages and replication.
     PartitionOneWay,
+    /// Both directions between two machines are blocked.
+    CutLink,
     /// A machine is partitioned from all others.
     Isolate,
     /// A member's Raft messages are dropped while its replication links stay open.
     DropRaftMessages,
     /// A replication link gets additional latency.
     SlowLink,
-    /// A replication link breaks.
+    /// Replication links of a member break.
     BreakLink,
     /// The next write or fsync on a member's disk fails.
     FailDiskOnce,
@@ -49,12 +51,13 @@ pub enum Fault {
 }
 
 /// The faults from which a run chooses. A fault that is listed twice occurs twice as often.
-const FAULTS: [Fault; 20] = [
+const FAULTS: [Fault; 21] = [
     Fault::KillProcess,
     Fault::KillProcess,
     Fault::PowerLoss,
     Fault::Suspend,
     Fault::PartitionOneWay,
+    Fault::CutLink,
     Fault::Isolate,
     Fault::DropRaftMessages,
     Fault::SlowLink,
@@ -72,8 +75,7 @@ const FAULTS: [Fault; 20] = [
     Fault::StepWallClock,
 ];
 
-/// Faults that only the open-ended search adds. They are not in `FAULTS`, because drawing them would change the
-/// scenario of every seed that is known to expose a bug.
+/// Faults that only the runs without a further workload add.
 pub const COPY_AND_ADDRESS_FAULTS: [Fault; 3] = [Fault::RestoreFromCopy, Fault::StartCopy, Fault::HideAddress];
 
 /// Parameters of one run.
@@ -122,12 +124,41 @@ pub struct Scenario {
 }
 
 impl Scenario {
+    /// Returns three voters with fast disks, for a run without a fault phase.
+    pub fn calm() -> Scenario {
+        Scenario {
+            voters: 3,
+            machines: 3,
+            is_sync_flush: true,
+            max_write_millis: 4,
+            max_turn_delay_millis: 1,
+            reconfiguration_pause: None,
+            replaces_disks: false,
+            ..Scenario::new(&mut SeededRng::new(0))
+        }
+    }
+
+    pub fn conditions(&self) -> Conditions {
+        Conditions {
+            turn: Latency::up_to(self.max_turn_delay_millis),
+            message: Latency::up_to(6),
+            job: Latency::up_to(12),
+            file_write: Latency::up_to(self.max_write_millis),
+            read: Latency { usual_max: 3, slow_percent: 2, slow_max: 1_500 },
+            stale_leader_percent: 100 - self.stale_link_detection_percent,
+            silent_power_loss_percent: 25,
+            start_crash_percent: 5,
+            truncation_crash_percent: 5,
+            ..Conditions::CALM
+        }
+    }
+
     pub fn new(rng: &mut SeededRng) -> Scenario {
-        let voters = [3, 3, 3, 3, 3, 3, 5, 4, 2, 1][usize::try_from(rng.below(10)).unwrap()];
+        let voters = [3, 3, 3, 3, 3, 3, 5, 4, 2, 1][rng.index(10)];
         let spare_machines = usize::from(rng.percent(50));
         let is_sync_flush = rng.percent(60);
         // Enable only some kinds of faults per run. With all kinds enabled, each one would be rare.
-        let enabled_percent = [30, 60, 100][usize::try_from(rng.below(3)).unwrap()];
+        let enabled_percent = [30, 60, 100][rng.index(3)];
         let mut faults: Vec<Fault> = FAULTS.into_iter().filter(|_| rng.percent(enabled_percent)).collect();
         faults.extend([Fault::KillProcess, Fault::HealPartitions]);
         // The membership stays fixed in runs that replace or corrupt disks.
@@ -140,19 +171,19 @@ impl Scenario {
             is_sync_flush,
             has_record_checksums: false,
             slave_read: rng.percent(50),
-            lost_percent: [0, 3, 8, 20][usize::try_from(rng.below(4)).unwrap()],
+            lost_percent: [0, 3, 8, 20][rng.index(4)],
             duplicated_percent: rng.below(8),
             late_percent: rng.below(6),
-            stale_link_detection_percent: [2, 10, 70, 100][usize::try_from(rng.below(4)).unwrap()],
-            save_failure_percent: [0, 0, 4, 15][usize::try_from(rng.below(4)).unwrap()],
-            max_write_millis: [4, 15, 60][usize::try_from(rng.below(3)).unwrap()],
-            voter_kill_percent: [0, 0, 20, 60][usize::try_from(rng.below(4)).unwrap()],
-            max_fault_interval_millis: [300, 800, 2_000][usize::try_from(rng.below(3)).unwrap()],
-            leader_fault_percent: [20, 50, 80][usize::try_from(rng.below(3)).unwrap()],
+            stale_link_detection_percent: [2, 10, 70, 100][rng.index(4)],
+            save_failure_percent: [0, 0, 4, 15][rng.index(4)],
+            max_write_millis: [4, 15, 60][rng.index(3)],
+            voter_kill_percent: [0, 0, 20, 60][rng.index(4)],
+            max_fault_interval_millis: [300, 800, 2_000][rng.index(3)],
+            leader_fault_percent: [20, 50, 80][rng.index(3)],
             faults,
             reconfiguration_pause: (!has_fixed_membership && rng.percent(75)).then(|| 300 + rng.below(2_000)),
             replaces_disks,
-            max_turn_delay_millis: [1, 2, 8, 25][usize::try_from(rng.below(4)).unwrap()],
+            max_turn_delay_millis: [1, 2, 8, 25][rng.index(4)],
         }
     }
 }

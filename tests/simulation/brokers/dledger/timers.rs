@@ -2,9 +2,6 @@
 //!
 //! The committed log is checked. Each timer in it must be delivered exactly once and never early, unless it is recalled
 //! or its topic is deleted. This must hold across leader changes and retention.
-//!
-//! `SIM_SEED=n cargo test --test simulation timers_of_a_group -- --nocapture` repeats seed `n`. `SIM_SEEDS=n` runs `n`
-//! seeds, starting at `SIM_FROM`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +15,10 @@ use mqcontainer::protocol::topic_name::WHEEL_TIMER;
 use mqcontainer::store::timers::{DeliveryMode, DueTimer, ExternalProgress};
 use mqcontainer::store::{self, Append, NewMessage};
 
-use super::clients::RequestKind;
-use super::member::SEGMENT_BYTES;
 use super::scenario::Fault;
 use super::topic_changes::TopicChanges;
-use super::{SimEvent, World, new_world, run_world};
+use super::{World, new_world, run_world};
+use crate::brokers::cluster::SEGMENT_BYTES;
 use crate::runner;
 
 const TOPIC: &str = "X";
@@ -139,18 +135,19 @@ impl World {
         }
         let (pause, delay, is_recall) =
             (10 + self.load_rng.signed_below(80), self.load_rng.signed_below(9_000), self.load_rng.percent(15));
-        self.schedule(pause, SimEvent::SendTimer);
+        self.schedule(pause, World::send_timer);
         let Some(leader) = self.leader() else { return };
-        if self.is_fault_phase && self.scenario.faults.contains(&Fault::RunRetention) && self.load_rng.percent(10) {
+        if self.is_fault_phase && self.mode.scenario.faults.contains(&Fault::RunRetention) && self.load_rng.percent(10)
+        {
             self.run_retention(leader);
         }
-        self.timers.sent += 1;
+        self.mode.timers.sent += 1;
         // The topic, the queue ID, and the queue count with which the send creates a missing topic.
-        let destination = match self.timers.changes.is_enabled {
-            true => self.maybe_change_topic(leader, TOPIC, RequestKind::Timer),
+        let destination = match self.mode.timers.changes.is_enabled {
+            true => self.maybe_change_topic(leader, TOPIC),
             false => (TOPIC, QueueId(0), 1),
         };
-        let command = match self.timers.recall_handles.pop_if(|_| is_recall) {
+        let command = match self.mode.timers.recall_handles.pop_if(|_| is_recall) {
             Some(handle) => {
                 let mut recall = Command { code: request::RECALL_MESSAGE, ..Command::default() };
                 recall.ext.set("topic", TOPIC);
@@ -158,20 +155,23 @@ impl World {
                 recall
             }
             None => {
-                let properties =
-                    format!("UNIQ_KEY\u{1}{}\u{2}TIMER_DELIVER_MS\u{1}{}", self.timers.sent, self.wall().plus(delay));
+                let properties = format!(
+                    "UNIQ_KEY\u{1}{}\u{2}TIMER_DELIVER_MS\u{1}{}",
+                    self.mode.timers.sent,
+                    self.wall().plus(delay)
+                );
                 self.send_command(destination, b"timer".to_vec(), Some(&properties))
             }
         };
-        self.send_request(leader, command, RequestKind::Timer);
+        self.request(leader, command, |world, response| world.mode.timers.on_response(&response));
     }
 
     /// Applies the injected timer bug, if any, after `member` has handled a batch of inputs.
     pub(super) fn inject_timer_bug(&mut self, member: usize) {
-        let now = self.clocks(member);
-        let node = &mut self.nodes[member];
+        let now = self.clock(member);
+        let node = &mut self.members[member];
         let Some(running) = &mut node.running else { return };
-        match (self.timers.bug, running.is_leader()) {
+        match (self.mode.timers.bug, running.is_leader()) {
             (Some(Bug::TrustClock), false) => {
                 let all_due_delivered = TimerCheckpoint {
                     last_read: now.wall,
@@ -227,17 +227,17 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<Timers, String> {
     let mut world = new_world(seed, None);
     // Exclude clock jumps, because a wrong clock changes how long a timer waits. Exclude bit flips, because no checksum
     // covers the property that holds the delivery time.
-    world.scenario.faults.retain(|fault| ![Fault::StepWallClock, Fault::FlipBit].contains(fault));
-    world.timers.bug = bug;
-    world.timers.changes = TopicChanges::from_seed(seed);
-    world.schedule(500, SimEvent::SendTimer);
+    world.mode.scenario.faults.retain(|fault| ![Fault::StepWallClock, Fault::FlipBit].contains(fault));
+    world.mode.timers.bug = bug;
+    world.mode.timers.changes = TopicChanges::from_seed(seed);
+    world.schedule(500, World::send_timer);
     run_world(&mut world)
-        .map_err(|violation| format!("seed {seed}: {violation}; waiting: {:?}", world.timers.waiting.keys()))?;
-    Ok(world.timers)
+        .map_err(|violation| format!("seed {seed}: {violation}; waiting: {:?}", world.mode.timers.waiting.keys()))?;
+    Ok(world.mode.timers)
 }
 
 #[test]
-fn timers_of_a_group_come_once() {
+fn timer_seeds_of_a_group() {
     let mut delivered = 0;
     let mut recalled = 0;
     let mut stored_again = 0;

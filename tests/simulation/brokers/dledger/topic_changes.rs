@@ -10,7 +10,6 @@ use mqcontainer::protocol::record::RecordView;
 use mqcontainer::protocol::topic_name::DLEDGER_TABLES;
 
 use super::World;
-use super::clients::RequestKind;
 use super::metadata::create_topic;
 
 /// Queue count of a topic that a send creates, and the maximum that the operator sets.
@@ -50,21 +49,16 @@ impl TopicChanges {
 impl World {
     /// Occasionally asks `leader` to delete or resize `topic`. Returns the topic, queue ID and default queue count for
     /// the next send.
-    pub(super) fn maybe_change_topic(
-        &mut self,
-        leader: usize,
-        topic: &'static str,
-        kind: RequestKind,
-    ) -> (&'static str, QueueId, u64) {
+    pub(super) fn maybe_change_topic(&mut self, leader: usize, topic: &'static str) -> (&'static str, QueueId, u64) {
         match self.load_rng.below(100) {
             0 => {
                 let mut delete = Command { code: request::DELETE_TOPIC_IN_BROKER, ..Command::default() };
                 delete.ext.set("topic", topic);
-                self.send_request(leader, delete, kind);
+                self.submit(leader, delete);
             }
             1..6 => {
                 let queues = 1 + self.load_rng.below(QUEUES_MAX);
-                self.send_request(leader, create_topic(topic, queues.cast_signed()), kind);
+                self.submit(leader, create_topic(topic, queues.cast_signed()));
             }
             _ => {}
         }

@@ -5,8 +5,6 @@
 //! delivered. There must be no check-back for a transaction that is already readable or whose end was acknowledged. In
 //! runs without topic changes, the messages also belong to a lite topic, whose offsets must have no gaps across leader
 //! changes.
-//!
-//! `SIM_SEEDS=n cargo test --test simulation transaction_seeds` runs `n` seeds. `SIM_SEED=n` traces seed `n`.
 
 use mqcontainer::broker::features::transactions::CHECKPOINT_GROUP;
 use mqcontainer::protocol::codes::{request, response};
@@ -18,10 +16,9 @@ use mqcontainer::protocol::properties::key;
 use mqcontainer::protocol::record::{BodyCrc, RecordError, RecordView};
 use mqcontainer::protocol::{message_id, sys_flag, topic_name};
 
-use super::clients::RequestKind;
-use super::member::SEGMENT_BYTES;
 use super::topic_changes::TopicChanges;
-use super::{SimEvent, World, new_world, run_world};
+use super::{World, new_world, run_world};
+use crate::brokers::cluster::SEGMENT_BYTES;
 use crate::runner;
 
 /// Destination topic of committed messages.
@@ -51,14 +48,6 @@ pub struct HalfMessageRef {
     /// Index of the transaction in `Transactions::all`. It is also the message's body and unique key.
     number: usize,
     offsets: (QueueOffset, PhysicalOffset),
-}
-
-/// Purpose of a request, with the transaction number where there is one.
-#[derive(Clone, Copy, Debug)]
-pub enum TransactionRequest {
-    Prepare(usize),
-    End(usize),
-    Other,
 }
 
 #[derive(Default)]
@@ -158,14 +147,17 @@ impl World {
     /// Sends a producer heartbeat to the leader and, unless the load has ended, begins another transaction.
     pub(super) fn prepare_transaction(&mut self) {
         let pause = 20 + self.load_rng.signed_below(100);
-        self.schedule(pause, SimEvent::PrepareTransaction);
+        self.schedule(pause, World::prepare_transaction);
         let Some(leader) = self.leader() else { return };
         let heartbeat =
             Command { code: request::HEART_BEAT, body: HEARTBEAT.as_bytes().to_vec().into(), ..Command::default() };
-        self.send_request(leader, heartbeat, RequestKind::Transaction(TransactionRequest::Other));
+        self.submit(leader, heartbeat);
         if !self.is_load_finished() {
-            self.transactions.all.push(Transaction { commits: self.load_rng.percent(70), ..Transaction::default() });
-            self.send_half(leader, self.transactions.all.len() - 1);
+            self.mode
+                .transactions
+                .all
+                .push(Transaction { commits: self.load_rng.percent(70), ..Transaction::default() });
+            self.send_half(leader, self.mode.transactions.all.len() - 1);
         }
     }
 
@@ -173,31 +165,20 @@ impl World {
     fn send_half(&mut self, member: usize, number: usize) {
         // `destination` is the topic, the queue ID, and the queue count with which the send creates a missing topic.
         // `%LMQ%$X$l` is the queue of the lite topic `l`, whose parent topic is `X`.
-        let (destination, lite_property) = match self.transactions.changes.is_enabled {
-            true => (self.maybe_change_topic(member, TOPIC, RequestKind::Transaction(TransactionRequest::Other)), ""),
+        let (destination, lite_property) = match self.mode.transactions.changes.is_enabled {
+            true => (self.maybe_change_topic(member, TOPIC), ""),
             false => ((TOPIC, QueueId(0), 1), "INNER_MULTI_DISPATCH\u{1}%LMQ%$X$l"),
         };
         let properties = format!("TRAN_MSG\u{1}true\u{2}UNIQ_KEY\u{1}{number}\u{2}{lite_property}");
         let command = self.send_command(destination, number.to_string().into_bytes(), Some(&properties));
-        self.send_request(member, command, RequestKind::Transaction(TransactionRequest::Prepare(number)));
-    }
-
-    pub(super) fn on_transaction_response(&mut self, member: usize, purpose: TransactionRequest, response: &Command) {
-        match purpose {
-            _ if response.code != response::SUCCESS => {}
-            TransactionRequest::Prepare(number) => {
-                let header = SendResponse::decode(&response.ext).unwrap();
-                self.schedule_end_transaction(HalfMessageRef {
-                    number,
-                    offsets: (header.queue_offset, message_id::decode(header.msg_id).unwrap().1),
-                });
-                if self.transactions.bug == Some(TransactionBug::OffsetAhead) {
-                    self.move_half_offset(member, header.queue_offset + 1);
-                }
+        self.request(member, command, move |world, response| {
+            let Some(header) = SendResponse::decode(&response.ext).ok().filter(|_| response.code == 0) else { return };
+            let offsets = (header.queue_offset, message_id::decode(header.msg_id).unwrap().1);
+            world.schedule_end_transaction(HalfMessageRef { number, offsets });
+            if world.mode.transactions.bug == Some(TransactionBug::OffsetAhead) {
+                world.move_half_offset(member, header.queue_offset + 1);
             }
-            TransactionRequest::End(number) => self.transactions.all[number].is_end_acknowledged = true,
-            TransactionRequest::Other => {}
-        }
+        });
     }
 
     /// Injects `TransactionBug::OffsetAhead` by setting the consumer offset of the half message queue.
@@ -211,7 +192,7 @@ impl World {
         ] {
             command.ext.set(name, value);
         }
-        self.send_request(member, command, RequestKind::Transaction(TransactionRequest::Other));
+        self.submit(member, command);
     }
 
     /// Schedules the producer's commit or rollback. During the fault phase it is sent zero, one or two times, either
@@ -221,14 +202,14 @@ impl World {
         for _ in 0..times {
             let max_delay = if self.is_fault_phase && self.load_rng.percent(30) { 1_500 } else { 10 };
             let after = self.load_rng.signed_below(max_delay);
-            self.schedule(after, SimEvent::EndTransaction(half_message));
+            self.schedule(after, move |world| world.end_transaction(half_message));
         }
     }
 
     pub(super) fn end_transaction(&mut self, HalfMessageRef { number, offsets }: HalfMessageRef) {
         let Some(leader) = self.leader() else { return };
-        let transaction = &mut self.transactions.all[number];
-        transaction.is_end_acknowledged |= self.transactions.bug == Some(TransactionBug::RespondBeforeCommit);
+        let transaction = &mut self.mode.transactions.all[number];
+        transaction.is_end_acknowledged |= self.mode.transactions.bug == Some(TransactionBug::RespondBeforeCommit);
         let mut command = Command { code: request::END_TRANSACTION, ..Command::default() };
         let id = number.to_string();
         EndTransaction {
@@ -246,7 +227,9 @@ impl World {
         }
         .encode(&mut command.ext);
         self.trace(|| format!("n{leader} receives the end of transaction {number} at {offsets:?}"));
-        self.send_request(leader, command, RequestKind::Transaction(TransactionRequest::End(number)));
+        self.request(leader, command, move |world, response| {
+            world.mode.transactions.all[number].is_end_acknowledged |= response.code == response::SUCCESS;
+        });
     }
 
     /// Handles a member's transaction check-back as the producer would.
@@ -254,9 +237,9 @@ impl World {
         let header = CheckTransactionState::decode(&check.ext).unwrap();
         let number: usize = header.transaction_id.unwrap().parse().unwrap();
         self.trace(|| format!("n{member} checks back on transaction {number}"));
-        self.transactions.check_backs += 1;
-        let transaction = &self.transactions.all[number];
-        if self.transactions.bug == Some(TransactionBug::CopyAsNewTransaction) {
+        self.mode.transactions.check_backs += 1;
+        let transaction = &self.mode.transactions.all[number];
+        if self.mode.transactions.bug == Some(TransactionBug::CopyAsNewTransaction) {
             self.send_half(member, number);
         } else if transaction.is_readable || transaction.is_end_acknowledged {
             return Err(format!("n{member} checks back on transaction {number}, which has ended"));
@@ -272,13 +255,13 @@ impl World {
 /// Runs one seed and returns the numbers of committed transactions and of check-backs.
 fn run(seed: u64, bug: Option<TransactionBug>) -> Result<[usize; 2], String> {
     let mut world = new_world(seed, None);
-    world.transactions =
+    world.mode.transactions =
         Transactions { is_enabled: true, bug, changes: TopicChanges::from_seed(seed), ..Transactions::default() };
-    world.schedule(500, SimEvent::PrepareTransaction);
+    world.schedule(500, World::prepare_transaction);
     let outcome = run_world(&mut world);
-    let all = &world.transactions.all;
+    let all = &world.mode.transactions.all;
     match (outcome, all.iter().position(Transaction::must_be_delivered)) {
-        (Ok(_), _) => Ok([world.transactions.readable_count(), world.transactions.check_backs]),
+        (Ok(()), _) => Ok([world.mode.transactions.readable_count(), world.mode.transactions.check_backs]),
         // An error that does not start with "at TIME" means that the run never finished.
         (Err(violation), Some(number)) if !violation.starts_with("at ") => {
             Err(format!("transaction {number} was never delivered; {violation}"))

@@ -1,9 +1,6 @@
 //! Simulation of lite topics on one master that suffers crashes and power failures. The wall clock jumps forward, so
 //! that lite topics expire during a run. `dledger/lite.rs` and `controlled/lite.rs` run the same clients with
 //! failovers.
-//!
-//! `SIM_SEEDS=n cargo test --test simulation lite_seeds` runs n seeds of each simulation, starting at `SIM_FROM`.
-//! `SIM_SEED=n` runs only seed n.
 
 pub mod clients;
 

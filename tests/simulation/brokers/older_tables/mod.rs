@@ -3,22 +3,18 @@
 //!
 //! The fault stops a member and puts back an earlier copy of its `topics.json` and `subscriptionGroup.json`. Replicas
 //! fetch their master's tables with the product's `SyncPlan`.
-//!
-//! `SIM_SEEDS=n cargo test --test simulation older_tables` runs n seeds of each world, starting at `SIM_FROM`.
 
 mod oracle;
 mod table_sync;
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use mqcontainer::broker::engine::machine::Machine;
-use mqcontainer::broker::messages::event::Event;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 
+use super::cluster::{AnyCluster, ResponseSlot};
 use crate::disk::{FileSnapshot, SimDisk};
 use crate::runner;
 use crate::support::rng::SeededRng;
@@ -32,33 +28,33 @@ pub const STEP_MILLIS: i64 = 40;
 pub const CALL_TIMEOUT_MILLIS: i64 = 4_000;
 const TABLE_FILES: [&str; 2] = ["topics.json", "subscriptionGroup.json"];
 
-/// Receives the response to a request, if there is one.
-pub type ResponseSlot = Rc<RefCell<Option<Command>>>;
-
 /// A member's disk and `config` directory.
 pub struct ConfigDir {
     pub disk: SimDisk,
     pub path: PathBuf,
 }
 
-/// A replica group in one of the worlds. Members are numbered from 0.
-pub trait ReplicaGroup {
-    fn now(&self) -> i64;
+/// A replica group in one of the HA modes. Members are numbered from 0.
+pub trait ReplicaGroup: AnyCluster {
     fn member_count(&self) -> usize;
-    /// Returns `None` while the member's own store is not mounted.
-    fn config_dir(&self, member: usize) -> Option<ConfigDir>;
-    /// Returns the incarnation and the machine of a member that is running and not suspended.
-    fn running(&self, member: usize) -> Option<(u64, &Machine)>;
     /// Returns the master whose log the member is replicating.
     fn master_of(&self, member: usize) -> Option<usize>;
     /// Returns a member that considers itself master.
     fn any_master(&self) -> Option<usize>;
     /// Returns the members that must have every acknowledged change on disk, unless a member has lost its files.
     fn members_with_all_changes(&self) -> Vec<usize>;
-    fn call_member(&mut self, from: usize, to: usize, command: Command, slot: ResponseSlot);
-    fn deliver(&mut self, member: usize, event: Event) -> Result<(), String>;
     /// Kills a member, which restarts later.
     fn kill(&mut self, member: usize);
+
+    fn has_own_store(&self, _member: usize) -> bool {
+        true
+    }
+
+    /// Returns `None` while the member's own store is not mounted.
+    fn config_dir(&self, member: usize) -> Option<ConfigDir> {
+        let dir = self.has_own_store(member).then(|| self.store_dir(member))?;
+        Some(ConfigDir { disk: dir.disk, path: dir.options.config_dir() })
+    }
 }
 
 /// An admin request that awaits its response.
@@ -70,8 +66,6 @@ struct PendingChange {
 
 pub struct OlderTables {
     rng: SeededRng,
-    /// Whether the operator deletes topics as well as groups.
-    pub deletes_topics: bool,
     pub winner: Winner,
     oracle: Oracle,
     pending: Option<PendingChange>,
@@ -89,7 +83,6 @@ impl OlderTables {
     pub fn new(seed: u64) -> OlderTables {
         OlderTables {
             rng: SeededRng::new(seed ^ 0x01D_7AB1E5),
-            deletes_topics: true,
             winner: Winner::Newest,
             oracle: Oracle::default(),
             pending: None,
@@ -105,7 +98,7 @@ impl OlderTables {
     pub fn step(&mut self, group: &mut impl ReplicaGroup, is_fault_phase: bool) -> Result<(), String> {
         for member in 0..group.member_count() {
             self.notice_replaced_store(group, member);
-            self.syncs.entry(member).or_default().step(group, member)?;
+            self.syncs.entry(member).or_default().step(group, member);
         }
         self.collect_response(group.now());
         if !is_fault_phase {
@@ -137,7 +130,7 @@ impl OlderTables {
 
     fn request_change(&mut self, group: &mut impl ReplicaGroup) {
         let Some(master) = group.any_master().filter(|_| self.pending.is_none()) else { return };
-        let (name, queues) = self.oracle.next_change(&mut self.rng, self.deletes_topics);
+        let (name, queues) = self.oracle.next_change(&mut self.rng);
         let slot = ResponseSlot::default();
         group.call_member(master, master, change_command(&name, queues), Rc::clone(&slot));
         self.pending = Some(PendingChange { name, deadline: group.now() + CALL_TIMEOUT_MILLIS, slot });

@@ -67,7 +67,7 @@ impl Oracle {
     }
 
     /// Picks a name and its new queue count, or `None` to delete it.
-    pub fn next_change(&mut self, rng: &mut SeededRng, deletes_topics: bool) -> (String, Option<i32>) {
+    pub fn next_change(&mut self, rng: &mut SeededRng) -> (String, Option<i32>) {
         self.request_count += 1;
         let changeable: Vec<&String> =
             self.histories.iter().filter(|(_, history)| !history.is_frozen).map(|(name, _)| name).collect();
@@ -76,7 +76,7 @@ impl Oracle {
             None => format!("admin-{}-{}", if rng.percent(50) { "topic" } else { "group" }, self.request_count),
         };
         let history = self.histories.entry(name.clone()).or_default();
-        if history.requested_queues > 0 && (deletes_topics || !is_topic(&name)) && rng.percent(40) {
+        if history.requested_queues > 0 && rng.percent(40) {
             (history.deletion, history.is_frozen) = (Deletion::Uncertain, true);
             return (name, None);
         }

@@ -31,11 +31,11 @@ struct Session {
 pub struct TableSync(Option<Session>);
 
 impl TableSync {
-    pub fn step(&mut self, group: &mut impl ReplicaGroup, member: usize) -> Result<(), String> {
+    pub fn step(&mut self, group: &mut impl ReplicaGroup, member: usize) {
         let now = Duration::from_millis(group.now().cast_unsigned());
         let (Some((incarnation, machine)), Some(master)) = (group.running(member), group.master_of(member)) else {
             self.0 = None;
-            return Ok(());
+            return;
         };
         let (is_saving, refusals) = (machine.core.is_persisting_tables(), machine.core.ha.refused_tables);
         let id = machine.log_state().controller_mode.map_or(machine.core.context.identity.id, |state| state.id);
@@ -47,16 +47,17 @@ impl TableSync {
         if let Some(Request { table, slot, .. }) = session.request.take_if(is_over) {
             let Some(table) = table else {
                 session.plan.on_watch_response(now, slot.take());
-                return Ok(());
+                return;
             };
             let outcome = session.plan.on_response(now, table, slot.take().ok_or("timeout".to_owned()));
             if let Outcome::Fetched(fetched @ (FetchedTable::Topics(_) | FetchedTable::Groups(_))) = outcome {
                 // The broker handles the table before the next step, which may confirm it.
-                return group.deliver(member, Event::MetadataFetched(fetched));
+                group.deliver(member, Event::MetadataFetched(fetched));
+                return;
             }
         }
         if session.request.is_some() {
-            return Ok(());
+            return;
         }
         let fetch = session.plan.next_request(now).map(|(table, command)| (Some(table), command));
         let watch = session.plan.due_watch_request(now).filter(|_| !is_saving).map(|command| (None, command));
@@ -67,6 +68,5 @@ impl TableSync {
             group.call_member(member, master, command, Rc::clone(&slot));
             session.request = Some(Request { table, deadline: group.now() + TIMEOUT_MILLIS, slot });
         }
-        Ok(())
     }
 }

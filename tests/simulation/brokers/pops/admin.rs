@@ -8,9 +8,6 @@
 //! this.
 //!
 //! In the `purge_seeds`, the client also purges the topics. A purged message may return only as a retry.
-//!
-//! `SIM_SEEDS=n cargo test --test simulation pop_admin_seeds` runs n seeds in each of three setups: a single master, a
-//! DLedger group and Controller mode. `SIM_SEED=n` runs only seed n.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,7 +1,5 @@
 //! Simulation of POP on one master with crashes, power failures and commit log cleanup. `dledger/` and `controlled/`
 //! run the same consumers with failovers.
-//!
-//! `SIM_SEEDS=n cargo test --test simulation pop_seeds` runs n seeds of each simulation. `SIM_SEED=n` runs only seed n.
 
 pub mod admin;
 mod archive;

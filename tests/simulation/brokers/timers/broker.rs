@@ -4,14 +4,13 @@
 //! and disk jobs.
 
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mqcontainer::broker::engine::core::Client;
 use mqcontainer::broker::engine::machine::{Input, Inputs, Machine};
 use mqcontainer::broker::messages::action::RequestId;
 use mqcontainer::broker::messages::event::Event;
-use mqcontainer::config::{self, Config, HostEnv};
+use mqcontainer::config;
 use mqcontainer::env::Disk;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
@@ -21,7 +20,8 @@ use mqcontainer::protocol::record::{BodyCrc, RecordView};
 use mqcontainer::remoting::ConnectionId;
 use mqcontainer::store::{Progress, ReadMode, ScanLimit, View};
 
-use crate::brokers::turn_effects::{FileKind, FileWrite, TurnEffects};
+use crate::brokers::cluster::parse_config;
+use crate::brokers::turn_effects::TurnEffects;
 use crate::disk::{Crash, SimDisk};
 
 /// The wall clock time at which every test starts. It falls on a whole second.
@@ -51,14 +51,7 @@ pub fn config(config_lines: &str) -> Arc<config::Broker> {
     let text = format!(
         "[[broker]]\nbrokerName = \"b\"\nstorePathRootDir = \"/b\"\nmaxMessageSize = 4096\n{index}\n{config_lines}\n"
     );
-    let host_env = HostEnv {
-        read: Box::new(|_| Err(std::io::ErrorKind::NotFound.into())),
-        var: Box::new(|_| None),
-        local_address: Ipv4Addr::LOCALHOST.into(),
-        current_dir: PathBuf::from("/"),
-        cores: 2,
-    };
-    let mut broker = Config::load(Path::new("container.toml"), text.as_bytes(), &host_env).unwrap().0.brokers.remove(0);
+    let mut broker = parse_config(&text).brokers.remove(0);
     (broker.store.commit_log_file_bytes, broker.store.consume_queue_file_bytes) = (32 << 10, 20 << 10);
     broker.timers.log_file_bytes = 64 << 10;
     Arc::new(broker)
@@ -103,7 +96,7 @@ impl Broker {
 
     /// Runs one turn and returns its effects without executing them.
     pub fn turn_without_effects(&mut self) -> TurnEffects {
-        let mut effects = TurnEffects::new(self.view());
+        let mut effects = TurnEffects::new(&self.config, self.view());
         self.disk.set_now(self.now.wall.0);
         // The argument 1 is the local calendar day, which never changes.
         self.machine.turn(self.now, 1, &mut self.inputs, &mut effects);
@@ -123,22 +116,8 @@ impl Broker {
         for scan in effects.scans {
             self.inputs.push(Input::Event(scan.run(&self.view())));
         }
-        for FileWrite { kind, content, before } in effects.files {
-            if let FileKind::Epochs = kind {
-                let result = self.disk.replace(&self.config.epoch_file(), &content, None);
-                self.inputs
-                    .push(Input::Event(Event::EpochsSaved { result: result.map_err(|error| error.to_string()) }));
-            }
-            let FileKind::Table(file) = kind else { continue };
-            // This hook flushes the data that must be durable before the file is written.
-            if let Some(before) = before {
-                before(&self.disk).unwrap();
-            }
-            let result = self.disk.replace(&self.config.store.config_dir().join(file.file_name()), &content, None);
-            self.inputs.push(Input::Event(Event::MetadataFileSaved {
-                file,
-                result: result.map_err(|error| error.to_string()),
-            }));
+        for write in effects.files {
+            self.inputs.push(Input::Event(write.run(&self.disk)));
         }
     }
 

@@ -355,6 +355,6 @@ fn run(seed: u64) {
 }
 
 #[test]
-fn timers_of_a_master_come_once() {
+fn timer_seeds_of_one_master() {
     runner::run_panicking_seeds(15, run);
 }

@@ -3,9 +3,6 @@
 //!
 //! Invariant: every message sent since the last deletion arrives in a queue that is readable at that moment, and no
 //! older message arrives.
-//!
-//! `SIM_SEEDS=n cargo test --test simulation topic_changes_of_a_master` runs n seeds, starting at `SIM_FROM`.
-//! `SIM_SEED=n` runs only seed n.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -191,7 +188,7 @@ fn run(seed: u64) -> usize {
 }
 
 #[test]
-fn topic_changes_of_a_master_apply_to_pending_messages() {
+fn topic_change_seeds_of_one_master() {
     let mut cancelled = 0;
     let count = runner::run_panicking_seeds(SEEDS, |seed| cancelled += run(seed));
     println!("{cancelled} pending messages were cancelled");

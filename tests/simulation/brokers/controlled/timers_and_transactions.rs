@@ -2,8 +2,6 @@
 //!
 //! The final commit log is checked. Every timer message and every committed transaction whose send was acknowledged
 //! must appear exactly once, and no timer may be delivered early. No other message may appear twice.
-//!
-//! `SIM_SEEDS=n cargo test --test simulation kinds_under_controllers` runs `n` seeds. `SIM_SEED=n` runs only seed `n`.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -55,13 +53,12 @@ impl World {
                 world.end_transaction(number, (stored.queue_offset, message_id::decode(stored.msg_id).unwrap().1));
             }
         };
-        self.request_broker(master, send, Box::new(on_response));
+        self.request(master, send, on_response);
     }
 
     /// Sends the producer's commit or rollback after a random delay, to the brokers that are master at that time.
     fn end_transaction(&mut self, number: u64, (offset, physical_offset): (QueueOffset, PhysicalOffset)) {
-        let (id, pause) =
-            (number.to_string(), self.load_rng.between(0, if self.is_fault_phase() { 1_000 } else { 10 }));
+        let (id, pause) = (number.to_string(), self.load_rng.between(0, if self.is_fault_phase { 1_000 } else { 10 }));
         let decision =
             if is_rolled_back(number) { sys_flag::TRANSACTION_ROLLBACK } else { sys_flag::TRANSACTION_COMMIT };
         let mut end_request = Command { code: request::END_TRANSACTION, ..Command::default() };
@@ -80,7 +77,7 @@ impl World {
         .encode(&mut end_request.ext);
         self.schedule(pause, move |world| {
             for master in world.masters(0) {
-                world.request_broker(master, end_request.clone(), Box::new(|_, _| ()));
+                world.request(master, end_request.clone(), |_, _| ());
             }
         });
     }
@@ -88,7 +85,7 @@ impl World {
     /// Handles a broker's transaction check-back as the producer would.
     pub(super) fn on_transaction_check(&mut self, check: &Command) {
         let header = CheckTransactionState::decode(&check.ext).unwrap();
-        self.record_coverage("checks");
+        self.coverage.record("checks");
         self.end_transaction(
             header.transaction_id.unwrap().parse().unwrap(),
             (header.tran_state_table_offset, header.commit_log_offset),
@@ -117,9 +114,10 @@ fn readable_messages(view: &View, seed: u64) -> BTreeSet<u64> {
 /// Runs one seed and returns the numbers of delivered messages and of transaction check-backs.
 fn run(seed: u64) -> (usize, u64) {
     // This world uses SYNC_FLUSH and `allAckInSyncStateSet`, so no fault excuses a lost message. Only group 0 is used.
-    let (mut world, expected) = (World::durable_with_faults(seed).0, ExpectedMessages::default());
+    let (mut world, expected) = (World::durable(seed), ExpectedMessages::default());
+    world.schedule_faults();
     let mut delivered = BTreeSet::new();
-    while world.is_fault_phase() || world.masters(0).len() != 1 || !expected.borrow().is_subset(&delivered) {
+    while world.is_fault_phase || world.masters(0).len() != 1 || !expected.borrow().is_subset(&delivered) {
         assert!(
             world.now < RECOVERY_DEADLINE,
             "SIM_SEED={seed}: messages {:?} were never delivered",
@@ -128,25 +126,24 @@ fn run(seed: u64) -> (usize, u64) {
         for master in world.masters(0) {
             let heartbeat =
                 Command { code: request::HEART_BEAT, body: Vec::from(HEARTBEAT).into(), ..Command::default() };
-            world.request_broker(master, heartbeat, Box::new(|_, _| ()));
-            if world.is_fault_phase() {
+            world.request(master, heartbeat, |_, _| ());
+            if world.is_fault_phase {
                 world.send_timer_or_transaction(master, Rc::clone(&expected));
             } else {
-                delivered = readable_messages(&world.running_broker(master).machine.store.view(), seed);
+                delivered = readable_messages(&world.store(master).view(), seed);
             }
         }
         // After the faults, wait long enough for any duplicate delivery to show up.
-        let pause = if world.is_fault_phase() { world.load_rng.between(0, 150) } else { 6_000 };
-        world.run_until(world.now + pause);
+        let pause = if world.is_fault_phase { world.load_rng.between(0, 150) } else { 6_000 };
+        world.advance(pause);
     }
     let master = world.masters(0)[0];
-    let delivered = readable_messages(&world.running_broker(master).machine.store.view(), seed).len();
-    (delivered, world.coverage.get("checks").copied().unwrap_or(0))
+    let delivered = readable_messages(&world.store(master).view(), seed).len();
+    (delivered, world.coverage.count("checks"))
 }
 
-/// The "kinds" are the two special kinds of messages that this simulation sends: timer and transactional messages.
 #[test]
-fn kinds_under_controllers() {
+fn timer_and_transaction_seeds_under_controllers() {
     let mut delivered = 0;
     let mut checks = 0;
     let count = runner::run_panicking_seeds(SEEDS, |seed| {

@@ -1,12 +1,14 @@
 //! Foreign store fault: an operator puts another broker's store in the store directory of a group member, and corrects
 //! the mistake later.
 
+use mqcontainer::broker::messages::action::RequestId;
+use mqcontainer::protocol::ids::{Moment, Now};
+
 use super::*;
-use crate::brokers::invariants::store_ownership;
-use crate::brokers::member::config_for_group;
 use crate::disk::FileSnapshot;
 
 /// The store swap currently in effect, if any.
+#[derive(Default)]
 pub(super) struct ForeignStore {
     swap: Option<StoreSwap>,
 }
@@ -20,10 +22,6 @@ struct StoreSwap {
 }
 
 impl ForeignStore {
-    pub(super) fn new() -> ForeignStore {
-        ForeignStore { swap: None }
-    }
-
     /// Returns whether the member currently has another broker's store.
     pub(super) fn is_mounted_at(&self, member: usize) -> bool {
         self.swap.as_ref().is_some_and(|swap| swap.member == member)
@@ -33,40 +31,39 @@ impl ForeignStore {
 impl World {
     /// Restarts the member with the store of an unrelated broker, named `b`, in its store directory.
     pub(super) fn mount_foreign_store(&mut self, member: usize) {
-        if self.foreign_store.swap.is_some() || member == LEADER && self.divergence.is_leader_disk_changing() {
+        if self.mode.foreign_store.swap.is_some() || member == LEADER && self.mode.divergence.is_leader_disk_changing()
+        {
             return;
         }
-        self.kill_broker(member);
-        let (disk, root) =
-            (self.disks[self.members[member].node].clone(), self.members[member].config.store.root.clone());
+        self.exit(member, Crash::Process);
+        let (disk, root) = (self.members[member].disk.clone(), self.members[member].config.store.root.clone());
         let foreign_files = foreign_store_files(&root);
         let own_files = disk.snapshot(&root);
         disk.mount(&root, foreign_files.clone());
         self.trace(|| format!("{member} finds the store of another broker"));
-        self.foreign_store.swap = Some(StoreSwap { member, own_files, foreign_files });
-        self.schedule(100, SimEvent::Start { member });
+        self.mode.foreign_store.swap = Some(StoreSwap { member, own_files, foreign_files });
+        self.start_after(member, 100);
     }
 
     /// Checks that the member neither opened nor modified the foreign store, then restores its own store and restarts
     /// it.
     pub(super) fn restore_own_store(&mut self) -> Result<(), String> {
-        let Some(StoreSwap { member, own_files, foreign_files }) = self.foreign_store.swap.take() else {
+        let Some(StoreSwap { member, own_files, foreign_files }) = self.mode.foreign_store.swap.take() else {
             return Ok(());
         };
-        let (disk, root) =
-            (self.disks[self.members[member].node].clone(), self.members[member].config.store.root.clone());
+        let (disk, root) = (self.members[member].disk.clone(), self.members[member].config.store.root.clone());
         store_ownership::check(member, self.members[member].running.is_some(), disk.snapshot(&root) == foreign_files)?;
         self.trace(|| format!("{member} has its own store again"));
-        self.coverage.foreign_stores += 1;
+        self.coverage.record("foreign stores refused");
         disk.mount(&root, own_files);
-        self.schedule(100, SimEvent::Start { member });
+        self.start_after(member, 100);
         Ok(())
     }
 
     /// Injects `Bug::OpenForeignStore` by deleting the store's owner marker, so that any broker can open it.
     pub(super) fn delete_owner_marker(&self, member: usize, disk: &SimDisk) {
         let owner = self.members[member].config.store.root.join("owner");
-        if self.bug == Some(Bug::OpenForeignStore) && self.foreign_store.is_mounted_at(member) {
+        if self.bug == Some(Bug::OpenForeignStore) && self.mode.foreign_store.is_mounted_at(member) {
             disk.paths().iter().filter(|path| path.starts_with(&owner)).for_each(|path| disk.delete_durably(path));
         }
     }
@@ -75,17 +72,16 @@ impl World {
 /// Creates a store of broker `b` with some messages and returns its files, relocated to `root`.
 fn foreign_store_files(root: &Path) -> FileSnapshot {
     let disk = SimDisk::new(0);
-    let config = config_for_group("b", 0, "brokerRole = \"ASYNC_MASTER\"");
-    let mut foreign_broker = Member { config, node: 0, running: None, incarnations: 0, next_turn_at: None };
-    let now = Now { wall: Millis(START_MILLIS), steady: Moment(START_MILLIS) };
-    foreign_broker.start(&disk, now, 0, None).unwrap();
+    let config = Arc::new(config("b", 0, "brokerRole = \"ASYNC_MASTER\""));
+    let now = Now { wall: Millis(START_MILLIS), steady: Moment(0) };
+    let mut broker = RunningBroker::open(&config, &disk, now, 0, None).unwrap();
     let (mut load, mut rng) = (Load::default(), SeededRng::new(0));
-    let running = foreign_broker.running.as_mut().unwrap();
-    for _ in 0..20 {
-        running.request(load.next_message(START_MILLIS, &mut rng).command);
+    for id in (0..20).map(RequestId) {
+        broker.push_request(id, load.next_message(START_MILLIS, false, &mut rng).command);
     }
-    assert_eq!(running.turn(now).appended.len(), 1, "the messages of one turn are one write");
-    relocate(disk.snapshot(&foreign_broker.config.store.root), &foreign_broker.config.store.root, root)
+    broker.turn(now);
+    assert!(broker.log.end.0 > 0);
+    relocate(disk.snapshot(&config.store.root), &config.store.root, root)
 }
 
 /// Moves the paths of a snapshot from the directory `from` to the directory `to`.

@@ -1,18 +1,14 @@
-//! Rolling disk replacement. The members (the brokers of the group) get empty disks one after another, each time only
+//! Rolling disk replacement. The members get empty disks one after another, each time only
 //! when all of them are ready by the rules of `/readyz`.
 //!
 //! The leader comes last. It is marked for a resync, which makes it copy the log from a follower before it leads, and
 //! it must then have every acknowledged message.
 
 use mqcontainer::broker::{CatchUpStatus, UpstreamStatus};
-use mqcontainer::protocol::codes::request;
 
-use super::group::RequestKind;
 use super::*;
 use crate::brokers::invariants::ready;
 
-/// Interval at which a follower polls its leader.
-const POLL_INTERVAL_MILLIS: i64 = 1_000;
 /// Maximum age of a follower's information about the end of the leader's log.
 const MAX_STATUS_AGE_MILLIS: i64 = 4_000;
 /// Maximum number of disk replacements in a run.
@@ -45,40 +41,18 @@ impl DiskReplacement {
 }
 
 impl World {
-    /// Makes each follower query the end of its leader's log and, if it may become acting master, the leader's delay
-    /// offsets.
-    pub(super) fn poll_leader(&mut self) {
-        self.schedule(POLL_INTERVAL_MILLIS, SimEvent::PollLeader);
-        for member in 1..self.members.len() {
-            let Some((incarnation, to)) = self.members[member]
-                .running
-                .as_ref()
-                .and_then(|running| Some((running.incarnation, running.upstream?)))
-            else {
-                continue;
-            };
-            if self.disk_replacement.is_enabled {
-                self.send_query((member, incarnation), (to, request::GET_BROKER_HA_STATUS), RequestKind::LogEnd);
-            }
-            if self.uses_pre_online {
-                self.send_query((member, incarnation), (to, request::GET_ALL_DELAY_OFFSET), RequestKind::DelayOffsets);
-            }
-        }
-    }
-
     /// Returns whether `/readyz` would report the member as ready.
     fn is_ready(&self, member: usize) -> bool {
         let Some(running) = &self.members[member].running else { return false };
         let is_online = running.machine.core.ha.online_status() == OnlineStatus::Online;
-        is_online && !running.replication_status.is_some_and(|replication_status| replication_status.is_catching_up())
-            || self.bug == Some(Bug::ReadyAtOnce)
+        is_online && !running.is_catching_up() || self.bug == Some(Bug::ReadyAtOnce)
     }
 
     /// Checks a follower with a new disk when it first becomes ready. It must have every acknowledged message below the
     /// log end that its leader last reported. Messages acknowledged within the last `MAX_STATUS_AGE_MILLIS` are exempt,
     /// because the follower may not know of them yet.
     pub(super) fn check_readiness(&mut self, member: usize) -> Result<(), String> {
-        if !self.disk_replacement.has_new_disk[member] || !self.is_ready(member) {
+        if !self.mode.disk_replacement.has_new_disk[member] || !self.is_ready(member) {
             return Ok(());
         }
         let replication_status = self.members[member].running.as_ref().and_then(|running| running.replication_status);
@@ -88,7 +62,7 @@ impl World {
             Some(CatchUpStatus { upstream: UpstreamStatus::EndsAt(end), .. }) => end.0,
             _ => i64::MAX,
         };
-        self.disk_replacement.has_new_disk[member] = false;
+        self.mode.disk_replacement.has_new_disk[member] = false;
         self.trace(|| format!("{member} is ready"));
         let log_start = self.log_start(member).max(self.log_start(LEADER));
         let held = self.acknowledged_held_by(member, log_start);
@@ -96,9 +70,9 @@ impl World {
             message.acknowledged_at + MAX_STATUS_AGE_MILLIS < self.now && message.physical_offset < reported_end
         };
         let missing =
-            self.load.acknowledged_from(log_start).filter(is_old_enough).map(|message| message.physical_offset);
+            self.mode.load.acknowledged_from(log_start).filter(is_old_enough).map(|message| message.physical_offset);
         let missing = missing.filter(|physical_offset| {
-            !held.contains(physical_offset) && !self.corruption.is_corrupt_at(*physical_offset)
+            !held.contains(physical_offset) && !self.mode.corruption.is_corrupt_at(*physical_offset)
         });
         ready::check(member, &missing.collect::<Vec<_>>())
     }
@@ -109,14 +83,14 @@ impl World {
     /// the leader's new log. A message of `leader_messages` that is missing from that list was therefore lost.
     pub(super) fn check_leader_restored(&mut self) -> Result<(), String> {
         let (log_start, leader_messages) =
-            (self.log_start(LEADER), std::mem::take(&mut self.disk_replacement.leader_messages));
+            (self.log_start(LEADER), std::mem::take(&mut self.mode.disk_replacement.leader_messages));
         let is_present = |message: &AcknowledgedMessage| {
-            self.load.acknowledged.iter().any(|acknowledged| {
+            self.mode.load.acknowledged.iter().any(|acknowledged| {
                 acknowledged.physical_offset == message.physical_offset && acknowledged.body == message.body
             })
         };
         let must_exist = |message: &&AcknowledgedMessage| {
-            message.physical_offset >= log_start && !self.corruption.is_corrupt_at(message.physical_offset)
+            message.physical_offset >= log_start && !self.mode.corruption.is_corrupt_at(message.physical_offset)
         };
         let lost = leader_messages
             .iter()
@@ -129,48 +103,48 @@ impl World {
     /// Replaces the leader's disk. This only happens after the producers have stopped.
     fn replace_leader_disk(&mut self) {
         self.trace(|| "the leader gets a new disk and must resync from a follower".to_owned());
-        self.disk_replacement.leader_messages = self.load.acknowledged.clone();
-        self.kill_broker(LEADER);
-        let store = &self.members[LEADER].config.store;
-        self.disks[self.members[LEADER].node].mount(&store.root, vec![(store.resync_marker(), Default::default())]);
-        self.coverage.leader_disks_replaced += 1;
+        self.mode.disk_replacement.leader_messages = self.mode.load.acknowledged.clone();
+        self.exit(LEADER, Crash::Process);
+        let Member { config, disk, .. } = &self.members[LEADER];
+        disk.mount(&config.store.root, vec![(config.store.resync_marker(), Default::default())]);
+        self.coverage.record("disks of masters replaced");
         // The leader's log now differs from its previous one: it is empty until the resync.
         self.restart_leader_with_different_log();
     }
 
     /// Possibly replaces the disk of the next member, if all members are ready.
     pub(super) fn replace_disk(&mut self) {
-        let DiskReplacement { rng, is_enabled, replaced, .. } = &mut self.disk_replacement;
+        let DiskReplacement { rng, is_enabled, replaced, .. } = &mut self.mode.disk_replacement;
         if !*is_enabled || *replaced >= REPLACEMENTS_MAX || !rng.percent(70) {
             return;
         }
-        let is_busy = self.divergence.is_leader_disk_changing()
-            || self.divergence.has_unverified_discards()
+        let is_busy = self.mode.divergence.is_leader_disk_changing()
+            || self.mode.divergence.has_unverified_discards()
             || self.network.has_partition();
         if is_busy || !(0..self.members.len()).all(|member| self.is_ready(member)) {
             return;
         }
-        let member = (1 + self.disk_replacement.replaced) % self.members.len();
+        let member = (1 + self.mode.disk_replacement.replaced) % self.members.len();
         // A broker marked for a resync waits until there is data to replicate, so the log must not be empty.
         let has_log =
             self.members[LEADER].running.as_ref().is_some_and(|running| running.machine.store.written().0 > 0);
         // Replace the leader's disk only after the followers have had time to copy its last messages. The simulated
         // operator runs every 2 s, and `healing_rounds` counts its rounds since fault injection and the producers
         // stopped. The third round is thus at least 4 s after that.
-        if member == LEADER && (self.divergence.healing_rounds < 3 || !has_log) {
+        if member == LEADER && (self.mode.divergence.healing_rounds < 3 || !has_log) {
             return;
         }
-        self.disk_replacement.replaced += 1;
+        self.mode.disk_replacement.replaced += 1;
         if member == LEADER {
             return self.replace_leader_disk();
         }
         self.trace(|| format!("{member} gets a new disk"));
-        self.kill_broker(member);
+        self.exit(member, Crash::Process);
         let root = self.members[member].config.store.root.clone();
-        self.disks[self.members[member].node].mount(&root, Vec::new());
-        self.disk_replacement.has_new_disk[member] = true;
-        self.coverage.follower_disks_replaced += 1;
-        let pause = 1_000 + i64::try_from(self.disk_replacement.rng.below(1_500)).unwrap();
+        self.members[member].disk.mount(&root, Vec::new());
+        self.mode.disk_replacement.has_new_disk[member] = true;
+        self.coverage.record("disks of slaves replaced");
+        let pause = 1_000 + self.mode.disk_replacement.rng.signed_below(1_500);
         self.restart_after(member, pause);
     }
 }

@@ -1,26 +1,21 @@
 //! Tracking of delayed messages: when each is due and when it is delivered. Also simulates the other masters to which
-//! an acting master forwards its due messages (Java: escape). A member is one broker of the group, and an incarnation
-//! is one run of it.
+//! an acting master forwards its due messages (Java: escape).
 
 use mqcontainer::broker::messages::action::AfterEscape;
-use mqcontainer::protocol::record::{BodyCrc, RecordView};
 
 use super::*;
 use crate::brokers::invariants::delayed_delivery;
 use crate::brokers::load::TOPIC;
-use crate::brokers::member::DELAY_LEVEL_MILLIS;
 
 /// The delayed messages that producers have sent.
 pub(super) struct DelayedMessages {
     rng: SeededRng,
     sent: BTreeMap<Vec<u8>, DelayedMessage>,
-    /// For each host (`node`), the history of its wall clock offset as pairs of start time and offset.
-    clock_offsets: Vec<Vec<(i64, i64)>>,
 }
 
 struct DelayedMessage {
     sent_at: i64,
-    /// The due time by the monotonic clock, and by the wall clock of the broker that stored the message.
+    /// The due time in simulated time, and by the wall clock of the broker that stored the message.
     due: [i64; 2],
     /// The physical offset of each delivery, or `None` if the delivery is not expected in this group's log, as after an
     /// escape to another master.
@@ -28,28 +23,15 @@ struct DelayedMessage {
 }
 
 impl DelayedMessages {
-    pub(super) fn new(machines: usize, rng: SeededRng) -> DelayedMessages {
-        DelayedMessages { rng, sent: BTreeMap::new(), clock_offsets: vec![vec![(START_MILLIS, 0)]; machines] }
+    pub(super) fn new(rng: SeededRng) -> DelayedMessages {
+        DelayedMessages { rng, sent: BTreeMap::new() }
     }
 
     /// Records that a producer has sent a delayed message.
-    pub(super) fn record_send(&mut self, body: Vec<u8>, level: usize, now: Now) {
+    pub(super) fn record_send(&mut self, body: Vec<u8>, level: usize, now: i64, wall: Millis) {
         let delay = DELAY_LEVEL_MILLIS[level - 1];
-        let due = [now.steady.0 + delay, now.wall.0 + delay];
-        self.sent.insert(body, DelayedMessage { sent_at: now.steady.0, due, deliveries: Vec::new() });
-    }
-
-    /// Records a step of a host's wall clock.
-    pub(super) fn on_clock_step(&mut self, node: usize, now: i64, clock_offset: i64) {
-        self.clock_offsets[node].push((now, clock_offset));
-    }
-
-    /// Returns the largest offset that a host's wall clock has had since `since`. Once the clock has shown a message as
-    /// due, the message may be delivered even if the clock is set back.
-    fn max_clock_offset(&self, node: usize, since: i64) -> i64 {
-        let clocks = &self.clock_offsets[node];
-        let first_in_effect = clocks.iter().rposition(|(at, _)| *at <= since).unwrap_or(0);
-        clocks[first_in_effect..].iter().map(|(_, clock_offset)| *clock_offset).max().unwrap_or(0)
+        let due = [now + delay, wall.0 + delay];
+        self.sent.insert(body, DelayedMessage { sent_at: now, due, deliveries: Vec::new() });
     }
 
     /// Stops requiring past deliveries to be in the log, because the leader restarts with a different log. The
@@ -63,46 +45,29 @@ impl DelayedMessages {
 }
 
 impl World {
-    /// Scans a log range that the member has just appended. A delayed message that appears there under its real topic
+    /// Scans the records that the member has just appended. A delayed message that appears there under its real topic
     /// has been delivered.
-    pub(super) fn scan_for_deliveries(
-        &mut self,
-        member: usize,
-        (from, to): (PhysicalOffset, PhysicalOffset),
-    ) -> Result<(), String> {
-        let Some(running) = &self.members[member].running else { return Ok(()) };
-        let (view, mut at, mut delivered) = (running.machine.store.view(), from, Vec::new());
-        while at < to {
-            let length = usize::try_from(to - at).unwrap();
-            let part = view.read_log_bytes(at, length, ReadMode::Blocking).ok().flatten().unwrap_or_default();
-            let mut rest = &part[..];
-            // Parsing stops at the end-of-file marker, which is not a record.
-            while let Ok(record) = RecordView::parse(rest, BodyCrc::Trust) {
-                if record.topic == TOPIC && self.delayed_messages.sent.contains_key(record.body) {
-                    delivered.push((record.body.to_vec(), record.physical_offset.0));
-                }
-                rest = &rest[record.bytes.len()..];
-            }
-            at = PhysicalOffset(at.0 - at.0 % view.segment_bytes() + view.segment_bytes());
-        }
-        delivered
-            .into_iter()
-            .try_for_each(|(body, physical_offset)| self.on_delayed_delivery(member, &body, Some(physical_offset)))
+    pub(super) fn scan_for_deliveries(&mut self, member: usize, effects: &TurnEffects) -> Result<(), String> {
+        effects.for_each_appended(|record| match record.topic {
+            TOPIC => self.on_delayed_delivery(member, record.body, Some(record.physical_offset.0)),
+            _ => Ok(()),
+        })
     }
 
     /// Checks and records the delivery of a delayed message. `physical_offset` is `None` if it escaped to another
     /// master.
     fn on_delayed_delivery(&mut self, member: usize, body: &[u8], physical_offset: Option<i64>) -> Result<(), String> {
-        let Some(delayed) = self.delayed_messages.sent.get(body) else { return Ok(()) };
-        let clock_offset = self.delayed_messages.max_clock_offset(self.members[member].node, delayed.sent_at);
+        let Some(delayed) = self.mode.delayed_messages.sent.get(body) else { return Ok(()) };
+        // Once the wall clock has shown a message as due, the message may be delivered even if the clock is set back.
+        let clock_offset = self.processes[member].clock_offsets_since(delayed.sent_at).max().unwrap_or(0);
         // The milliseconds by which the delivery is early according to the monotonic clock and to the wall clock.
-        let early = [delayed.due[0] - self.now, delayed.due[1] - self.now - clock_offset];
-        if !self.corruption.is_body_corrupt(body) {
+        let early = [delayed.due[0] - self.now, delayed.due[1] - self.wall().0 - clock_offset];
+        if !self.mode.corruption.is_body_corrupt(body) {
             delayed_delivery::check_not_early(&body_id(body), early)?;
         }
         self.trace(|| format!("{member} delivers {}, due {early:?} ms later, to {physical_offset:?}", body_id(body)));
-        self.coverage.delayed += 1;
-        if let Some(delayed) = self.delayed_messages.sent.get_mut(body) {
+        self.coverage.record("delayed messages delivered");
+        if let Some(delayed) = self.mode.delayed_messages.sent.get_mut(body) {
             delayed.deliveries.push(physical_offset);
         }
         Ok(())
@@ -110,21 +75,16 @@ impl World {
 
     /// Simulates an acting master that escapes a message to another master. Usually the message is stored, and usually
     /// the response arrives.
-    pub(super) fn escape(
-        &mut self,
-        member: usize,
-        incarnation: u64,
-        (body, then): (Vec<u8>, AfterEscape),
-    ) -> Result<(), String> {
+    pub(super) fn escape(&mut self, member: usize, body: &[u8], then: AfterEscape) -> Result<(), String> {
         let (is_stored, is_acknowledged) =
-            (self.delayed_messages.rng.percent(85), self.delayed_messages.rng.percent(90));
+            (self.mode.delayed_messages.rng.percent(85), self.mode.delayed_messages.rng.percent(90));
         if is_stored {
-            self.coverage.escaped += 1;
-            self.on_delayed_delivery(member, &body, None)?;
+            self.coverage.record("delayed messages escaped");
+            self.on_delayed_delivery(member, body, None)?;
         }
         let result = if is_stored && is_acknowledged { Ok(()) } else { Err("no master has answered".to_owned()) };
-        let latency = 1 + i64::try_from(self.delayed_messages.rng.below(50)).unwrap();
-        self.schedule(latency, SimEvent::Escaped { member, incarnation, then, result });
+        let latency = 1 + self.mode.delayed_messages.rng.signed_below(50);
+        self.push_event_after(member, latency, Event::Escaped { then, result });
         Ok(())
     }
 
@@ -134,12 +94,14 @@ impl World {
         let is_durable_or_escaped =
             |position: &Option<i64>| position.is_none_or(|physical_offset| physical_offset < flushed);
         let is_pending = |body: &Vec<u8>| {
-            self.delayed_messages
+            self.mode
+                .delayed_messages
                 .sent
                 .get(body)
                 .is_some_and(|delayed| !delayed.deliveries.iter().any(is_durable_or_escaped))
         };
-        self.load
+        self.mode
+            .load
             .acknowledged
             .iter()
             .filter(|message| is_pending(&message.body))
@@ -152,7 +114,7 @@ impl World {
         let Some(leader) = &self.members[LEADER].running else { return Ok(()) };
         let (view, log_start) = (leader.machine.store.view(), self.log_start(LEADER));
         let is_expired_or_corrupt =
-            |physical_offset: i64| physical_offset < log_start || self.corruption.is_corrupt_at(physical_offset);
+            |physical_offset: i64| physical_offset < log_start || self.mode.corruption.is_corrupt_at(physical_offset);
         let exists = |position: &Option<i64>, body: &[u8]| {
             position.is_none_or(|physical_offset| {
                 let record = view.record_at(PhysicalOffset(physical_offset), ReadMode::Blocking).ok().flatten();
@@ -161,15 +123,15 @@ impl World {
             })
         };
         let is_pending = |message: &&AcknowledgedMessage| {
-            let delayed = self.delayed_messages.sent.get(&message.body);
+            let delayed = self.mode.delayed_messages.sent.get(&message.body);
             delayed.is_some_and(|delayed| !delayed.deliveries.iter().any(|position| exists(position, &message.body)))
         };
         // An acting slave that delivered the moved message has already passed its offset.
         let has_reused_offset = |physical_offset: i64| {
             let record = view.record_at(PhysicalOffset(physical_offset), ReadMode::Blocking).ok().flatten();
-            record.is_some_and(|record| self.corruption.has_reused_offset(&record))
+            record.is_some_and(|record| self.mode.corruption.has_reused_offset(&record))
         };
-        let acknowledged = self.load.acknowledged.iter().filter(|message| {
+        let acknowledged = self.mode.load.acknowledged.iter().filter(|message| {
             !is_expired_or_corrupt(message.physical_offset) && !has_reused_offset(message.physical_offset)
         });
         delayed_delivery::check_all_delivered(

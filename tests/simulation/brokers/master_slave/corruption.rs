@@ -85,8 +85,11 @@ impl World {
     /// any other loss is the broker's fault.
     pub(super) fn corrupt_before_start(&mut self, member: usize, disk: &SimDisk) {
         let injects_truncation_bug = self.bug == Some(Bug::TruncateAtCorruption);
-        let is_wanted = if self.bug.is_some() { injects_truncation_bug } else { self.corruption.is_enabled };
-        if !is_wanted || !self.corruption.corrupt_ranges.is_empty() || !self.corruption.rng.percent(BIT_FLIP_PERCENT) {
+        let is_wanted = if self.bug.is_some() { injects_truncation_bug } else { self.mode.corruption.is_enabled };
+        if !is_wanted
+            || !self.mode.corruption.corrupt_ranges.is_empty()
+            || !self.mode.corruption.rng.percent(BIT_FLIP_PERCENT)
+        {
             return;
         }
         let store = self.members[member].config.store.clone();
@@ -94,24 +97,23 @@ impl World {
         // Spare the last ten records, where corruption could be mistaken for a write that a crash interrupted. A
         // shorter log is left alone.
         let Some(older_count) = records.len().checked_sub(10).filter(|older_count| *older_count > 0) else { return };
-        let (path, base, range) =
-            records[usize::try_from(self.corruption.rng.below(older_count as u64)).unwrap()].clone();
+        let (path, base, range) = records[self.mode.corruption.rng.index(older_count)].clone();
         let (offset_in_record, position) =
-            (self.corruption.rng.below(range.len() as u64) as usize, (base + range.start) as i64);
+            (self.mode.corruption.rng.below(range.len() as u64) as usize, (base + range.start) as i64);
         let record = &disk.content(&path).unwrap_or_default()[range.clone()];
         if QUEUE_ID_BYTES.contains(&offset_in_record)
             || QUEUE_OFFSET_BYTES.contains(&offset_in_record)
             || topic_range(record).contains(&offset_in_record)
         {
-            self.corruption.affected_queue = Some(i32::from_be_bytes(record[QUEUE_ID_BYTES].try_into().unwrap()));
+            self.mode.corruption.affected_queue = Some(i32::from_be_bytes(record[QUEUE_ID_BYTES].try_into().unwrap()));
         }
         if QUEUE_ID_BYTES.contains(&offset_in_record) || topic_range(record).contains(&offset_in_record) {
-            self.load.offsets.forget(position);
+            self.mode.load.offsets.forget(position);
         }
-        disk.flip_bit(&path, range.start + offset_in_record, self.corruption.rng.below(8) as u8);
+        disk.flip_bit(&path, range.start + offset_in_record, self.mode.corruption.rng.below(8) as u8);
         let derived = [store.consume_queue(), store.index_dir(), store.checkpoint()];
         // Each bit of the mask selects one entry of `derived`.
-        let deleted_mask = self.corruption.rng.below(8);
+        let deleted_mask = self.mode.corruption.rng.below(8);
         for file in disk.paths() {
             if (0..).zip(&derived).any(|(bit, derived)| deleted_mask >> bit & 1 == 1 && file.starts_with(derived)) {
                 disk.delete_durably(&file);
@@ -132,9 +134,9 @@ impl World {
                  files (mask {deleted_mask:03b})"
             )
         });
-        self.coverage.flipped_bits += 1;
-        self.corruption.corrupt_records.push(disk.content(&path).unwrap_or_default()[range.clone()].to_vec());
-        self.corruption.corrupt_ranges.push(position..position + range.len() as i64);
+        self.coverage.record("bits flipped");
+        self.mode.corruption.corrupt_records.push(disk.content(&path).unwrap_or_default()[range.clone()].to_vec());
+        self.mode.corruption.corrupt_ranges.push(position..position + range.len() as i64);
     }
 }
 

@@ -9,32 +9,31 @@ const EXPIRED_MILLIS: i64 = START_MILLIS - 1_000 * 3_600_000;
 impl World {
     /// Expires and deletes one member's commit log files, as far as all members of the group have flushed their logs.
     /// This does not cover a replica that stays offline for longer than the retention period.
-    pub(super) fn run_retention(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn run_retention(&mut self, member: usize) {
         // Wait until the simulator has checked what a follower's truncation did with its messages.
-        if self.divergence.has_unverified_discards() {
-            return Ok(());
+        if self.mode.divergence.has_unverified_discards() {
+            return;
         }
         if self.reference.as_ref().is_some_and(|reference| reference.roles.keeper == member) {
-            return Ok(());
+            return;
         }
         let flushed = |member: &Member| member.running.as_ref().map(|running| running.machine.store.flushed().0);
-        let Some(min_flushed) = self.members.iter().map(flushed).min().flatten() else { return Ok(()) };
+        let Some(min_flushed) = self.members.iter().map(flushed).min().flatten() else { return };
         // Keep the newest acknowledged message and all later ones, because `on_send_response` reads the record of each
         // message it acknowledges.
-        let deletable_end = min_flushed.min(self.load.acknowledged.last().map_or(0, |message| message.physical_offset));
+        let deletable_end =
+            min_flushed.min(self.mode.load.acknowledged.last().map_or(0, |message| message.physical_offset));
         // The retention period is always longer than a delay, so the leader keeps pending delayed messages. A slave may
         // delete them, since it may have less disk space.
         let oldest_delayed = self.oldest_pending_delayed(min_flushed).filter(|_| member == LEADER);
         let deletable_end = oldest_delayed.map_or(deletable_end, |oldest_delayed| deletable_end.min(oldest_delayed));
-        let Member { config, running: Some(_), node, .. } = &self.members[member] else { return Ok(()) };
-        let expired = log_files(&self.disks[*node], config, deletable_end);
-        expired.iter().for_each(|path| self.disks[*node].set_modified(path, EXPIRED_MILLIS));
-        self.coverage.retention_runs += u64::from(!expired.is_empty());
+        let Member { config, disk, .. } = &self.members[member];
+        let expired = log_files(disk, config, deletable_end);
+        expired.iter().for_each(|path| disk.set_modified(path, EXPIRED_MILLIS));
+        self.coverage.record_times("retention runs", u64::from(!expired.is_empty()));
         self.trace(|| format!("{member} deletes its log up to {deletable_end}"));
-        if let Some(running) = &mut self.members[member].running {
-            running.machine.store.request_expired_deletion();
-        }
-        self.turn(member)
+        self.running_broker(member).machine.store.request_expired_deletion();
+        self.wake(member, 0);
     }
 
     /// Injects `Bug::RestartQueueAtZero` by deleting the files that record the max offset of the quiet queue (the queue that
@@ -43,18 +42,13 @@ impl World {
         let config = &self.members[LEADER].config;
         let log_start = log_files(disk, config, i64::MAX).into_iter().next();
         let log_start = log_start.and_then(|path| path.file_name()?.to_str()?.parse::<i64>().ok()).unwrap_or(0);
-        let newest = self.load.offsets.newest_physical_offset(QUIET_QUEUE);
+        let newest = self.mode.load.offsets.newest_physical_offset(QUIET_QUEUE);
         if newest.is_some_and(|newest| newest < log_start) {
             let queue = config.store.consume_queue().join("T").join(QUIET_QUEUE.to_string());
             let queue_ends_file = config.store.queue_ends();
             let holds_max_offset = |path: &&std::path::PathBuf| path.starts_with(&queue) || **path == queue_ends_file;
             disk.paths().iter().filter(holds_max_offset).for_each(|path| disk.delete_durably(path));
         }
-    }
-
-    /// Returns the min offset of the member's commit log, or 0 if the member is not running.
-    pub(super) fn log_start(&self, member: usize) -> i64 {
-        self.members[member].running.as_ref().map_or(0, |running| running.machine.store.view().log_range().0.0)
     }
 }
 

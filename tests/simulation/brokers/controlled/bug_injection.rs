@@ -1,5 +1,4 @@
-//! Injected bugs for the Controller-mode simulation, which its invariants must detect. They are injected in the
-//! simulator, so the product's code stays unchanged.
+//! Injects the bugs of Controller mode that alter the requests of a broker.
 
 use mqcontainer::protocol::body::controller::SyncStateSet;
 use mqcontainer::protocol::codes::request;
@@ -7,29 +6,7 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::lease::{ReplicaExchangeFields, ReplicaReport};
 use mqcontainer::protocol::json;
 
-use super::World;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bug {
-    /// After a power failure, a replica does not tell the Controller that it may have lost acknowledged data.
-    HideLogLoss,
-    /// Heartbeats lack the fields that 0.1.0 does not send: the starts of the store, the pings, the known assignment
-    /// and the confirmed offset.
-    HideHistory,
-    /// A master assumes that its slaves have granted its lease, and so writes without one. A lease is their promise not
-    /// to become master for a short time.
-    NoLease,
-    /// A master shrinks its SyncStateSet to itself before the Controller knows about it.
-    ShrinkWithoutController,
-    /// A closed connection is treated as a process exit.
-    TreatDisconnectAsExit,
-    /// A Controller responds without saving its state to disk.
-    ControllerSkipsSave,
-    /// A slave with SYNC_FLUSH acknowledges data that it has not flushed.
-    ReportBeforeFlush,
-    /// A slave does not truncate data that its master does not have.
-    SkipTruncation,
-}
+use super::{Bug, World};
 
 impl World {
     /// Applies the injected bug to a broker's request. Returns a forged response, or `None` if the request, which may
@@ -52,7 +29,7 @@ impl World {
             (Bug::NoLease, request::EXCHANGE_BROKER_HA_INFO) => {
                 // A request with `promise` asks the slave for a lease. Forge the slave's consent.
                 let fields = ReplicaExchangeFields::decode(&command.ext).ok().filter(|fields| fields.promise)?;
-                let broker_id = self.brokers[self.process_at(address)?].running.as_ref()?.replica().id()?;
+                let broker_id = self.members[self.process_at(address)?].running.as_ref()?.replica().id()?;
                 ReplicaExchangeFields { broker_id, ..fields }.encode(&mut response.ext);
             }
             (Bug::ShrinkWithoutController, request::CONTROLLER_ALTER_SYNC_STATE_SET) => {
