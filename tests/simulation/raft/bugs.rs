@@ -43,26 +43,20 @@ pub enum Bug {
 }
 
 impl Bug {
-    /// Returns a seed that catches the bug, if one is known. The test runs only this seed, because searching tens of
-    /// thousands of seeds takes minutes in a debug build. Seeds above 100 belong to bugs that need a rare order of
-    /// events.
-    pub fn exposing_seed(self) -> Option<u64> {
-        match self {
-            Bug::VoteBeforeSave | Bug::ReportBeforeFlush => Some(0),
-            Bug::CountLearner | Bug::ReportFalseExit => Some(23),
-            Bug::ForgetMembership => Some(26),
-            Bug::CommitOldTerm => Some(1),
-            Bug::VoteWithoutLogCheck | Bug::ForgetLogLoss => Some(4),
-            Bug::KeepDivergedLog => Some(10),
-            Bug::IgnoreLease => Some(47),
-            Bug::VoteForOldMembership => Some(379),
-            Bug::ForgetVote => Some(1_343),
-            Bug::ChangeMembershipEarly => Some(8_530),
-            // None of 20,000 random seeds catches these bugs. Hand-written schedules in `scenarios.rs` cover them.
-            Bug::CountOldAck | Bug::CountLostAck | Bug::FollowBeforeSave | Bug::KeepLink | Bug::RecoverOnConnect => {
-                None
-            }
-        }
+    /// Returns whether fewer than one seed in a hundred catches the bug. `scenarios.rs` has a script for each of these.
+    pub fn is_rare(self) -> bool {
+        use Bug::*;
+        matches!(
+            self,
+            VoteForOldMembership
+                | ForgetVote
+                | ChangeMembershipEarly
+                | CountOldAck
+                | CountLostAck
+                | FollowBeforeSave
+                | KeepLink
+                | RecoverOnConnect
+        )
     }
 
     pub const ALL: [Bug; 18] = [

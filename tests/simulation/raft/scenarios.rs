@@ -5,7 +5,9 @@
 //! first record that a leader appends in its term.
 
 use mqcontainer::protocol::ids::{Moment, PhysicalOffset};
-use mqcontainer::raft::{Action, Event, HardState, LogEnd, MemberId, Membership, Message, Options, Raft, Role, Term};
+use mqcontainer::raft::{
+    Action, Event, HardState, LogEnd, MemberChange, MemberId, Membership, Message, Options, Raft, Role, Term,
+};
 
 /// One member of a group of five. Its saves complete at once, and its log is only an end position that the test sets.
 struct TestNode {
@@ -299,4 +301,42 @@ fn pre_vote_ends_when_the_candidate_learns_of_its_removal() {
     assert_eq!(node.disk.membership, membership);
     assert_ne!(node.raft.role(), Role::PreCandidate);
     assert_eq!(node.raft.term(), term);
+}
+
+/// The voters of an outdated membership need not overlap with the majority that has committed the latest data.
+#[test]
+fn a_candidate_with_an_older_membership_gets_no_vote() {
+    for is_outdated in [true, false] {
+        let mut node = TestNode::new(2, 100);
+        let older = node.disk.membership.clone();
+        let mut newer = older.clone();
+        newer.id.version += 1;
+        let (sent, committed) = (Moment(0), PhysicalOffset(0));
+        node.receive(1, Message::Heartbeat { term: Term(2), sent, committed, membership: newer.clone() });
+        node.now = Moment(5_000);
+        let membership = if is_outdated { older } else { newer };
+        let sent = node.receive(2, Message::Vote { term: Term(3), log: log(2, 100), membership, takes_over: false });
+        let vote = (MemberId(2), Message::VoteAnswer { term: Term(3), granted: true });
+        assert_eq!(sent.contains(&vote), !is_outdated);
+    }
+}
+
+/// Memberships that are two changes apart can have disjoint majorities.
+#[test]
+fn a_membership_changes_again_only_after_a_majority_has_saved_it() {
+    let mut node = TestNode::new(2, 100);
+    node.win_election();
+    (1..5).for_each(|member| node.acknowledge(member, 3, 110));
+    let report_saved = |node: &mut TestNode, member, membership| {
+        node.receive(member, Message::HeartbeatAnswer { term: Term(3), sent: node.now, membership, has_room: true });
+    };
+    let first = node.disk.membership.id;
+    (1..5).for_each(|member| report_saved(&mut node, member, first));
+    node.event(Some(Event::ChangeMembership { change: MemberChange::RemoveVoter(MemberId(4)) }));
+    let second = node.disk.membership.id;
+    assert!(second > first);
+    for (member, saved, may_change) in [(1, second, false), (2, first, false), (2, second, true)] {
+        report_saved(&mut node, member, saved);
+        assert_eq!(node.raft.check_change(MemberChange::RemoveVoter(MemberId(3))).is_ok(), may_change);
+    }
 }

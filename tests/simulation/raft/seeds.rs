@@ -26,27 +26,15 @@ fn seeds() {
     }
 }
 
-/// With `SIM_BUG=Name`, searches `SIM_SEEDS` seeds for the first that catches that bug.
+/// With `SIM_BUG=Name`, searches `SIM_SEEDS` seeds for that bug only, even if it is rare.
 #[test]
 fn planted_bugs_are_caught() {
     let selected_bug = std::env::var("SIM_BUG").ok();
-    let mut missed = Vec::new();
-    for bug in Bug::ALL {
-        let seeds = match (&selected_bug, bug.exposing_seed()) {
-            (Some(selected_bug), _) if format!("{bug:?}") == *selected_bug => {
-                0..env_number("SIM_SEEDS").unwrap_or(BUG_SEEDS)
-            }
-            (None, Some(first)) => first..first + 1,
-            _ => continue,
-        };
-        let caught = seeds.clone().find_map(|seed| run_seed(seed, Some(bug)).err().map(|found| (seed, found)));
-        match caught {
-            Some((seed, violation)) => println!("{bug:?}: seed {seed}: {violation}"),
-            None => missed.push(format!(
-                "{bug:?} is not caught by seeds {seeds:?}; run with SIM_BUG={bug:?} to search for a seed that \
-                     catches it"
-            )),
-        }
+    let is_selected = |bug: &Bug| selected_bug.as_ref().map_or(!bug.is_rare(), |name| format!("{bug:?}") == *name);
+    for bug in Bug::ALL.into_iter().filter(is_selected) {
+        let mut seeds = 0..env_number("SIM_SEEDS").unwrap_or(BUG_SEEDS);
+        let caught = seeds.find_map(|seed| run_seed(seed, Some(bug)).err().map(|violation| (seed, violation)));
+        let (seed, violation) = caught.unwrap_or_else(|| panic!("{bug:?} is not caught"));
+        println!("{bug:?}: seed {seed}: {violation}");
     }
-    assert!(missed.is_empty(), "{missed:#?}");
 }

@@ -4,6 +4,7 @@ use mqcontainer::env::{Disk, ObjectStore};
 use mqcontainer::protocol::ids::{PhysicalOffset, QueueId};
 use mqcontainer::store::{ARCHIVE_DIR, ARCHIVE_MARKER_FILE, ArchiveRole, ArchiveStatus, TopicRetention};
 
+use super::bugs::{Bug, assert_noticed};
 use super::coverage::Coverage;
 use super::healing::{CLEANING_INTERVAL_MILLIS, ForeignObjects, WEEK_MILLIS};
 use super::mistakes::YEAR_MILLIS;
@@ -93,20 +94,22 @@ impl Simulation {
 
 #[test]
 fn hidden_objects_stay_for_the_grace_period_whatever_the_clock_says_and_across_restarts() {
-    let simulation = group_with_history(Scenario { delete_after_millis: 72 * HOUR, ..BUCKET });
-    let objects = simulation.names("data");
-    simulation.purge_all();
-    simulation.repeat(3, CLEANING_INTERVAL_MILLIS);
-    assert_eq!(simulation.readable(LEADER, "a"), Some(0));
-    assert_eq!(simulation.status(LEADER).hidden_bytes, simulation.status(LEADER).bytes);
-    for error in [YEAR_MILLIS, 0, YEAR_MILLIS] {
-        simulation.restart_leader(|world| world.restart_with_clock_error(LEADER, error));
-        simulation.pass(0);
-        simulation.repeat(23, HOUR);
-        assert_eq!(simulation.names("data"), objects);
-    }
-    simulation.repeat(4, HOUR);
-    assert_eq!(simulation.names("data"), [""; 0]);
+    assert_noticed(Bug::WaitByWallClock, |bug| {
+        let simulation = group_with_history(Scenario { delete_after_millis: 72 * HOUR, bug, ..BUCKET });
+        let objects = simulation.names("data");
+        simulation.purge_all();
+        simulation.repeat(3, CLEANING_INTERVAL_MILLIS);
+        assert_eq!(simulation.readable(LEADER, "a"), Some(0));
+        assert_eq!(simulation.status(LEADER).hidden_bytes, simulation.status(LEADER).bytes);
+        for error in [YEAR_MILLIS, 0, YEAR_MILLIS] {
+            simulation.restart_leader(|world| world.restart_with_clock_error(LEADER, error));
+            simulation.pass(0);
+            simulation.repeat(23, HOUR);
+            assert_eq!(simulation.names("data"), objects);
+        }
+        simulation.repeat(4, HOUR);
+        assert_eq!(simulation.names("data"), [""; 0]);
+    });
 }
 
 #[test]
@@ -139,18 +142,20 @@ fn a_directory_deletes_hidden_objects_early_once_its_disk_is_above_the_limit() {
 
 #[test]
 fn a_copy_deletes_nothing_of_an_original_that_is_alive_and_gives_it_no_floor() {
-    let simulation = group_with_history(BUCKET);
-    let objects = simulation.names("data");
-    let mut world = simulation.world();
-    world.start_copy(LEADER);
-    let now = world.now;
-    world.copy.as_mut().unwrap().delete_topics(now);
-    drop(world);
-    simulation.repeat(30, 24 * HOUR);
-    assert_eq!(simulation.names("data"), objects);
-    simulation.restart_leader(|world| world.restart_gracefully(LEADER));
-    simulation.audit();
-    assert_eq!([simulation.readable(LEADER, "a"), simulation.readable(LEADER, "b")], [Some(8); 2]);
+    assert_noticed(Bug::CopyKeepsId, |bug| {
+        let simulation = group_with_history(Scenario { bug, ..BUCKET });
+        let objects = simulation.names("data");
+        let mut world = simulation.world();
+        world.start_copy(LEADER);
+        let now = world.now;
+        world.copy.as_mut().unwrap().delete_topics(now);
+        drop(world);
+        simulation.repeat(30, 24 * HOUR);
+        assert_eq!(simulation.names("data"), objects);
+        simulation.restart_leader(|world| world.restart_gracefully(LEADER));
+        simulation.audit();
+        assert_eq!([simulation.readable(LEADER, "a"), simulation.readable(LEADER, "b")], [Some(8); 2]);
+    });
 }
 
 #[test]
@@ -310,21 +315,23 @@ fn a_master_deletes_nothing_while_another_replica_acts_as_master() {
 
 #[test]
 fn a_missing_directory_fails_reads_and_keeps_the_log_until_it_returns() {
-    let simulation = group_with_history(DIRECTORY);
-    // Even a topic that has lost its retention must not be skipped.
-    simulation.world().set_retention("b", None);
-    simulation.restart_leader(|world| world.start_without_archive_disk(LEADER));
-    let log_start = simulation.world().members[LEADER].log_start;
-    (0..8).for_each(|_| simulation.world().send("a", 0, 1_500));
-    simulation.close_file();
-    simulation.repeat(3, FILE_RESERVED_MILLIS + 1);
-    assert_eq!([simulation.readable(LEADER, "a"), simulation.readable(LEADER, "b")], [None, None]);
-    assert_eq!(simulation.world().members[LEADER].log_start, log_start);
-    assert_eq!(simulation.names(""), [""; 0]);
+    assert_noticed(Bug::ForgetArchive, |bug| {
+        let simulation = group_with_history(Scenario { bug, ..DIRECTORY });
+        // Even a topic that has lost its retention must not be skipped.
+        simulation.world().set_retention("b", None);
+        simulation.restart_leader(|world| world.start_without_archive_disk(LEADER));
+        let log_start = simulation.world().members[LEADER].log_start;
+        (0..8).for_each(|_| simulation.world().send("a", 0, 1_500));
+        simulation.close_file();
+        simulation.repeat(3, FILE_RESERVED_MILLIS + 1);
+        assert_eq!([simulation.readable(LEADER, "a"), simulation.readable(LEADER, "b")], [None, None]);
+        assert_eq!(simulation.world().members[LEADER].log_start, log_start);
+        assert_eq!(simulation.names(""), [""; 0]);
 
-    simulation.restart_leader(|world| world.mount_archive(LEADER));
-    simulation.expire_files();
-    assert_eq!([simulation.readable(LEADER, "a"), simulation.readable(LEADER, "b")], [Some(16), Some(8)]);
+        simulation.restart_leader(|world| world.mount_archive(LEADER));
+        simulation.expire_files();
+        assert_eq!([simulation.readable(LEADER, "a"), simulation.readable(LEADER, "b")], [Some(16), Some(8)]);
+    });
 }
 
 #[test]
@@ -404,21 +411,23 @@ fn a_bucket_without_the_archive_gets_no_uploads_until_the_operator_accepts_it() 
 
 #[test]
 fn a_new_replica_that_knows_no_archived_topic_yet_awaits_the_history_across_a_crash() {
-    let simulation = group_with_history(Scenario { members: 2, ..DIRECTORY });
-    let mut world = simulation.world();
-    let policy = std::mem::take(&mut world.policy);
-    world.wipe(FOLLOWER, false);
-    world.replicate(FOLLOWER);
-    assert!(world.members[FOLLOWER].view().awaits_archive());
-    let now = world.clocks();
-    world.members[FOLLOWER].store().request_flush();
-    world.members[FOLLOWER].finish_jobs(now);
-    world.crash(FOLLOWER, Crash::Power);
-    world.policy = policy;
-    world.start(FOLLOWER);
-    assert!(world.members[FOLLOWER].view().awaits_archive());
-    drop(world);
-    simulation.heal_and_check(&ForeignObjects::new());
+    assert_noticed(Bug::ForgetAwaitedHistory, |bug| {
+        let simulation = group_with_history(Scenario { members: 2, bug, ..DIRECTORY });
+        let mut world = simulation.world();
+        let policy = std::mem::take(&mut world.policy);
+        world.wipe(FOLLOWER, false);
+        world.replicate(FOLLOWER);
+        assert!(world.members[FOLLOWER].view().awaits_archive());
+        let now = world.clocks();
+        world.members[FOLLOWER].store().request_flush();
+        world.members[FOLLOWER].finish_jobs(now);
+        world.crash(FOLLOWER, Crash::Power);
+        world.policy = policy;
+        world.start(FOLLOWER);
+        assert!(world.members[FOLLOWER].view().awaits_archive());
+        drop(world);
+        simulation.heal_and_check(&ForeignObjects::new());
+    });
 }
 
 #[test]
