@@ -410,7 +410,7 @@ fn run(seed: u64) -> (i32, u64) {
 }
 
 #[test]
-fn core_agrees_with_the_raft_crate_on_every_step() {
+fn seeds_agree_with_the_raft_crate_on_every_step() {
     let mut terms = 0;
     let mut truncations = 0;
     let count = runner::run_panicking_seeds(300, |seed| {

@@ -103,7 +103,7 @@ pub fn missing_messages(world: &World, may_stall: bool) -> Vec<usize> {
 
 /// Flips one random bit of the commit log. At most the message that contains it may become unreadable.
 #[test]
-fn a_turned_bit_costs_one_message() {
+fn flipped_bit_seeds_cost_one_message() {
     runner::run_panicking_seeds(400, |seed| {
         let mut rng = SeededRng::new(seed ^ 0xB17);
         let mut world = filled_world(seed, &mut rng);

@@ -125,7 +125,7 @@ fn run(seed: u64) -> Result<(), String> {
 }
 
 #[test]
-fn floors_follow_the_log_through_crashes_rebuilds_and_truncations() {
+fn floor_seeds_with_crashes_rebuilds_and_truncations() {
     runner::run_seeds(30, run);
 }
 

@@ -535,7 +535,7 @@ fn with_the_record_checksum_no_flipped_byte_is_delivered() {
 }
 
 #[test]
-fn a_repair_can_be_repeated_after_a_crash() {
+fn repair_seeds_repeat_a_repair_after_a_crash() {
     runner::run_panicking_seeds(300, |seed| {
         let rng = &mut SeededRng::new(seed);
         let master = &mut CHECKSUMMED.master();

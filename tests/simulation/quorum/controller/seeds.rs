@@ -12,7 +12,7 @@ use crate::runner;
 const SEEDS: u64 = 16;
 
 #[test]
-fn acknowledged_changes_are_never_lost() {
+fn controller_seeds_lose_no_acknowledged_change() {
     let (mut acknowledged, mut epochs) = (0, 0);
     let mut restores = 0;
     let mut refused_copies = 0;
