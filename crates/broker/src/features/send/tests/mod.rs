@@ -298,7 +298,7 @@ fn a_sent_back_message_is_retried_or_dead_lettered() {
         .iter()
         .map(|counts| (&*counts.topic, counts.totals.sent_back, counts.totals.dead_lettered))
         .collect();
-    assert_eq!(group_counts, [("SCHEDULE_TOPIC_XXXX", 0, 0), ("t", 3, 2)]);
+    assert_eq!(group_counts, [("%RETRY%g", 0, 0), ("SCHEDULE_TOPIC_XXXX", 0, 0), ("t", 3, 2)]);
     let stored = snapshot.incoming.iter().filter(|counts| counts.messages > 0);
     let kinds: Vec<_> = stored.map(|counts| (&*counts.topic, counts.kind.as_str())).collect();
     assert_eq!(
