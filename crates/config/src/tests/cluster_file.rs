@@ -202,7 +202,8 @@ fn the_digest_depends_only_on_the_written_settings() {
 
 #[test]
 fn a_host_that_serves_clients_without_a_replica_is_listed_with_its_admin_port() {
-    let tables = format!("[container]\non.b.listenPort = 20811\n[proxy]\nhosts = ['a', 'b']\n{BROKER}hosts = ['a']\n");
+    let servers = "[container]\non.b.listenPort = 20811\n[namesrv]\nhosts = ['a']\n[proxy]\nhosts = ['a', 'b']\n";
+    let tables = format!("{servers}{BROKER}hosts = ['a']\n");
     let hosts = on("a", &tables).listed_hosts;
     let addresses = Vec::from_iter(hosts.iter().map(|host| (host.name.as_str(), host.admin_address.as_deref())));
     assert_eq!(addresses, [("a", None), ("b", Some("10.0.0.2:20811")), ("c", None)]);
