@@ -285,10 +285,13 @@ impl ReplySlot {
     }
 
     /// Sets a callback that may replace the response before it is sent. The callback runs on the task that responds,
-    /// even if the request is oneway. A request has at most one filter.
+    /// even if the request is oneway. A later filter runs before an earlier one, so access control sees the result.
     pub fn filter_response(&mut self, filter: impl FnOnce(Command) -> Command + Send + Sync + 'static) {
-        assert!(self.filter.is_none(), "a response passes one filter");
-        self.filter = Some(Box::new(filter));
+        let combined: ResponseFilter = match self.filter.take() {
+            Some(earlier) => Box::new(move |response: Command| earlier(filter(response))),
+            None => Box::new(filter),
+        };
+        self.filter = Some(combined);
     }
 
     /// Keeps the request's header before it is changed. Only the first call has an effect.
