@@ -145,7 +145,8 @@ impl ContainerRoutes {
 
     /// Handles `/servingz`. The body names no server, because it needs no credentials.
     fn servingz(&self, query: &str) -> HttpResponse {
-        let standing = self.scraper.process_status.reachability.verdict().standing;
+        let verdict = self.scraper.process_status.reachability.verdict();
+        let standing = if verdict.is_undecided { Standing::Waiting } else { verdict.standing };
         let (status, body) = match (standing, http::query_parameter(query, "replicas").as_deref()) {
             (_, Some(other)) if other != "ready" => (400, "the only value of replicas is ready\n"),
             (Standing::CutOff, _) => (503, "cut off: this host reaches no other host and no master\n"),

@@ -46,6 +46,7 @@ pub(crate) fn start(
     if !is_monitored(config) {
         return;
     }
+    *shared.process_status.reachability.verdict.lock() = Arc::new(Verdict { is_undecided: true, ..Verdict::default() });
     let (env, security) = (&shared.env, &config.security);
     let owner: Arc<str> = CONTAINER_OWNER.into();
     // The probes have their own connections, because they close those that fail.

@@ -17,6 +17,9 @@ use super::verdict::{Evidence, Standing, Verdict, standing};
 /// A server is unreachable once it has not responded for this many whole rounds.
 pub(super) const UNREACHABLE_ROUNDS: u32 = 3;
 
+/// After a cut, this many rounds suffice for a probe that is in flight to time out, and for the next to succeed.
+const RECOVERY_ROUNDS: u32 = UNREACHABLE_ROUNDS + 2;
+
 /// A server that denies a probe is left alone for this many rounds, because each denial adds to its audit log.
 pub(super) const DENIAL_PAUSE_ROUNDS: u32 = 60;
 
@@ -142,6 +145,8 @@ pub(super) struct Observations {
     /// For each broker name, the number of rounds in which this host's NameServer has lacked its master.
     unlisted_rounds: BTreeMap<String, u32>,
     has_reached_other_host: bool,
+    /// The number of rounds for which the results about the masters may still date from a cut.
+    recovery_rounds: u32,
     round: usize,
 }
 
@@ -154,6 +159,7 @@ impl Observations {
             self.cluster = cluster;
         }
         self.unlisted_rounds = self.count_unlisted_rounds();
+        self.recovery_rounds = self.recovery_rounds.saturating_sub(1);
         self.round = self.round.wrapping_add(1);
         let mut chosen = self.choose_host_targets();
         let mut masters = self.choose_masters();
@@ -166,10 +172,15 @@ impl Observations {
         probes
     }
 
-    /// Returns whether an unreachable server has returned, so that the verdict should not wait for the next round.
+    /// Returns whether the verdict should not wait for the next round, because an unreachable server has returned or the
+    /// first other host has responded.
     pub(super) fn record(&mut self, address: &str, outcome: Outcome) -> bool {
+        let was_unreachable = self.targets.get(address).is_some_and(|target| target.contact().is_unreachable());
+        let has_returned = was_unreachable && matches!(outcome, Outcome::Responded(_) | Outcome::Denied);
+        if has_returned && self.verdict().report.is_cut_off {
+            self.recovery_rounds = RECOVERY_ROUNDS;
+        }
         let Some(target) = self.targets.get_mut(address) else { return false };
-        let was_unreachable = target.contact().is_unreachable();
         let responded = Target { has_responded: true, ..Target::default() };
         match outcome {
             Outcome::Responded(view) => *target = Target { view, ..responded },
@@ -182,6 +193,7 @@ impl Observations {
         }
         if !self.has_reached_other_host {
             self.has_reached_other_host = !self.this_host.own_hosts().contains(self.this_host.host_of(address));
+            return was_unreachable || self.has_reached_other_host;
         }
         was_unreachable
     }
@@ -197,13 +209,15 @@ impl Observations {
             unreachable_hosts: unreachable_hosts.clone().map(|(host, _)| this_host.label_of(host).to_owned()).collect(),
             ..ReachabilityReport::default()
         };
+        let has_master = this_host.has_working_master || masters.any(|(_, address)| !contact(address).is_unreachable());
         let standing = standing(Evidence {
             other_hosts: hosts.len(),
             unreachable_hosts: unreachable_hosts.count(),
             has_reached_other_host: self.has_reached_other_host,
-            has_master: this_host.has_working_master || masters.any(|(_, address)| !contact(address).is_unreachable()),
+            has_master,
         });
         match standing {
+            Standing::Serving if self.recovery_rounds > 0 => {}
             Standing::Serving => self.add_masters(&mut report, &hosts),
             Standing::Waiting | Standing::CutOff => report.is_cut_off = true,
         }
@@ -214,6 +228,10 @@ impl Observations {
         let has_view = self.targets.values().any(|target| target.view.is_some());
         Verdict {
             standing,
+            is_undecided: standing == Standing::Serving
+                && !hosts.is_empty()
+                && !self.has_reached_other_host
+                && !has_master,
             report,
             turns_route_clients_away: standing != Standing::Serving && !this_host.has_readable_slave,
             silent_brokers,

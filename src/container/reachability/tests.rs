@@ -121,6 +121,27 @@ fn a_host_is_cut_off_after_the_named_time_and_returns_with_the_first_response() 
 }
 
 #[test]
+fn a_starting_host_invites_no_clients_before_it_reaches_another_and_turns_none_away() {
+    let mut scene = Scene { failing: &["b", "c"], ..Scene::new(&[]) };
+    for _ in 0..UNREACHABLE_ROUNDS {
+        let verdict = scene.run(1);
+        assert!(verdict.is_undecided && verdict.standing == Standing::Serving && !verdict.turns_route_clients_away);
+    }
+    assert!(scene.observations.record("c:9", Outcome::Responded(None)));
+    assert!(!scene.observations.verdict().is_undecided);
+}
+
+#[test]
+fn masters_are_reported_after_a_cut_only_once_they_have_been_probed_again() {
+    let mut scene = Scene::new(ONE_MASTER_EACH);
+    assert_eq!(scene.lose(&["b", "c"]).standing, Standing::CutOff);
+    scene.observations.record("c:9", Outcome::Responded(None));
+    assert!(scene.observations.verdict().report.unreachable_masters.is_empty());
+    scene.failing = &["b"];
+    assert_eq!(Vec::from_iter(scene.run(SETTLE_ROUNDS).report.unreachable_masters.into_keys()), ["2"]);
+}
+
+#[test]
 fn a_lack_of_masters_cuts_no_host_off() {
     let verdict = Scene::new(&[]).lose(&["b"]);
     assert_eq!(verdict.standing, Standing::Serving);

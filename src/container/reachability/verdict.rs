@@ -45,6 +45,8 @@ pub(super) fn standing(evidence: Evidence) -> Standing {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Verdict {
     pub(crate) standing: Standing,
+    /// Whether the first probes have yet to show that the host can serve. Only the load balancer waits for them.
+    pub(crate) is_undecided: bool,
     pub(crate) report: ReachabilityReport,
     /// Whether the NameServer sends stock clients to another one.
     pub(super) turns_route_clients_away: bool,
