@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use mqcontainer_protocol::body::reachability::CUT_OFF_FIELD;
 use mqcontainer_protocol::body::route::ExtendedClusterInfo;
 use mqcontainer_protocol::codes::{own, request, response};
 use mqcontainer_protocol::command::Command;
 use mqcontainer_protocol::headers::namesrv::{BrokerNameRequest, ForgetReplicaRequest, MissingBrokersRequest};
+use mqcontainer_protocol::json::JsonError;
+use mqcontainer_remoting::lookup::Answer;
 
 use super::brokers::replica_groups;
 use super::client::{command, concurrently};
@@ -81,6 +84,27 @@ impl Membership {
     }
 }
 
+/// The answer to [`query`].
+#[derive(Default)]
+struct View {
+    cluster: ExtendedClusterInfo,
+    /// Whether the hosts of all NameServers that have answered are cut off.
+    is_cut_off: bool,
+}
+
+impl Answer for View {
+    fn decode(response: Command) -> Result<View, JsonError> {
+        let is_cut_off = response.ext.get(CUT_OFF_FIELD).is_some();
+        Ok(View { cluster: ExtendedClusterInfo::decode(response)?, is_cut_off })
+    }
+
+    fn merge(views: Vec<View>) -> Option<View> {
+        let is_cut_off = views.iter().all(|view| view.is_cut_off);
+        let cluster = ExtendedClusterInfo::merge(views.into_iter().map(|view| view.cluster).collect())?;
+        Some(View { cluster, is_cut_off })
+    }
+}
+
 /// Builds the query for a [`Membership`]. With `topic`, only the missing broker names that had this topic are listed.
 pub(super) fn query(topic: Option<&str>) -> Command {
     let header = MissingBrokersRequest { includes_missing: Some(true), topic };
@@ -91,7 +115,17 @@ impl AdminClient {
     /// Returns all brokers. With `topic`, the missing ones are limited to those that had this topic.
     #[doc(hidden)]
     pub async fn membership(&self, topic: Option<&str>) -> Result<Membership, Error> {
-        Ok(self.query_namesrvs::<ExtendedClusterInfo>(&query(topic)).await?.unwrap_or_default().into())
+        let view = self.query_namesrvs::<View>(&query(topic)).await?.unwrap_or_default();
+        let membership = Membership::from(view.cluster);
+        // The only survivor of a cluster is cut off too, and the commands that recover from that need its answer.
+        if view.is_cut_off && Box::pin(self.runs_beyond_cut(&membership)).await {
+            return Err(Error::Unavailable(
+                "this NameServer's host is cut off from the other hosts, so it does not list the brokers that run \
+                 there; ask another NameServer with --namesrv"
+                    .to_owned(),
+            ));
+        }
+        Ok(membership)
     }
 
     /// Like [`AdminClient::membership`], for the brokers in `scope`. Fails if none of them is registered, or if the

@@ -95,6 +95,7 @@ commands! {
     Cluster show_broker(name) = "broker show {name}";
     Cluster show_broker_at(name, controller) = "broker show {name} --controller {controller}";
     Cluster elect(name) = "broker elect {name} --id ID";
+    Cluster elect_at(name, address) = "broker elect {name} {address}";
     Cluster rebalance() = "broker rebalance";
     Cluster drain(name) = "broker drain {name}";
     Cluster resume(name) = "broker resume {name}";

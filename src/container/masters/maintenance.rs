@@ -111,7 +111,14 @@ impl Masters {
                 Ok(groups) => {
                     let container = self.shared.process_status.incarnation();
                     assessment = absence::assess(&groups, container, &ready);
-                    absence::assess_unready(&groups, container, unready.difference(&ready), &mut assessment);
+                    let mut unready = unready.difference(&ready).peekable();
+                    if unready.peek().is_some() && self.shared.process_status.reachability.verdict().report.is_cut_off {
+                        let obstacle = "this host is cut off, so it cannot check whether the other hosts need its \
+                                        replicas; check the network between the hosts";
+                        assessment.obstacles.push(obstacle.to_owned());
+                    } else {
+                        absence::assess_unready(&groups, container, unready, &mut assessment);
+                    }
                 }
                 Err(error) => assessment.obstacles.push(format!("the other replicas cannot be checked: {error}")),
             }

@@ -80,6 +80,7 @@ impl Masters {
         let groups = admin.survey(|_| true).await?;
         let mut moves = spread::plan(&groups);
         moves.retain(|planned| planned.from.container == Some(self.shared.process_status.incarnation()));
+        moves.retain(|planned| !planned.group.has_failed_link);
         let (due, new): (Vec<_>, Vec<_>) = moves.into_iter().partition(|it| proposed.contains(&it.describe()));
         for result in admin.move_masters(&due).await {
             match &result.error {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use mqcontainer_env::Clock;
 use mqcontainer_namesrv::Refusals;
+use mqcontainer_protocol::body::reachability::CUT_OFF_FIELD;
 use mqcontainer_protocol::codes::{language, request};
 use mqcontainer_protocol::command::{Command, FLAG_FROM_PROXY};
 use mqcontainer_protocol::topic_name::SYNC_BROKER_MEMBER_PREFIX;
@@ -65,7 +66,16 @@ impl Reachability {
 }
 
 impl<S: Service> Service for GatedNameServer<S> {
-    fn request(&self, request: Request) {
+    fn request(&self, mut request: Request) {
+        if request.command.code == request::GET_BROKER_CLUSTER_INFO
+            && request.command.language == language::RUST
+            && self.reachability.verdict().report.is_cut_off
+        {
+            request.reply.filter_response(|mut response| {
+                response.ext.set(CUT_OFF_FIELD, "true");
+                response
+            });
+        }
         if !is_stock_route_query(&request.command) || self.reachability.route_clients.lock().admit(&request.connection)
         {
             return self.name_server.request(request);

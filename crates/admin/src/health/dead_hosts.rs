@@ -12,12 +12,7 @@ impl Health {
     /// Replaces the findings that only say that servers of a dead host are down with one finding for that host.
     #[doc(hidden)]
     pub fn merge_dead_hosts(&mut self) {
-        let findings = self.findings_by_dead_host();
-        self.findings.clear();
-        self.problems.clear();
-        self.warnings.clear();
-        self.not_checked.clear();
-        self.add_findings(findings);
+        self.replace_findings(self.findings_by_dead_host());
     }
 
     /// Returns the findings as [`Health::merge_dead_hosts`] would leave them.
@@ -35,7 +30,10 @@ impl Health {
                 by_host.entry(host).or_default().push(finding);
             }
         }
-        by_host.iter().map(|(host, findings)| self.dead_host(host, findings)).chain(others).collect()
+        let cuts = self.cut_off_findings();
+        others.retain(|finding| !cuts.contains(finding));
+        let dead_hosts = by_host.iter().map(|(host, findings)| self.dead_host(host, findings));
+        cuts.into_iter().chain(dead_hosts).chain(others).collect()
     }
 
     /// Returns the replicas that are missing or do not respond.
@@ -121,7 +119,9 @@ impl Health {
             names_by_effect.into_iter().map(|(effect, names)| format!("{effect} {}", Vec::from_iter(names).join(", "))),
         );
         let kind = findings.iter().map(|finding| finding.kind).fold(FindingKind::Warning, Ord::max);
-        let mut next_step = "Start or replace the host (docs/operations/disasters.md).".to_owned();
+        let mut next_step = self
+            .advice_for_lost_link(name.unwrap_or(host))
+            .unwrap_or_else(|| "Start or replace the host (docs/operations/disasters.md).".to_owned());
         if blocks_election || effects.contains(&ForgetEffect::Harmless) {
             next_step += &format!(" If it will not return, run {}.", Advice::forget_host(host));
         }

@@ -56,6 +56,13 @@ impl Health {
     }
 
     fn client_failures(&self) -> Vec<String> {
+        if let Some(host) = &self.cut_off_observer {
+            return vec![format!("Clients cannot send or receive through host {host}, which is cut off")];
+        }
+        let turned_away = |host: &str| format!("Clients that reach only host {host} cannot send or receive");
+        if self.has_only_cut_off_namesrvs() {
+            return self.cut_off_hosts().into_iter().map(turned_away).collect();
+        }
         let names_where = |test: fn(&BrokerHealth) -> bool| -> BTreeSet<&str> {
             self.brokers.iter().filter(|state| test(state)).map(|state| state.broker.name.as_str()).collect()
         };
@@ -76,8 +83,7 @@ impl Health {
             failures.push(format!("Clients cannot send to {names}"));
         }
         failures.extend(list(&all - &readable).map(|names| format!("Clients cannot use {names}")));
-        let cut_off = self.cut_off_hosts().into_iter();
-        failures.extend(cut_off.map(|host| format!("Clients that reach only host {host} cannot send or receive")));
+        failures.extend(self.cut_off_hosts().into_iter().map(turned_away));
         for LostMasters { server, names, .. } in self.lost_masters() {
             failures
                 .extend(list_brokers(names, all.len()).map(|names| format!("Clients of {server} cannot use {names}")));

@@ -105,6 +105,12 @@ pub struct Health {
     /// What each host cannot reach, by the host's name or address.
     #[serde(skip)]
     reachability: BTreeMap<String, ReachabilityReport>,
+    /// The host that has made this check, if it is cut off.
+    #[serde(skip)]
+    cut_off_observer: Option<String>,
+    /// The addresses of the replicas that could be elected.
+    #[serde(skip)]
+    electable: BTreeSet<String>,
 }
 
 impl Health {
@@ -129,6 +135,14 @@ impl Health {
             sentences.push(finding.to_string());
             self.findings.push(finding);
         }
+    }
+
+    fn replace_findings(&mut self, findings: Vec<Finding>) {
+        self.findings.clear();
+        self.problems.clear();
+        self.warnings.clear();
+        self.not_checked.clear();
+        self.add_findings(findings);
     }
 
     /// Returns the master of each broker name or, with an error, a slave. Unlike [`AdminClient::brokers_to_query`], it
@@ -336,6 +350,7 @@ impl AdminClient {
                 .push(NameServerHealth { address: address.clone(), brokers: view.as_ref().ok().map(count_brokers) });
             health.add_findings(rules::check_namesrv(address, view, &membership));
         }
+        let differing_views = Vec::from_iter(health.findings.iter().filter(|finding| !finding.is_outage).cloned());
         if membership.groups.is_empty() && membership.missing_replicas.is_empty() {
             health.add_findings([Finding::problem(Subject::Cluster, "no broker is registered")]);
         }
@@ -389,7 +404,8 @@ impl AdminClient {
         health.processes_by_address = self.fetch_processes_by_address(&health).await;
         health.add_reachability(reports.iter().chain(&waiting).filter_map(|report| report.reachability.clone()));
         self.fetch_reachability_of_other_hosts(&mut health).await;
-        health.add_findings(health.check_reachability());
+        health.electable = placement::electable_replicas(&reports);
+        health.add_reachability_findings(&differing_views);
         Ok(health)
     }
 

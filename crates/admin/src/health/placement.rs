@@ -10,6 +10,7 @@ use mqcontainer_protocol::headers::placement::ReplicaFields;
 use mqcontainer_protocol::ids::millis;
 
 use super::condition::check_conditions;
+use super::reachability::Links;
 use super::{BrokerReport, Finding, Subject};
 use crate::client::concurrently;
 use crate::placement::{Group, Mode, Replica, spread};
@@ -119,6 +120,7 @@ impl BrokerReport {
 
 /// `reports` is sorted by broker name and id, so the master's values take precedence.
 fn groups(reports: &[BrokerReport]) -> Vec<Group> {
+    let has_failed_link = Links::of_reports(reports).has_failed_link();
     let group = |reports: &[BrokerReport]| {
         let mode =
             reports.iter().map(BrokerReport::mode).find(|mode| *mode != Mode::MasterSlave).unwrap_or(Mode::MasterSlave);
@@ -133,6 +135,7 @@ fn groups(reports: &[BrokerReport]) -> Vec<Group> {
             size: reports.iter().filter_map(BrokerReport::required_replicas).fold(reports.len(), usize::max),
             replicas_needed: needed.and_then(|needed| needed.try_into().ok()).unwrap_or(1),
             has_conflicting_preferences: !lists.is_empty(),
+            has_failed_link,
         }
     };
     reports.chunk_by(|a, b| a.broker.name == b.broker.name).map(group).collect()
@@ -156,6 +159,16 @@ fn surveyed_groups(reports: &[BrokerReport]) -> Vec<Group> {
         }
     }
     groups
+}
+
+/// Returns the addresses of the replicas that `broker elect` accepts.
+pub(super) fn electable_replicas(reports: &[BrokerReport]) -> BTreeSet<String> {
+    let mut addresses = BTreeSet::new();
+    for group in groups(reports).iter().filter(|group| group.mode != Mode::MasterSlave) {
+        let replicas = group.replicas.iter().filter(|replica| replica.id.is_some() && group.may_lead(replica).is_ok());
+        addresses.extend(replicas.map(|replica| replica.broker.address.clone()));
+    }
+    addresses
 }
 
 /// Reports containers in maintenance, incomplete replicas, conflicting preferences and an uneven spread of the masters.
@@ -183,7 +196,7 @@ pub(super) fn check_placement(reports: &[BrokerReport]) -> Vec<Finding> {
         let description = format!("the members of {name} disagree on preferredLeaderId; give them all the same value");
         findings.push(Finding::suggestion(Subject::BrokerName(name.clone()), description));
     }
-    if let Some(counts) = spread::uneven_counts(&groups) {
+    if let Some(counts) = spread::uneven_counts(&groups).filter(|_| !groups.iter().any(|it| it.has_failed_link)) {
         let counts = Vec::from_iter(counts.iter().map(usize::to_string)).join(", ");
         let description =
             format!("the masters are spread unevenly over the containers ({counts}); run {}", Advice::rebalance());

@@ -38,6 +38,8 @@ pub struct Group {
     pub replicas_needed: usize,
     /// Whether DLedger members have different values of `preferredLeaderId`.
     pub has_conflicting_preferences: bool,
+    /// Whether a link between two running hosts of the cluster has failed. A master may then be placed to avoid it.
+    pub has_failed_link: bool,
 }
 
 #[derive(Clone, Debug)]

@@ -25,6 +25,7 @@ fn group(containers: &[i64]) -> Group {
         size: containers.len(),
         replicas_needed: containers.len() / 2 + 1,
         has_conflicting_preferences: false,
+        has_failed_link: false,
     }
 }
 

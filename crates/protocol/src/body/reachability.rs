@@ -10,6 +10,9 @@ use crate::command::ExtFields;
 /// has nothing to report, and in 0.1.4 and earlier releases.
 const REACHABILITY_FIELD: &str = "reachability";
 
+/// Present in a NameServer's response to our own GET_BROKER_CLUSTER_INFO while its host is cut off.
+pub const CUT_OFF_FIELD: &str = "hostIsCutOff";
+
 /// One host's view of the cluster. A host is called by its name in the cluster file, or else by its address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

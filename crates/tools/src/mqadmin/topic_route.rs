@@ -26,6 +26,8 @@ pub(super) struct Arguments {
 
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let Some(mut route) = admin.route(&arguments.topic).await? else {
+        // This fails if the NameServer lacks the route because its host is cut off.
+        admin.membership(Some(arguments.topic.as_str())).await?;
         return Err(mqcontainer_admin::Error::NotFound { kind: "topic", name: arguments.topic }.into());
     };
     route.broker_datas.sort_by(|a, b| a.broker_name.cmp(&b.broker_name));

@@ -239,6 +239,7 @@ impl ClusterState {
             health => health?,
         };
         health.fall_back_on_hosts(self.process_status.listed_hosts());
+        health.add_own_reachability(&self.process_status.reachability.verdict().report);
         let brokers =
             health.brokers.iter().map(|state| &state.broker).chain(&health.missing_brokers).cloned().collect();
         *self.last_seen.lock() = brokers;
