@@ -35,7 +35,8 @@ pub fn depends_on_consumer_list(code: i32) -> bool {
     matches!(code, request::GET_CONSUMER_LIST_BY_GROUP | request::QUERY_ASSIGNMENT)
 }
 
-/// Marks a heartbeat as one from before the handover. The client's groups know it, and need no rebalance.
+/// Marks a heartbeat as one from before the handover. The client's groups know it, and need no rebalance. It creates no
+/// group, because a missing one may have been deleted since.
 pub fn mark_as_replay(heartbeat: &mut Command) {
     heartbeat.remark = Some(REPLAY_REMARK.to_owned());
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use mqcontainer_protocol::body::connection::GROUP_IN_USE_FIELD;
 use mqcontainer_protocol::codes::request::*;
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::forwarded;
 use mqcontainer_protocol::record::{self, BodyCrc};
 use mqcontainer_protocol::topic_name::RETRY_PREFIX;
 use mqcontainer_remoting::ConnectionId;
@@ -244,6 +245,26 @@ fn a_slave_deletes_nothing_but_objects_until_the_group_is_idle_there_too() {
     assert!(exists(slave, "live-1") && !objects_to_expiry(slave, "live-1"));
     join_and_leave(slave, "live-1");
     assert!(objects_to_expiry(slave, "live-1"));
+}
+
+#[test]
+fn a_heartbeat_that_a_former_master_replays_brings_no_deleted_group_back() {
+    for group in ["live-1", "ordinary"] {
+        let broker = &mut TestBroker::with_config(SETTINGS);
+        broker.create_topic("t");
+        broker.machine.core.clients.consumers.mark_as_relayed(ConnectionId(2));
+        let heartbeat = || heartbeat_request(group, "CONSUME_FROM_LAST_OFFSET");
+        let mut replay = heartbeat();
+        forwarded::mark_as_replay(&mut replay);
+        broker.send_from(2, replay);
+        assert!(broker.machine.core.clients.consumers.get(group).is_some(), "the client may still be a member");
+        broker.send_from(2, command(UNREGISTER_CLIENT, &[("clientID", "c"), ("consumerGroup", group)], ""));
+        assert!(!exists(broker, group) && retry_topics(broker).is_empty(), "{group}");
+        assert!(broker.machine.core.clients.consumers.last_known(group).is_none(), "{group}");
+        assert!(broker.machine.core.consumer_state.offsets.topics_of(group).next().is_none(), "{group}");
+        broker.send_from(2, heartbeat());
+        assert!(exists(broker, group), "a new heartbeat creates {group}");
+    }
 }
 
 #[test]

@@ -42,7 +42,7 @@ pub(crate) fn handle(
         return Ok(Outcome::Deferred);
     }
     if command.code == request::UNREGISTER_CLIENT {
-        return Ok(unregister_client(clients, context, client, command)?.into());
+        return Ok(unregister_client(metadata, clients, context, client, command)?.into());
     }
     if command.body.len() <= TURN_JSON_BYTES_MAX {
         return Ok(
@@ -86,7 +86,7 @@ pub(crate) fn on_decoded(
         }
         let response = match deferred.is_connection_closed {
             true => Ok(ok()),
-            false => unregister_client(clients, context, &client, &command),
+            false => unregister_client(metadata, clients, context, &client, &command),
         };
         actions.push(Action::Reply { to: request_id, response: response.unwrap_or_else(|error| error.to_response()) });
     }
@@ -115,13 +115,7 @@ fn register(
     };
     let is_replay = forwarded::is_replay(command) && clients.consumers.is_relayed(client.connection);
     for group_heartbeat in heartbeat.consumer_groups {
-        let Ok((group, settings)) = metadata.get_or_create_group(context, &group_heartbeat.data.group_name) else {
-            continue;
-        };
-        create_retry_topic(metadata, context, &group, settings.retry_queue_nums, &group_heartbeat);
-        if is_expiring(&context.config, &group) {
-            clients.idle_groups.on_heartbeat(&group, context.time.steady);
-        }
+        let Some(group) = prepare_group(metadata, clients, context, &group_heartbeat, is_replay) else { continue };
         // A notification would make the client query its offsets before the other brokers have its heartbeat, and they
         // would offer it the whole history. A starting client rebalances by itself after its heartbeats.
         let is_first_with_start_time = group_heartbeat.data.consume_from_where
@@ -140,6 +134,28 @@ fn register(
     // connection until its second heartbeat, 30 seconds after the first.
     HeartbeatResponse { supports_v2: true, subscriptions_changed: true }.encode(&mut response.ext);
     response
+}
+
+/// Creates what a group lacks for a member that joins it, and returns its name. Returns `None` if it may not be used.
+fn prepare_group(
+    metadata: &mut Metadata,
+    clients: &mut Clients,
+    context: &BrokerContext,
+    heartbeat: &GroupHeartbeat,
+    is_replay: bool,
+) -> Option<Arc<str>> {
+    let name = &heartbeat.data.group_name;
+    // A replayed heartbeat can be older than the group's deletion, so it creates nothing. A client that is still a
+    // member creates the group with its next request.
+    if is_replay && metadata.group_or_lmq_group(context, name).is_err() {
+        return metadata.group_or_default(context, name).map(|(group, _)| group);
+    }
+    let (group, settings) = metadata.get_or_create_group(context, name).ok()?;
+    create_retry_topic(metadata, context, &group, settings.retry_queue_nums, heartbeat);
+    if is_expiring(&context.config, &group) {
+        clients.idle_groups.on_heartbeat(&group, context.time.steady);
+    }
+    Some(group)
 }
 
 /// Creates a consumer group's retry topic if it does not exist.

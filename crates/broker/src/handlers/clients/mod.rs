@@ -26,6 +26,7 @@ use crate::tables::metadata::Metadata;
 
 /// Handles UNREGISTER_CLIENT: removes the client from the named producer and consumer groups.
 fn unregister_client(
+    metadata: &Metadata,
     clients: &mut Clients,
     context: &BrokerContext,
     client: &Client,
@@ -39,6 +40,10 @@ fn unregister_client(
     if let Some(group) = header.consumer_group {
         let changed = clients.consumers.unregister(group, client.connection);
         clients.notifier.on_changed(changed, context.time.steady);
+        // A replayed heartbeat may have named a deleted group, of which nothing must remain.
+        if clients.consumers.is_relayed(client.connection) && metadata.group_or_lmq_group(context, group).is_err() {
+            clients.consumers.remove_offline_group(group);
+        }
         // Tell a Proxy that `Core::end_polls` has left no poll waiting, so that it can wait for its last responses.
         PollingInfoResponse { polling_num: 0 }.encode(&mut response.ext);
     }

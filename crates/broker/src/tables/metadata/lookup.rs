@@ -125,11 +125,19 @@ impl Metadata {
         if context.serves_lmq_group(name) {
             return self.group_or_lmq_group(context, name).ok();
         }
-        let auto_create = may_create_group(context, name);
         match context.is_slave() || self.uncommitted.is_full() {
-            true => self.groups.find_or_default(name, auto_create),
-            false => self.groups.find_or_create(context.time.wall, name, auto_create),
+            true => self.group_or_default(context, name),
+            false => self.groups.find_or_create(context.time.wall, name, may_create_group(context, name)),
         }
+    }
+
+    /// Returns a group, or its default settings if it is missing and automatic creation is allowed. Creates nothing.
+    pub(crate) fn group_or_default(
+        &self,
+        context: &BrokerContext,
+        name: &str,
+    ) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
+        self.groups.find_or_default(name, may_create_group(context, name))
     }
 
     /// Returns the dead letter topic of a group, creating it if it is missing.

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use mqcontainer_protocol::codes::request;
 use mqcontainer_protocol::command::Command;
+use mqcontainer_protocol::forwarded;
 use mqcontainer_remoting::ConnectionId;
 
 /// The memory for all saved requests. A client beyond it is registered with the successor by its next heartbeat.
@@ -34,6 +35,11 @@ impl Heartbeats {
         self.by_connection.entry(connection).or_insert_with(|| Vec::with_capacity(1)).push(command);
     }
 
+    /// Marks all saved requests as being from before the handover.
+    pub(super) fn mark_as_replays(&mut self) {
+        self.by_connection.values_mut().flatten().for_each(forwarded::mark_as_replay);
+    }
+
     pub(super) fn forget(&mut self, connection: ConnectionId) {
         self.bytes -= self.by_connection.remove(&connection).iter().flatten().map(size).sum::<usize>();
     }
@@ -55,6 +61,15 @@ fn size(command: &Command) -> usize {
 mod tests {
     use super::*;
     use request::{HEART_BEAT, UNREGISTER_CLIENT};
+
+    #[test]
+    fn a_heartbeat_of_an_earlier_handover_becomes_a_replay() {
+        let mut heartbeats = Heartbeats::default();
+        heartbeats.save(ConnectionId(1), Command { code: HEART_BEAT, ..Command::default() });
+        assert!(!forwarded::is_replay(&heartbeats.of(ConnectionId(1))[0]));
+        heartbeats.mark_as_replays();
+        assert!(forwarded::is_replay(&heartbeats.of(ConnectionId(1))[0]));
+    }
 
     #[test]
     fn a_heartbeat_is_never_replayed_without_its_unregistrations() {

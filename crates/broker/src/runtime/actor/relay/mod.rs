@@ -311,7 +311,13 @@ impl ActorHost {
         if core.ha.follows_matching_log() {
             self.relay.period.on_rejoined();
         }
-        if !self.relay.period.observe(core.context.time.steady, mastership, upstream.address.as_deref()) {
+        let was_active = self.relay.period.is_active();
+        let has_changed = self.relay.period.observe(core.context.time.steady, mastership, upstream.address.as_deref());
+        if self.relay.period.is_active() != was_active {
+            // What arrived during one handover is old at the next.
+            self.relay.heartbeats.mark_as_replays();
+        }
+        if !has_changed {
             return false;
         }
         if let Target::Master(master) = self.relay.period.target(Scope::Messaging) {
