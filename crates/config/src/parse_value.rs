@@ -64,11 +64,10 @@ impl Kind {
     }
 
     /// Describes the accepted values to the author of the invalid value `raw`, with an example unless it is only out of
-    /// range.
+    /// range. A time always gets one, because a number that is out of range was probably meant in another unit.
     pub(crate) fn expected_instead_of(&self, raw: &RawValue) -> String {
         let example = match self {
-            _ if self.bounds_and_number(raw).is_some() => "",
-            Kind::Bytes { .. } => ", written like \"64KiB\" or \"100G\"",
+            Kind::Bytes { .. } if self.bounds_and_number(raw).is_none() => ", written like \"64KiB\" or \"100G\"",
             Kind::Time { unit: TimeUnit::Hours, .. } => ", in whole hours, written like \"72h\" or \"7 days\"",
             Kind::Time { .. } => ", written like \"30s\", \"10m\" or \"7 days\"",
             Kind::Ip => ", such as \"127.0.0.1\", or \"0.0.0.0\" for all interfaces",

@@ -364,7 +364,7 @@ impl Kind {
             Kind::Address => "host:port".into(),
             Kind::Addresses => "list of host:port, or one text separated by ;".into(),
             Kind::List(separator) => format!("list, or one text separated by {separator}"),
-            Kind::Items => "list, or one text separated by ;".into(),
+            Kind::Items => "list, or one text separated by ; or ,".into(),
             Kind::Peers => "list of n0-host:port, or one text separated by ;".into(),
             Kind::Member => "id such as n0".into(),
             Kind::Members => "list of ids such as n0, or one text separated by ;".into(),

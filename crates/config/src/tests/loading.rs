@@ -496,11 +496,19 @@ fn an_invalid_value_of_a_key_that_0_1_1_ignored_is_only_a_warning() {
 }
 
 #[test]
+fn a_time_that_is_out_of_range_gets_examples_with_units() {
+    let text = "[[broker]]\nbrokerName = 'a'\ngroups.idle_timeout = 10\n";
+    let error = load(text, &fake_host(&[], &[])).map(drop).unwrap_err().to_string();
+    assert!(error.contains(r#"31536000000ms, written like "30s", "10m" or "7 days""#), "{error}");
+}
+
+#[test]
 fn the_prefixes_of_expiring_groups_are_plain_names() {
     let load_prefixes = |prefixes: &str| {
         let text = format!("[[broker]]\nbrokerName = 'a'\ngroups.expiring_prefixes = {prefixes}\n");
         load(&text, &fake_host(&[], &[])).map(|(config, _)| config.brokers[0].expiring_groups.prefixes.clone())
     };
     assert_eq!(load_prefixes("['live-', '', ' ns%cache_']").unwrap(), ["live-", "ns%cache_"]);
+    assert_eq!(load_prefixes("'a-,b-;c-'").unwrap(), ["a-", "b-", "c-"]);
     assert!(load_prefixes("'live-*'").unwrap_err().to_string().contains("without wildcards"));
 }
