@@ -225,7 +225,12 @@ impl AdminClient {
         let checks: Vec<Result<Option<&Broker>, Error>> = concurrently(masters.iter().map(check).collect()).await;
         let brokers: Vec<&Broker> = checks.into_iter().filter_map(Result::transpose).collect::<Result<_, _>>()?;
         if brokers.is_empty() {
-            return Err(Error::Invalid(format!("group {group} has no offsets in {topic}")));
+            // The names are checked only now, because offsets can outlast their group and their topic.
+            self.group(group).await?;
+            return Err(match self.route(topic).await? {
+                Some(_) => Error::Invalid(format!("group {group} has no offsets in {topic}")),
+                None => Error::not_found("topic", topic),
+            });
         }
         let forget = |broker| self.forget_topic_on_broker(broker, group, topic);
         let mut errors = Vec::new();

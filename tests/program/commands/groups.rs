@@ -87,6 +87,8 @@ async fn lag_is_shown_per_queue_with_its_age_and_its_consumer() -> TestResult<()
 
     shell.run("group forget-topic g t --yes").expect(FAILED, "subscribes to t");
     shell.run("group forget-topic a-idle t --yes").expect(FAILED, "has no offsets in t");
+    shell.run("group forget-topic A-idle t --yes").expect(FAILED, "group A-idle does not exist");
+    shell.run("group forget-topic a-idle T --yes").expect(FAILED, "topic T does not exist");
     Consumer::new(&broker, "a-idle").commit("t", 4).await;
     shell.run("group forget-topic a-idle t").expect(FAILED, "delete the offsets and retries of group a-idle in t");
     assert_eq!(shell.json("group show a-idle")["lag"], 6);
