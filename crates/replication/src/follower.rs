@@ -55,7 +55,8 @@ pub enum Step {
     Report(Report),
     /// Read from the local log, and pass the answer to [`Follower::on_read`].
     Read(LogQuery),
-    /// Wait until the broker has changed the state of the log, and receive no frame meanwhile.
+    /// Wait until the broker has changed the state of the log, and receive no frame meanwhile. Close the link if the
+    /// broker loses its elected leader: it then ignores the link's events, and the leader may return in the same term.
     AwaitBroker,
     /// Wait until the given time, or for a frame or a change of the log.
     Wait {

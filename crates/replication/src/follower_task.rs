@@ -261,7 +261,14 @@ impl<T> FollowerTask<T> {
                 Step::Read(query) => {
                     follower.on_read(self.reader.read(move |view, read_mode| query.run(view, read_mode)).await?)?;
                 }
-                Step::AwaitBroker => self.log_state.changed().await.map_err(|_| DisconnectReason::BrokerStopped)?,
+                Step::AwaitBroker => tokio::select! {
+                    biased;
+                    changed = self.log_state.changed() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
+                    // Any change counts, even if the same leader is back already.
+                    Ok(()) = self.leader_source.changed(), if leader.term.is_some() => {
+                        return Err(LinkCloseReason::LeaderChanged.into());
+                    }
+                },
                 Step::Wait { until } => tokio::select! {
                     biased;
                     changed = self.log_state.changed() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,

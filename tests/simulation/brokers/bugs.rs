@@ -87,6 +87,8 @@ pub enum Bug {
     RenewLeaseOnSend,
     /// A member supports a candidate although it still hears from its leader.
     IgnoreLiveLeader,
+    /// A handshake keeps waiting for its broker, although that has lost its leader and ignores the link.
+    AwaitBrokerForever,
 
     // In Controller mode.
     /// After a power failure, a replica does not tell the Controller that it may have lost acknowledged data.

@@ -190,8 +190,8 @@ impl<M: Mode> Cluster<M> {
 
     /// Carries out the follower's next step. Returns whether it can take another one now.
     fn step_follower(&mut self, member: usize) -> Result<bool, LinkCloseReason> {
-        let now = self.clock(member).steady;
-        let RunningBroker { links, log, machine, .. } = self.running_broker(member);
+        let (now, bug) = (self.clock(member).steady, self.bug);
+        let RunningBroker { links, log, machine, upstream, .. } = self.running_broker(member);
         match links.follower.step(now, log)? {
             follower::Step::Connect => return Ok(self.connect(member)),
             follower::Step::Report(report) => {
@@ -202,7 +202,11 @@ impl<M: Mode> Cluster<M> {
                 Ok(answer) => links.follower.on_read(answer)?,
                 Err(_) => self.close_uplink(member, None),
             },
-            follower::Step::AwaitBroker => return Ok(false),
+            follower::Step::AwaitBroker => {
+                let has_lost_leader = upstream.term.is_some() && !links.seen_upstream.has_same_log_source(upstream);
+                let gives_up = has_lost_leader && bug != Some(Bug::AwaitBrokerForever);
+                return if gives_up { Err(LinkCloseReason::LeaderChanged) } else { Ok(false) };
+            }
             follower::Step::Wait { .. } if links.uplink.as_ref().is_some_and(|uplink| uplink.is_closed) => {
                 self.close_uplink(member, None);
             }

@@ -421,3 +421,24 @@ fn a_follower_that_has_lost_only_its_link_to_the_leader_does_not_depose_it() {
         story.assert_recovers();
     });
 }
+
+#[test]
+fn a_follower_that_misses_heartbeats_during_its_handshake_replicates_in_the_same_term() {
+    assert_script_catches(Bug::AwaitBrokerForever, "the logs have converged", |bug| {
+        let mut story = World::calm(bug);
+        let [former_leader, leader, follower] = story.roles();
+        story.stop([follower]);
+        story.transfer_leadership(former_leader, leader);
+        assert_eq!(story.await_successor(former_leader), leader);
+        story.hold_events(move |kind, member| (kind, member) == (Kind::Link, follower));
+        story.release(follower);
+        story.advance(1_000);
+        story.mode.raft_blocked.insert((leader, follower));
+        story.advance(1_000);
+        assert_eq!(story.running_broker(follower).upstream.log_address, None);
+        story.release_events();
+        story.advance(100);
+        story.heal_all_partitions();
+        story.assert_recovers();
+    });
+}
