@@ -38,7 +38,7 @@ impl ChangeCounter {
 
     /// Returns the number of changes so far.
     #[must_use]
-    pub fn count(self) -> u64 {
+    pub(crate) fn count(self) -> u64 {
         self.count
     }
 }

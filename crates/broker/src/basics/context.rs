@@ -123,7 +123,7 @@ impl BrokerContext {
     /// DLedger followers and acting masters count as slaves. An acting master forwards due delayed messages to another
     /// master; other slaves do not deliver them.
     #[must_use]
-    pub fn is_slave(&self) -> bool {
+    pub(crate) fn is_slave(&self) -> bool {
         self.role == Role::Slave
     }
 
@@ -177,7 +177,7 @@ fn added_properties(config: &Broker) -> String {
 /// Returns the role and id with which a broker starts. A DLedger member starts as a follower, and a broker in
 /// Controller mode as a slave.
 #[must_use]
-pub fn initial_role(config: &Broker) -> (Role, BrokerId) {
+pub(crate) fn initial_role(config: &Broker) -> (Role, BrokerId) {
     match &config.dledger {
         // In Controller mode, a negative id may be configured to distinguish the replicas within a container. Such an
         // id must never reach peers, so it is replaced with 0.

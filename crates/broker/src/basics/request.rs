@@ -27,7 +27,7 @@ pub struct Client {
 
 /// Returns a success response without a body.
 #[must_use]
-pub fn ok() -> Command {
+pub(crate) fn ok() -> Command {
     Command { code: response::SUCCESS, ..Command::default() }
 }
 

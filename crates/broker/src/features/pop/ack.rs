@@ -32,7 +32,7 @@ use crate::tables::offsets::TopicGroup;
 const BATCH_ACKS_MAX: usize = 4_096;
 
 impl PopService {
-    pub fn ack(&mut self, command: &Command, cx: &mut Context<'_>) -> Result<Command, Error> {
+    pub(crate) fn ack(&mut self, command: &Command, cx: &mut Context<'_>) -> Result<Command, Error> {
         let header = AckRequest::decode(&command.ext)?;
         let queue = group_queue(header.topic, header.consumer_group, header.queue_id, cx);
         self.acknowledge(&key_from_handle(header.extra_info, queue)?, header.offset, cx)?;
@@ -40,7 +40,7 @@ impl PopService {
     }
 
     /// Handles a batch ack. As in Java, offsets that name no message are ignored.
-    pub fn batch_ack(&mut self, command: &Command, cx: &mut Context<'_>) -> Result<Command, Error> {
+    pub(crate) fn batch_ack(&mut self, command: &Command, cx: &mut Context<'_>) -> Result<Command, Error> {
         let body_error = |error: json::JsonError| Error::Body { code: command.code, reason: error.to_string() };
         let body = Some(command.body.to_bytes()).filter(|body| !body.is_empty());
         let BatchAckRequest { acks, .. } =
@@ -101,7 +101,7 @@ impl PopService {
 
     /// Ends the lease of a message, and wakes waiting polls if that unblocks the queue or brings it within the
     /// in-flight limit.
-    pub fn finish_message(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &mut Context<'_>) {
+    pub(crate) fn finish_message(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &mut Context<'_>) {
         // The state is a pair: whether the queue is blocked, and whether it is over the in-flight limit.
         let blocking_state = |service: &PopService| {
             service
@@ -117,7 +117,7 @@ impl PopService {
         self.on_cursor_moved(queue, cx);
     }
 
-    pub fn change_invisible_time(&mut self, command: &Command, cx: &Context<'_>) -> Result<Command, Error> {
+    pub(crate) fn change_invisible_time(&mut self, command: &Command, cx: &Context<'_>) -> Result<Command, Error> {
         let header = ChangeInvisibleRequest::decode(&command.ext)?;
         let (offset, now) = (header.offset, cx.broker.time);
         let handle_key =

@@ -55,27 +55,27 @@ pub(crate) struct HeldResponse {
 }
 
 impl AdminResponses {
-    pub fn add_pending(&mut self, request_id: RequestId, pending: PendingAdminRequest) {
+    pub(crate) fn add_pending(&mut self, request_id: RequestId, pending: PendingAdminRequest) {
         self.pending.insert(request_id, pending);
     }
 
-    pub fn take_pending(&mut self, request_id: RequestId) -> Option<PendingAdminRequest> {
+    pub(crate) fn take_pending(&mut self, request_id: RequestId) -> Option<PendingAdminRequest> {
         self.pending.remove(&request_id)
     }
 
-    pub fn hold(&mut self, held: HeldResponse) {
+    pub(crate) fn hold(&mut self, held: HeldResponse) {
         self.held.push(held);
     }
 
-    pub fn take_held(&mut self) -> Vec<HeldResponse> {
+    pub(crate) fn take_held(&mut self) -> Vec<HeldResponse> {
         std::mem::take(&mut self.held)
     }
 
-    pub fn is_pending(&self, request_id: RequestId) -> bool {
+    pub(crate) fn is_pending(&self, request_id: RequestId) -> bool {
         !self.pending.is_empty() && self.pending.contains_key(&request_id)
     }
 
-    pub fn next_deadline(&self) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self) -> Option<Moment> {
         self.held.iter().map(|held| held.recheck_at).min()
     }
 }

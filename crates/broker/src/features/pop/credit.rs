@@ -22,7 +22,7 @@ pub(super) struct ReadCredit {
 }
 
 impl ReadCredit {
-    pub fn new(group: &SubscriptionGroupConfig, cx: &Context<'_>) -> ReadCredit {
+    pub(crate) fn new(group: &SubscriptionGroupConfig, cx: &Context<'_>) -> ReadCredit {
         ReadCredit { is_limited: cx.throttles.applies_to(group), refused: BTreeSet::new(), taken: 0 }
     }
 
@@ -33,12 +33,12 @@ impl ReadCredit {
     }
 
     /// Returns whether an earlier poll of the same queues has been refused, so that this one need not ask.
-    pub fn is_refused(&self, poll: &Poll) -> bool {
+    pub(crate) fn is_refused(&self, poll: &Poll) -> bool {
         self.applies_to(poll) && self.refused.contains(&poll.queue)
     }
 
     /// Returns how many messages a poll may read, or `None` if it must wait. `available` is at least 1.
-    pub fn take(
+    pub(crate) fn take(
         &mut self,
         topic_group: &TopicGroup,
         poll: &Poll,

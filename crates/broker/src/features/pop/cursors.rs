@@ -23,7 +23,13 @@ use crate::tables::offsets::start::{QueueHistory, Start};
 impl PopService {
     /// Ensures that a group has a cursor that is within the queue's `range` and consistent with its committed offset.
     /// `from_oldest` makes a new group start at the queue's min offset.
-    pub fn ensure_cursor(&mut self, queue: &GroupQueue, range: QueueRange, from_oldest: bool, cx: &mut Context<'_>) {
+    pub(crate) fn ensure_cursor(
+        &mut self,
+        queue: &GroupQueue,
+        range: QueueRange,
+        from_oldest: bool,
+        cx: &mut Context<'_>,
+    ) {
         let (GroupQueue { topic_group, id }, now) = (queue, cx.broker.time.wall);
         // After an offset reset, commits to the queue are blocked until a consumer has picked up the new offset. This
         // pop picks it up, so unblock them.
@@ -61,13 +67,13 @@ impl PopService {
 
     /// Commits the group's offset, now or in a later round, after its cursor has advanced or one of its leases has
     /// ended.
-    pub fn on_cursor_moved(&mut self, queue: &GroupQueue, cx: &mut Context<'_>) {
+    pub(crate) fn on_cursor_moved(&mut self, queue: &GroupQueue, cx: &mut Context<'_>) {
         self.offset_commits.on_cursor_moved(cx.broker.time.wall, queue, self.leases.cursor_mut(queue), cx.offsets);
     }
 
     /// Moves the cursor to the committed offset. The leases of ordered messages are released. Other in-flight messages
     /// keep their leases and are redelivered if those expire, as in Java.
-    pub fn reset_to_committed(&mut self, queue: &GroupQueue, cx: &Context<'_>) {
+    pub(crate) fn reset_to_committed(&mut self, queue: &GroupQueue, cx: &Context<'_>) {
         self.reset_to_committed_keeping_leases_before(queue, QueueOffset(0), cx);
     }
 
@@ -100,7 +106,7 @@ impl PopService {
         self.polls.invalidate_read(&queue.topic_group);
     }
 
-    pub fn apply_admin_change(&mut self, change: &AdminChange, cx: &Context<'_>) {
+    pub(crate) fn apply_admin_change(&mut self, change: &AdminChange, cx: &Context<'_>) {
         match change {
             AdminChange::Reset { queue, keep_before } if self.leases.cursor(queue).is_some() => {
                 self.end_leases_from(queue, *keep_before, cx);
@@ -172,7 +178,7 @@ impl PopService {
 
     /// Merges the cursors replayed from the revive topic with the committed offsets. Either source may be ahead of the
     /// other.
-    pub fn reconcile_cursors(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn reconcile_cursors(&mut self, cx: &mut Context<'_>) {
         for queue in self.queues_where(&|_, _| true) {
             let committed = cx.offsets.committed(&queue.topic_group, queue.id);
             let max_offset = cx.broker.view.queue_range(&queue.topic_group.topic, queue.id).max;
@@ -198,7 +204,7 @@ impl PopService {
 
     /// Imports Java's `consumerOrderInfo.json`. A queue's entry applies only if the revive topic has nothing newer and
     /// the group's committed offset is still at the entry's first message.
-    pub fn import_order_info(&mut self, content: &[u8], cx: &Context<'_>) {
+    pub(crate) fn import_order_info(&mut self, content: &[u8], cx: &Context<'_>) {
         let queues = order_info::read(content, cx.broker.time).unwrap_or_else(|error| {
             tracing::warn!(broker = %cx.broker.label, %error, "cannot parse consumerOrderInfo.json; ordered messages that were in flight may be redelivered early");
             Vec::new()
@@ -219,7 +225,7 @@ impl PopService {
 
     /// Creates a cursor at the committed offset if the queue has none. Call it before adding a checkpoint that a Java
     /// broker wrote, because the group may never have popped the queue from this broker.
-    pub fn init_cursor_from_committed(&mut self, queue: &GroupQueue, cx: &Context<'_>) {
+    pub(crate) fn init_cursor_from_committed(&mut self, queue: &GroupQueue, cx: &Context<'_>) {
         if self.leases.cursor(queue).is_none() {
             let cursor = self.leases.cursor_mut(queue);
             cursor.committed = cx.offsets.committed(&queue.topic_group, queue.id);

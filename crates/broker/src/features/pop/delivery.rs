@@ -35,7 +35,7 @@ const SCAN_PAST_DEADLINE_MILLIS: i64 = 200;
 
 impl PopService {
     /// Delivers the result of a store read to the polls of one group and topic.
-    pub fn deliver(&mut self, result: ReadResult, cx: &mut Context<'_>) {
+    pub(crate) fn deliver(&mut self, result: ReadResult, cx: &mut Context<'_>) {
         let ReadResult { topic_group, batches, obstacles } = result;
         self.polls.reads_in_progress -= 1;
         self.polls.wake(&topic_group);
@@ -122,7 +122,7 @@ impl PopService {
     }
 
     /// Builds the response to a poll that gets no messages: an error if its queues have some that cannot be read.
-    pub fn response_without_messages(
+    pub(crate) fn response_without_messages(
         &self,
         topic_group: &TopicGroup,
         poll: &Poll,
@@ -226,7 +226,7 @@ impl PopService {
     }
 
     /// Ends the lease of an in-flight message that is unreadable or that the retry filter rejects, and logs a warning.
-    pub fn drop_lost_message(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &mut Context<'_>) {
+    pub(crate) fn drop_lost_message(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &mut Context<'_>) {
         if self.leases.find(queue, offset).is_some() {
             tracing::warn!(broker = %cx.broker.label, topic_group = %queue.topic_group, queue = %queue.id, %offset, "an in-flight POP message will not be redelivered: it is no longer in the store, is corrupt, or is a retry that was discarded or belongs to another group");
             self.finish_message(queue, offset, cx);

@@ -85,7 +85,7 @@ impl PopService {
     /// On an acting master, remembers an ack for the handover if the message was popped from the real master. Only such
     /// a message has a lease with a `revive_position`, because only the real master can write a checkpoint to the
     /// revive topic.
-    pub fn record_ack_for_master(&mut self, queue: &GroupQueue, offset: QueueOffset) {
+    pub(crate) fn record_ack_for_master(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         if !self.can_write
             && self.acks_for_master.len() < HANDOVER_ACKS_MAX
             && let Some((_, checkpoint, lease)) = self.leases.find(queue, offset)
@@ -112,7 +112,7 @@ impl PopService {
     }
 
     /// On the returning master, applies a record that the slave has handed over.
-    pub fn apply_handover_record(
+    pub(crate) fn apply_handover_record(
         &mut self,
         HandoverRecord { record, committed_at_slave }: HandoverRecord,
         cx: &mut Context<'_>,

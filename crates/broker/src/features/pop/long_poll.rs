@@ -65,14 +65,14 @@ pub(crate) struct Poll {
 impl Poll {
     /// Returns the connection that will receive the messages and so needs outbound buffer space. Returns `None` for a
     /// notification, whose response carries no messages.
-    pub fn recipient(&self) -> Option<ConnectionId> {
+    pub(crate) fn recipient(&self) -> Option<ConnectionId> {
         (self.kind != PollKind::Notification).then_some(self.connection)
     }
 
     /// Returns whether the poll reads this queue of its topic or of a retry topic. Every poll reads the retry topics.
     /// Ordered pops never cause retries, but they read the retry topics too, because retries may remain from a time
     /// when the group consumed without ordering.
-    pub fn reads_queue(&self, queue: QueueId, is_retry: bool) -> bool {
+    pub(crate) fn reads_queue(&self, queue: QueueId, is_retry: bool) -> bool {
         is_retry || self.queue.is_none_or(|requested| requested == queue)
     }
 }
@@ -121,17 +121,17 @@ pub(crate) struct PollQueue {
 
 impl PollQueue {
     /// Returns whether a read or a fetch could be planned now.
-    pub fn needs_planning(&self) -> bool {
+    pub(crate) fn needs_planning(&self) -> bool {
         self.read_state == ReadState::Idle && !(self.waiting.is_empty() && self.obstacles.is_empty())
     }
 
     /// Returns the number of waiting polls that name this queue or, for `None`, that read all queues.
-    pub fn count_for_queue(&self, queue: Option<QueueId>) -> usize {
+    pub(crate) fn count_for_queue(&self, queue: Option<QueueId>) -> usize {
         self.count_by_queue.get(&queue).copied().unwrap_or_default()
     }
 
     /// Returns whether a waiting poll has this attempt id.
-    pub fn has_attempt(&self, attempt_id: &Arc<str>) -> bool {
+    pub(crate) fn has_attempt(&self, attempt_id: &Arc<str>) -> bool {
         self.attempts.range((Arc::clone(attempt_id), RequestId(0))..).next().is_some_and(|(id, _)| id == attempt_id)
     }
 }
@@ -158,23 +158,23 @@ pub(crate) struct Polls {
 
 impl Polls {
     /// Returns the number of polls whose deadline had not passed at the last call of `wake_overdue`.
-    pub fn count_before_deadline(&self) -> usize {
+    pub(crate) fn count_before_deadline(&self) -> usize {
         self.deadlines.len()
     }
 
-    pub fn get(&self, topic_group: &TopicGroup) -> Option<&PollQueue> {
+    pub(crate) fn get(&self, topic_group: &TopicGroup) -> Option<&PollQueue> {
         self.poll_queues.get(topic_group)
     }
 
-    pub fn get_mut(&mut self, topic_group: &TopicGroup) -> Option<&mut PollQueue> {
+    pub(crate) fn get_mut(&mut self, topic_group: &TopicGroup) -> Option<&mut PollQueue> {
         self.poll_queues.get_mut(topic_group)
     }
 
-    pub fn iter_for(&self, topic_group: &TopicGroup) -> impl Iterator<Item = &Arc<Poll>> {
+    pub(crate) fn iter_for(&self, topic_group: &TopicGroup) -> impl Iterator<Item = &Arc<Poll>> {
         self.get(topic_group).into_iter().flat_map(|poll_queue| &poll_queue.waiting).map(|waiting| &waiting.poll)
     }
 
-    pub fn add(&mut self, topic_group: &TopicGroup, poll: Poll) {
+    pub(crate) fn add(&mut self, topic_group: &TopicGroup, poll: Poll) {
         self.deadlines.insert((poll.deadline, poll.request_id), topic_group.clone());
         self.by_connection.insert((poll.connection, poll.request_id), topic_group.clone());
         let poll_queue = self.poll_queues.entry(topic_group.clone()).or_insert_with(|| {
@@ -210,7 +210,7 @@ impl Polls {
     }
 
     /// Removes and returns the matching polls of one group and topic. The caller must respond to them.
-    pub fn take(&mut self, topic_group: &TopicGroup, predicate: &dyn Fn(&Poll) -> bool) -> Vec<Arc<Poll>> {
+    pub(crate) fn take(&mut self, topic_group: &TopicGroup, predicate: &dyn Fn(&Poll) -> bool) -> Vec<Arc<Poll>> {
         let Some(poll_queue) = self.poll_queues.get_mut(topic_group) else { return Vec::new() };
         let mut taken = Vec::new();
         poll_queue.waiting.retain(|WaitingPoll { poll, .. }| {
@@ -224,7 +224,7 @@ impl Polls {
 
     /// Removes a poll whose response has been created. Polls are served from the front of their queue, so the search is
     /// short.
-    pub fn remove_served(&mut self, topic_group: &TopicGroup, request_id: RequestId) {
+    pub(crate) fn remove_served(&mut self, topic_group: &TopicGroup, request_id: RequestId) {
         let Some(PollQueue { waiting, .. }) = self.poll_queues.get_mut(topic_group) else { return };
         let position = waiting.iter().position(|waiting| waiting.poll.request_id == request_id);
         if let Some(served) = position.and_then(|position| waiting.remove(position)) {
@@ -233,7 +233,7 @@ impl Polls {
     }
 
     /// Removes and returns the polls of a connection for one group or for all. The caller must respond to them.
-    pub fn take_for_connection(&mut self, connection: ConnectionId, group: Option<&str>) -> Vec<Arc<Poll>> {
+    pub(crate) fn take_for_connection(&mut self, connection: ConnectionId, group: Option<&str>) -> Vec<Arc<Poll>> {
         let polls = self.by_connection.range((connection, RequestId(0))..=(connection, RequestId(u64::MAX)));
         let topic_groups: BTreeSet<TopicGroup> = polls.map(|(_, topic_group)| topic_group.clone()).collect();
         topic_groups
@@ -244,7 +244,7 @@ impl Polls {
     }
 
     /// Removes and returns the filtered polls that a consumer sent before it changed a filter. The caller must respond.
-    pub fn take_outdated(&mut self, change: &FilterChange) -> Vec<Arc<Poll>> {
+    pub(crate) fn take_outdated(&mut self, change: &FilterChange) -> Vec<Arc<Poll>> {
         let earlier = (change.connection, RequestId(0))..(change.connection, change.heartbeat);
         let topic_groups = self.by_connection.range(earlier.clone()).map(|(_, topic_group)| topic_group);
         let topic_groups: BTreeSet<TopicGroup> = topic_groups.filter(|it| it.group == change.group).cloned().collect();
@@ -256,7 +256,7 @@ impl Polls {
     }
 
     /// Removes and returns the polls of all groups. The caller must respond to them.
-    pub fn take_all(&mut self) -> Vec<Arc<Poll>> {
+    pub(crate) fn take_all(&mut self) -> Vec<Arc<Poll>> {
         let topic_groups: Vec<_> = self.poll_queues.keys().cloned().collect();
         topic_groups.iter().flat_map(|topic_group| self.take(topic_group, &|_| true)).collect()
     }
@@ -273,7 +273,7 @@ impl Polls {
     }
 
     /// Records a place at which a read of this group could not continue.
-    pub fn add_obstacle(&mut self, now: Moment, topic_group: &TopicGroup, obstacle: Obstacle) {
+    pub(crate) fn add_obstacle(&mut self, now: Moment, topic_group: &TopicGroup, obstacle: Obstacle) {
         let Some(poll_queue) = self.poll_queues.get_mut(topic_group) else { return };
         // A repeated pop is served before all others, so it must not insist on messages that cannot be read.
         for waiting in poll_queue.waiting.iter_mut().filter(|waiting| Arc::ptr_eq(&waiting.poll, &obstacle.poll)) {
@@ -283,7 +283,7 @@ impl Polls {
         self.retries.extend(retry_at.map(|retry_at| (retry_at, topic_group.clone())));
     }
 
-    pub fn on_fetched(&mut self, now: Moment, FetchResult { topic_group, fetched, failure }: FetchResult) {
+    pub(crate) fn on_fetched(&mut self, now: Moment, FetchResult { topic_group, fetched, failure }: FetchResult) {
         if let Some(poll_queue) = self.poll_queues.get_mut(&topic_group) {
             poll_queue.obstacles.end_fetch(&fetched, failure.is_none());
         }
@@ -294,7 +294,7 @@ impl Polls {
     }
 
     /// Removes the poll queues that have neither polls nor a read in progress.
-    pub fn remove_idle(&mut self) {
+    pub(crate) fn remove_idle(&mut self) {
         self.poll_queues.retain(|_, poll_queue| {
             !poll_queue.waiting.is_empty()
                 || poll_queue.read_state != ReadState::Idle
@@ -308,7 +308,7 @@ impl Polls {
 
     /// Wakes each group that has a poll matching the new message, and rotates its waiting polls so that the first such
     /// poll is at the front. Other groups, and groups that are already woken, are left as they are.
-    pub fn on_arrival(&mut self, arrival: &Arrival) {
+    pub(crate) fn on_arrival(&mut self, arrival: &Arrival) {
         for topic_group in self.keys_by_physical_topic.get(&arrival.topic).into_iter().flatten() {
             let Some(PollQueue { waiting, .. }) = self.poll_queues.get_mut(topic_group) else { continue };
             let is_retry = topic_group.topic != arrival.topic;
@@ -325,19 +325,19 @@ impl Polls {
         }
     }
 
-    pub fn wake(&mut self, topic_group: &TopicGroup) {
+    pub(crate) fn wake(&mut self, topic_group: &TopicGroup) {
         if self.iter_for(topic_group).next().is_some() && self.woken_set.insert(topic_group.clone()) {
             self.woken.push_back(topic_group.clone());
         }
     }
 
     /// Wakes the polls of a group and topic at a later time.
-    pub fn wake_at(&mut self, time: Moment, topic_group: &TopicGroup) {
+    pub(crate) fn wake_at(&mut self, time: Moment, topic_group: &TopicGroup) {
         self.retries.insert((time, topic_group.clone()));
     }
 
     /// Wakes a group's polls that read the given physical topic, which may be a retry topic.
-    pub fn wake_for_physical_topic(&mut self, physical_topic_group: &TopicGroup) {
+    pub(crate) fn wake_for_physical_topic(&mut self, physical_topic_group: &TopicGroup) {
         self.wake(physical_topic_group);
         if topic_name::is_retry(&physical_topic_group.topic) {
             self.wake(&subscribed_topic_group(physical_topic_group));
@@ -345,7 +345,7 @@ impl Polls {
     }
 
     /// Discards the result of any read in progress for a group and a physical topic, and wakes the group's polls.
-    pub fn invalidate_read(&mut self, physical_topic_group: &TopicGroup) {
+    pub(crate) fn invalidate_read(&mut self, physical_topic_group: &TopicGroup) {
         if let Some(poll_queue) = self
             .get_mut(&subscribed_topic_group(physical_topic_group))
             .filter(|candidate| candidate.read_state == ReadState::InProgress)
@@ -357,7 +357,7 @@ impl Polls {
 
     /// Wakes each poll queue with a poll whose deadline has passed, and counts those polls in `overdue_count`. Also wakes
     /// those that are due to be checked again.
-    pub fn wake_overdue(&mut self, now: Moment) {
+    pub(crate) fn wake_overdue(&mut self, now: Moment) {
         while self.retries.first().is_some_and(|(retry_at, _)| *retry_at <= now)
             && let Some((_, topic_group)) = self.retries.pop_first()
         {
@@ -373,17 +373,17 @@ impl Polls {
         }
     }
 
-    pub fn has_woken_queues(&self) -> bool {
+    pub(crate) fn has_woken_queues(&self) -> bool {
         !self.woken.is_empty()
     }
 
-    pub fn take_next_woken(&mut self) -> Option<TopicGroup> {
+    pub(crate) fn take_next_woken(&mut self) -> Option<TopicGroup> {
         let topic_group = self.woken.pop_front()?;
         self.woken_set.remove(&topic_group);
         Some(topic_group)
     }
 
-    pub fn next_deadline(&self) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self) -> Option<Moment> {
         let poll_deadline = self.deadlines.keys().next().map(|(deadline, _)| *deadline);
         poll_deadline.into_iter().chain(self.retries.first().map(|(retry_at, _)| *retry_at)).min()
     }

@@ -58,7 +58,7 @@ pub(crate) struct Obstacles {
 }
 
 impl Obstacles {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.entries().next().is_none()
     }
 
@@ -67,7 +67,7 @@ impl Obstacles {
     }
 
     /// Records an obstacle. If it is a failure, returns when to try again.
-    pub fn insert(&mut self, now: Moment, obstacle: Obstacle) -> Option<Moment> {
+    pub(crate) fn insert(&mut self, now: Moment, obstacle: Obstacle) -> Option<Moment> {
         let retry_at = obstacle.error.is_some().then(|| now.plus(RETRY_MILLIS));
         self.retry_at = self.retry_at.max(retry_at);
         let entries = self.by_queue.entry(obstacle.backlog.queue.clone()).or_default();
@@ -76,13 +76,13 @@ impl Obstacles {
     }
 
     /// Returns how many more redeliveries a queue's backlog needs, to make up for those that `exclude_from` removes.
-    pub fn extra_redeliveries(&self, queue: &GroupQueue) -> usize {
+    pub(crate) fn extra_redeliveries(&self, queue: &GroupQueue) -> usize {
         self.by_queue.get(queue).map_or(0, BTreeMap::len).min(SKIPPED_REDELIVERIES_MAX)
     }
 
     /// Ends each backlog before its first obstacle, and removes the redeliveries that are obstacles. Forgets the
     /// obstacles that lie in no backlog, for example after an offset reset.
-    pub fn exclude_from(&mut self, backlogs: &mut [QueueBacklog]) {
+    pub(crate) fn exclude_from(&mut self, backlogs: &mut [QueueBacklog]) {
         let mut previous = std::mem::take(&mut self.by_queue);
         for backlog in backlogs {
             let Some(mut entries) = previous.remove(&backlog.queue) else { continue };
@@ -100,7 +100,7 @@ impl Obstacles {
     }
 
     /// Returns the obstacle to fetch now: the one that has waited longest, among those that are due.
-    pub fn begin_fetch(&mut self, now: Moment) -> Option<Obstacle> {
+    pub(crate) fn begin_fetch(&mut self, now: Moment) -> Option<Obstacle> {
         if self.is_fetching {
             return None;
         }
@@ -112,7 +112,7 @@ impl Obstacles {
     }
 
     /// Ends the fetch at `fetched`. The caller inserts the obstacle at which it has failed, if any.
-    pub fn end_fetch(&mut self, fetched: &Obstacle, has_succeeded: bool) {
+    pub(crate) fn end_fetch(&mut self, fetched: &Obstacle, has_succeeded: bool) {
         self.is_fetching = false;
         self.may_wait_for_archive = has_succeeded;
         if let Some(entries) = self.by_queue.get_mut(&fetched.backlog.queue) {
@@ -129,12 +129,12 @@ impl Obstacles {
     }
 
     /// Returns the failure that keeps messages from a poll.
-    pub fn error_for(&self, poll: &Poll) -> Option<&str> {
+    pub(crate) fn error_for(&self, poll: &Poll) -> Option<&str> {
         self.entries().filter(|entry| entry.obstacle.affects(poll)).find_map(|entry| entry.obstacle.error.as_deref())
     }
 
     /// Returns whether a poll should wait beyond its deadline, because its messages only have to be fetched.
-    pub fn is_worth_waiting(&self, poll: &Poll) -> bool {
+    pub(crate) fn is_worth_waiting(&self, poll: &Poll) -> bool {
         self.entries().any(|entry| entry.obstacle.affects(poll)) && self.error_for(poll).is_none()
     }
 }

@@ -25,14 +25,14 @@ impl PopService {
 
     /// Returns whether the receipt handles of an ordered message no longer have any effect. That is the case if the
     /// message was acknowledged, or if the head of its queue was redelivered after this message's last delivery.
-    pub fn is_ordered_handle_stale(&self, checkpoint: &Checkpoint, lease: Lease) -> bool {
+    pub(crate) fn is_ordered_handle_stale(&self, checkpoint: &Checkpoint, lease: Lease) -> bool {
         let is_superseded =
             || self.ordered_head(&checkpoint.key.queue).is_some_and(|(_, head)| head.delivered_at > lease.delivered_at);
         checkpoint.key.is_ordered && (checkpoint.is_ack_deferred || is_superseded())
     }
 
     /// Defers the ack of an ordered message that comes after the head. Returns `false` for any other message.
-    pub fn defer_ack(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &Context<'_>) -> bool {
+    pub(crate) fn defer_ack(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &Context<'_>) -> bool {
         if self.ordered_head(queue).is_none_or(|(_, head)| head.offset >= offset) {
             return false;
         }
@@ -71,7 +71,7 @@ impl PopService {
     /// Ends the lease of a message. If the message is the head, the deferred acks directly after it take effect too.
     /// The release stops at a message that was last delivered before the head was redelivered: that message must be
     /// consumed again, after the head, to keep the order.
-    pub fn release_with_deferred_acks(&mut self, queue: &GroupQueue, offset: QueueOffset) {
+    pub(crate) fn release_with_deferred_acks(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         let head_delivered_at =
             self.ordered_head(queue).filter(|(_, head)| head.offset == offset).map(|(_, head)| head.delivered_at);
         self.end_lease(queue, offset);

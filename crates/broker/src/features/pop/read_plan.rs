@@ -60,12 +60,12 @@ pub(super) fn is_over_in_flight_limit(cursor: &Cursor, options: &mqcontainer_con
 
 impl PopService {
     /// Returns whether the limits allow another read to start.
-    pub fn may_read(&self) -> bool {
+    pub(crate) fn may_read(&self) -> bool {
         self.polls.reads_in_progress < READS_MAX && self.write_buffer.waiting_bytes < WAITING_RESPONSE_BYTES_MAX
     }
 
     /// Starts reads for the groups that were woken, that is, marked as having polls to check again.
-    pub fn serve_polls(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn serve_polls(&mut self, cx: &mut Context<'_>) {
         self.polls.wake_overdue(cx.broker.time.steady);
         while self.may_read()
             && let Some(topic_group) = self.polls.take_next_woken()

@@ -54,7 +54,7 @@ pub(crate) struct QueueBacklog {
 }
 
 impl QueueBacklog {
-    pub fn new(queue: GroupQueue, is_retry: bool, unread: Range<QueueOffset>) -> QueueBacklog {
+    pub(crate) fn new(queue: GroupQueue, is_retry: bool, unread: Range<QueueOffset>) -> QueueBacklog {
         QueueBacklog { queue, is_retry, redeliveries: Vec::new(), unread, is_blocked: false, retry_filter: None }
     }
 
@@ -69,11 +69,11 @@ impl QueueBacklog {
                 .is_ok_and(|record| poll.scope.contains(&self.queue.topic_group.topic, record.properties))
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.redeliveries.len() + usize::try_from(self.unread.end - self.unread.start).unwrap_or(0)
     }
 
-    pub fn can_serve(&self, poll: &Poll) -> bool {
+    pub(crate) fn can_serve(&self, poll: &Poll) -> bool {
         self.len() > 0 && poll.reads_queue(self.queue.id, self.is_retry) && !(poll.is_ordered && self.is_blocked)
     }
 
@@ -84,7 +84,7 @@ impl QueueBacklog {
     }
 
     /// Leaves out the redelivery at `offset`, and returns whether there was one. Ordered pops must not overtake it.
-    pub fn exclude_redelivery(&mut self, offset: QueueOffset) -> bool {
+    pub(crate) fn exclude_redelivery(&mut self, offset: QueueOffset) -> bool {
         let Some(index) = self.redeliveries.iter().position(|(_, lease)| lease.offset == offset) else { return false };
         self.redeliveries.remove(index);
         self.is_blocked = true;
@@ -99,7 +99,7 @@ impl QueueBacklog {
 
     /// Returns the part of the backlog that a poll has not scanned yet, or `None` if that is empty. `scanned_to` has
     /// the offset up to which the poll has scanned each queue.
-    pub fn remaining_after(&self, scanned_to: &BTreeMap<GroupQueue, QueueOffset>) -> Option<QueueBacklog> {
+    pub(crate) fn remaining_after(&self, scanned_to: &BTreeMap<GroupQueue, QueueOffset>) -> Option<QueueBacklog> {
         let start = self.unread.start.max(scanned_to.get(&self.queue).copied().unwrap_or_default());
         Some(QueueBacklog { unread: start..self.unread.end, ..self.clone() }).filter(|backlog| backlog.len() > 0)
     }
@@ -157,7 +157,7 @@ pub(crate) struct ReadResult {
 
 impl ReadResult {
     /// Returns the size of the messages that will be sent to `connection`.
-    pub fn response_bytes_for(&self, connection: ConnectionId) -> usize {
+    pub(crate) fn response_bytes_for(&self, connection: ConnectionId) -> usize {
         let batches = self.batches.iter().flatten().filter(|batch| batch.poll.recipient() == Some(connection));
         let messages = batches.flat_map(|batch| &batch.queue_batches).flat_map(|queue_batch| &queue_batch.messages);
         messages.map(|message| message.record.len()).sum()
@@ -177,7 +177,7 @@ pub(crate) struct PopRead {
 }
 
 impl PopRead {
-    pub fn new(run_id: u64, topic_group: TopicGroup) -> PopRead {
+    pub(crate) fn new(run_id: u64, topic_group: TopicGroup) -> PopRead {
         PopRead { run_id, topic_group, backlogs: Vec::new(), plans: Vec::new(), may_wait_for_archive: false }
     }
 

@@ -54,7 +54,7 @@ const GROUP_INVISIBLE_MESSAGES_MAX: usize = 1_024;
 
 impl PopService {
     /// Handles a POP request. `cx` holds the parts of the broker that POP borrows for the call.
-    pub fn handle_request(
+    pub(crate) fn handle_request(
         &mut self,
         request_id: RequestId,
         client: &Client,

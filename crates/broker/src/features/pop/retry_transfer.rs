@@ -64,12 +64,12 @@ struct CopiedBatch {
 }
 
 impl RetryTransfers {
-    pub fn new(now: Moment) -> RetryTransfers {
+    pub(crate) fn new(now: Moment) -> RetryTransfers {
         let next_search_at = now.plus(SEARCH_INTERVAL_MILLIS);
         RetryTransfers { next_search_at, searched_to: None, stage: Stage::Idle, uncommitted: VecDeque::new() }
     }
 
-    pub fn start_search_if_due(&mut self, now: Moment) {
+    pub(crate) fn start_search_if_due(&mut self, now: Moment) {
         if matches!(self.stage, Stage::Idle) && now >= self.next_search_at {
             self.next_search_at = now.plus(SEARCH_INTERVAL_MILLIS);
             self.searched_to = None;
@@ -78,21 +78,21 @@ impl RetryTransfers {
     }
 
     /// Returns whether the next step needs no further event.
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         matches!(self.stage, Stage::Searching | Stage::Read(..)) && self.uncommitted.len() < UNCOMMITTED_BATCHES_MAX
     }
 
-    pub fn has_uncommitted(&self) -> bool {
+    pub(crate) fn has_uncommitted(&self) -> bool {
         !self.uncommitted.is_empty()
     }
 
     /// Returns the offset of the first retry that has been neither consumed nor copied.
-    pub fn position(&self, source: &GroupQueue, cx: &Context<'_>) -> QueueOffset {
+    pub(crate) fn position(&self, source: &GroupQueue, cx: &Context<'_>) -> QueueOffset {
         let copied = self.uncommitted.iter().rfind(|batch| batch.source == *source).map(|batch| batch.offsets.end);
         copied.max(cx.offsets.committed(&source.topic_group, source.id)).unwrap_or_default()
     }
 
-    pub fn on_read(&mut self, result: Result<RetryBatch, String>, context: &BrokerContext) {
+    pub(crate) fn on_read(&mut self, result: Result<RetryBatch, String>, context: &BrokerContext) {
         let Stage::Awaiting(Some(source)) = std::mem::replace(&mut self.stage, Stage::Searching) else { return };
         match result {
             Ok(batch) if batch.offsets.is_empty() => self.postpone(&source, "the next retry cannot be read", context),
@@ -102,7 +102,7 @@ impl RetryTransfers {
     }
 
     /// `result` has the commit log offset at which the copies of these source offsets end.
-    pub fn on_copied(
+    pub(crate) fn on_copied(
         &mut self,
         offsets: Range<QueueOffset>,
         result: Result<PhysicalOffset, String>,
@@ -123,7 +123,7 @@ impl RetryTransfers {
     }
 
     /// Moves the groups past the batches whose copies end by `durable_end`.
-    pub fn commit(&mut self, durable_end: PhysicalOffset, cx: &mut Context<'_>) {
+    pub(crate) fn commit(&mut self, durable_end: PhysicalOffset, cx: &mut Context<'_>) {
         while let Some(CopiedBatch { source, offsets, .. }) =
             self.uncommitted.pop_front_if(|it| it.log_end <= durable_end)
         {
@@ -136,7 +136,7 @@ impl RetryTransfers {
     }
 
     /// Forgets the batches whose source was reset or deleted, because their offsets no longer apply.
-    pub fn on_admin_change(&mut self, change: &AdminChange) {
+    pub(crate) fn on_admin_change(&mut self, change: &AdminChange) {
         let is_affected = |source: &GroupQueue| match change {
             AdminChange::Reset { queue, .. } => queue == source,
             AdminChange::TopicDeleted { topic, .. } => *topic == source.topic_group.topic,

@@ -93,7 +93,7 @@ pub(crate) struct ReviveState {
 }
 
 impl ReviveState {
-    pub fn on_read(&mut self, to_copy: Result<Vec<MessageToCopy>, String>, context: &BrokerContext) {
+    pub(crate) fn on_read(&mut self, to_copy: Result<Vec<MessageToCopy>, String>, context: &BrokerContext) {
         self.is_reading = false;
         match to_copy {
             Ok(to_copy) => self.to_copy = to_copy,
@@ -108,7 +108,7 @@ impl ReviveState {
         self.next_read_at = context.time.steady.plus(RETRY_MILLIS);
     }
 
-    pub fn next_deadline(&self, leases: &LeaseTable) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self, leases: &LeaseTable) -> Option<Moment> {
         let has_work = leases.expired().next().is_some() || !self.blocking_deletion.is_empty();
         (has_work && !self.is_reading).then_some(self.next_read_at)
     }
@@ -116,7 +116,7 @@ impl ReviveState {
 
 impl PopService {
     /// Expires the checkpoints whose invisible time has ended.
-    pub fn expire(&mut self, progress: BrokerProgress, cx: &Context<'_>) {
+    pub(crate) fn expire(&mut self, progress: BrokerProgress, cx: &Context<'_>) {
         let now = cx.broker.time.steady;
         for _ in 0..EXPIRIES_MAX {
             let Some((_, id)) = self.leases.next_to_expire().filter(|(until, _)| *until <= now) else { break };
@@ -139,7 +139,7 @@ impl PopService {
 
     /// Returns whether the lease table reflects all acks whose timers were due by `until`. Also advances
     /// `acks_complete_until` as far as possible.
-    pub fn advance_acks_complete_until(&mut self, until: Millis, progress: BrokerProgress) -> bool {
+    pub(crate) fn advance_acks_complete_until(&mut self, until: Millis, progress: BrokerProgress) -> bool {
         let ReviveState { acks_complete_until, pending_advance, .. } = &mut self.revive_state;
         if pending_advance.is_none() && *acks_complete_until < until && until <= progress.timers_fired_until {
             *pending_advance = Some((progress.timers_fired_until, self.revive_log.max_offsets()));
@@ -161,7 +161,7 @@ impl PopService {
     }
 
     /// Appends the copies of the messages that were read, or starts reading the next messages to copy.
-    pub fn revive(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn revive(&mut self, cx: &mut Context<'_>) {
         if !self.revive_state.to_copy.is_empty() {
             return std::mem::take(&mut self.revive_state.to_copy)
                 .into_iter()
@@ -279,7 +279,7 @@ impl PopService {
 
     /// Handles the result of copying a message to the retry topic `topic`. If the append failed, the message is
     /// redelivered from its own queue.
-    pub fn on_retry_appended(
+    pub(crate) fn on_retry_appended(
         &mut self,
         id: CheckpointId,
         lease: Lease,
@@ -304,7 +304,7 @@ impl PopService {
     }
 
     /// Handles the result of copying a message to `POP_KEPT`. A failed copy is retried later.
-    pub fn on_retention_copy_appended(
+    pub(crate) fn on_retention_copy_appended(
         &mut self,
         id: CheckpointId,
         lease: Lease,

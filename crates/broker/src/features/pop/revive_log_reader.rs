@@ -65,7 +65,7 @@ pub(crate) struct ReviveLogReader {
 }
 
 impl ReviveLogReader {
-    pub fn new(context: &BrokerContext) -> ReviveLogReader {
+    pub(crate) fn new(context: &BrokerContext) -> ReviveLogReader {
         let topic = topic_name::revive_topic(&context.identity.cluster).into();
         ReviveLogReader {
             topic_group: TopicGroup { topic, group: topic_name::REVIVE_GROUP.into() },
@@ -84,29 +84,29 @@ impl ReviveLogReader {
         }
     }
 
-    pub fn topic(&self) -> &Arc<str> {
+    pub(crate) fn topic(&self) -> &Arc<str> {
         &self.topic_group.topic
     }
 
     /// Returns the next offset to read in a revive queue. A record that is appended now gets this or a higher offset.
-    pub fn next_offset(&self, queue: QueueId) -> QueueOffset {
+    pub(crate) fn next_offset(&self, queue: QueueId) -> QueueOffset {
         self.queues.get(&queue).map(|progress| progress.next).unwrap_or_default()
     }
 
     /// Returns whether the initial replay found a checkpoint of `topic` whose messages are all stored after `position`.
-    pub fn has_replayed_pop_after(&self, topic: &str, position: PhysicalOffset) -> bool {
+    pub(crate) fn has_replayed_pop_after(&self, topic: &str, position: PhysicalOffset) -> bool {
         self.newest_popped_offsets.get(topic).is_some_and(|newest| *newest > position)
     }
 
     /// Updates the end of a revive queue if the newly dispatched message belongs to the revive topic.
-    pub fn on_arrival(&mut self, arrival: &Arrival) {
+    pub(crate) fn on_arrival(&mut self, arrival: &Arrival) {
         if arrival.topic == self.topic_group.topic {
             self.queues.entry(arrival.queue).or_default().end = arrival.queue_offset + 1;
         }
     }
 
     /// Skips a record that the service has appended itself, since it need not be read back.
-    pub fn on_appended(&mut self, queue: QueueId, offset: QueueOffset) {
+    pub(crate) fn on_appended(&mut self, queue: QueueId, offset: QueueOffset) {
         let progress = self.queues.entry(queue).or_default();
         if progress.next == offset {
             progress.next = offset + 1;
@@ -115,7 +115,7 @@ impl ReviveLogReader {
     }
 
     /// Returns the max offset of each revive queue.
-    pub fn max_offsets(&self) -> Vec<RevivePosition> {
+    pub(crate) fn max_offsets(&self) -> Vec<RevivePosition> {
         self.queues.iter().map(|(queue, progress)| (*queue, progress.end)).collect()
     }
 
@@ -128,18 +128,18 @@ impl ReviveLogReader {
     }
 
     /// Returns whether the revive topic has records that the lease table does not reflect yet.
-    pub fn is_behind(&self) -> bool {
+    pub(crate) fn is_behind(&self) -> bool {
         self.next_read_position().is_some()
     }
 
-    pub fn next_deadline(&self) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self) -> Option<Moment> {
         (!self.is_reading && self.awaited_dispatch_offset.is_none() && self.next_read_position().is_some())
             .then_some(self.next_read_at)
     }
 
     /// Returns the lowest offset that is still needed in each revive queue, and clears `needs_commit`, because the
     /// caller commits these offsets.
-    pub fn begin_commit(&mut self, leases: &LeaseTable) -> Vec<RevivePosition> {
+    pub(crate) fn begin_commit(&mut self, leases: &LeaseTable) -> Vec<RevivePosition> {
         self.needs_commit = false;
         let replay_start = |queue, progress: &QueueProgress| {
             leases.oldest_in_revive_queue(queue).map_or(progress.next, |(offset, _)| offset)
@@ -148,7 +148,7 @@ impl ReviveLogReader {
     }
 
     /// Commits the offsets that `begin_commit` returned, in the queues where they have advanced.
-    pub fn commit(&self, replay_starts: &[RevivePosition], cx: &mut Context<'_>) {
+    pub(crate) fn commit(&self, replay_starts: &[RevivePosition], cx: &mut Context<'_>) {
         for (queue, replay_start) in replay_starts.iter().copied() {
             if replay_start > self.committed_replay_start(queue, cx.offsets) {
                 self.commit_replay_start(queue, replay_start, cx);
@@ -157,13 +157,13 @@ impl ReviveLogReader {
     }
 
     /// Returns whether the revive queue that mqcontainer writes to has records after its committed offset.
-    pub fn has_unfinished_records(&self, view: &View, offsets: &ConsumerOffsets) -> bool {
+    pub(crate) fn has_unfinished_records(&self, view: &View, offsets: &ConsumerOffsets) -> bool {
         self.committed_replay_start(DEFAULT_REVIVE_QUEUE, offsets)
             < view.queue_range(&self.topic_group.topic, DEFAULT_REVIVE_QUEUE).max
     }
 
     /// Returns the position at which a replay starts in each revive queue that has records after its committed offset.
-    pub fn unfinished_queues(&self, view: &View, offsets: &ConsumerOffsets) -> Vec<RevivePosition> {
+    pub(crate) fn unfinished_queues(&self, view: &View, offsets: &ConsumerOffsets) -> Vec<RevivePosition> {
         let unfinished_start = |queue| {
             let range = view.queue_range(&self.topic_group.topic, queue);
             let start = self.committed_replay_start(queue, offsets).max(range.min);
@@ -209,7 +209,7 @@ impl ReviveLogReader {
 impl PopService {
     /// Starts reading the next revive records. The first time that none are left, the initial replay is complete and
     /// `is_replay_complete` is set.
-    pub fn read_revive_log(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn read_revive_log(&mut self, cx: &mut Context<'_>) {
         let ReviveLogReader { awaited_dispatch_offset, topic_group, .. } = &mut self.revive_log;
         let view = &cx.broker.view;
         // A checkpoint that a repair adds after the initial replay would be ignored.
@@ -237,7 +237,7 @@ impl PopService {
     }
 
     /// Applies a batch that was read from the revive topic to the lease table, and advances the read progress.
-    pub fn replay(&mut self, batch: ReviveBatch, cx: &mut Context<'_>) {
+    pub(crate) fn replay(&mut self, batch: ReviveBatch, cx: &mut Context<'_>) {
         let ReviveBatch { queue, next, records, read_error } = batch;
         if let Some(reason) = read_error {
             tracing::warn!(broker = %cx.broker.label, %queue, reason, "cannot read some records of the revive topic");

@@ -75,17 +75,17 @@ pub(crate) struct ReviveWriteBuffer {
 }
 
 impl ReviveWriteBuffer {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.resets.is_empty() && self.checkpoints.is_empty() && self.acks.is_empty()
     }
 
-    pub fn enqueue_offset_reset(&mut self, queue: &GroupQueue) {
+    pub(crate) fn enqueue_offset_reset(&mut self, queue: &GroupQueue) {
         self.resets.push(queue.clone());
     }
 
     /// Queues the ack record for a lease that has ended, merging it with a recent ack of the same checkpoint if
     /// possible.
-    pub fn enqueue_ack(&mut self, key: CheckpointKey, offset: QueueOffset, options: AckOptions) {
+    pub(crate) fn enqueue_ack(&mut self, key: CheckpointKey, offset: QueueOffset, options: AckOptions) {
         // In an ordered queue, merge only with the queue's latest ack. The acks then stay in order, so a truncated
         // commit log never has a later ack without the earlier ones.
         let is_candidate = |ack: &&mut PendingAck| match key.is_ordered {
@@ -100,7 +100,7 @@ impl ReviveWriteBuffer {
     }
 
     /// Notes that a record ending at `end` was appended, and that `responses` wait for it to become durable.
-    pub fn on_appended(&mut self, end: PhysicalOffset, responses: &[(RequestId, Command)]) {
+    pub(crate) fn on_appended(&mut self, end: PhysicalOffset, responses: &[(RequestId, Command)]) {
         self.end = end;
         let bytes = responses.iter().map(|(_, response)| response.body.len()).sum();
         if bytes > 0 {
@@ -110,7 +110,7 @@ impl ReviveWriteBuffer {
     }
 
     /// Subtracts from `waiting_bytes` the responses whose records end at or before the commit log offset `up_to`.
-    pub fn on_responses_sent(&mut self, up_to: PhysicalOffset) {
+    pub(crate) fn on_responses_sent(&mut self, up_to: PhysicalOffset) {
         while let Some((_, bytes)) = self.waiting_responses.pop_front_if(|(end, _)| *end <= up_to) {
             self.waiting_bytes -= bytes;
         }
@@ -119,7 +119,7 @@ impl ReviveWriteBuffer {
 
 impl PopService {
     /// Puts the checkpoint's messages in flight, ending any leases that they had before.
-    pub fn add_checkpoint(&mut self, mut checkpoint: Checkpoint) {
+    pub(crate) fn add_checkpoint(&mut self, mut checkpoint: Checkpoint) {
         checkpoint.leases.iter().for_each(|lease| self.end_lease(&checkpoint.key.queue, lease.offset));
         match self.can_write {
             true => checkpoint.set_revive_position(self.revive_log.next_offset(DEFAULT_REVIVE_QUEUE)),
@@ -133,7 +133,7 @@ impl PopService {
     }
 
     /// Ends the lease of a message, if it has one, and queues the ack record.
-    pub fn end_lease(&mut self, queue: &GroupQueue, offset: QueueOffset) {
+    pub(crate) fn end_lease(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         if let Some(key) = self.leases.release(queue, offset) {
             // If the checkpoint was written before this POP service started, a timer may still deliver it to the revive
             // topic. Remember that the message is finished, so that the late checkpoint does not put it in flight
@@ -149,7 +149,7 @@ impl PopService {
     }
 
     /// Writes a checkpoint again, so that its older records are not needed.
-    pub fn rewrite_checkpoint(&mut self, id: CheckpointId) {
+    pub(crate) fn rewrite_checkpoint(&mut self, id: CheckpointId) {
         self.leases.update(id, |checkpoint| {
             checkpoint.set_revive_position(self.revive_log.next_offset(checkpoint.key.revive_queue))
         });
@@ -159,7 +159,7 @@ impl PopService {
 
     /// Rewrites the checkpoints whose records are too far back in the revive topic, to keep the replay at startup short
     /// (see `REPLAY_RECORDS_BASE`).
-    pub fn rewrite_old_checkpoints(&mut self) {
+    pub(crate) fn rewrite_old_checkpoints(&mut self) {
         let live_checkpoints = self.leases.checkpoints().len() as i64;
         let cutoff = self.revive_log.next_offset(DEFAULT_REVIVE_QUEUE)
             + -(REPLAY_RECORDS_BASE + RECORDS_PER_CHECKPOINT * live_checkpoints);
@@ -173,7 +173,7 @@ impl PopService {
 
     /// Appends the write buffer's records to the commit log. If there are none, the responses stay in the write buffer
     /// for the caller to send.
-    pub fn append_buffered_records(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn append_buffered_records(&mut self, cx: &mut Context<'_>) {
         if self.write_buffer.is_empty() {
             return;
         }
@@ -242,7 +242,7 @@ impl PopService {
         with_resume_offset.collect()
     }
 
-    pub fn record_builder<'a>(&'a self, context: &'a BrokerContext) -> RecordBuilder<'a> {
+    pub(crate) fn record_builder<'a>(&'a self, context: &'a BrokerContext) -> RecordBuilder<'a> {
         RecordBuilder {
             topic: self.revive_log.topic(),
             broker_name: &context.identity.name,
@@ -252,7 +252,7 @@ impl PopService {
         }
     }
 
-    pub fn append_effect(&self, messages: SmallVec<[NewMessage; 1]>, purpose: AppendPurpose) -> PopEffect {
+    pub(crate) fn append_effect(&self, messages: SmallVec<[NewMessage; 1]>, purpose: AppendPurpose) -> PopEffect {
         PopEffect::Append { messages: Append { messages }, tag: PopAppendTag { run_id: self.id, purpose } }
     }
 }

@@ -76,7 +76,7 @@ pub(crate) struct PopService {
 }
 
 impl PopService {
-    pub fn start(id: u64, cx: &Context<'_>) -> PopService {
+    pub(crate) fn start(id: u64, cx: &Context<'_>) -> PopService {
         PopService {
             id,
             can_write: !cx.broker.is_slave(),
@@ -101,14 +101,14 @@ impl PopService {
         }
     }
 
-    pub fn on_arrival(&mut self, arrival: &Arrival) {
+    pub(crate) fn on_arrival(&mut self, arrival: &Arrival) {
         self.revive_log.on_arrival(arrival);
         self.polls.on_arrival(arrival);
     }
 
     /// Handles the result of a scan. The messages that it read are not delivered until `finish_turn`, so that the
     /// acks of this turn are applied first.
-    pub fn on_scan_result(&mut self, output: ScanOutput, cx: &mut Context<'_>) {
+    pub(crate) fn on_scan_result(&mut self, output: ScanOutput, cx: &mut Context<'_>) {
         match output {
             ScanOutput::ReviveRecords(batch) => self.replay(batch, cx),
             ScanOutput::Messages(read_result) => self.read_results.push(read_result),
@@ -128,7 +128,7 @@ impl PopService {
     /// Does the service's work for a turn, after the turn's events: applies admin changes, delivers the messages that
     /// were read, expires leases, serves waiting polls, commits offsets, appends the buffered records and revives
     /// messages.
-    pub fn finish_turn(
+    pub(crate) fn finish_turn(
         &mut self,
         admin_changes: &mut Vec<AdminChange>,
         progress: BrokerProgress,
@@ -162,7 +162,7 @@ impl PopService {
     }
 
     /// Returns whether there is no POP activity, so that a turn can skip the service's maintenance.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.leases.cursors().is_empty()
             && self.read_results.is_empty()
             && self.write_buffer.responses.is_empty()
@@ -171,7 +171,7 @@ impl PopService {
     }
 
     /// Returns when the service next has work to do. `Moment(0)` is always in the past, and so means at once.
-    pub fn next_deadline(&self) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self) -> Option<Moment> {
         if !self.is_replay_complete {
             return self.revive_log.next_deadline();
         }

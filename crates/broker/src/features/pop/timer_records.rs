@@ -57,13 +57,13 @@ pub(crate) struct TimerCheckpointFilter {
 }
 
 impl TimerCheckpointFilter {
-    pub fn has_early_acks(&self) -> bool {
+    pub(crate) fn has_early_acks(&self) -> bool {
         !self.early_acks.is_empty()
     }
 
     /// Remembers that a message that was popped before this run of the service is no longer in flight, so that it is
     /// not put in flight again when a client presents its old receipt handle or its checkpoint's twin arrives.
-    pub fn mark_finished(&mut self, key: &CheckpointKey, offset: QueueOffset) {
+    pub(crate) fn mark_finished(&mut self, key: &CheckpointKey, offset: QueueOffset) {
         if self.finished.len() < FINISHED_MESSAGES_MAX {
             let latest = self.finished.entry((key.queue.clone(), offset)).or_insert(key.pop_time);
             *latest = key.pop_time.max(*latest);
@@ -76,7 +76,7 @@ impl TimerCheckpointFilter {
 
     /// Lowers the positions from which a restart replays the revive topic, so that it finds the early acks again.
     /// `replay_starts` has one (queue id, queue offset) pair for each queue of that topic.
-    pub fn lower_replay_starts(&self, replay_starts: &mut [RevivePosition]) {
+    pub(crate) fn lower_replay_starts(&self, replay_starts: &mut [RevivePosition]) {
         for TimerOrigin { position, .. } in self.early_acks.values() {
             if let Some(replay_start) = replay_starts.iter_mut().find(|replay_start| replay_start.0 == position.0) {
                 *replay_start = (*replay_start).min(*position);
@@ -88,7 +88,7 @@ impl TimerCheckpointFilter {
 impl PopService {
     /// Keeps an early ack: one that a timer delivered before its checkpoint is known. `ack_id` is the queue, pop time
     /// and offset of the acknowledged message.
-    pub fn keep_early_ack(
+    pub(crate) fn keep_early_ack(
         &mut self,
         ack_id: (GroupQueue, Millis, QueueOffset),
         timer_origin: TimerOrigin,
@@ -104,7 +104,7 @@ impl PopService {
 
     /// Filters a checkpoint that a timer delivered: removes the leases of messages that are known to be finished, or
     /// all leases if the checkpoint is a redundant twin.
-    pub fn remove_finished_leases(&mut self, checkpoint: &mut Checkpoint, timer_origin: TimerOrigin) {
+    pub(crate) fn remove_finished_leases(&mut self, checkpoint: &mut Checkpoint, timer_origin: TimerOrigin) {
         let key = &checkpoint.key;
         // A twin that this run of the service wrote is redundant, because the lease table already has all leases of
         // this run.
@@ -123,7 +123,7 @@ impl PopService {
 
     /// Drops the early acks whose checkpoints can no longer arrive, because all earlier timers have fired and their
     /// records have been read from the revive topic.
-    pub fn prune_early_acks(&mut self, progress: BrokerProgress) {
+    pub(crate) fn prune_early_acks(&mut self, progress: BrokerProgress) {
         let Some(oldest) = self.timer_records.early_acks.values().map(|timer_origin| timer_origin.stored_at).min()
         else {
             return;
@@ -138,7 +138,12 @@ impl PopService {
     /// Writes an ack as a timer message if a Java broker may have issued the receipt handle, because Java keeps each
     /// checkpoint in the timer wheel until it is due. `handle_key` is the checkpoint that the handle names. No ack is
     /// written if the message is already known to be finished. Returns whether an ack was added to the write buffer.
-    pub fn ack_timer_checkpoint(&mut self, handle_key: &CheckpointKey, offset: QueueOffset, cx: &Context<'_>) -> bool {
+    pub(crate) fn ack_timer_checkpoint(
+        &mut self,
+        handle_key: &CheckpointKey,
+        offset: QueueOffset,
+        cx: &Context<'_>,
+    ) -> bool {
         let may_be_in_timer = handle_key.pop_time < self.started_at
             && (0..REVIVE_QUEUES_MAX).contains(&handle_key.revive_queue.0)
             && cx.broker.time.wall.since(handle_key.visible_at()) < LATE_TIMER_MILLIS

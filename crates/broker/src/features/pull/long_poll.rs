@@ -160,7 +160,7 @@ impl PendingPulls {
     /// # Errors
     /// Returns the pull if it has no deadline or the limit of held pulls is reached. The caller must then respond
     /// immediately.
-    pub fn hold(&mut self, pull: Box<Pull>) -> Result<(), Box<Pull>> {
+    pub(crate) fn hold(&mut self, pull: Box<Pull>) -> Result<(), Box<Pull>> {
         let Some(deadline) = pull.hold_until else { return Err(pull) };
         if self.held.len() >= HELD_PULLS_MAX {
             return Err(pull);
@@ -270,7 +270,7 @@ impl PendingPulls {
     /// Returns the next time at which `PendingPulls::release_due` has a pull to release. `Moment(0)` means
     /// immediately.
     #[must_use]
-    pub fn next_deadline(&self) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self) -> Option<Moment> {
         if !self.postponed_wakeups.is_empty() {
             return Some(Moment(0));
         }
@@ -279,13 +279,13 @@ impl PendingPulls {
 
     /// Returns the number of held pulls.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.held.len()
     }
 
     /// Returns whether no pulls are held.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.held.is_empty()
     }
 

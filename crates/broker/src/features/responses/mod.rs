@@ -157,20 +157,20 @@ pub struct PendingResponses {
 
 /// Returns the response for a flush timeout. The message is stored and stays visible.
 #[must_use]
-pub fn flush_timeout_response(response: Command) -> Command {
+pub(crate) fn flush_timeout_response(response: Command) -> Command {
     Command { code: response::FLUSH_DISK_TIMEOUT, ..response }
 }
 
 /// Returns the response for a replication timeout. The message is stored and stays visible.
 #[must_use]
-pub fn replication_timeout_response(response: Command) -> Command {
+pub(crate) fn replication_timeout_response(response: Command) -> Command {
     Command { code: response::FLUSH_SLAVE_TIMEOUT, ..response }
 }
 
 /// Returns the response for a DLedger commit timeout, after which the message may or may not be committed. It avoids
 /// FLUSH_SLAVE_TIMEOUT, which clients treat as success (Java: `DLedgerCommitLog`, WAIT_QUORUM_ACK_TIMEOUT).
 #[must_use]
-pub fn commit_timeout_response(response: Command) -> Command {
+pub(crate) fn commit_timeout_response(response: Command) -> Command {
     let remark =
         "in-sync replicas not enough: no majority of the DLedger group has the message yet; it may still be committed";
     Command {

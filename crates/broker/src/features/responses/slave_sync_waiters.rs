@@ -326,7 +326,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
 
     /// Returns the next time at which a watch or a waiting response is due.
     #[must_use]
-    pub fn next_deadline(&self, current: Revisions) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self, current: Revisions) -> Option<Moment> {
         let due_time = |watch: &Watch<K>| match self.slaves.get(&watch.slave) {
             Some(slave) if watch.slave_revisions != current => {
                 slave.last_notified.plus(OFFSET_NOTIFY_INTERVAL_MILLIS).min(watch.deadline)

@@ -79,7 +79,7 @@ impl<T> Default for DurabilityWaiters<T> {
 impl<T> DurabilityWaiters<T> {
     /// Holds a response until the log is durable up to `end`. `replicated` is the offset up to which the required
     /// number of followers have the log now.
-    pub fn push(
+    pub(crate) fn push(
         &mut self,
         durability: Durability,
         end: PhysicalOffset,
@@ -114,7 +114,7 @@ impl<T> DurabilityWaiters<T> {
 
     /// Whether the DLedger group has committed everything below `end`.
     #[must_use]
-    pub fn is_committed(&self, end: PhysicalOffset) -> bool {
+    pub(crate) fn is_committed(&self, end: PhysicalOffset) -> bool {
         end <= self.committed
     }
 
@@ -182,14 +182,14 @@ impl<T> DurabilityWaiters<T> {
     }
 
     /// Removes and returns all responses, when the store has failed or the broker stops.
-    pub fn drain(&mut self) -> Vec<T> {
+    pub(crate) fn drain(&mut self) -> Vec<T> {
         let wait_lists = std::mem::take(&mut self.wait_lists);
         wait_lists.into_values().flat_map(|list| list.queue).map(|waiter| waiter.response).collect()
     }
 
     /// Returns the time of the next timeout.
     #[must_use]
-    pub fn next_deadline(&self) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self) -> Option<Moment> {
         let deadlines = self.wait_lists.iter().flat_map(|(durability, list)| {
             let first_above = |offset| list.queue.get(list.queue.partition_point(|waiter| waiter.end <= offset));
             let flush = if durability.flush { first_above(self.flushed) } else { None };
@@ -208,13 +208,13 @@ impl<T> DurabilityWaiters<T> {
 
     /// Returns the number of waiting responses.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.wait_lists.values().map(|list| list.queue.len()).sum()
     }
 
     /// Returns whether no response is waiting.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }

@@ -32,7 +32,7 @@ pub struct ScheduledMessages {
 impl ScheduledMessages {
     /// Creates the delivery state with the given delay levels and no timer delivery in progress.
     #[must_use]
-    pub fn new(delays: Delays) -> ScheduledMessages {
+    pub(crate) fn new(delays: Delays) -> ScheduledMessages {
         ScheduledMessages {
             delays,
             timers: TimerDelivery::default(),

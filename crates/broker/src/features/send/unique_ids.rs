@@ -21,7 +21,7 @@ pub struct UniqueKeyGenerator {
 impl UniqueKeyGenerator {
     /// Creates a generator for the broker at `ip`.
     #[must_use]
-    pub fn new(ip: IpAddr, seed: u64) -> UniqueKeyGenerator {
+    pub(crate) fn new(ip: IpAddr, seed: u64) -> UniqueKeyGenerator {
         let mut prefix = String::with_capacity(44);
         match ip {
             IpAddr::V4(ip) => push_hex(&ip.octets(), &mut prefix),
@@ -32,7 +32,7 @@ impl UniqueKeyGenerator {
     }
 
     /// Returns the next key. Keys are unique as long as fewer than 65,536 are generated per millisecond.
-    pub fn next(&mut self, now: Millis) -> String {
+    pub(crate) fn next(&mut self, now: Millis) -> String {
         let millis_into_period = u32::try_from(now.0.rem_euclid(TIME_WRAP_MILLIS)).unwrap_or(0);
         self.counter = self.counter.wrapping_add(1);
         let mut key = self.prefix.clone();

@@ -193,7 +193,7 @@ impl Transactions {
     ///
     /// # Errors
     /// Fails if transactions are disabled or too many are open.
-    pub fn prepare(
+    pub(crate) fn prepare(
         &self,
         context: &BrokerContext,
         group: &str,
@@ -373,7 +373,7 @@ impl Transactions {
 
     /// Returns when `Transactions::maintain` next has work to do.
     #[must_use]
-    pub fn next_deadline(&self, context: &BrokerContext) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self, context: &BrokerContext) -> Option<Moment> {
         if let Some(replay) = &self.replay {
             return replay.next_deadline(context);
         }
@@ -387,7 +387,7 @@ impl Transactions {
     /// Returns the transaction counters by topic. The entry whose topic is `None` sums up all topics that have no
     /// counters of their own.
     #[must_use]
-    pub fn counts(&self) -> Vec<(Option<Arc<str>>, TransactionCounts)> {
+    pub(crate) fn counts(&self) -> Vec<(Option<Arc<str>>, TransactionCounts)> {
         self.table.metrics.all()
     }
 
@@ -402,7 +402,7 @@ impl Transactions {
 
     /// Returns whether the half message at this queue offset is open, or `None` if this broker does not know.
     #[must_use]
-    pub fn is_open(&self, half_offset: QueueOffset) -> Option<bool> {
+    pub(crate) fn is_open(&self, half_offset: QueueOffset) -> Option<bool> {
         (self.role == TransactionRole::Master && self.replay.is_none()).then(|| self.table.get(half_offset).is_some())
     }
 

@@ -41,7 +41,7 @@ impl HeldAdminResponses<'_> {
     /// [`Error::Busy`] if there may be popped, unacknowledged messages whose redelivery this master cannot cancel
     /// now. That is the case while the master is pre-online, or while Controller mode forbids it to write (it is
     /// fenced).
-    pub fn register(&mut self, request_id: RequestId) -> Result<(), Error> {
+    pub(crate) fn register(&mut self, request_id: RequestId) -> Result<(), Error> {
         if !self.ha.performs_master_duties(self.context) {
             if !self.context.is_slave()
                 && ReviveLogReader::new(self.context)
@@ -67,7 +67,7 @@ impl HeldAdminResponses<'_> {
 
     /// Holds the response to a registered request, instead of letting the broker send it now. Returns the response if
     /// it should be sent at once, because it is an error or the request was not registered.
-    pub fn hold(&mut self, request_id: RequestId, response: Command) -> Option<Command> {
+    pub(crate) fn hold(&mut self, request_id: RequestId, response: Command) -> Option<Command> {
         let pending = self.pop.admin_responses.take_pending(request_id).filter(|_| response.code == response::SUCCESS);
         let Some(PendingAdminRequest { run_id, mut unsaved_files }) = pending else { return Some(response) };
         // Wait for one unsaved file at a time. After that file is written, the response passes through this function
@@ -95,13 +95,13 @@ impl HeldAdminResponses<'_> {
 
     /// Removes and returns the held responses, each of which must be passed to `release`. This happens at the end of a
     /// turn (one batch of events in the broker's actor), after its last append.
-    pub fn take_held(&mut self) -> Vec<HeldResponse> {
+    pub(crate) fn take_held(&mut self) -> Vec<HeldResponse> {
         self.pop.admin_responses.take_held()
     }
 
     /// Returns a held response if its records are in the commit log, or a busy error once it has waited for
     /// `APPEND_TIMEOUT_MILLIS`. Otherwise holds it again.
-    pub fn release(&mut self, held: HeldResponse, actions: &mut Vec<Action>) -> Option<GatedReply> {
+    pub(crate) fn release(&mut self, held: HeldResponse, actions: &mut Vec<Action>) -> Option<GatedReply> {
         let are_offsets_logged = self.tables.consumer_state.offsets.is_logged(held.offsets_mark);
         let service =
             self.pop.service.as_ref().filter(|service| service.id == held.run_id && service.is_replay_complete);

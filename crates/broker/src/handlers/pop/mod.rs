@@ -61,7 +61,7 @@ impl PopHandler<'_> {
     }
 
     /// Accepts a POP request. Its response is produced by `run_maintenance`, in this turn or a later one.
-    pub fn handle_request(
+    pub(crate) fn handle_request(
         &mut self,
         request_id: RequestId,
         client: &Client,
@@ -94,7 +94,7 @@ impl PopHandler<'_> {
     }
 
     /// Passes the result of a store scan to the run of the POP service that started it.
-    pub fn on_scan_result(&mut self, result: PopScanResult, actions: &mut Vec<Action>) {
+    pub(crate) fn on_scan_result(&mut self, result: PopScanResult, actions: &mut Vec<Action>) {
         let (pop, mut cx) = self.split(actions);
         if let Some(service) = pop.service_by_id(result.run_id) {
             service.on_scan_result(result.output, &mut cx);
@@ -103,7 +103,7 @@ impl PopHandler<'_> {
 
     /// Applies the effects of this turn's requests and scans, and handles deadlines that have passed. Returns the
     /// responses of the turn, or `None` if the service had no turn to finish.
-    pub fn run_maintenance(&mut self, actions: &mut Vec<Action>) -> Option<GatedBatch> {
+    pub(crate) fn run_maintenance(&mut self, actions: &mut Vec<Action>) -> Option<GatedBatch> {
         let serves_consumers = self.ha.performs_master_duties(self.context);
         let (pop, mut cx) = self.split(actions);
         pop.apply_role(serves_consumers, &mut cx);
@@ -164,7 +164,7 @@ impl PopHandler<'_> {
 
     /// Handles the result of an append that the POP service requested. Returns the responses that waited for it, unless
     /// it failed.
-    pub fn on_appended(
+    pub(crate) fn on_appended(
         &mut self,
         tag: PopAppendTag,
         result: Result<Appended, Error>,

@@ -54,7 +54,7 @@ pub(crate) struct RetryTopics<'a> {
 }
 
 impl<'a> RetryTopics<'a> {
-    pub fn new(
+    pub(crate) fn new(
         metadata: &'a mut Metadata,
         offsets: &'a mut ConsumerOffsets,
         pop: &'a mut PopState,
@@ -65,7 +65,7 @@ impl<'a> RetryTopics<'a> {
 
     /// Prepares for an operator's reset of a group to `offsets`, which are sorted by queue. Notifies POP, and discards
     /// the retries from queues that the reset skips forward.
-    pub fn before_offset_reset(
+    pub(crate) fn before_offset_reset(
         &mut self,
         topic_group: &TopicGroup,
         target: ResetTarget,
@@ -125,7 +125,7 @@ impl<'a> RetryTopics<'a> {
 
     /// Prepares for the deletion of a topic. Returns the topics to delete, usually the topic itself and its POP retry
     /// topics. Returns none if the topic is a group's pull retry topic that also holds another group's POP retries.
-    pub fn prepare_topics_to_delete(&mut self, topic: &Arc<str>) -> Vec<Arc<str>> {
+    pub(crate) fn prepare_topics_to_delete(&mut self, topic: &Arc<str>) -> Vec<Arc<str>> {
         if may_hold_pull_retries(self.metadata, self.offsets, topic) && has_pop_consumers(self.offsets, topic) {
             tracing::info!(broker = %self.context.label, %topic,
                 "retry topic not deleted, because it also holds the POP retries of another group; its pull retries \
@@ -153,7 +153,7 @@ impl<'a> RetryTopics<'a> {
 
     /// Prepares for the deletion of a group. Returns the retry topics to delete with it. A group that keeps its offsets
     /// keeps its retries too.
-    pub fn before_group_deletion(&mut self, group: &Arc<str>, keeps_offsets: bool) -> Vec<Arc<str>> {
+    pub(crate) fn before_group_deletion(&mut self, group: &Arc<str>, keeps_offsets: bool) -> Vec<Arc<str>> {
         self.pop.on_group_deleted(group, keeps_offsets);
         let pull_retry_topic: Arc<str> = topic_name::retry_topic(group).into();
         // `mqadmin deleteSubGroup` deletes `%RETRY%group` next. If another group has POP retries in that topic, this

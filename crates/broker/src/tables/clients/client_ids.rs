@@ -26,7 +26,7 @@ struct BorrowedIdList<'a> {
 
 impl ClientIds {
     /// Adds the id of a new member.
-    pub fn add(&mut self, id: &Arc<str>) {
+    pub(crate) fn add(&mut self, id: &Arc<str>) {
         self.cached_json = None;
         let index = self.search(id).unwrap_or_else(|index| {
             self.sorted.insert(index, (Arc::clone(id), 0));
@@ -36,7 +36,7 @@ impl ClientIds {
     }
 
     /// Removes the id of a member that has left. The id stays as long as another member uses it.
-    pub fn remove(&mut self, id: &str) {
+    pub(crate) fn remove(&mut self, id: &str) {
         let Ok(index) = self.search(id) else { return };
         self.cached_json = None;
         self.sorted[index].1 -= 1;
@@ -53,7 +53,7 @@ impl ClientIds {
 
     /// Returns the index of `id` among the distinct ids in ascending order.
     #[must_use]
-    pub fn index_of(&self, id: &str) -> Option<usize> {
+    pub(crate) fn index_of(&self, id: &str) -> Option<usize> {
         self.search(id).ok()
     }
 

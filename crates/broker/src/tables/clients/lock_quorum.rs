@@ -48,7 +48,7 @@ impl<K> Default for LockVotes<K> {
 impl<K: Ord + Copy> LockVotes<K> {
     /// Starts a vote with this broker's own grants and expects a response from each of `peer_count` other brokers.
     /// Returns the outcome immediately if there are no other brokers. A queue is locked if it gets `quorum` votes.
-    pub fn begin(
+    pub(crate) fn begin(
         &mut self,
         key: K,
         request: LockRequest,

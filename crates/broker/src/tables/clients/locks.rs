@@ -43,7 +43,7 @@ pub struct Locks {
 impl Locks {
     /// Locks each queue that is free, has an expired lock or is already held by this client. Returns the queues
     /// granted.
-    pub fn lock(
+    pub(crate) fn lock(
         &mut self,
         now: Moment,
         group: &str,
@@ -107,7 +107,7 @@ impl Locks {
     }
 
     /// Drops all locks. Used when another broker takes over granting them.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.groups.clear();
     }
 

@@ -58,7 +58,7 @@ impl ChangeNotifier {
 
     /// Returns the next time at which `ChangeNotifier::take_due` has work to do.
     #[must_use]
-    pub fn next_deadline(&self) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self) -> Option<Moment> {
         let (due, _) = self.schedule.first()?;
         Some(self.throttled_until.map_or(*due, |until| until.max(*due)))
     }

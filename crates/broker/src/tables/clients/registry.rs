@@ -81,7 +81,7 @@ pub struct Producers {
 
 impl Producers {
     /// Adds or refreshes a producer on its heartbeat. A new group is ignored once `GROUPS_MAX` is reached.
-    pub fn register(&mut self, group: &str, connection: ConnectionId, member: Member) {
+    pub(crate) fn register(&mut self, group: &str, connection: ConnectionId, member: Member) {
         let client = Arc::clone(&member.client_id);
         let previous_member = if let Some(members) = self.groups.get_mut(group) {
             members.insert(connection, member)
@@ -132,7 +132,7 @@ impl Producers {
     }
 
     /// Removes a connection from one producer group.
-    pub fn unregister(&mut self, group: &str, connection: ConnectionId) {
+    pub(crate) fn unregister(&mut self, group: &str, connection: ConnectionId) {
         let Some(members) = self.groups.get_mut(group) else { return };
         let Some(member) = members.remove(&connection) else { return };
         if members.is_empty() {
@@ -156,12 +156,12 @@ impl Producers {
 
     /// Returns the members of a group.
     #[must_use]
-    pub fn members(&self, group: &str) -> Option<&ClientsByConnection> {
+    pub(crate) fn members(&self, group: &str) -> Option<&ClientsByConnection> {
         self.groups.get(group)
     }
 
     /// Iterates over all groups and their members.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &ClientsByConnection)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &ClientsByConnection)> {
         self.groups.iter().map(|(group, members)| (group.as_str(), members))
     }
 
@@ -230,7 +230,7 @@ pub struct GroupHeartbeat {
 impl Consumers {
     /// Adds or refreshes a consumer on its heartbeat. A new group is ignored once `GROUPS_MAX` is reached. Returns
     /// whether the group must rebalance, because it has a new member or client id, or subscribes to different topics.
-    pub fn register(
+    pub(crate) fn register(
         &mut self,
         group: &Arc<str>,
         heartbeat: GroupHeartbeat,
@@ -306,7 +306,7 @@ impl Consumers {
     }
 
     /// Removes a connection from one consumer group. Returns the group's name if the connection was a member.
-    pub fn unregister(&mut self, name: &str, connection: ConnectionId) -> Option<Arc<str>> {
+    pub(crate) fn unregister(&mut self, name: &str, connection: ConnectionId) -> Option<Arc<str>> {
         let group = self.groups.get_mut(name)?;
         let member = group.members.remove(&connection)?;
         group.client_ids.remove(&member.client_id);
@@ -390,12 +390,12 @@ impl Consumers {
 
     /// Returns a group if it is online.
     #[must_use]
-    pub fn get(&self, group: &str) -> Option<&ConsumerGroup> {
+    pub(crate) fn get(&self, group: &str) -> Option<&ConsumerGroup> {
         self.groups.get(group)
     }
 
     /// Iterates over all online groups.
-    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &ConsumerGroup)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &ConsumerGroup)> {
         self.groups.iter()
     }
 

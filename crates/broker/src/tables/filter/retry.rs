@@ -168,7 +168,7 @@ impl RetryFilter {
     /// Returns whether the record belongs to this filter's group and was not discarded. The record may also be a pull
     /// retry that still waits in a delay level's queue.
     #[must_use]
-    pub fn accepts(&self, record: &RecordView<'_>) -> bool {
+    pub(crate) fn accepts(&self, record: &RecordView<'_>) -> bool {
         let is_own = match (self.pop_group_of(record), &self.pop_group) {
             (Some(owner), reader) => reader.as_deref() == Some(owner),
             // The record names no POP group, so it is either a pull retry or a POP retry from an older Java broker. A

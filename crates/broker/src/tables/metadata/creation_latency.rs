@@ -43,7 +43,7 @@ pub struct CreationLatency {
 
 impl CreationLatency {
     /// Starts timing a request.
-    pub fn on_request(&mut self, now: Moment, request_id: RequestId, kind: CreationKind) {
+    pub(crate) fn on_request(&mut self, now: Moment, request_id: RequestId, kind: CreationKind) {
         self.in_flight.insert(request_id, (kind, now));
     }
 

@@ -29,7 +29,7 @@ impl PendingTombstones {
     }
 
     /// Records that the topic's tombstone ends at `end`. After a failed append, `end` is the end of the log.
-    pub fn on_appended(&mut self, topic: Arc<str>, end: PhysicalOffset) {
+    pub(crate) fn on_appended(&mut self, topic: Arc<str>, end: PhysicalOffset) {
         self.ends.insert(topic, Some(end));
     }
 

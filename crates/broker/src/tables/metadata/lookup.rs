@@ -14,7 +14,7 @@ use crate::basics::context::BrokerContext;
 use crate::basics::error::Error;
 
 /// The error for a topic table that has reached its limit.
-pub const TOPICS_FULL: Error = Error::TableFull { what: "topics", limit: TOPICS_MAX };
+pub(crate) const TOPICS_FULL: Error = Error::TableFull { what: "topics", limit: TOPICS_MAX };
 
 /// Returns whether a client's first use creates a group.
 fn may_create_group(context: &BrokerContext, name: &str) -> bool {
@@ -26,7 +26,7 @@ impl Metadata {
     ///
     /// # Errors
     /// The topic does not exist.
-    pub fn topic(&self, name: &str) -> Result<(&Arc<str>, &Arc<TopicConfig>), Error> {
+    pub(crate) fn topic(&self, name: &str) -> Result<(&Arc<str>, &Arc<TopicConfig>), Error> {
         self.topics.get(name).ok_or_else(|| Error::TopicNotExist { topic: name.to_owned() })
     }
 
@@ -74,7 +74,7 @@ impl Metadata {
     ///
     /// # Errors
     /// The group does not exist.
-    pub fn group(&self, name: &str) -> Result<(&Arc<str>, &Arc<SubscriptionGroupConfig>), Error> {
+    pub(crate) fn group(&self, name: &str) -> Result<(&Arc<str>, &Arc<SubscriptionGroupConfig>), Error> {
         self.groups.get(name).ok_or_else(|| Error::GroupNotExist { group: name.to_owned() })
     }
 

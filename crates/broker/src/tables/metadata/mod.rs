@@ -77,7 +77,7 @@ pub struct Metadata {
 impl Metadata {
     /// Creates the state of a starting broker from its loaded tables.
     #[must_use]
-    pub fn new(topics: Topics, groups: Groups) -> Metadata {
+    pub(crate) fn new(topics: Topics, groups: Groups) -> Metadata {
         Metadata {
             topics,
             groups,
@@ -92,7 +92,7 @@ impl Metadata {
     /// broker writes by itself does not count, such as the group and the retry topic of a consumer that connects.
     /// Neither do users, which replicas merge whichever of them leads.
     #[must_use]
-    pub fn has_held_data(&self, view: &View) -> bool {
+    pub(crate) fn has_held_data(&self, view: &View) -> bool {
         let built_in = self.topics.system_topic_names();
         self.topics
             .names()

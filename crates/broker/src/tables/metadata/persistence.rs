@@ -48,7 +48,7 @@ struct WriteState {
 impl MetadataWrites {
     /// Creates the state with no write in progress.
     #[must_use]
-    pub fn new(now: Moment) -> MetadataWrites {
+    pub(crate) fn new(now: Moment) -> MetadataWrites {
         MetadataWrites { offsets_write_started_at: now, delays_write_started_at: now, ..MetadataWrites::default() }
     }
 
@@ -138,7 +138,7 @@ impl MetadataWrites {
     /// Returns the next time at which a write is due: an offsets flush, a write that a request waits for, or a retry.
     /// `offsets_dirty` and `delays_dirty` say whether the consumer offsets and the delay level offsets have changed.
     #[must_use]
-    pub fn next_deadline(&self, offsets_dirty: bool, delays_dirty: bool, config: &Broker) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self, offsets_dirty: bool, delays_dirty: bool, config: &Broker) -> Option<Moment> {
         // A write that cannot start must have no deadline, or the actor would busy-loop once that deadline has passed.
         // No write can start before `retry_at`, or while the same file is being written. In the second case, the end of
         // the running write wakes the actor.

@@ -17,7 +17,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::change_records::as_json_object;
 
 /// Maximum number of topic and group pairs with a configured mode.
-pub const MODES_MAX: usize = 100_000;
+pub(crate) const MODES_MAX: usize = 100_000;
 
 /// How a group consumes one topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

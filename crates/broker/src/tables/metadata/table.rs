@@ -49,7 +49,7 @@ impl<V> Default for VersionState<V> {
 impl<V: Clone> VersionState<V> {
     /// Creates the state with the version and the records that were read from the file.
     #[must_use]
-    pub fn from_file(version: DataVersion, records: Option<ChangeRecords>) -> VersionState<V> {
+    pub(crate) fn from_file(version: DataVersion, records: Option<ChangeRecords>) -> VersionState<V> {
         let records = records.unwrap_or_else(|| ChangeRecords::starting_at(version, false));
         VersionState { version, records, ..VersionState::default() }
     }

@@ -28,7 +28,7 @@ use super::topic_index::{RetentionTable, TopicIndex};
 use super::undo_log::EntryChange;
 
 /// Maximum number of topics per broker. A limit is needed because clients choose the names.
-pub const TOPICS_MAX: usize = 200_000;
+pub(crate) const TOPICS_MAX: usize = 200_000;
 
 /// Number of queues in a group's dead letter topic.
 const DEAD_LETTER_QUEUES: i32 = 1;
@@ -104,7 +104,7 @@ impl Topics {
     ///
     /// # Errors
     /// The content is not JSON of the expected shape.
-    pub fn load(content: Option<&[u8]>, config: &Broker, now: Millis) -> Result<Topics, json::JsonError> {
+    pub(crate) fn load(content: Option<&[u8]>, config: &Broker, now: Millis) -> Result<Topics, json::JsonError> {
         let file: TopicsFile = content.map(json::from_java).transpose()?.unwrap_or_default();
         let uses_master_version = config.role == Role::Slave || config.dledger.is_some();
         let mut topics = Topics {
@@ -137,7 +137,7 @@ impl Topics {
 
     /// Returns the topics to register with the NameServers, for a broker with the permission bits `broker_perm`.
     #[must_use]
-    pub fn registration(&self, broker_perm: i32) -> RegisteredTopics {
+    pub(crate) fn registration(&self, broker_perm: i32) -> RegisteredTopics {
         let mut snapshot = self.snapshot();
         // In DLedger mode, `state_version` holds the commit log offset up to which the table is committed. Report 0
         // instead, because NameServers treat the field as an election term: if a broker id registers from another
@@ -150,18 +150,18 @@ impl Topics {
 
     /// Returns a topic's interned (shared) name and its settings.
     #[must_use]
-    pub fn get(&self, name: &str) -> Option<(&Arc<str>, &Arc<TopicConfig>)> {
+    pub(crate) fn get(&self, name: &str) -> Option<(&Arc<str>, &Arc<TopicConfig>)> {
         self.table.get(name)
     }
 
     /// Iterates over all topics in name order.
-    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<TopicConfig>)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<TopicConfig>)> {
         self.table.sorted().iter()
     }
 
     /// Returns a snapshot of all topics.
     #[must_use]
-    pub fn snapshot(&self) -> TableSnapshot<TopicConfig> {
+    pub(crate) fn snapshot(&self) -> TableSnapshot<TopicConfig> {
         self.versioning.snapshot(self.table.sorted())
     }
 
@@ -184,7 +184,7 @@ impl Topics {
     }
 
     /// Iterates over all topic names in arbitrary order.
-    pub fn names(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
         self.table.names()
     }
 
@@ -219,7 +219,7 @@ impl Topics {
 
     /// Returns the number of topics.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.table.len()
     }
 
@@ -231,7 +231,7 @@ impl Topics {
 
     /// The table's version.
     #[must_use]
-    pub fn version(&self) -> &DataVersion {
+    pub(crate) fn version(&self) -> &DataVersion {
         &self.versioning.version
     }
 
@@ -326,7 +326,7 @@ impl Topics {
     }
 
     /// Creates or replaces a topic at an operator's request.
-    pub fn put(&mut self, now: Millis, topic: TopicConfig) {
+    pub(crate) fn put(&mut self, now: Millis, topic: TopicConfig) {
         self.note_new_queues(&topic);
         let change_count = self.change_count();
         let name = self.put_unrecorded(now, topic);
@@ -341,7 +341,7 @@ impl Topics {
 
     /// Deletes a topic. Returns `false` if it did not exist. The deletion is recorded even then, because a replica may
     /// have the topic.
-    pub fn remove(&mut self, now: Millis, name: &str) -> bool {
+    pub(crate) fn remove(&mut self, now: Millis, name: &str) -> bool {
         let before = self.table.remove(name);
         let removed = before.is_some();
         self.versioning.undo_log.record(EntryChange { name: name.into(), before, after: None });
@@ -396,7 +396,7 @@ impl Topics {
 
     /// Takes a topic that a replica offers, if its `stamp` shows that this master has lost it or its last change.
     /// Returns whether the topic has changed.
-    pub fn restore(&mut self, now: Millis, stamp: Stamp, mut topic: TopicConfig) -> bool {
+    pub(crate) fn restore(&mut self, now: Millis, stamp: Stamp, mut topic: TopicConfig) -> bool {
         let current = self.table.get(&topic.topic_name).map(|(_, current)| Arc::clone(current));
         if current.is_none() && self.table.len() >= TOPICS_MAX {
             return false;

@@ -90,7 +90,7 @@ impl UnsavedChanges {
 
 impl UncommittedChanges {
     /// Returns whether the limit of uncommitted changes is reached, so that no more may be made.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.pending.len() >= CHANGES_MAX
     }
 
@@ -107,7 +107,7 @@ impl UncommittedChanges {
     }
 
     /// Records that a write of a table's file has finished. If it failed, its changes remain unsaved.
-    pub fn on_write_finished(&mut self, file: MetadataFile, is_saved: bool) {
+    pub(crate) fn on_write_finished(&mut self, file: MetadataFile, is_saved: bool) {
         if let Some(unsaved) = self.unsaved_mut(file) {
             unsaved.on_write_finished(is_saved);
         }

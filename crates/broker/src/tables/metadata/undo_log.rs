@@ -43,12 +43,12 @@ impl<V: Clone> UndoLog<V> {
 
     /// Returns whether changes are recorded.
     #[must_use]
-    pub fn is_enabled(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.is_enabled
     }
 
     /// Records a change, even one that leaves the entry as it was. Does nothing unless the undo log is enabled.
-    pub fn record(&mut self, change: EntryChange<V>) {
+    pub(crate) fn record(&mut self, change: EntryChange<V>) {
         if self.is_enabled {
             self.changes.push_back(change);
             self.unwritten_count += 1;

@@ -27,7 +27,7 @@ impl BroadcastResets {
     ///
     /// # Errors
     /// There is no room for them. Nothing is changed then.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         pair: &TopicGroup,
         consumers: &[ConnectionId],
@@ -54,7 +54,13 @@ impl BroadcastResets {
     }
 
     /// Removes and returns a consumer's pending reset of one queue.
-    pub fn take(&mut self, connection: ConnectionId, topic: &str, group: &str, queue: QueueId) -> Option<QueueOffset> {
+    pub(crate) fn take(
+        &mut self,
+        connection: ConnectionId,
+        topic: &str,
+        group: &str,
+        queue: QueueId,
+    ) -> Option<QueueOffset> {
         let pairs = self.by_connection.get_mut(&connection)?;
         let pair = TopicGroup::key(topic, group);
         let pending = pairs.get_mut(&pair)?;

@@ -74,7 +74,7 @@ impl RecentOffsetChanges {
 
     /// Returns the number of changes since the broker started.
     #[must_use]
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.count
     }
 

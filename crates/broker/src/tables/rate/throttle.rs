@@ -48,7 +48,7 @@ pub(super) struct Throttle {
 }
 
 impl Throttle {
-    pub fn paused(now: Moment) -> Throttle {
+    pub(crate) fn paused(now: Moment) -> Throttle {
         Throttle {
             rate: 0,
             credit: 0,
@@ -61,7 +61,7 @@ impl Throttle {
     }
 
     /// Changes the rate. A higher one has credit for a batch at once.
-    pub fn set_rate(&mut self, now: Moment, rate: u32) {
+    pub(crate) fn set_rate(&mut self, now: Moment, rate: u32) {
         self.accrue(now);
         let previous_rate = std::mem::replace(&mut self.rate, i64::from(rate));
         if self.rate > previous_rate {
@@ -74,16 +74,16 @@ impl Throttle {
         self.rate == 0
     }
 
-    pub fn has_claim(&self, claimant: &Claimant) -> bool {
+    pub(crate) fn has_claim(&self, claimant: &Claimant) -> bool {
         self.claims.contains_key(claimant)
     }
 
-    pub fn into_claimants(self) -> impl Iterator<Item = Claimant> {
+    pub(crate) fn into_claimants(self) -> impl Iterator<Item = Claimant> {
         self.claims.into_keys()
     }
 
     /// Returns the number of messages that the claimant may read, or records its claim.
-    pub fn take(&mut self, now: Moment, claimant: Claimant, wanted: usize) -> Option<usize> {
+    pub(crate) fn take(&mut self, now: Moment, claimant: Claimant, wanted: usize) -> Option<usize> {
         self.accrue(now);
         if let Some(granted) = self.grants.remove(&claimant) {
             self.refund(granted.saturating_sub(wanted));
@@ -105,12 +105,12 @@ impl Throttle {
         None
     }
 
-    pub fn refund(&mut self, messages: usize) {
+    pub(crate) fn refund(&mut self, messages: usize) {
         self.credit = self.credit.saturating_add(credit_for(messages)).min(self.credit_max());
     }
 
     /// Returns the time from which [`Throttle::grant_next`] can serve a claim.
-    pub fn next_grant_at(&self) -> Option<Moment> {
+    pub(crate) fn next_grant_at(&self) -> Option<Moment> {
         if self.claims.is_empty() || self.is_paused() {
             return None;
         }
@@ -119,7 +119,7 @@ impl Throttle {
     }
 
     /// Sets the available credit aside for the next claimant in turn.
-    pub fn grant_next(&mut self, now: Moment) -> Option<Claimant> {
+    pub(crate) fn grant_next(&mut self, now: Moment) -> Option<Claimant> {
         self.accrue(now);
         let later = (self.last_served.as_ref().map_or(Unbounded, Excluded), Unbounded);
         let (next, _) = self.claims.range::<Claimant, _>(later).next().or_else(|| self.claims.first_key_value())?;
@@ -131,14 +131,14 @@ impl Throttle {
         Some(claimant)
     }
 
-    pub fn refund_unused_grants(&mut self) {
+    pub(crate) fn refund_unused_grants(&mut self) {
         for (claimant, messages) in std::mem::take(&mut self.grants) {
             self.refund(messages);
             self.missed_turns.insert(claimant, self.updated_at);
         }
     }
 
-    pub fn remove_expired_claims(&mut self, now: Moment) {
+    pub(crate) fn remove_expired_claims(&mut self, now: Moment) {
         self.claims.retain(|_, claim| now.since(claim.repeated_at) < CLAIM_MILLIS_MAX);
         self.missed_turns.retain(|_, missed_at| now.since(*missed_at) < CLAIM_MILLIS_MAX);
     }

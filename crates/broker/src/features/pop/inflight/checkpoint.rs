@@ -116,7 +116,7 @@ pub struct Checkpoint {
 impl Checkpoint {
     /// Creates a checkpoint whose invisible time begins now.
     #[must_use]
-    pub fn new(key: CheckpointKey, leases: SmallVec<[Lease; 1]>, now: Moment) -> Checkpoint {
+    pub(crate) fn new(key: CheckpointKey, leases: SmallVec<[Lease; 1]>, now: Moment) -> Checkpoint {
         Checkpoint {
             phase: Phase::Invisible(now.plus(key.invisible_time)),
             pins_offset: key.is_ordered,
@@ -138,7 +138,7 @@ impl Checkpoint {
 
     /// Returns the lease of the message at `offset`.
     #[must_use]
-    pub fn lease(&self, offset: QueueOffset) -> Option<&Lease> {
+    pub(crate) fn lease(&self, offset: QueueOffset) -> Option<&Lease> {
         self.leases.iter().find(|lease| lease.offset == offset)
     }
 

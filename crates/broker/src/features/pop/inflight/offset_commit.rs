@@ -135,7 +135,7 @@ impl OffsetCommits {
 }
 
 /// Raises a group's committed offset to `to`. Returns `false` if something other than POP has changed that offset.
-pub fn commit(
+pub(crate) fn commit(
     now: Millis,
     queue: &GroupQueue,
     to: QueueOffset,

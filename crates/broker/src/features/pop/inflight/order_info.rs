@@ -50,7 +50,7 @@ struct OrderInfo {
 ///
 /// # Errors
 /// If the content is not JSON of the expected form.
-pub fn read(content: &[u8], now: Now) -> Result<Vec<Vec<Checkpoint>>, json::JsonError> {
+pub(crate) fn read(content: &[u8], now: Now) -> Result<Vec<Vec<Checkpoint>>, json::JsonError> {
     let file: OrderFile = json::from_java(content)?;
     let queues = file
         .table
@@ -98,7 +98,7 @@ fn build_checkpoint(queue: &GroupQueue, info: &OrderInfo, offset: QueueOffset, n
 
 /// Serializes the ordered in-flight messages as the content of `consumerOrderInfo.json`.
 #[must_use]
-pub fn write(leases: &LeaseTable, now: Millis) -> Vec<u8> {
+pub(crate) fn write(leases: &LeaseTable, now: Millis) -> Vec<u8> {
     let mut file = OrderFile::default();
     for (queue, cursor) in leases.cursors() {
         // An in-flight message is pinned if the consumer offset must not advance past it. All ordered ones are pinned.

@@ -58,7 +58,7 @@ impl Cursor {
 
     /// Returns whether an ordered pop has to wait, because ordered messages of this queue are still invisible.
     #[must_use]
-    pub fn is_blocked(&self) -> bool {
+    pub(crate) fn is_blocked(&self) -> bool {
         self.blocking_lease_count > 0
     }
 
@@ -115,7 +115,7 @@ pub struct LeaseTable {
 impl LeaseTable {
     /// Returns the group's cursor, if it has popped that queue.
     #[must_use]
-    pub fn cursor(&self, queue: &GroupQueue) -> Option<&Cursor> {
+    pub(crate) fn cursor(&self, queue: &GroupQueue) -> Option<&Cursor> {
         self.cursors.get(queue)
     }
 
@@ -133,7 +133,11 @@ impl LeaseTable {
     /// Summarizes the in-flight messages of each queue that a group pops. A queue is omitted if its offset in
     /// `committed` has since been changed by something other than POP.
     #[must_use]
-    pub fn in_flight(&self, topic_group: &TopicGroup, committed: Option<&QueueOffsets>) -> BTreeMap<QueueId, InFlight> {
+    pub(crate) fn in_flight(
+        &self,
+        topic_group: &TopicGroup,
+        committed: Option<&QueueOffsets>,
+    ) -> BTreeMap<QueueId, InFlight> {
         let cursors = self.cursors_of(topic_group);
         let current_cursors =
             cursors.filter(|(queue, cursor)| committed.and_then(|all| all.get(&queue.id)) == cursor.committed.as_ref());
@@ -174,13 +178,13 @@ impl LeaseTable {
 
     /// Returns a checkpoint, or `None` if all of its leases have ended.
     #[must_use]
-    pub fn get(&self, id: CheckpointId) -> Option<&Checkpoint> {
+    pub(crate) fn get(&self, id: CheckpointId) -> Option<&Checkpoint> {
         self.checkpoints.get(&id).map(|checkpoint| &**checkpoint)
     }
 
     /// The lease of a message, with its checkpoint.
     #[must_use]
-    pub fn find(&self, queue: &GroupQueue, offset: QueueOffset) -> Option<(CheckpointId, &Checkpoint, Lease)> {
+    pub(crate) fn find(&self, queue: &GroupQueue, offset: QueueOffset) -> Option<(CheckpointId, &Checkpoint, Lease)> {
         let id = *self.cursors.get(queue)?.leases.get(&offset)?;
         let checkpoint = self.get(id)?;
         Some((id, checkpoint, *checkpoint.lease(offset)?))
@@ -214,7 +218,7 @@ impl LeaseTable {
     }
 
     /// Returns the checkpoints whose messages wait to be copied to their retry topics.
-    pub fn expired(&self) -> impl Iterator<Item = CheckpointId> {
+    pub(crate) fn expired(&self) -> impl Iterator<Item = CheckpointId> {
         self.expired.iter().copied()
     }
 
@@ -227,7 +231,7 @@ impl LeaseTable {
     }
 
     /// Adds a checkpoint. None of its messages may already have a lease in the table.
-    pub fn insert(&mut self, checkpoint: Checkpoint) -> CheckpointId {
+    pub(crate) fn insert(&mut self, checkpoint: Checkpoint) -> CheckpointId {
         debug_assert!(!checkpoint.leases.is_empty(), "a checkpoint must have a lease");
         self.last_id += 1;
         let id = CheckpointId(self.last_id);
@@ -236,7 +240,7 @@ impl LeaseTable {
     }
 
     /// Modifies a checkpoint and updates the indexes. `change` must not add or remove messages.
-    pub fn update(&mut self, id: CheckpointId, change: impl FnOnce(&mut Checkpoint)) {
+    pub(crate) fn update(&mut self, id: CheckpointId, change: impl FnOnce(&mut Checkpoint)) {
         if let Some(mut checkpoint) = self.remove_checkpoint(id) {
             change(&mut checkpoint);
             self.insert_checkpoint(id, checkpoint);
@@ -244,7 +248,7 @@ impl LeaseTable {
     }
 
     /// Ends the lease of a message and returns the key of the checkpoint that held it.
-    pub fn release(&mut self, queue: &GroupQueue, offset: QueueOffset) -> Option<CheckpointKey> {
+    pub(crate) fn release(&mut self, queue: &GroupQueue, offset: QueueOffset) -> Option<CheckpointKey> {
         let cursor = self.cursors.get_mut(queue)?;
         let id = *cursor.leases.get(&offset)?;
         let checkpoint = self.checkpoints.get_mut(&id)?;

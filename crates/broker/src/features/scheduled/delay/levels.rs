@@ -204,7 +204,7 @@ pub enum Due {
 impl Delays {
     /// Creates levels with the given delays, each at the start of its queue.
     #[must_use]
-    pub fn new(now: Now, delays_millis: &[i64]) -> Delays {
+    pub(crate) fn new(now: Now, delays_millis: &[i64]) -> Delays {
         let levels = delays_millis.iter().map(|delay| Level::new(now, Some(*delay))).collect();
         Delays { levels, configured_count: delays_millis.len(), ..Delays::default() }
     }
@@ -221,7 +221,7 @@ impl Delays {
     ///
     /// # Errors
     /// Fails if the content is not JSON in Java's format.
-    pub fn load(
+    pub(crate) fn load(
         &mut self,
         now: Now,
         content: Option<&[u8]>,
@@ -285,7 +285,7 @@ impl Delays {
     /// Starts delivering from offsets received from another broker, clamped to each local queue's (min, max) offsets as
     /// given by `range`. `others_may_have_more_messages` means that another broker may have messages that are missing
     /// here: the master of an acting slave, or the DLedger member that will take over from a leader with a corrupt log.
-    pub fn resume(
+    pub(crate) fn resume(
         &mut self,
         now: Now,
         others_may_have_more_messages: bool,
@@ -363,7 +363,7 @@ impl Delays {
 
     /// Serializes the durable offsets as `delayOffset.json`.
     #[must_use]
-    pub fn to_json(&self) -> Vec<u8> {
+    pub(crate) fn to_json(&self) -> Vec<u8> {
         let table = self.levels.iter().enumerate().filter(|(_, level)| level.durable_offset.0 > 0);
         json::to_java(&DelayFile {
             data_version: self.version,
@@ -379,7 +379,7 @@ impl Delays {
 
     /// Returns the number of changes since startup.
     #[must_use]
-    pub fn change_count(&self) -> u64 {
+    pub(crate) fn change_count(&self) -> u64 {
         self.changes.count()
     }
 
@@ -397,7 +397,7 @@ impl Delays {
     }
 
     /// Returns each level with the offset of its next message to deliver (`scheduleMessageOffset_N`).
-    pub fn progress(&self) -> impl Iterator<Item = (usize, QueueOffset)> {
+    pub(crate) fn progress(&self) -> impl Iterator<Item = (usize, QueueOffset)> {
         self.levels.iter().enumerate().map(|(index, level)| (index + 1, level.next))
     }
 
@@ -440,7 +440,7 @@ impl Delays {
 
     /// Returns the earliest due time among the idle levels that have messages.
     #[must_use]
-    pub fn next_deadline(&self) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self) -> Option<Moment> {
         self.levels.iter().filter(|level| level.has_waiting_messages()).map(|level| level.due.steady).min()
     }
 
@@ -450,7 +450,7 @@ impl Delays {
     /// that the level used to be longer. Java delivers such a message immediately, so a Java broker that starts with
     /// its clock far behind delivers every message early. Here the message waits for its level's delay.
     #[must_use]
-    pub fn due(&self, now: Now, level: usize, offset: QueueOffset, due: Millis) -> Due {
+    pub(crate) fn due(&self, now: Now, level: usize, offset: QueueOffset, due: Millis) -> Due {
         let Some(level) = level.checked_sub(1).and_then(|index| self.levels.get(index)) else { return Due::Now };
         let due = level.due_on_both_clocks(offset, due);
         if is_due(due, now) { Due::Now } else { Due::At(due) }
@@ -525,13 +525,13 @@ fn is_due(due: DueTime, now: Now) -> bool {
 
 /// The queue of a level.
 #[must_use]
-pub fn queue_of(level: usize) -> QueueId {
+pub(crate) fn queue_of(level: usize) -> QueueId {
     QueueId(i32::try_from(level).unwrap_or(i32::MAX) - 1)
 }
 
 /// The level of a queue; 0 for a queue that belongs to none.
 #[must_use]
-pub fn level_of(queue: QueueId) -> usize {
+pub(crate) fn level_of(queue: QueueId) -> usize {
     usize::try_from(i64::from(queue.0) + 1).unwrap_or(0)
 }
 

@@ -72,12 +72,12 @@ impl TimerDelivery {
 
     /// Records that the batch's records appended so far end at commit log offset `end`. The next batch waits until
     /// dispatch has reached that offset.
-    pub fn on_appended(&mut self, end: PhysicalOffset) {
+    pub(crate) fn on_appended(&mut self, end: PhysicalOffset) {
         self.awaited_dispatch_offset = end;
     }
 
     /// Pauses delivery briefly because a batch cannot be delivered now.
-    pub fn pause(&mut self, now: Moment) {
+    pub(crate) fn pause(&mut self, now: Moment) {
         self.paused_until = Some(now.plus(RETRY_MILLIS));
     }
 
@@ -157,7 +157,7 @@ impl TimerDelivery {
 
     /// Returns when the pause ends or the next master query is due, whichever is first.
     #[must_use]
-    pub fn next_deadline(&self) -> Option<Moment> {
+    pub(crate) fn next_deadline(&self) -> Option<Moment> {
         self.paused_until.into_iter().chain(self.next_master_query).min()
     }
 }

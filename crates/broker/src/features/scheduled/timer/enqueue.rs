@@ -19,7 +19,10 @@ use crate::basics::internal_messages::schedule_as_timer;
 ///
 /// # Errors
 /// Fails if timers are disabled, the time is not a number or is too far ahead, or the slot is congested.
-pub fn transform_timer_message(context: &BrokerContext, message: &mut NewMessage) -> Result<Option<Millis>, Error> {
+pub(crate) fn transform_timer_message(
+    context: &BrokerContext,
+    message: &mut NewMessage,
+) -> Result<Option<Millis>, Error> {
     let (options, now) = (&context.config.timers, context.time.wall);
     let timer_properties = timer::Properties::parse(&message.properties);
     // A message with a delay level has already been moved to the schedule topic. It stays there because, as in Java, a

@@ -28,7 +28,7 @@ pub struct RecentRecalls {
 impl RecentRecalls {
     /// Returns the state of the recall with this key.
     #[must_use]
-    pub fn get(&self, key: &str) -> Option<RecallState> {
+    pub(crate) fn get(&self, key: &str) -> Option<RecallState> {
         self.by_key.get(key).copied()
     }
 

@@ -29,7 +29,7 @@ use super::undo_log::EntryChange;
 use crate::basics::change_counter::ChangeCounter;
 
 /// Maximum number of groups per broker. A limit is needed because clients choose the names.
-pub const GROUPS_MAX: usize = 200_000;
+pub(crate) const GROUPS_MAX: usize = 200_000;
 
 /// These and [`UNVERSIONED_SYSTEM_GROUPS`] are the built-in groups of every broker (Java:
 /// `SubscriptionGroupManager.init`).
@@ -90,7 +90,7 @@ impl CommittedGroups {
 
     /// Like `CommittedGroups::to_table`, but adds the change records and request modes, for a replica.
     #[must_use]
-    pub fn to_file(&self, page: Option<&Page>) -> GroupsFile {
+    pub(crate) fn to_file(&self, page: Option<&Page>) -> GroupsFile {
         let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = self.to_table(page);
         let is_last = self.configs.is_last_page(page);
         let change_records = Some(self.configs.records.for_page(subscription_group_table.keys(), is_last));
@@ -169,7 +169,11 @@ impl Groups {
     ///
     /// # Errors
     /// The content is not JSON of the expected shape.
-    pub fn load(content: Option<&[u8]>, modes_file: RequestModes, now: Millis) -> Result<Groups, json::JsonError> {
+    pub(crate) fn load(
+        content: Option<&[u8]>,
+        modes_file: RequestModes,
+        now: Millis,
+    ) -> Result<Groups, json::JsonError> {
         let file: GroupsFile = content.map(json::from_java).transpose()?.unwrap_or_default();
         let mut groups = Groups {
             versioning: VersionState::from_file(file.data_version, file.change_records),
@@ -207,7 +211,7 @@ impl Groups {
 
     /// Returns a snapshot of the settings of all groups, including uncommitted changes.
     #[must_use]
-    pub fn snapshot(&self) -> TableSnapshot<SubscriptionGroupConfig> {
+    pub(crate) fn snapshot(&self) -> TableSnapshot<SubscriptionGroupConfig> {
         self.versioning.snapshot(&self.table)
     }
 
@@ -233,7 +237,7 @@ impl Groups {
 
     /// Returns a group's name, as the `Arc` that the table holds, and its settings.
     #[must_use]
-    pub fn get(&self, name: &str) -> Option<(&Arc<str>, &Arc<SubscriptionGroupConfig>)> {
+    pub(crate) fn get(&self, name: &str) -> Option<(&Arc<str>, &Arc<SubscriptionGroupConfig>)> {
         self.table.get_key_value(name)
     }
 
@@ -279,7 +283,7 @@ impl Groups {
     }
 
     /// Creates or replaces a group at an operator's request.
-    pub fn put(&mut self, now: Millis, group: SubscriptionGroupConfig) {
+    pub(crate) fn put(&mut self, now: Millis, group: SubscriptionGroupConfig) {
         let name: Arc<str> = group.group_name.as_str().into();
         let is_unchanged = self.table.get(&name).is_some_and(|old| **old == group);
         self.change(now, &name, is_unchanged, |groups| groups.table.insert_mut(Arc::clone(&name), Arc::new(group)));
@@ -296,7 +300,7 @@ impl Groups {
 
     /// Deletes a group with all its settings. Returns `false` if it did not exist. The deletion is recorded even then,
     /// because a replica may have the group.
-    pub fn remove(&mut self, now: Millis, name: &str) -> bool {
+    pub(crate) fn remove(&mut self, now: Millis, name: &str) -> bool {
         let exists = self.table.contains_key(name);
         self.change(now, name, !exists, |groups| _ = groups.set(name, None));
         exists
@@ -389,7 +393,7 @@ impl Groups {
     }
 
     /// Iterates over all groups in name order.
-    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<SubscriptionGroupConfig>)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<SubscriptionGroupConfig>)> {
         self.table.iter()
     }
 
@@ -400,13 +404,13 @@ impl Groups {
 
     /// Returns the number of groups.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.table.size()
     }
 
     /// Returns everything that is stored for a group.
     #[must_use]
-    pub fn entry(&self, name: &str) -> Option<GroupEntry> {
+    pub(crate) fn entry(&self, name: &str) -> Option<GroupEntry> {
         let config = Arc::clone(self.table.get(name)?);
         let forbidden = self.forbidden.get(name).cloned().unwrap_or_default();
         Some(GroupEntry { config, forbidden, request_modes: Some(self.request_modes.of_group(name)) })

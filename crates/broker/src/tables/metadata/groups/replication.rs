@@ -96,7 +96,7 @@ impl Groups {
 
     /// Takes a group that a replica offers, if its `stamp` shows that this master has lost it or its last change.
     /// Returns whether the group has changed.
-    pub fn restore(&mut self, now: Millis, stamp: Stamp, group: GroupEntry) -> bool {
+    pub(crate) fn restore(&mut self, now: Millis, stamp: Stamp, group: GroupEntry) -> bool {
         let name = group.config.group_name.clone();
         let exists = self.table.contains_key(name.as_str());
         let other_modes = self.request_modes.count() - self.request_modes.of_group(&name).len();

@@ -35,27 +35,27 @@ pub use counts::{GroupStats, GroupTotals, KindCounts, MessageKind, SIZE_BOUNDS, 
 /// Names of the counters that `mqadmin statsAll` and the dashboard request (Java: `Stats`).
 pub mod name {
     /// Messages stored per topic.
-    pub const TOPIC_PUT_NUMS: &str = "TOPIC_PUT_NUMS";
+    pub(crate) const TOPIC_PUT_NUMS: &str = "TOPIC_PUT_NUMS";
     /// Bytes stored per topic.
-    pub const TOPIC_PUT_SIZE: &str = "TOPIC_PUT_SIZE";
+    pub(crate) const TOPIC_PUT_SIZE: &str = "TOPIC_PUT_SIZE";
     /// Messages delivered per `topic@group`.
-    pub const GROUP_GET_NUMS: &str = "GROUP_GET_NUMS";
+    pub(crate) const GROUP_GET_NUMS: &str = "GROUP_GET_NUMS";
     /// Bytes delivered per `topic@group`.
-    pub const GROUP_GET_SIZE: &str = "GROUP_GET_SIZE";
+    pub(crate) const GROUP_GET_SIZE: &str = "GROUP_GET_SIZE";
     /// Messages sent back per `topic@group`.
-    pub const SNDBCK_PUT_NUMS: &str = "SNDBCK_PUT_NUMS";
+    pub(crate) const SNDBCK_PUT_NUMS: &str = "SNDBCK_PUT_NUMS";
     /// Messages stored by the whole broker. The key is the cluster name.
-    pub const BROKER_PUT_NUMS: &str = "BROKER_PUT_NUMS";
+    pub(crate) const BROKER_PUT_NUMS: &str = "BROKER_PUT_NUMS";
     /// Messages delivered by the whole broker. The key is the cluster name.
-    pub const BROKER_GET_NUMS: &str = "BROKER_GET_NUMS";
+    pub(crate) const BROKER_GET_NUMS: &str = "BROKER_GET_NUMS";
     /// POP checkpoints per `topic@group`.
-    pub const GROUP_CK_NUMS: &str = "GROUP_CK_NUMS";
+    pub(crate) const GROUP_CK_NUMS: &str = "GROUP_CK_NUMS";
     /// Messages acknowledged per `topic@group`.
-    pub const GROUP_ACK_NUMS: &str = "GROUP_ACK_NUMS";
+    pub(crate) const GROUP_ACK_NUMS: &str = "GROUP_ACK_NUMS";
     /// POP checkpoints of the whole broker. The key is the cluster name.
-    pub const BROKER_CK_NUMS: &str = "BROKER_CK_NUMS";
+    pub(crate) const BROKER_CK_NUMS: &str = "BROKER_CK_NUMS";
     /// Messages acknowledged at the whole broker. The key is the cluster name.
-    pub const BROKER_ACK_NUMS: &str = "BROKER_ACK_NUMS";
+    pub(crate) const BROKER_ACK_NUMS: &str = "BROKER_ACK_NUMS";
 }
 
 const MINUTE_MILLIS: i64 = 60_000;
@@ -109,7 +109,7 @@ impl PutLatency {
     /// Returns an upper bound in milliseconds for the quantile `fraction` (0 to 1). If the quantile falls in the
     /// overflow bucket, the result is the latency of the slowest put.
     #[must_use]
-    pub fn quantile(&self, fraction: f64) -> f64 {
+    pub(crate) fn quantile(&self, fraction: f64) -> f64 {
         let target = self.count() as f64 * fraction;
         let mut cumulative = 0.0;
         for (count, bound) in self.buckets.iter().zip(PUT_MILLIS_BOUNDS) {
@@ -366,7 +366,7 @@ impl Stats {
 
     /// The counts of a topic.
     #[must_use]
-    pub fn topic(&self, topic: &str) -> Option<&TopicStats> {
+    pub(crate) fn topic(&self, topic: &str) -> Option<&TopicStats> {
         self.topics.get(topic).map(|stats| &**stats)
     }
 
@@ -382,7 +382,7 @@ impl Stats {
     }
 
     /// Iterates over the counts of the topic-group pairs that sort after `after`.
-    pub fn pairs(&self, after: Option<&TopicGroup>) -> impl Iterator<Item = (&TopicGroup, &GroupStats)> {
+    pub(crate) fn pairs(&self, after: Option<&TopicGroup>) -> impl Iterator<Item = (&TopicGroup, &GroupStats)> {
         self.pairs.range((after.map_or(Unbounded, Excluded), Unbounded))
     }
 
@@ -390,7 +390,7 @@ impl Stats {
     /// the key. The `BROKER_` counters ignore `key`, and `BROKER_PUT_NUMS` and `BROKER_GET_NUMS` are returned even if
     /// they have counted nothing.
     #[must_use]
-    pub fn find(&self, counter_name: &str, key: &str) -> Option<&WindowedCounter> {
+    pub(crate) fn find(&self, counter_name: &str, key: &str) -> Option<&WindowedCounter> {
         let topic = || self.topics.get(key).map(|stats| &**stats);
         let group = || {
             let (topic, group) = key.split_once('@')?;
@@ -493,7 +493,7 @@ impl Stats {
 
     /// When the next sample is due.
     #[must_use]
-    pub fn next_deadline(&self) -> Moment {
+    pub(crate) fn next_deadline(&self) -> Moment {
         let pause = if self.sampling.is_some() { 0 } else { MINUTE_WINDOW_SAMPLE_MILLIS };
         self.minute_window_sampled_at.map_or_else(Moment::default, |last| last.plus(pause))
     }

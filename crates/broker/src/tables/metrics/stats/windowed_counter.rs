@@ -74,7 +74,7 @@ struct Windows {
 
 impl WindowedCounter {
     /// Adds `value` as one event.
-    pub fn add(&mut self, now: Moment, value: u64) {
+    pub(crate) fn add(&mut self, now: Moment, value: u64) {
         self.value += value;
         self.event_count += 1;
         self.last_updated = now;
@@ -82,7 +82,7 @@ impl WindowedCounter {
 
     /// Returns the sum of all values added.
     #[must_use]
-    pub fn total(&self) -> u64 {
+    pub(crate) fn total(&self) -> u64 {
         self.value
     }
 
@@ -98,7 +98,7 @@ impl WindowedCounter {
 
     /// Returns the sum, rate and average of the minute, hour and day windows.
     #[must_use]
-    pub fn read(&self) -> BrokerStatsData {
+    pub(crate) fn read(&self) -> BrokerStatsData {
         let Some(windows) = &self.windows else { return BrokerStatsData::default() };
         let Windows { minute, hour, day } = &**windows;
         BrokerStatsData { stats_minute: minute.read(), stats_hour: hour.read(), stats_day: day.read() }
