@@ -3,7 +3,7 @@
 
 /// Counts the changes of a table. The count is not persisted, so it starts at 0 after a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ChangeCounter {
+pub(crate) struct ChangeCounter {
     count: u64,
     count_at_last_save: u64,
 }

@@ -32,7 +32,7 @@ pub(crate) mod replicas;
 mod seeds;
 pub(crate) mod storage;
 
-pub use file::LoadError;
+pub(crate) use file::LoadError;
 pub(crate) use replicas::ReplicaGroupView;
 
 use mqcontainer_auth::{Credentials, SharedAccessTable};

@@ -63,7 +63,7 @@ use crate::tables::rate::Throttles;
 
 /// A broker's state for the consumers of lite topics.
 #[derive(Default)]
-pub struct Lite {
+pub(crate) struct Lite {
     /// Whether the broker delivers messages, as the master or as an acting master.
     pub(crate) is_serving: bool,
     /// Incremented whenever `is_serving` changes, so that results of earlier reads can be ignored.

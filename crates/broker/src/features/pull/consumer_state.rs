@@ -16,22 +16,22 @@ use crate::tables::rate::Throttles;
 
 /// Consumer offsets, suspended pulls, filters and the credit of limited groups.
 #[derive(Debug, Default)]
-pub struct ConsumerState {
+pub(crate) struct ConsumerState {
     /// The consumer offsets, saved in `consumerOffset.json`.
-    pub offsets: ConsumerOffsets,
+    pub(crate) offsets: ConsumerOffsets,
     /// Recent resets, clones and deletions of offsets. A reset first looks up its offsets in the store, which can be
     /// slow. This list keeps a slow reset from overwriting a change that was requested later but finished first.
-    pub recent_changes: RecentOffsetChanges,
+    pub(crate) recent_changes: RecentOffsetChanges,
     /// New queues in which the groups of other brokers have no offset yet.
-    pub added_queues: AddedQueues,
+    pub(crate) added_queues: AddedQueues,
     /// The resets that single members of broadcasting groups have yet to receive.
-    pub broadcast_resets: BroadcastResets,
+    pub(crate) broadcast_resets: BroadcastResets,
     /// Pulls that wait for a message or for credit.
-    pub pending_pulls: PendingPulls,
+    pub(crate) pending_pulls: PendingPulls,
     /// The parsed SQL92 expressions of subscriptions.
-    pub filters: FilterCache,
+    pub(crate) filters: FilterCache,
     /// The credit of the groups that are paused or have a maximum rate.
-    pub throttles: Throttles,
+    pub(crate) throttles: Throttles,
 }
 
 impl ConsumerState {

@@ -140,7 +140,7 @@ pub struct SlavePullPolicy {
 
 /// All held pulls of a broker.
 #[derive(Debug, Default)]
-pub struct PendingPulls {
+pub(crate) struct PendingPulls {
     held: BTreeMap<RequestId, Pull>,
     by_queue: HashMap<(Arc<str>, QueueId), PullsByTag>,
     /// The pulls that wait for credit, by group. They are not in `by_queue`.

@@ -41,27 +41,27 @@ use waiters::DurabilityWaiters;
 
 /// A response that waits for its record to be flushed, replicated or committed.
 #[derive(Debug)]
-pub struct AwaitingDurability {
+pub(crate) struct AwaitingDurability {
     /// The request to respond to.
-    pub to: RequestId,
+    pub(crate) to: RequestId,
     /// The response to send on success.
-    pub response: Command,
+    pub(crate) response: Command,
     /// When the record was appended.
-    pub appended_at: Moment,
+    pub(crate) appended_at: Moment,
     /// Whether a flush or replication timeout still yields success. See [`ResponseGate::BestEffort`].
-    pub is_best_effort: bool,
+    pub(crate) is_best_effort: bool,
     /// The revision of the topic table that must be durable too, because the send may have auto-created its topic. See
     /// [`ChangeKind::TopicOfSend`].
-    pub topic_revision: Option<u64>,
+    pub(crate) topic_revision: Option<u64>,
 }
 
 /// A response and the condition for sending it.
 #[derive(Debug)]
-pub struct GatedResponse {
+pub(crate) struct GatedResponse {
     /// The response to send on success.
-    pub response: Command,
+    pub(crate) response: Command,
     /// The condition to wait for.
-    pub gate: ResponseGate,
+    pub(crate) gate: ResponseGate,
 }
 
 /// A gated response, and the request that it answers. A handler returns one when it finishes a request after a later
@@ -88,7 +88,7 @@ impl GatedBatch {
 
 /// The condition that must hold before a response is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ResponseGate {
+pub(crate) enum ResponseGate {
     /// The response is sent at once.
     Immediate,
     /// The commit log must be durable up to `end`.
@@ -128,7 +128,7 @@ impl From<Command> for GatedResponse {
 
 /// The reason why a response waits for metadata to become durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ChangeKind {
+pub(crate) enum ChangeKind {
     /// The request changed this table.
     Metadata(MetadataFile),
     /// The request was a send, which may have auto-created its topic. The topic table's revision counts its changes.
@@ -139,20 +139,20 @@ pub enum ChangeKind {
 
 /// A response that waits for slaves to have a topic or group: the request to respond to, the change that the slaves
 /// must fetch, and the response to send on success.
-pub type AwaitingSlaveSync = (RequestId, ChangeKind, Command);
+pub(crate) type AwaitingSlaveSync = (RequestId, ChangeKind, Command);
 
 /// All responses that are being held back.
 #[derive(Debug)]
-pub struct PendingResponses {
+pub(crate) struct PendingResponses {
     /// Responses that wait for the commit log to be flushed, replicated or committed.
-    pub waiters: DurabilityWaiters<AwaitingDurability>,
+    pub(crate) waiters: DurabilityWaiters<AwaitingDurability>,
     /// Responses that wait for slaves to fetch metadata.
-    pub slave_sync: SlaveSyncWaiters<TableWatcher, AwaitingSlaveSync>,
+    pub(crate) slave_sync: SlaveSyncWaiters<TableWatcher, AwaitingSlaveSync>,
     /// Schedules the writes of the metadata files (`topics.json` and so on), and holds the responses that wait for
     /// them.
-    pub metadata_writes: MetadataWrites,
+    pub(crate) metadata_writes: MetadataWrites,
     /// Responses that wait for the broker's properties file to be written.
-    pub config_file: BrokerConfWrites,
+    pub(crate) config_file: BrokerConfWrites,
 }
 
 /// Returns the response for a flush timeout. The message is stored and stays visible.

@@ -27,17 +27,17 @@ const WARNING_INTERVAL_MILLIS: i64 = 60_000;
 
 /// The revision of each table: the number of times that it has changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Revisions {
+pub(crate) struct Revisions {
     /// `topics.json`.
-    pub topics: u64,
+    pub(crate) topics: u64,
     /// `subscriptionGroup.json`.
-    pub groups: u64,
+    pub(crate) groups: u64,
     /// `consumerOffset.json`.
-    pub consumer_offsets: u64,
+    pub(crate) consumer_offsets: u64,
     /// `delayOffset.json`.
-    pub delay_offsets: u64,
+    pub(crate) delay_offsets: u64,
     /// The number of resets, clones and deletions of consumer offsets by operators.
-    pub offset_resets: u64,
+    pub(crate) offset_resets: u64,
 }
 
 impl Revisions {
@@ -53,7 +53,7 @@ impl Revisions {
 
 /// The slaves that must confirm an admin change, so that it survives every failover that a message survives.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AdminQuorum {
+pub(crate) enum AdminQuorum {
     /// This number of slaves.
     Count(usize),
     /// Each of these slaves.
@@ -62,16 +62,16 @@ pub enum AdminQuorum {
 
 /// How far the slaves have confirmed the change that a response has waited for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Confirmation {
+pub(crate) struct Confirmation {
     /// See `SlaveSyncWaiters::is_synced`.
-    pub is_synced: bool,
+    pub(crate) is_synced: bool,
     /// Whether the [`AdminQuorum`] has confirmed it.
-    pub has_quorum: bool,
+    pub(crate) has_quorum: bool,
 }
 
 /// The request of a watch.
 #[derive(Clone, Copy, Debug)]
-pub struct TableWatcher {
+pub(crate) struct TableWatcher {
     pub(crate) request_id: RequestId,
     /// The slave's revision of the consumer offsets, if it wants newer ones in the response.
     pub(crate) wants_offsets_after: Option<u64>,
@@ -107,7 +107,7 @@ struct SyncWaiter<T> {
 /// The slaves' watches and the responses that wait for slaves to sync. `K` identifies a watch, and `T` is a waiting
 /// response.
 #[derive(Debug)]
-pub struct SlaveSyncWaiters<K, T> {
+pub(crate) struct SlaveSyncWaiters<K, T> {
     watches: Vec<Watch<K>>,
     slaves: BTreeMap<BrokerId, SlaveProgress>,
     waiters: Vec<SyncWaiter<T>>,

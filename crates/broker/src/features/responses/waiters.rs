@@ -20,18 +20,18 @@ use crate::basics::durability::Durability;
 
 /// The deadline for each part of a durability requirement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Deadlines {
+pub(crate) struct Deadlines {
     /// The deadline for the flush, from `syncFlushTimeout`.
-    pub flush: Moment,
+    pub(crate) flush: Moment,
     /// The deadline for replication, from `slaveTimeout`.
-    pub replicas: Moment,
+    pub(crate) replicas: Moment,
     /// The deadline for the DLedger commit and for the dispatch.
-    pub commit: Moment,
+    pub(crate) commit: Moment,
 }
 
 /// The part of a durability requirement that timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DurabilityTimeout {
+pub(crate) enum DurabilityTimeout {
     /// The flush timed out.
     Flush,
     /// Replication timed out. As in Java, this takes precedence if the flush has also timed out.
@@ -58,7 +58,7 @@ struct WaitList<T> {
 
 /// The responses that wait for their messages to become durable.
 #[derive(Debug)]
-pub struct DurabilityWaiters<T> {
+pub(crate) struct DurabilityWaiters<T> {
     wait_lists: BTreeMap<Durability, WaitList<T>>,
     flushed: PhysicalOffset,
     committed: PhysicalOffset,

@@ -18,15 +18,15 @@ use timer::dequeue_state::TimerDelivery;
 
 /// A broker's delivery state for delayed messages and timer messages.
 #[derive(Debug)]
-pub struct ScheduledMessages {
+pub(crate) struct ScheduledMessages {
     /// The delivery progress of each delay level.
-    pub delays: Delays,
+    pub(crate) delays: Delays,
     /// The name of the schedule topic, `SCHEDULE_TOPIC_XXXX`, in which delayed messages wait.
-    pub topic: Arc<str>,
+    pub(crate) topic: Arc<str>,
     /// The system group that the stats show as the consumer of the schedule topic.
-    pub group: Arc<str>,
+    pub(crate) group: Arc<str>,
     /// The timer messages that are being delivered. Those that are not due yet are in the store's timer wheel.
-    pub timers: TimerDelivery,
+    pub(crate) timers: TimerDelivery,
 }
 
 impl ScheduledMessages {

@@ -12,7 +12,7 @@ const TIME_WRAP_MILLIS: i64 = 31 * 24 * 3_600_000;
 /// Generates hexadecimal keys from the IP address, a seed (in place of Java's process id and class loader hash), the
 /// time and a counter.
 #[derive(Debug)]
-pub struct UniqueKeyGenerator {
+pub(crate) struct UniqueKeyGenerator {
     /// The IP address and six bytes of the seed, in hexadecimal.
     prefix: String,
     counter: u16,

@@ -33,7 +33,7 @@ const TOPIC_DELETED: Error = Error::TransactionClosed { why: "its topic was dele
 
 /// A producer's decision on a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Decision {
+pub(crate) enum Decision {
     /// Consumers get the message.
     Commit,
     /// The message is discarded.
@@ -42,36 +42,36 @@ pub enum Decision {
 
 /// A producer's request to end a transaction.
 #[derive(Clone, Debug)]
-pub struct EndRequest {
+pub(crate) struct EndRequest {
     /// Whether to commit or roll back.
-    pub decision: Decision,
+    pub(crate) decision: Decision,
     /// The queue offset of the half message.
-    pub half_queue_offset: QueueOffset,
+    pub(crate) half_queue_offset: QueueOffset,
     /// The producer's group.
-    pub group: ShortText,
+    pub(crate) group: ShortText,
     /// `transactionId` and `msgId`. One of them must equal the half message's `UNIQ_KEY`, unless `transactionId` is
     /// empty.
-    pub ids: [ShortText; 2],
+    pub(crate) ids: [ShortText; 2],
     /// Whether the producer is responding to a check-back.
-    pub is_check_response: bool,
+    pub(crate) is_check_response: bool,
     /// Whether access control requires the producer to prove that it knows the transaction's id. One of `ids` must then
     /// match even if `transactionId` is empty, and error messages do not reveal the correct id.
-    pub requires_matching_id: bool,
+    pub(crate) requires_matching_id: bool,
 }
 
 /// A request about one half message.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub(crate) struct Request {
     /// The request to respond to.
-    pub request_id: RequestId,
+    pub(crate) request_id: RequestId,
     /// Whether the client reads the response, that is, the request is not one-way.
-    pub expects_response: bool,
+    pub(crate) expects_response: bool,
     /// The commit log offset of the half message.
-    pub physical_offset: PhysicalOffset,
+    pub(crate) physical_offset: PhysicalOffset,
     /// The producer's decision, or `None` if an operator wants checks to resume.
-    pub end_request: Option<EndRequest>,
+    pub(crate) end_request: Option<EndRequest>,
     /// The topics in which access control lets the caller end transactions or resume checks.
-    pub scope: RecordScope,
+    pub(crate) scope: RecordScope,
 }
 
 /// The result of an accepted request.

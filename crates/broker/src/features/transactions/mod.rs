@@ -60,7 +60,7 @@ use table::{OpenHalf, OpenHalfTable};
 pub use crate::tables::metrics::transactions::{COMMIT_MILLIS_BOUNDS, TransactionCounts};
 pub use checkpoint::CHECKPOINT_GROUP;
 pub(crate) use checkpoint::CheckpointOffsets;
-pub use end_transaction::{Decision, EndRequest, Request};
+pub(crate) use end_transaction::{Decision, EndRequest, Request};
 pub use reader::TransactionReadResult;
 pub(crate) use reader::is_rolled_back;
 
@@ -81,7 +81,7 @@ pub(crate) enum TransactionRole {
 
 /// The open transactions of a broker.
 #[derive(Default)]
-pub struct Transactions {
+pub(crate) struct Transactions {
     role: TransactionRole,
     /// Incremented on every role change, so that results of earlier reads can be ignored.
     generation: u64,
@@ -181,7 +181,7 @@ impl TransactionWrite {
 
 /// A producer's half message that is being appended. `cached` keeps the message in memory for a quick commit.
 #[derive(Debug)]
-pub struct PreparedHalf {
+pub(crate) struct PreparedHalf {
     pub(crate) topic: Arc<str>,
     /// How long check rounds skip the new half message.
     check_delay_millis: i64,

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 /// The client ids of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClientIds {
+pub(crate) struct ClientIds {
     /// The distinct ids in ascending order, each with the number of members (connections) that use it.
     sorted: Vec<(Arc<str>, u32)>,
     /// The result of `ClientIds::json_body`, until the next change.

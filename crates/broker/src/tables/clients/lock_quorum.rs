@@ -15,7 +15,7 @@ use mqcontainer_protocol::body::lock::LockRequest;
 
 /// Votes in progress. The key `K` identifies the client's request that waits for the outcome.
 #[derive(Debug)]
-pub struct LockVotes<K> {
+pub(crate) struct LockVotes<K> {
     pending: BTreeMap<K, LockVote>,
 }
 
@@ -30,13 +30,13 @@ struct LockVote {
 
 /// The outcome of a completed vote.
 #[derive(Debug, PartialEq, Eq)]
-pub struct VoteOutcome {
+pub(crate) struct VoteOutcome {
     /// The client's lock request.
-    pub request: LockRequest,
+    pub(crate) request: LockRequest,
     /// The queues that a quorum granted.
-    pub locked: BTreeSet<MessageQueue>,
+    pub(crate) locked: BTreeSet<MessageQueue>,
     /// The queues without a quorum. Some brokers, including this one, may still have granted them.
-    pub refused: BTreeSet<MessageQueue>,
+    pub(crate) refused: BTreeSet<MessageQueue>,
 }
 
 impl<K> Default for LockVotes<K> {

@@ -36,7 +36,7 @@ pub(crate) struct SavedLock {
 
 /// All locks of a broker.
 #[derive(Debug, Default)]
-pub struct Locks {
+pub(crate) struct Locks {
     groups: BTreeMap<String, BTreeMap<MessageQueue, Lock>>,
 }
 

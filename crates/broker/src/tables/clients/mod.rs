@@ -30,23 +30,23 @@ use registry::{Consumers, Producers};
 
 /// Producers, consumers and their locks.
 #[derive(Debug, Default)]
-pub struct Clients {
+pub(crate) struct Clients {
     /// The registered producers.
-    pub producers: Producers,
+    pub(crate) producers: Producers,
     /// The registered consumers.
-    pub consumers: Consumers,
+    pub(crate) consumers: Consumers,
     /// How long each expiring group has been without consumers.
     pub(crate) idle_groups: IdleGroups,
     /// The schedule for notifying consumers that their group has changed.
-    pub notifier: ChangeNotifier,
+    pub(crate) notifier: ChangeNotifier,
     /// For each connection whose heartbeat is being decoded outside the actor, the later HEART_BEAT and
     /// UNREGISTER_CLIENT requests that wait behind that heartbeat.
     pub(crate) deferred_requests: BTreeMap<ConnectionId, DeferredClientRequests>,
     /// The queue locks of ordered consumers.
-    pub locks: Locks,
+    pub(crate) locks: Locks,
     /// Queue lock requests that wait until a majority of the brokers with this broker name has granted them
     /// (`lockInStrictMode`).
-    pub lock_votes: LockVotes<RequestId>,
+    pub(crate) lock_votes: LockVotes<RequestId>,
 }
 
 impl Clients {

@@ -28,7 +28,7 @@ const NOTIFICATIONS_PER_MILLI_MAX: usize = 256;
 
 /// The groups that have a round pending or in progress, or that are pausing after one.
 #[derive(Debug, Default)]
-pub struct ChangeNotifier {
+pub(crate) struct ChangeNotifier {
     groups: BTreeMap<Arc<str>, GroupState>,
     /// For each entry of `groups`, the time at which it is handled next.
     schedule: BTreeSet<(Moment, Arc<str>)>,

@@ -43,10 +43,10 @@ pub struct Member {
 }
 
 /// The members of a producer or consumer group.
-pub type ClientsByConnection = BTreeMap<ConnectionId, Member>;
+pub(crate) type ClientsByConnection = BTreeMap<ConnectionId, Member>;
 
 /// Subscriptions by topic.
-pub type Subscriptions = BTreeMap<String, SubscriptionData>;
+pub(crate) type Subscriptions = BTreeMap<String, SubscriptionData>;
 
 /// The groups of each connection, so that closing a connection does not visit all groups.
 #[derive(Debug, Default)]
@@ -71,7 +71,7 @@ fn expired_members<'a>(
 
 /// Producer groups.
 #[derive(Debug, Default)]
-pub struct Producers {
+pub(crate) struct Producers {
     groups: BTreeMap<String, ClientsByConnection>,
     /// Index of all members as (client id, connection, group). In request-reply messaging, it finds the connection of
     /// the producer to which a reply is addressed.
@@ -173,23 +173,23 @@ impl Producers {
 
 /// One group of consumers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConsumerGroup {
+pub(crate) struct ConsumerGroup {
     /// Whether the group uses pull, push or POP consumption.
-    pub consume_type: ConsumeType,
+    pub(crate) consume_type: ConsumeType,
     /// Clustering (members share the messages) or broadcasting (each member receives all of them).
-    pub message_model: MessageModel,
+    pub(crate) message_model: MessageModel,
     /// Where the group starts in a queue for which it has no consumer offset.
-    pub consume_from_where: ConsumeFromWhere,
+    pub(crate) consume_from_where: ConsumeFromWhere,
     /// The subscriptions of the latest heartbeat. They do not filter pulls.
-    pub subscriptions: Arc<Subscriptions>,
+    pub(crate) subscriptions: Arc<Subscriptions>,
     /// The subscriptions of other and former members that have further topics, newest first.
     pub(super) earlier_subscriptions: Vec<Arc<Subscriptions>>,
     /// How each of `members` consumes.
     pub(crate) consumption: BTreeMap<ConnectionId, Consumption>,
     /// The connected members.
-    pub members: ClientsByConnection,
+    pub(crate) members: ClientsByConnection,
     /// The client ids of `members`.
-    pub client_ids: ClientIds,
+    pub(crate) client_ids: ClientIds,
 }
 
 impl ConsumerGroup {
@@ -203,7 +203,7 @@ impl ConsumerGroup {
 
 /// Consumer groups.
 #[derive(Debug, Default)]
-pub struct Consumers {
+pub(crate) struct Consumers {
     groups: BTreeMap<Arc<str>, ConsumerGroup>,
     /// The last state of groups whose members have all left. It is kept so that the metrics can go on reporting the lag
     /// in the topics to which they subscribed.
@@ -219,12 +219,12 @@ pub struct Consumers {
 
 /// The data that a heartbeat carries for one consumer group.
 #[derive(Clone, Debug)]
-pub struct GroupHeartbeat {
+pub(crate) struct GroupHeartbeat {
     /// The group's name and settings. Its own list of subscriptions is ignored in favour of `subscriptions`.
-    pub data: ConsumerData,
+    pub(crate) data: ConsumerData,
     /// `None` if the client omits its unchanged subscriptions, as RocketMQ's heartbeat V2 allows. The broker then keeps
     /// the ones that it already has.
-    pub subscriptions: Option<SubscriptionList>,
+    pub(crate) subscriptions: Option<SubscriptionList>,
 }
 
 impl Consumers {

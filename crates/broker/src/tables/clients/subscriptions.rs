@@ -26,7 +26,7 @@ const NO_VERSION: i64 = 0;
 
 /// The subscriptions that one heartbeat lists for a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SubscriptionList {
+pub(crate) struct SubscriptionList {
     pub(crate) by_topic: Arc<Subscriptions>,
     /// An estimate of their memory.
     pub(super) bytes: usize,

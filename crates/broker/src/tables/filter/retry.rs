@@ -30,7 +30,7 @@ const ANY: &str = "*";
 
 /// The owner of a subset of the retries in a retry topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RetryOwner {
+pub(crate) enum RetryOwner {
     /// The POP retries of this group.
     Pop(Arc<str>),
     /// The retries of the pull group, which is the group that the topic is named after. `Some` selects only the retries
@@ -40,16 +40,16 @@ pub enum RetryOwner {
 
 /// A rule that selects retries which are no longer delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Discard {
+pub(crate) struct Discard {
     /// The owner of the discarded retries.
-    pub owner: RetryOwner,
+    pub(crate) owner: RetryOwner,
     /// If set, only retries from these queues of the original topic are discarded.
-    pub queues: Option<Range<i32>>,
+    pub(crate) queues: Option<Range<i32>>,
     /// Only retries stored before this commit log offset are discarded.
-    pub log_end: PhysicalOffset,
+    pub(crate) log_end: PhysicalOffset,
     /// Only retries stored no later than this time are discarded. The offset alone is not enough: after a failover has
     /// truncated the log, new retries may be stored at offsets below `log_end`.
-    pub discarded_at: Millis,
+    pub(crate) discarded_at: Millis,
 }
 
 impl Discard {

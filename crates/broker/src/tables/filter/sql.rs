@@ -162,7 +162,7 @@ fn filtered_batch(last_read: ReadResult, records: Vec<u8>, lengths: Vec<usize>) 
 
 /// A cache of parsed SQL92 expressions.
 #[derive(Debug, Default)]
-pub struct FilterCache {
+pub(crate) struct FilterCache {
     by_expression: HashMap<String, Arc<Filter>>,
     expression_bytes: usize,
     /// The cost of lookups and parsing in the current turn.

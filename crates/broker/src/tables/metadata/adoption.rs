@@ -22,13 +22,13 @@ pub(super) struct MasterTable<'a, C> {
 
 /// What a replica does with the entries that differ from its master's.
 #[derive(Debug, Default)]
-pub struct Adoption {
+pub(crate) struct Adoption {
     /// The entries that it copies from the master.
     pub(super) copied: Vec<Arc<str>>,
     /// The entries that the master has deleted.
-    pub deleted: Vec<Arc<str>>,
+    pub(crate) deleted: Vec<Arc<str>>,
     /// The entries that it keeps, because the master has lost them or their last change.
-    pub kept: Vec<Arc<str>>,
+    pub(crate) kept: Vec<Arc<str>>,
 }
 
 impl<C: Clone + PartialEq> TableSnapshot<C> {

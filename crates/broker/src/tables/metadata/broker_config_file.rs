@@ -20,11 +20,11 @@ use crate::basics::request::{RequestId, ok};
 
 /// The remarks of the two possible responses to an update.
 #[derive(Debug, Default)]
-pub struct Remarks {
+pub(crate) struct Remarks {
     /// The remark of a successful response.
-    pub on_success: Option<String>,
+    pub(crate) on_success: Option<String>,
     /// The start of the remark if the write fails. The reason for the failure is appended to it.
-    pub on_failure: String,
+    pub(crate) on_failure: String,
 }
 
 impl Remarks {
@@ -38,7 +38,7 @@ impl Remarks {
 
 /// Pending writes of the properties file, and the requests that wait for them.
 #[derive(Debug, Default)]
-pub struct BrokerConfWrites {
+pub(crate) struct BrokerConfWrites {
     /// The changes that are not yet in the file. Only the newest change of each key is kept.
     unsaved_changes: Vec<Change>,
     /// The changes that the current write is saving.

@@ -22,7 +22,7 @@ pub(super) const DELETIONS_RETAINED: usize = 5_000;
 /// Orders the changes of one name: by master epoch, which is 0 outside Controller mode, and then by time. In a DLedger
 /// group, the commit log offset of the change takes the place of the time. The default precedes every change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Stamp(i64, i64);
+pub(crate) struct Stamp(i64, i64);
 
 impl Stamp {
     pub(super) fn at(epoch: i64, now: Millis) -> Stamp {

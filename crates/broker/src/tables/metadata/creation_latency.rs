@@ -34,7 +34,7 @@ pub type CreationHistogram = Histogram<{ CREATION_MILLIS_BOUNDS.len() + 1 }>;
 
 /// Latency histograms of all kinds of creation requests, and the requests in flight.
 #[derive(Debug, Default)]
-pub struct CreationLatency {
+pub(crate) struct CreationLatency {
     /// Kind and start time of each request that has no response yet. Bounded by the number of requests in flight.
     in_flight: BTreeMap<RequestId, (CreationKind, Moment)>,
     /// Keyed by the kind of request and by whether it succeeded.

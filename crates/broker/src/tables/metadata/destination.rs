@@ -16,7 +16,7 @@ use crate::basics::error::Error;
 /// Tombstones that this broker has written and that the store may not have dispatched yet. See also
 /// `store/consume_queue/tombstones.rs`.
 #[derive(Debug, Default)]
-pub struct PendingTombstones {
+pub(crate) struct PendingTombstones {
     /// The commit log offset at which each topic's tombstone ends; `None` until it is appended.
     ends: BTreeMap<Arc<str>, Option<PhysicalOffset>>,
 }

@@ -58,20 +58,20 @@ use uncommitted::UncommittedChanges;
 
 /// The broker's topic and group tables, and the bookkeeping for changes to them.
 #[derive(Debug)]
-pub struct Metadata {
+pub(crate) struct Metadata {
     /// The topic table, which is saved in `topics.json`.
-    pub topics: Topics,
+    pub(crate) topics: Topics,
     /// The consumer group table, which is saved in `subscriptionGroup.json`.
-    pub groups: Groups,
+    pub(crate) groups: Groups,
     /// A DLedger member's changes that are not yet committed by the group or saved to a file. This includes topic
     /// deletions in progress, and what the member needs to apply them to a store converted from master-slave mode.
-    pub uncommitted: UncommittedChanges,
+    pub(crate) uncommitted: UncommittedChanges,
     /// Latency of the admin requests that create or update topics and groups.
-    pub creation_latency: CreationLatency,
+    pub(crate) creation_latency: CreationLatency,
     /// Topic deletions whose tombstones (the commit log records that mark them) may not have been dispatched yet.
-    pub pending_tombstones: PendingTombstones,
+    pub(crate) pending_tombstones: PendingTombstones,
     /// When this replica next offers its master the entries that the master has lost.
-    pub next_offer_at: Option<Moment>,
+    pub(crate) next_offer_at: Option<Moment>,
 }
 
 impl Metadata {
@@ -107,7 +107,7 @@ impl Metadata {
 /// An action for the broker to perform. `persistence.rs` and `broker_config_file.rs` return these, because they do no
 /// I/O themselves.
 #[derive(Debug)]
-pub enum MetadataEffect {
+pub(crate) enum MetadataEffect {
     /// Respond to a request.
     Reply {
         /// The request.

@@ -20,14 +20,14 @@ const RETRY_MILLIS: i64 = 1_000;
 
 /// The write state of all metadata files.
 #[derive(Debug, Default)]
-pub struct MetadataWrites {
+pub(crate) struct MetadataWrites {
     files: BTreeMap<MetadataFile, WriteState>,
     /// When the last write of the consumer offsets started. `make_offsets_due` backdates it to force a write.
-    pub offsets_write_started_at: Moment,
+    pub(crate) offsets_write_started_at: Moment,
     /// When the last write of the delay level offsets started.
-    pub delays_write_started_at: Moment,
+    pub(crate) delays_write_started_at: Moment,
     /// After a failed write, the earliest time for the next write.
-    pub retry_at: Option<Moment>,
+    pub(crate) retry_at: Option<Moment>,
 }
 
 #[derive(Debug, Default)]

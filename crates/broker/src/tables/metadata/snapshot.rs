@@ -41,7 +41,7 @@ pub struct Differences {
 
 /// The part of a table that a client has requested.
 #[derive(Debug)]
-pub struct Page {
+pub(crate) struct Page {
     /// The indexes of the page's entries within the whole table, which is sorted by name.
     pub(crate) positions: Range<usize>,
     /// The name of the last entry before the page, if the client sent it. Without it, the start of the page is found by

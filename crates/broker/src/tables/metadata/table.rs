@@ -17,14 +17,14 @@ use crate::basics::change_counter::ChangeCounter;
 
 /// The version and change tracking of a table whose entries have the type `V`.
 #[derive(Debug)]
-pub struct VersionState<V> {
+pub(crate) struct VersionState<V> {
     /// Java's `DataVersion`. In a DLedger group, its state version is the commit log offset at which the newest
     /// committed change ends.
-    pub version: DataVersion,
+    pub(crate) version: DataVersion,
     /// Counts the changes and tracks whether they have been saved to the file.
-    pub changes: ChangeCounter,
+    pub(crate) changes: ChangeCounter,
     /// Changes that the DLedger group has not committed yet.
-    pub undo_log: UndoLog<V>,
+    pub(crate) undo_log: UndoLog<V>,
     /// When each entry was last changed or deleted. In a DLedger group, only committed changes are recorded.
     pub(super) records: ChangeRecords,
     /// The names whose records this broker has written since it last became master.
@@ -137,7 +137,7 @@ impl<V: Clone> VersionState<V> {
 }
 
 /// A versioned table of topics or groups.
-pub trait Table {
+pub(crate) trait Table {
     /// Everything that the table stores under one name.
     type Entry: Clone;
 

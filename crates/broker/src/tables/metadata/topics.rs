@@ -35,7 +35,7 @@ const DEAD_LETTER_QUEUES: i32 = 1;
 
 /// All topics of a broker.
 #[derive(Debug, Default)]
-pub struct Topics {
+pub(crate) struct Topics {
     table: TopicIndex,
     system_topic_names: Vec<Arc<str>>,
     versioning: VersionState<Arc<TopicConfig>>,
@@ -515,15 +515,15 @@ impl Table for Topics {
 
 /// A topic to be created automatically because a producer sends to it.
 #[derive(Clone, Copy, Debug)]
-pub struct NewTopic<'a> {
+pub(crate) struct NewTopic<'a> {
     /// The topic's name.
-    pub topic: &'a str,
+    pub(crate) topic: &'a str,
     /// The template topic, usually `TBW102`.
-    pub default_topic: &'a str,
+    pub(crate) default_topic: &'a str,
     /// The requested number of queues.
-    pub queue_count: i32,
+    pub(crate) queue_count: i32,
     /// `topicSysFlag`.
-    pub sys_flag: i32,
+    pub(crate) sys_flag: i32,
 }
 
 /// Returns the system topics for this configuration, as a Java 5.5.0 broker creates them at startup

@@ -15,7 +15,7 @@ const CHANGES_MAX: usize = 10_000;
 
 /// An uncommitted change whose record is in the commit log or about to be appended.
 #[derive(Debug)]
-pub struct PendingChange {
+pub(crate) struct PendingChange {
     /// The sequence number that this DLedger member assigned to the change.
     pub(crate) sequence: u64,
     /// Whether the change concerns a topic rather than a subscription group.
@@ -28,7 +28,7 @@ pub struct PendingChange {
 
 /// Commit log offsets of the oldest changes that a table's file does not contain yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct UnsavedChanges {
+pub(crate) struct UnsavedChanges {
     /// The oldest change made since the last write of the file began.
     pub(crate) oldest_unwritten: Option<PhysicalOffset>,
     /// The oldest change that the write in progress is saving.
@@ -37,7 +37,7 @@ pub struct UnsavedChanges {
 
 /// A DLedger member's bookkeeping for changes to the tables of topics and subscription groups.
 #[derive(Debug, Default)]
-pub struct UncommittedChanges {
+pub(crate) struct UncommittedChanges {
     /// The responses produced while handling the current event, such as an admin request. They are held until that
     /// event's changes are committed.
     pub(crate) responses: Vec<(RequestId, Command)>,

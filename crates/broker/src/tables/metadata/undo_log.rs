@@ -10,18 +10,18 @@ use std::sync::Arc;
 
 /// A change of one table entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EntryChange<V> {
+pub(crate) struct EntryChange<V> {
     /// The entry's name.
-    pub name: Arc<str>,
+    pub(crate) name: Arc<str>,
     /// The entry before the change; `None` if it did not exist.
-    pub before: Option<V>,
+    pub(crate) before: Option<V>,
     /// The entry after the change; `None` if it was deleted.
-    pub after: Option<V>,
+    pub(crate) after: Option<V>,
 }
 
 /// The uncommitted changes of one table, in commit log order.
 #[derive(Debug)]
-pub struct UndoLog<V> {
+pub(crate) struct UndoLog<V> {
     /// Whether changes are recorded, which is the case only in DLedger mode.
     is_enabled: bool,
     changes: VecDeque<EntryChange<V>>,

@@ -197,7 +197,7 @@ pub struct ConsumerConnections {
 /// The position at which the next chunk of a snapshot starts. The variants are the phases of a snapshot, in order. Each
 /// says what remains to be collected in its phase. A position of `None` is the start of the phase.
 #[derive(Debug)]
-pub enum SnapshotCursor {
+pub(crate) enum SnapshotCursor {
     /// The incoming counts of the topics in `remaining`.
     Topics {
         /// The topics whose counts have not been collected yet.
@@ -221,7 +221,7 @@ pub enum SnapshotCursor {
 
 /// One chunk of the per-topic and per-group metrics.
 #[derive(Debug, Default)]
-pub struct SnapshotChunk {
+pub(crate) struct SnapshotChunk {
     pub(crate) incoming: Vec<TopicCounts>,
     pub(crate) outgoing: Vec<GroupCounts>,
     pub(crate) consumers: Vec<ConsumerConnections>,

@@ -40,7 +40,7 @@ struct Wanted {
 
 /// The topics whose search has not succeeded yet. The topic table limits their number.
 #[derive(Debug, Default)]
-pub struct AddedQueues {
+pub(crate) struct AddedQueues {
     wanted: BTreeMap<Arc<str>, Wanted>,
     /// The topics of `wanted` that the next searches cover.
     due: BTreeSet<Arc<str>>,

@@ -17,7 +17,7 @@ const PENDING_MAX: usize = 1_000_000;
 
 /// The pending resets of each connection.
 #[derive(Debug, Default)]
-pub struct BroadcastResets {
+pub(crate) struct BroadcastResets {
     by_connection: BTreeMap<ConnectionId, BTreeMap<TopicGroup, QueueOffsets>>,
     count: usize,
 }

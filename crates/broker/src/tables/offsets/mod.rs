@@ -585,11 +585,11 @@ fn entries<'a>(
 
 /// The messages of one queue that were delivered to a group but not yet acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct InFlight {
+pub(crate) struct InFlight {
     /// The offset of the oldest in-flight message, or `next_offset` if there is none.
-    pub oldest_offset: QueueOffset,
+    pub(crate) oldest_offset: QueueOffset,
     /// The number of in-flight messages.
-    pub message_count: i64,
+    pub(crate) message_count: i64,
     /// The offset of the next message to deliver.
-    pub next_offset: QueueOffset,
+    pub(crate) next_offset: QueueOffset,
 }

@@ -18,7 +18,7 @@ const RECENT_CHANGES_MAX: usize = 1_000;
 
 /// The latest changes of consumer offsets by administrators, oldest first.
 #[derive(Debug, Default)]
-pub struct RecentOffsetChanges {
+pub(crate) struct RecentOffsetChanges {
     changes: VecDeque<OffsetChange>,
     count: u64,
     /// The newest reset whose lookup has started.

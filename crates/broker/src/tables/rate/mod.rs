@@ -57,7 +57,7 @@ pub(crate) struct Grant {
 
 /// The throttles of all limited groups of a broker.
 #[derive(Debug, Default)]
-pub struct Throttles {
+pub(crate) struct Throttles {
     by_group: BTreeMap<Arc<str>, Throttle>,
     /// The groups that have claims, by the time at which they have credit for the next one.
     schedule: BTreeSet<(Moment, Arc<str>)>,

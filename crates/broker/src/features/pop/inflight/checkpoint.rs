@@ -10,58 +10,58 @@ use crate::tables::offsets::TopicGroup;
 
 /// A message queue together with the consumer group that reads it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct GroupQueue {
+pub(crate) struct GroupQueue {
     /// The topic that holds the messages, and the group.
-    pub topic_group: TopicGroup,
+    pub(crate) topic_group: TopicGroup,
     /// The queue id.
-    pub id: QueueId,
+    pub(crate) id: QueueId,
 }
 
 /// A position in the revive topic: queue id and queue offset.
-pub type RevivePosition = (QueueId, QueueOffset);
+pub(crate) type RevivePosition = (QueueId, QueueOffset);
 
 /// Identifies a checkpoint in the in-memory table. It is not persisted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct CheckpointId(pub(super) u64);
+pub(crate) struct CheckpointId(pub(super) u64);
 
 /// One message in flight.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Lease {
+pub(crate) struct Lease {
     /// The message's queue offset.
-    pub offset: QueueOffset,
+    pub(crate) offset: QueueOffset,
     /// The time at which this delivery began. Receipt handles with this or a later pop time are valid; older ones
     /// belong to deliveries that have ended.
-    pub delivered_at: Millis,
+    pub(crate) delivered_at: Millis,
     /// The number of times that the message was redelivered from its own queue, rather than through the retry topic.
-    pub redeliveries: i32,
+    pub(crate) redeliveries: i32,
     /// A lower bound of the commit log offset of the message, or of its copy if `retention_copy_offset` is set. A
     /// checkpoint's record in the revive topic stores only the lowest offset of its messages, so every lease that is
     /// restored from the record gets that offset.
-    pub physical_offset: PhysicalOffset,
+    pub(crate) physical_offset: PhysicalOffset,
     /// The position from which recovery must replay the revive topic to restore this lease. The record of the lease's
     /// checkpoint is at or after this position. The position is `None` if the checkpoint has no record in the revive
     /// topic.
-    pub revive_position: Option<RevivePosition>,
+    pub(crate) revive_position: Option<RevivePosition>,
     /// The offset of the message's copy in the internal topic `POP_KEPT`. The copy is made when retention is about to
     /// delete the original's commit log file.
-    pub retention_copy_offset: Option<QueueOffset>,
+    pub(crate) retention_copy_offset: Option<QueueOffset>,
 }
 
 /// The fields by which receipt handles and revive records identify a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CheckpointKey {
+pub(crate) struct CheckpointKey {
     /// The queue offset of the checkpoint's first message when it was created.
-    pub start: QueueOffset,
+    pub(crate) start: QueueOffset,
     /// The time at which the messages became invisible.
-    pub pop_time: Millis,
+    pub(crate) pop_time: Millis,
     /// How long the messages stay invisible, in milliseconds.
-    pub invisible_time: i64,
+    pub(crate) invisible_time: i64,
     /// The queue of the revive topic that holds the checkpoint's records.
-    pub revive_queue: QueueId,
+    pub(crate) revive_queue: QueueId,
     /// Whether the checkpoint belongs to an ordered pop.
-    pub is_ordered: bool,
+    pub(crate) is_ordered: bool,
     /// The consumer group and the queue of the messages.
-    pub queue: GroupQueue,
+    pub(crate) queue: GroupQueue,
 }
 
 impl CheckpointKey {
@@ -81,7 +81,7 @@ impl CheckpointKey {
 
 /// The state of a checkpoint's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Phase {
+pub(crate) enum Phase {
     /// The messages wait for their acks until the given time.
     Invisible(Moment),
     /// The invisible time has ended, and the messages wait to be copied to the retry topic.
@@ -92,25 +92,25 @@ pub enum Phase {
 
 /// A set of leases in one queue that share an invisible time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Checkpoint {
+pub(crate) struct Checkpoint {
     /// The identity of the checkpoint.
-    pub key: CheckpointKey,
+    pub(crate) key: CheckpointKey,
     /// The leases, sorted by queue offset.
-    pub leases: SmallVec<[Lease; 1]>,
+    pub(crate) leases: SmallVec<[Lease; 1]>,
     /// The state of the messages.
-    pub phase: Phase,
+    pub(crate) phase: Phase,
     /// If set, the next redelivery does not count as a delivery attempt (Java: `suspend`).
-    pub skips_attempt_count: bool,
+    pub(crate) skips_attempt_count: bool,
     /// Whether the checkpoint's ordered message was acknowledged while an earlier one was still unacknowledged.
-    pub is_ack_deferred: bool,
+    pub(crate) is_ack_deferred: bool,
     /// The `attemptId` of the pop request, by which the broker recognizes a retry of that request.
-    pub attempt_id: Option<Arc<str>>,
+    pub(crate) attempt_id: Option<Arc<str>>,
     /// For a checkpoint replayed from the revive topic, the time by which all its acks are due to arrive there. A Java
     /// broker writes acks as timer messages, so they reach the revive topic only when their timers fire.
-    pub acks_due_by: Option<Millis>,
+    pub(crate) acks_due_by: Option<Millis>,
     /// Whether the group's committed offset must not pass these messages. It is set for ordered messages, and for a
     /// checkpoint that is not in the commit log, whose messages would otherwise be skipped after a crash.
-    pub pins_offset: bool,
+    pub(crate) pins_offset: bool,
 }
 
 impl Checkpoint {

@@ -29,5 +29,5 @@ pub mod order_info;
 pub mod records;
 pub(crate) mod table;
 
-pub use checkpoint::{Checkpoint, CheckpointId, CheckpointKey, GroupQueue, Lease, Phase, RevivePosition};
-pub use table::{Cursor, LeaseTable};
+pub(crate) use checkpoint::{Checkpoint, CheckpointId, CheckpointKey, GroupQueue, Lease, Phase, RevivePosition};
+pub(crate) use table::{Cursor, LeaseTable};

@@ -15,12 +15,12 @@ use crate::tables::offsets::{InFlight, QueueOffsets, TopicGroup};
 
 /// A consumer group's position and in-flight messages in one queue.
 #[derive(Debug, Default)]
-pub struct Cursor {
+pub(crate) struct Cursor {
     /// The offset of the first message that the group has neither received nor skipped.
-    pub next: QueueOffset,
+    pub(crate) next: QueueOffset,
     /// The committed offset that POP last saw. A different value in the offset table means that something else, such as
     /// a reset, changed it.
-    pub committed: Option<QueueOffset>,
+    pub(crate) committed: Option<QueueOffset>,
     /// The number of the commit round after which all copies of this queue's messages, such as those in a retry topic,
     /// are durable. It is set when a message is copied. The committed offset must not pass a message whose copy is not
     /// durable, so until that round has finished, this queue's offset is committed only as part of a round.
@@ -99,7 +99,7 @@ impl Cursor {
 
 /// The cursors and checkpoints of all POP groups at a broker.
 #[derive(Debug, Default)]
-pub struct LeaseTable {
+pub(crate) struct LeaseTable {
     cursors: BTreeMap<GroupQueue, Cursor>,
     checkpoints: BTreeMap<CheckpointId, Box<Checkpoint>>,
     /// The checkpoints whose messages are still invisible, ordered by expiry time.

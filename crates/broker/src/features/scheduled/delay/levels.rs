@@ -173,7 +173,7 @@ impl Level {
 
 /// The levels of a broker; level numbers start at 1.
 #[derive(Debug, Default)]
-pub struct Delays {
+pub(crate) struct Delays {
     levels: Vec<Level>,
     /// The number of levels in the configuration.
     configured_count: usize,
@@ -194,7 +194,7 @@ struct DelayFile {
 
 /// When a waiting message is to be delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Due {
+pub(crate) enum Due {
     /// Deliver it now.
     Now,
     /// Not before this time.

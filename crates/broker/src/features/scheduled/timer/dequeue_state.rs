@@ -25,7 +25,7 @@ const MASTER_QUERY_INTERVAL_MILLIS: i64 = 1_000;
 
 /// The state of timer delivery on one broker.
 #[derive(Debug, Default)]
-pub struct TimerDelivery {
+pub(crate) struct TimerDelivery {
     /// How the broker delivers timers in its current role (by append or by escape), or `None` if it delivers no timers.
     mode: Option<DeliveryMode>,
     /// The commit log offset that dispatch must reach before the next batch. The log below it may contain progress
@@ -45,11 +45,11 @@ pub struct TimerDelivery {
     pending_progress: Vec<ExternalProgress>,
     /// Whether progress has been passed from `pending_progress` to the timer wheel but is not in the wheel's checkpoint
     /// yet.
-    pub has_unsaved_wheel_progress: bool,
+    pub(crate) has_unsaved_wheel_progress: bool,
     next_master_query: Option<Moment>,
     /// Recent recalls (cancellations) of timers. They are cleared when `mode` changes, because a role change may
     /// truncate their records from the commit log.
-    pub recalls: RecentRecalls,
+    pub(crate) recalls: RecentRecalls,
 }
 
 impl TimerDelivery {

@@ -11,7 +11,7 @@ const KEY_BYTES_MAX: usize = 512;
 
 /// The progress of a recall's append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RecallState {
+pub(crate) enum RecallState {
     /// The append is in progress.
     Unwritten,
     /// The recall is in the commit log.
@@ -20,7 +20,7 @@ pub enum RecallState {
 
 /// The most recent recalls and the state of their appends.
 #[derive(Debug, Default)]
-pub struct RecentRecalls {
+pub(crate) struct RecentRecalls {
     by_key: BTreeMap<Arc<str>, RecallState>,
     oldest_first: VecDeque<Arc<str>>,
 }

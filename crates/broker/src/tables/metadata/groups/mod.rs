@@ -48,7 +48,7 @@ const UNVERSIONED_SYSTEM_GROUPS: [&str; 2] = ["CID_ONSAPI_OWNER", "CID_RMQ_SYS_T
 
 /// All groups of a broker.
 #[derive(Debug, Default)]
-pub struct Groups {
+pub(crate) struct Groups {
     table: Entries<SubscriptionGroupConfig>,
     /// Topics that a group may not read, in Java's layout: group -> topic -> permission bits.
     forbidden: ForbiddenTopics,
@@ -64,12 +64,12 @@ type ForbiddenTopics = RedBlackTreeMapSync<String, BTreeMap<String, i32>>;
 
 /// A snapshot of the groups, for reading on another thread. In DLedger mode, it leaves out uncommitted changes.
 #[derive(Debug)]
-pub struct CommittedGroups {
+pub(crate) struct CommittedGroups {
     /// The settings of the groups.
-    pub configs: TableSnapshot<SubscriptionGroupConfig>,
+    pub(crate) configs: TableSnapshot<SubscriptionGroupConfig>,
     forbidden: ForbiddenTopics,
     /// The request modes of the groups.
-    pub request_modes: RequestModes,
+    pub(crate) request_modes: RequestModes,
 }
 
 impl CommittedGroups {
@@ -112,14 +112,14 @@ impl CommittedGroups {
 
 /// Everything that the table stores for one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupEntry {
+pub(crate) struct GroupEntry {
     /// The group's settings.
-    pub config: Arc<SubscriptionGroupConfig>,
+    pub(crate) config: Arc<SubscriptionGroupConfig>,
     /// Topics that the group may not read, with Java's permission bits.
-    pub forbidden: BTreeMap<String, i32>,
+    pub(crate) forbidden: BTreeMap<String, i32>,
     /// The group's request modes. `None` leaves them as they are: a DLedger leader of mqcontainer 0.1.0 does not log
     /// them.
-    pub request_modes: Option<GroupModes>,
+    pub(crate) request_modes: Option<GroupModes>,
 }
 
 /// The content of `subscriptionGroup.json`, which is also what replicas fetch from each other.

@@ -124,7 +124,7 @@ impl PutLatency {
 
 /// All counts of a broker.
 #[derive(Debug, Default)]
-pub struct Stats {
+pub(crate) struct Stats {
     /// A hash map, because every put looks up its topic and a tree of 10,000 topics would need 14 comparisons.
     topics: HashMap<Arc<str>, Box<TopicStats>>,
     /// The keys of `topics` in order, so that sampling can pause and resume.
@@ -144,19 +144,19 @@ pub struct Stats {
     /// Combined totals of the topic-group pairs without their own series.
     other_pairs: GroupTotals,
     /// Messages stored.
-    pub stored: WindowedCounter,
+    pub(crate) stored: WindowedCounter,
     /// Messages delivered.
-    pub delivered: WindowedCounter,
+    pub(crate) delivered: WindowedCounter,
     /// Pulls that found messages.
-    pub pulls_found: WindowedCounter,
+    pub(crate) pulls_found: WindowedCounter,
     /// Pulls that found nothing.
-    pub pulls_missed: WindowedCounter,
+    pub(crate) pulls_missed: WindowedCounter,
     checkpoints: WindowedCounter,
     acks: WindowedCounter,
     /// Sends refused by the store.
-    pub put_failed: u64,
+    pub(crate) put_failed: u64,
     /// Bytes stored.
-    pub put_bytes: u64,
+    pub(crate) put_bytes: u64,
     put_latency: PutLatency,
     put_latency_current_minute: PutLatency,
     put_latency_last_minute: Option<PutLatency>,
@@ -173,15 +173,15 @@ pub struct Stats {
 
 /// Broker-wide totals since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
+pub(crate) struct Totals {
     /// Messages stored.
-    pub stored: u64,
+    pub(crate) stored: u64,
     /// Messages delivered.
-    pub delivered: u64,
+    pub(crate) delivered: u64,
     /// Pulls that found messages.
-    pub pulls_found: u64,
+    pub(crate) pulls_found: u64,
     /// Pulls that found none.
-    pub pulls_missed: u64,
+    pub(crate) pulls_missed: u64,
 }
 
 /// Messages per second of a whole broker.
@@ -195,15 +195,15 @@ pub struct MessageRates {
 
 /// Totals at midnight (`msgPutTotalYesterdayMorning` and similar values).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DailyTotals {
+pub(crate) struct DailyTotals {
     /// Messages stored before the start of yesterday.
-    pub put_at_start_of_yesterday: u64,
+    pub(crate) put_at_start_of_yesterday: u64,
     /// Messages stored before the start of today.
-    pub put_at_start_of_today: u64,
+    pub(crate) put_at_start_of_today: u64,
     /// Messages delivered before the start of yesterday.
-    pub delivered_at_start_of_yesterday: u64,
+    pub(crate) delivered_at_start_of_yesterday: u64,
     /// Messages delivered before the start of today.
-    pub delivered_at_start_of_today: u64,
+    pub(crate) delivered_at_start_of_today: u64,
     /// A number that identifies the current calendar day in local time, or 0 before the first sample.
     day: i64,
 }

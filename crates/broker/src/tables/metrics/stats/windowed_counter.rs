@@ -56,7 +56,7 @@ impl Window {
 
 /// A counter with its sampled windows.
 #[derive(Debug, Default)]
-pub struct WindowedCounter {
+pub(crate) struct WindowedCounter {
     value: u64,
     event_count: u64,
     last_updated: Moment,
