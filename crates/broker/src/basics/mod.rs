@@ -4,7 +4,7 @@
 pub mod change_counter;
 pub mod context;
 pub mod durability;
-pub mod effects;
+pub(crate) mod effects;
 pub mod error;
 pub(crate) mod internal_messages;
 pub mod request;

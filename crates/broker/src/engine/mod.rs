@@ -32,7 +32,7 @@ mod housekeeping;
 pub mod machine;
 mod metadata_records;
 mod metrics;
-pub mod requests;
+pub(crate) mod requests;
 pub(crate) mod retention_pins;
 mod roles;
 mod shutdown;

@@ -14,14 +14,14 @@
 //! handler too.
 
 pub(crate) mod access;
-pub mod admin;
+pub(crate) mod admin;
 pub mod ha;
 pub mod lite;
 pub mod pop;
 pub mod pull;
 pub mod responses;
 pub mod retention;
-pub mod retry;
+pub(crate) mod retry;
 pub mod scheduled;
 pub mod send;
 pub mod transactions;

@@ -6,18 +6,18 @@
 //!
 //! Requests about users and policies bypass the actor, and are served by the tasks in `runtime/access/`.
 
-pub mod admin;
-pub mod clients;
+pub(crate) mod admin;
+pub(crate) mod clients;
 pub mod ha;
 pub(crate) mod lite;
-pub mod metadata;
+pub(crate) mod metadata;
 pub(crate) mod metrics;
-pub mod offsets;
+pub(crate) mod offsets;
 pub(crate) mod pop;
 pub mod pull;
 pub(crate) mod responses;
 pub(crate) mod retention;
-pub mod retry;
-pub mod scheduled;
-pub mod send;
+pub(crate) mod retry;
+pub(crate) mod scheduled;
+pub(crate) mod send;
 pub(crate) mod transactions;

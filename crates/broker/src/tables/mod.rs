@@ -10,8 +10,8 @@
 //! ```
 
 pub mod clients;
-pub mod filter;
+pub(crate) mod filter;
 pub mod metadata;
 pub mod metrics;
 pub mod offsets;
-pub mod rate;
+pub(crate) mod rate;

@@ -31,7 +31,7 @@ mod credit;
 mod cursors;
 mod delivery;
 mod handover;
-pub mod inflight;
+pub(crate) mod inflight;
 mod long_poll;
 mod metrics;
 mod obstacles;

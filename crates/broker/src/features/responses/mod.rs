@@ -25,8 +25,8 @@
 //! reports success after a timeout too. The types here do not depend on the content of the request, topics, clients,
 //! offsets or the broker's role.
 
-pub mod slave_sync_waiters;
-pub mod waiters;
+pub(crate) mod slave_sync_waiters;
+pub(crate) mod waiters;
 
 use mqcontainer_protocol::codes::response;
 use mqcontainer_protocol::command::Command;

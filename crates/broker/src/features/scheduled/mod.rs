@@ -4,7 +4,7 @@
 //! as its clients, topic table, consumer offsets, role or pending responses.
 
 pub mod delay;
-pub mod timer;
+pub(crate) mod timer;
 
 use std::sync::Arc;
 

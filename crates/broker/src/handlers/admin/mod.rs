@@ -3,11 +3,11 @@
 
 pub(crate) mod broker_config;
 pub(crate) mod cleanup;
-pub mod consume_queue;
-pub mod group_progress;
+pub(crate) mod consume_queue;
+pub(crate) mod group_progress;
 pub(crate) mod pending_work;
-pub mod query_message;
+pub(crate) mod query_message;
 pub(crate) mod retention_info;
 pub(crate) mod runtime_info;
-pub mod stats;
-pub mod trace;
+pub(crate) mod stats;
+pub(crate) mod trace;

@@ -5,7 +5,7 @@
 
 pub(crate) mod broker_to_client;
 pub(crate) mod heartbeat;
-pub mod lock;
+pub(crate) mod lock;
 
 use std::sync::Arc;
 

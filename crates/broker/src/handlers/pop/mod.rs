@@ -6,7 +6,7 @@
 //! the service is *loaded* once it has replayed the revive topic. A *lease* is the state of one in-flight message.
 
 pub(crate) mod admin;
-pub mod assignment;
+pub(crate) mod assignment;
 mod retry_transfer;
 
 use mqcontainer_protocol::command::Command;

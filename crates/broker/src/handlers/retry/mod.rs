@@ -1,4 +1,4 @@
 //! Requests that affect the retries of a consumer group.
 
 pub(crate) mod admin;
-pub mod send_back;
+pub(crate) mod send_back;

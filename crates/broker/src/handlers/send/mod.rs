@@ -10,8 +10,8 @@
 //! `Directives` are the message properties that affect how the broker handles a message.
 
 mod batch;
-pub mod fast_path;
-pub mod reply;
+pub(crate) mod fast_path;
+pub(crate) mod reply;
 
 use std::sync::Arc;
 use std::time::Duration;

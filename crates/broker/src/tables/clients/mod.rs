@@ -4,14 +4,14 @@
 //! Nothing here has a file: after a crash, clients register and lock again. `Clients` does not depend on topics,
 //! offsets, delay levels, the broker's role or waiting responses; only `handlers/clients/` uses those.
 
-pub mod client_ids;
+pub(crate) mod client_ids;
 pub mod heartbeat;
-pub mod idle_groups;
-pub mod lock_quorum;
-pub mod locks;
-pub mod notifier;
+pub(crate) mod idle_groups;
+pub(crate) mod lock_quorum;
+pub(crate) mod locks;
+pub(crate) mod notifier;
 pub mod registry;
-pub mod subscriptions;
+pub(crate) mod subscriptions;
 #[cfg(test)]
 mod tests;
 

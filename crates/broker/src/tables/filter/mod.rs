@@ -6,8 +6,8 @@
 //! Invariant: filtering does a bounded amount of work before other tasks run. `budget.rs` limits the filtering in one
 //! read, and `sql.rs` limits the parsing of expressions in one batch of requests.
 
-pub mod budget;
-pub mod retry;
-pub mod sql;
+pub(crate) mod budget;
+pub(crate) mod retry;
+pub(crate) mod sql;
 #[cfg(test)]
 mod tests;

@@ -22,24 +22,24 @@
 //! nothing about clients, offsets or delay levels, and does not track the broker's role. Lookups read the role from
 //! `BrokerContext`.
 
-pub mod adoption;
-pub mod broker_config_file;
-pub mod change_records;
+pub(crate) mod adoption;
+pub(crate) mod broker_config_file;
+pub(crate) mod change_records;
 pub mod creation_latency;
-pub mod destination;
+pub(crate) mod destination;
 pub mod groups;
-pub mod lookup;
+pub(crate) mod lookup;
 pub mod persistence;
-pub mod request_modes;
+pub(crate) mod request_modes;
 pub mod snapshot;
-pub mod table;
+pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 pub(crate) mod topic_checks;
 pub(crate) mod topic_index;
 pub mod topics;
-pub mod uncommitted;
-pub mod undo_log;
+pub(crate) mod uncommitted;
+pub(crate) mod undo_log;
 
 use std::path::PathBuf;
 

@@ -13,15 +13,15 @@
 //! change is among the recent ones that `rewinds.rs` keeps.
 
 pub mod added_queues;
-pub mod broadcast_resets;
+pub(crate) mod broadcast_resets;
 pub(crate) mod file;
 mod merge;
 mod pair_table;
 pub(crate) mod progress;
 pub mod reset_lookup;
-pub mod reset_order;
-pub mod reset_plan;
-pub mod rewinds;
+pub(crate) mod reset_order;
+pub(crate) mod reset_plan;
+pub(crate) mod rewinds;
 pub(crate) mod start;
 pub(crate) mod term_state;
 #[cfg(test)]

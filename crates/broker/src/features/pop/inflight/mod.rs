@@ -24,9 +24,9 @@
 //!   (`offset_commit.rs`).
 
 pub(crate) mod checkpoint;
-pub mod offset_commit;
-pub mod order_info;
-pub mod records;
+pub(crate) mod offset_commit;
+pub(crate) mod order_info;
+pub(crate) mod records;
 pub(crate) mod table;
 
 pub(crate) use checkpoint::{Checkpoint, CheckpointId, CheckpointKey, GroupQueue, Lease, Phase, RevivePosition};

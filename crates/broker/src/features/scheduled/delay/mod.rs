@@ -8,5 +8,5 @@
 //! Invariant: an offset in `delayOffset.json` never passes a message whose delivered copy has not been flushed.
 
 pub(crate) mod copies;
-pub mod levels;
+pub(crate) mod levels;
 pub mod reader;

@@ -11,9 +11,9 @@
 //!   masters and writes no progress record, so those timers may be delivered twice.
 //! - A recall that was acknowledged stays in force, and repeating it changes nothing.
 
-pub mod dequeue_state;
-pub mod enqueue;
+pub(crate) mod dequeue_state;
+pub(crate) mod enqueue;
 pub(crate) mod recall;
-pub mod recent_recalls;
+pub(crate) mod recent_recalls;
 #[cfg(test)]
 mod tests;

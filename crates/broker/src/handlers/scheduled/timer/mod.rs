@@ -2,7 +2,7 @@
 //! `AdminBrokerProcessor.getTimerCheckPoint`).
 
 pub(crate) mod dequeue;
-pub mod recall;
+pub(crate) mod recall;
 
 use mqcontainer_env::Computation;
 use mqcontainer_protocol::body::data_version::DataVersion;

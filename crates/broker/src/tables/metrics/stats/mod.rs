@@ -12,7 +12,7 @@
 
 pub(crate) mod counts;
 mod sampling;
-pub mod windowed_counter;
+pub(crate) mod windowed_counter;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -33,7 +33,7 @@ use windowed_counter::{
 pub use counts::{GroupStats, GroupTotals, KindCounts, MessageKind, SIZE_BOUNDS, SizeHistogram, TopicStats};
 
 /// Names of the counters that `mqadmin statsAll` and the dashboard request (Java: `Stats`).
-pub mod name {
+pub(crate) mod name {
     /// Messages stored per topic.
     pub(crate) const TOPIC_PUT_NUMS: &str = "TOPIC_PUT_NUMS";
     /// Bytes stored per topic.
