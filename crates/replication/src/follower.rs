@@ -55,8 +55,7 @@ pub enum Step {
     Report(Report),
     /// Read from the local log, and pass the answer to [`Follower::on_read`].
     Read(LogQuery),
-    /// Wait until the broker has changed the state of the log, and receive no frame meanwhile. Close the link if the
-    /// broker loses its elected leader: it then ignores the link's events, and the leader may return in the same term.
+    /// Wait until the broker has changed the state of the log or its elected leader, and receive no frame meanwhile.
     AwaitBroker,
     /// Wait until the given time, or for a frame or a change of the log.
     Wait {
@@ -145,6 +144,16 @@ impl Follower {
         if let State::Disconnected { retry_at } = &mut self.state {
             *retry_at = now;
         }
+    }
+
+    /// Judges an open link after the broker has published a leader. `is_same` says whether that is the link's leader.
+    ///
+    /// # Errors
+    /// Fails if the link must be closed. Even the same elected leader ends a handshake: the broker may have had none in
+    /// between, and then ignored the events whose effect the handshake waits for.
+    pub fn check_published_leader(&self, is_same: bool) -> Result<(), LinkCloseReason> {
+        let may_have_lost_events = self.term.is_some() && !self.is_following();
+        if is_same && !may_have_lost_events { Ok(()) } else { Err(LinkCloseReason::LeaderChanged) }
     }
 
     /// Returns the next event for the broker.

@@ -145,7 +145,7 @@ impl<T> FollowerTask<T> {
                 }
                 step => unreachable!("a disconnected follower only connects or waits: {step:?}"),
             }
-            let leader = (self.leader_endpoint_of)(&self.leader_source.borrow_and_update());
+            let leader = self.published_leader();
             if !leader.is_known() || !follower.select_leader(leader.name(), leader.term, &state) {
                 tokio::select! {
                     changed = self.leader_source.changed() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
@@ -264,9 +264,8 @@ impl<T> FollowerTask<T> {
                 Step::AwaitBroker => tokio::select! {
                     biased;
                     changed = self.log_state.changed() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
-                    // Any change counts, even if the same leader is back already.
                     Ok(()) = self.leader_source.changed(), if leader.term.is_some() => {
-                        return Err(LinkCloseReason::LeaderChanged.into());
+                        follower.check_published_leader(self.published_leader() == *leader)?;
                     }
                 },
                 Step::Wait { until } => tokio::select! {
@@ -278,14 +277,16 @@ impl<T> FollowerTask<T> {
                     }
                     changed = self.leader_source.changed() => {
                         changed.map_err(|_| DisconnectReason::BrokerStopped)?;
-                        if (self.leader_endpoint_of)(&self.leader_source.borrow_and_update()) != *leader {
-                            return Err(LinkCloseReason::LeaderChanged.into());
-                        }
+                        follower.check_published_leader(self.published_leader() == *leader)?;
                     }
                     () = alarm.wait(now, until) => {}
                 },
             }
         }
+    }
+
+    fn published_leader(&mut self) -> LeaderEndpoint {
+        (self.leader_endpoint_of)(&self.leader_source.borrow_and_update())
     }
 
     async fn notify_broker(&self, follower: &mut Follower) -> Result<(), DisconnectReason> {

@@ -73,6 +73,15 @@ impl Links {
         self.uplink.as_ref().filter(|_| self.follower.is_following())?.channel.link
     }
 
+    /// Lets the follower judge its open link if the broker has published another upstream.
+    fn notice_upstream(&mut self, upstream: &Upstream) -> Result<(), LinkCloseReason> {
+        if self.seen_upstream != *upstream {
+            self.follower.check_published_leader(self.seen_upstream.has_same_log_source(upstream))?;
+            self.seen_upstream = upstream.clone();
+        }
+        Ok(())
+    }
+
     fn channels(&self) -> Vec<Channel> {
         self.downlinks.values().map(|link| link.channel).chain(self.uplink.as_ref().map(|link| link.channel)).collect()
     }
@@ -203,9 +212,10 @@ impl<M: Mode> Cluster<M> {
                 Err(_) => self.close_uplink(member, None),
             },
             follower::Step::AwaitBroker => {
-                let has_lost_leader = upstream.term.is_some() && !links.seen_upstream.has_same_log_source(upstream);
-                let gives_up = has_lost_leader && bug != Some(Bug::AwaitBrokerForever);
-                return if gives_up { Err(LinkCloseReason::LeaderChanged) } else { Ok(false) };
+                if upstream.term.is_some() && bug != Some(Bug::AwaitBrokerForever) {
+                    links.notice_upstream(upstream)?;
+                }
+                return Ok(false);
             }
             follower::Step::Wait { .. } if links.uplink.as_ref().is_some_and(|uplink| uplink.is_closed) => {
                 self.close_uplink(member, None);
@@ -218,15 +228,12 @@ impl<M: Mode> Cluster<M> {
     fn wait_for_leader(&mut self, member: usize, until: Moment) -> Result<bool, LinkCloseReason> {
         let (now, is_inattentive) = (self.clock(member).steady, self.strikes(self.conditions.stale_leader_percent));
         let RunningBroker { links, upstream, .. } = self.running_broker(member);
-        if !is_inattentive && !links.seen_upstream.has_same_log_source(upstream) {
-            if links.follower.is_following() {
-                return Err(LinkCloseReason::LeaderChanged);
-            }
-            if links.uplink.is_none() {
-                links.seen_upstream = upstream.clone();
-                links.follower.on_leader_changed(now);
-                return Ok(true);
-            }
+        if !is_inattentive && links.uplink.is_some() {
+            links.notice_upstream(upstream)?;
+        } else if !is_inattentive && !links.seen_upstream.has_same_log_source(upstream) {
+            links.seen_upstream = upstream.clone();
+            links.follower.on_leader_changed(now);
+            return Ok(true);
         }
         self.wake_at(member, until);
         Ok(false)
