@@ -2,7 +2,7 @@
 //! Requests and responses may also be lost or overtaken, as when a connection breaks and is reopened.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use mqcontainer::protocol::command::Command;
@@ -31,13 +31,15 @@ pub struct Network<M: Mode> {
     pub undialable: BTreeMap<(usize, usize), i64>,
     /// The additional latency of the replication links from one process to another.
     pub extra_latency: BTreeMap<(usize, usize), i64>,
+    /// The replication links that have lost their messages in flight.
+    pub(super) severed_links: BTreeSet<Option<u64>>,
     last_arrival: BTreeMap<Channel, i64>,
 }
 
 impl<M: Mode> Default for Network<M> {
     fn default() -> Network<M> {
-        let (partitions, undialable, extra_latency, last_arrival) = Default::default();
-        Network { partitions, undialable, extra_latency, last_arrival }
+        let (partitions, undialable, extra_latency, severed_links, last_arrival) = Default::default();
+        Network { partitions, undialable, extra_latency, severed_links, last_arrival }
     }
 }
 
@@ -63,15 +65,19 @@ impl<M: Mode> Cluster<M> {
 
     /// Blocks one direction between two hosts, and leaves all others open.
     pub fn partition_one_way(&mut self, from: usize, to: usize) {
-        self.coverage.record("one-way partitions");
         self.block(from, to);
+        if self.is_blocked(from, to) {
+            self.coverage.record("one-way partitions");
+        }
     }
 
     /// Blocks both directions between two hosts, which still reach all others.
     pub fn cut_link(&mut self, one: usize, other: usize) {
-        self.coverage.record("single links cut");
         self.block(one, other);
         self.block(other, one);
+        if self.is_blocked(one, other) {
+            self.coverage.record("single links cut");
+        }
     }
 
     pub fn isolate(&mut self, process: usize) {
@@ -182,7 +188,8 @@ impl<M: Mode> Cluster<M> {
         let to =
             self.resolve(from, address).filter(|to| self.processes[*to].is_up || self.processes[*to].is_powered_off);
         let fail = finish.clone();
-        self.schedule_in(from, if to.is_some() { timeout_millis } else { 2 }, move |cluster| fail(cluster, None));
+        let is_refused = to.is_none() && !self.strikes(self.conditions.lost_or_late_percent);
+        self.schedule_in(from, if is_refused { 2 } else { timeout_millis }, move |cluster| fail(cluster, None));
         let Some(to) = to else { return };
         let reply = move |cluster: &mut Self, response: Option<Command>| {
             if !cluster.processes[to].is_powered_off {

@@ -9,6 +9,7 @@ use mqcontainer::broker::link_options;
 use mqcontainer::config::Broker;
 use mqcontainer::protocol::ha::{Dialect, Hello, Report, SAMPLE_MARKER, TransferHeader, Welcome};
 use mqcontainer::protocol::ids::{BrokerId, Moment, PhysicalOffset};
+use mqcontainer::protocol::raft::Term;
 use mqcontainer::replication::LinkEvent;
 use mqcontainer::replication::epochs::Epochs;
 use mqcontainer::replication::follower::{self, Follower};
@@ -25,12 +26,16 @@ use crate::brokers::turn_effects::Upstream;
 pub const LONE_CONFIRM_OFFSETS: &str = "confirm offsets sent without data";
 /// The interval at which TCP repeats a segment to a host that has no power.
 const RETRANSMIT_MILLIS: i64 = 500;
+/// The time after which the product gives up a connection attempt that gets no response.
+const CONNECT_TIMEOUT_MILLIS: i64 = 3_000;
 
 /// The links of one incarnation. The uplink leads to its leader, and the downlinks lead to its followers.
 pub struct Links {
     follower: Follower,
     /// The broker's upstream as the follower has last seen it.
     seen_upstream: Upstream,
+    /// The term and the timeout of a connection attempt that a partition leaves unanswered.
+    unanswered_attempt: Option<(Option<Term>, Moment)>,
     uplink: Option<Uplink>,
     /// The leader that has sent the latest welcome.
     pub leader: ProcessRef,
@@ -64,8 +69,8 @@ enum Message {
 impl Links {
     pub(super) fn new(config: &Broker, id: BrokerId, now: Moment) -> Links {
         let follower = Follower::new(link_options(config), id, now);
-        let (seen_upstream, uplink, leader, truncation, downlinks) = Default::default();
-        Links { follower, seen_upstream, uplink, leader, truncation, downlinks }
+        let (seen_upstream, unanswered_attempt, uplink, leader, truncation, downlinks) = Default::default();
+        Links { follower, seen_upstream, unanswered_attempt, uplink, leader, truncation, downlinks }
     }
 
     /// Returns the id of the link on which the broker follows a leader, once its handshake is complete.
@@ -98,6 +103,7 @@ impl<M: Mode> Cluster<M> {
     fn send_on_link(&mut self, channel: Channel, message: Message) {
         let back = Channel { from: channel.to, to: channel.from, ..channel };
         let arrival = move |cluster: &mut Self| match message {
+            Message::Frame(_) | Message::Report(_) if cluster.network.severed_links.contains(&channel.link) => {}
             message if cluster.processes[back.from].is_up => {
                 let deliver = move |cluster: &mut Self| cluster.on_link_message(back, message);
                 cluster.run_in(cluster.process_ref(back.from), Kind::Link, deliver);
@@ -121,10 +127,14 @@ impl<M: Mode> Cluster<M> {
         channels.into_iter().for_each(|channel| self.send_on_link(channel, Message::End));
     }
 
-    /// Breaks each link of a member with this probability. An end notices that unless a partition separates the two.
+    /// Breaks each link of a member with this probability, and half of them lose their messages in flight. An end
+    /// notices the break unless a partition separates the two.
     pub fn break_links(&mut self, member: usize, percent: u64) {
         for channel in self.members[member].running.as_ref().map_or(Vec::new(), |running| running.links.channels()) {
             if self.fault_rng.percent(percent) {
+                if self.fault_rng.percent(50) {
+                    self.network.severed_links.insert(channel.link);
+                }
                 self.send_on_link(channel, Message::End);
                 self.send_on_link(Channel { from: channel.to, to: member, ..channel }, Message::End);
             }
@@ -239,16 +249,31 @@ impl<M: Mode> Cluster<M> {
         Ok(false)
     }
 
-    /// Tries to open the uplink. Returns `false` if the broker has no leader to connect to.
+    /// Tries to open the uplink. Returns `false` if the broker has no leader, or waits for an unanswered attempt.
     fn connect(&mut self, member: usize) -> bool {
         let now = self.clock(member).steady;
         let RunningBroker { links, log, upstream, .. } = self.running_broker(member);
+        if let Some((term, timeout)) = links.unanswered_attempt {
+            if now < timeout && term == log.term {
+                self.wake_at(member, timeout);
+                return false;
+            }
+            links.unanswered_attempt = None;
+            links.follower.on_disconnected(now, "no response".to_owned());
+            return true;
+        }
         links.seen_upstream = upstream.clone();
         let Some(address) = upstream.log_address.clone() else { return false };
         if !links.follower.select_leader(&address, upstream.term, log) {
             return false;
         }
-        let leader = self.process_at(&address).filter(|to| self.processes[*to].is_up && self.can_connect(member, *to));
+        let leader = self.process_at(&address);
+        if leader.is_some_and(|to| self.is_blocked(member, to) || self.is_blocked(to, member)) {
+            let RunningBroker { links, log, .. } = self.running_broker(member);
+            links.unanswered_attempt = Some((log.term, now.plus(CONNECT_TIMEOUT_MILLIS)));
+            return true;
+        }
+        let leader = leader.filter(|to| self.processes[*to].is_up && self.can_connect(member, *to));
         let channel = leader.map(|to| Channel { from: member, to, link: Some(self.next_id()) });
         let RunningBroker { links, log, .. } = self.running_broker(member);
         let Some(channel) = channel else {
