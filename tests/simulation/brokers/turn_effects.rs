@@ -44,11 +44,22 @@ impl FileWrite {
 
     /// Writes the file, and returns the event that reports the result.
     pub fn run(self, disk: &dyn Disk) -> Event {
+        self.run_and_inspect(disk, |_| {})
+    }
+
+    /// Like [`FileWrite::run`], on a disk that must not fail.
+    pub fn run_without_failure(self, disk: &dyn Disk) -> Event {
+        self.run_and_inspect(disk, |result| assert_eq!(*result, Ok(())))
+    }
+
+    fn run_and_inspect(self, disk: &dyn Disk, inspect: impl FnOnce(&Result<(), String>)) -> Event {
         let FileWrite { path, content, keeps_backup, before, then } = self;
         let backup = keeps_backup.then(|| path.with_added_extension("bak"));
         let write = || content.map_or_else(|| disk.remove(&path), |it| disk.replace(&path, &it, backup.as_deref()));
         let flushed = before.map_or(Ok(()), |before| before(disk)).map_err(|error| error.to_string());
-        then(flushed.and_then(|()| write().map_err(|error| error.to_string())))
+        let result = flushed.and_then(|()| write().map_err(|error| error.to_string()));
+        inspect(&result);
+        then(result)
     }
 }
 
@@ -85,7 +96,7 @@ pub struct TurnEffects {
     view: View,
     action_count: usize,
     /// The ranges of the commit log in which the broker has appended messages itself, instead of replicating them.
-    appended: Vec<(PhysicalOffset, PhysicalOffset)>,
+    pub appended: Vec<(PhysicalOffset, PhysicalOffset)>,
     pub failure: Option<String>,
     pub replies: Vec<(RequestId, Command)>,
     /// Requests to clients, such as transaction checks.

@@ -43,20 +43,15 @@ pub enum Bug {
 }
 
 impl Bug {
-    /// Returns whether fewer than one seed in a hundred catches the bug. `scenarios.rs` has a script for each of these.
-    pub fn is_rare(self) -> bool {
+    /// Returns whether a search should catch the bug. Only a full one runs the thousands of seeds that some bugs need.
+    /// The scripts of `scenarios.rs` test the rules that the rare bugs break.
+    pub fn is_found_by_search(self, is_full: bool) -> bool {
         use Bug::*;
-        matches!(
-            self,
-            VoteForOldMembership
-                | ForgetVote
-                | ChangeMembershipEarly
-                | CountOldAck
-                | CountLostAck
-                | FollowBeforeSave
-                | KeepLink
-                | RecoverOnConnect
-        )
+        match self {
+            VoteForOldMembership | ForgetVote | ChangeMembershipEarly => is_full,
+            CountOldAck | CountLostAck | FollowBeforeSave | KeepLink | RecoverOnConnect => false,
+            _ => true,
+        }
     }
 
     pub const ALL: [Bug; 18] = [

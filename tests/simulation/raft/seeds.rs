@@ -30,7 +30,9 @@ fn seeds() {
 #[test]
 fn planted_bugs_are_caught() {
     let selected_bug = std::env::var("SIM_BUG").ok();
-    let is_selected = |bug: &Bug| selected_bug.as_ref().map_or(!bug.is_rare(), |name| format!("{bug:?}") == *name);
+    let is_full = env_number("SIM_FULL").is_some();
+    let is_selected =
+        |bug: &Bug| selected_bug.as_ref().map_or(bug.is_found_by_search(is_full), |name| format!("{bug:?}") == *name);
     for bug in Bug::ALL.into_iter().filter(is_selected) {
         let mut seeds = 0..env_number("SIM_SEEDS").unwrap_or(BUG_SEEDS);
         let caught = seeds.find_map(|seed| run_seed(seed, Some(bug)).err().map(|violation| (seed, violation)));

@@ -63,8 +63,8 @@ fn controlled_injected_bugs_are_caught() {
 
 /// Without restores, the Controllers need none of the fields that 0.1.0 brokers lack.
 #[test]
-fn brokers_that_report_no_history_keep_their_guarantees() {
-    (0..3).for_each(|seed| drop(run(seed, Some(Bug::HideHistory))));
+fn seeds_of_brokers_that_report_no_history() {
+    run_panicking_seeds(SEEDS, |seed| drop(run(seed, Some(Bug::HideHistory))));
 }
 
 #[test]

@@ -114,7 +114,7 @@ impl World {
         second.inputs.push(refusal());
         let mut hard_state = second.machine.core.ha.dledger_member().unwrap().raft().saved_hard_state().clone();
         let effects = second.turn(now);
-        effects.files.into_iter().for_each(|write| drop(write.run(&disk)));
+        effects.files.into_iter().for_each(|write| drop(write.run_without_failure(&disk)));
         for saved in effects.hard_states {
             save_hard_state(&config, &disk, &saved)?;
             hard_state = saved;

@@ -42,6 +42,7 @@ fn dledger_member_offline_longer_than_retention_catches_up() {
     }
     world.release(offline);
     world.wait_until("the member has caught up", |it| it.is_load_finished() && it.is_converged() && it.is_dispatched());
+    assert!(world.now < 60_000, "the member has caught up only at {}", world.now);
     let [restarted, other] = [offline, 0].map(|member| world.members[member].running.as_ref().unwrap());
     assert!(world.log_start(offline) > end);
     assert_eq!(

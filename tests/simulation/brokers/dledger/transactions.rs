@@ -172,7 +172,10 @@ impl World {
         let properties = format!("TRAN_MSG\u{1}true\u{2}UNIQ_KEY\u{1}{number}\u{2}{lite_property}");
         let command = self.send_command(destination, number.to_string().into_bytes(), Some(&properties));
         self.request(member, command, move |world, response| {
-            let Some(header) = SendResponse::decode(&response.ext).ok().filter(|_| response.code == 0) else { return };
+            if response.code != response::SUCCESS {
+                return;
+            }
+            let header = SendResponse::decode(&response.ext).unwrap();
             let offsets = (header.queue_offset, message_id::decode(header.msg_id).unwrap().1);
             world.schedule_end_transaction(HalfMessageRef { number, offsets });
             if world.mode.transactions.bug == Some(TransactionBug::OffsetAhead) {

@@ -79,8 +79,7 @@ fn foreign_store_files(root: &Path) -> FileSnapshot {
     for id in (0..20).map(RequestId) {
         broker.push_request(id, load.next_message(START_MILLIS, false, &mut rng).command);
     }
-    broker.turn(now);
-    assert!(broker.log.end.0 > 0);
+    assert_eq!(broker.turn(now).appended.len(), 1, "the messages of one turn are one write");
     relocate(disk.snapshot(&config.store.root), &config.store.root, root)
 }
 

@@ -51,7 +51,9 @@ impl World {
     fn await_divergence(&mut self) {
         let has_diverged =
             |world: &World| world.members[SLAVE].running.as_ref().is_some_and(RunningBroker::has_diverged);
+        let deadline = self.now + 10_000;
         self.wait_until("the slave reports that it has diverged", has_diverged);
+        assert!(self.now <= deadline, "the report came {} ms late", self.now - deadline);
     }
 
     /// Restarts the master after a power failure, in which it loses the last messages that it has sent to its slave.

@@ -26,14 +26,18 @@ impl World {
     }
 }
 
-/// Asserts that a script passes without the bug, and fails with it.
-pub fn assert_noticed(bug: Bug, script: impl Fn(Option<Bug>)) {
+/// Asserts that a script passes without the bug, and fails with it for a reason that contains `expected`.
+pub fn assert_noticed(bug: Bug, expected: &str, script: impl Fn(Option<Bug>)) {
     script(None);
-    assert!(runner::violation_of(|| script(Some(bug))).is_some(), "{bug:?} is not noticed");
+    let violation = runner::violation_of(|| script(Some(bug))).unwrap_or_else(|| panic!("{bug:?} is not noticed"));
+    assert!(violation.contains(expected), "{bug:?} causes another violation: {violation}");
 }
 
 #[test]
 fn a_deletion_without_a_grace_period_is_noticed() {
-    let violation = |seed| runner::violation_of(|| seeds::run(seed, Some(Bug::DeleteAtOnce), &Coverage::default()));
-    assert!((0..200).filter_map(violation).any(|violation| violation.contains("is deleted, although")));
+    let violation = |seed, bug| runner::violation_of(|| seeds::run(seed, bug, &Coverage::default()));
+    let notices =
+        |seed: &u64| violation(*seed, Some(Bug::DeleteAtOnce)).is_some_and(|it| it.contains("is deleted, although"));
+    let seed = (0..200).find(notices).expect("no seed notices the bug");
+    assert_eq!(violation(seed, None), None);
 }

@@ -94,7 +94,7 @@ impl Simulation {
 
 #[test]
 fn hidden_objects_stay_for_the_grace_period_whatever_the_clock_says_and_across_restarts() {
-    assert_noticed(Bug::WaitByWallClock, |bug| {
+    assert_noticed(Bug::WaitByWallClock, "is deleted, although", |bug| {
         let simulation = group_with_history(Scenario { delete_after_millis: 72 * HOUR, bug, ..BUCKET });
         let objects = simulation.names("data");
         simulation.purge_all();
@@ -142,7 +142,7 @@ fn a_directory_deletes_hidden_objects_early_once_its_disk_is_above_the_limit() {
 
 #[test]
 fn a_copy_deletes_nothing_of_an_original_that_is_alive_and_gives_it_no_floor() {
-    assert_noticed(Bug::CopyKeepsId, |bug| {
+    assert_noticed(Bug::CopyKeepsId, "the copy deletes", |bug| {
         let simulation = group_with_history(Scenario { bug, ..BUCKET });
         let objects = simulation.names("data");
         let mut world = simulation.world();
@@ -151,7 +151,7 @@ fn a_copy_deletes_nothing_of_an_original_that_is_alive_and_gives_it_no_floor() {
         world.copy.as_mut().unwrap().delete_topics(now);
         drop(world);
         simulation.repeat(30, 24 * HOUR);
-        assert_eq!(simulation.names("data"), objects);
+        assert_eq!(simulation.names("data"), objects, "the copy deletes objects of the original");
         simulation.restart_leader(|world| world.restart_gracefully(LEADER));
         simulation.audit();
         assert_eq!([simulation.readable(LEADER, "a"), simulation.readable(LEADER, "b")], [Some(8); 2]);
@@ -315,7 +315,7 @@ fn a_master_deletes_nothing_while_another_replica_acts_as_master() {
 
 #[test]
 fn a_missing_directory_fails_reads_and_keeps_the_log_until_it_returns() {
-    assert_noticed(Bug::ForgetArchive, |bug| {
+    assert_noticed(Bug::ForgetArchive, "the min offset", |bug| {
         let simulation = group_with_history(Scenario { bug, ..DIRECTORY });
         // Even a topic that has lost its retention must not be skipped.
         simulation.world().set_retention("b", None);
@@ -411,7 +411,7 @@ fn a_bucket_without_the_archive_gets_no_uploads_until_the_operator_accepts_it() 
 
 #[test]
 fn a_new_replica_that_knows_no_archived_topic_yet_awaits_the_history_across_a_crash() {
-    assert_noticed(Bug::ForgetAwaitedHistory, |bug| {
+    assert_noticed(Bug::ForgetAwaitedHistory, "awaits_archive", |bug| {
         let simulation = group_with_history(Scenario { members: 2, bug, ..DIRECTORY });
         let mut world = simulation.world();
         let policy = std::mem::take(&mut world.policy);
