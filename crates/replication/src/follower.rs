@@ -483,6 +483,17 @@ mod tests {
         assert_eq!(truncation(250, &[(1, 0), (3, 100)], &[(1, 0), (3, 100), (4, 200)]), Ok(Some(PhysicalOffset(200))));
     }
 
+    #[test]
+    fn the_same_leader_ends_only_the_handshake_of_an_elected_link() {
+        let fixed = follower(&log(0, 0, &[]));
+        let mut elected = follower(&LogState { term: Some(Term(3)), ..log(0, 0, &[]) });
+        let closes =
+            |follower: &Follower| [true, false].map(|is_same| follower.check_published_leader(is_same).is_err());
+        assert_eq!([closes(&fixed), closes(&elected)], [[false, true], [true, true]]);
+        elected.state = State::Following { dialect: Dialect::Ours };
+        assert_eq!(closes(&elected), [false, true]);
+    }
+
     /// Returns a follower that has connected and sent its hello.
     fn follower(log: &LogState) -> Follower {
         let mut follower = Follower::new(OPTIONS, BrokerId(1), Moment(0));

@@ -46,6 +46,8 @@ pub struct Links {
 
 struct Uplink {
     channel: Channel,
+    /// Whether the welcome has arrived. Until then, the product's task watches only the term.
+    is_welcomed: bool,
     /// Whether the leader has closed the link. The follower notices that when it next waits for a frame.
     is_closed: bool,
 }
@@ -80,7 +82,7 @@ impl Links {
 
     /// Lets the follower judge its open link if the broker has published another upstream.
     fn notice_upstream(&mut self, upstream: &Upstream) -> Result<(), LinkCloseReason> {
-        if self.seen_upstream != *upstream {
+        if self.seen_upstream != *upstream && self.uplink.as_ref().is_some_and(|uplink| uplink.is_welcomed) {
             self.follower.check_published_leader(self.seen_upstream.has_same_log_source(upstream))?;
             self.seen_upstream = upstream.clone();
         }
@@ -152,8 +154,8 @@ impl<M: Mode> Cluster<M> {
                 self.on_report(member, id, report);
                 Ok(())
             }
-            (Message::Welcome(mut welcome, leader), Some(_)) => {
-                links.leader = leader;
+            (Message::Welcome(mut welcome, leader), Some(uplink)) => {
+                (links.leader, uplink.is_welcomed) = (leader, true);
                 let log = inject_into_handshake(bug, &mut welcome, log);
                 links.follower.on_welcome(now, &welcome, &log)
             }
@@ -280,7 +282,7 @@ impl<M: Mode> Cluster<M> {
             links.follower.on_disconnected(now, "no connection".to_owned());
             return true;
         };
-        links.uplink = Some(Uplink { channel, is_closed: false });
+        links.uplink = Some(Uplink { channel, is_welcomed: false, is_closed: false });
         let hello = links.follower.on_connected(now, log);
         let is_learner = log.controller_mode.is_some_and(|mode| mode.is_learner);
         let identity = if is_learner { FollowerIdentity::Learner } else { FollowerIdentity::Broker };
