@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use mqcontainer_env::Resolver;
+use mqcontainer_env::{Resolver, Stream};
 
-/// Timeout of one DNS lookup.
+/// Timeout of one DNS lookup, and of the connection that checks the addresses of a deleted name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum interval between lookups while a name has never resolved.
 const UNRESOLVED_INTERVAL: Duration = Duration::from_secs(1);
@@ -20,7 +20,8 @@ pub(super) struct NameServerNames(BTreeMap<String, BTreeSet<SocketAddr>>);
 
 impl NameServerNames {
     /// Resolves `names` (`host:port`) and forgets all others. A name that does not resolve keeps its last addresses, so
-    /// that a DNS outage disconnects no NameServer.
+    /// that a DNS outage disconnects no NameServer. A deleted name keeps them only while one of them accepts connections,
+    /// because they may be given to other hosts.
     pub(super) async fn resolve(&mut self, names: &[String]) {
         self.0.retain(|name, _| names.contains(name));
         for name in names {
@@ -28,14 +29,18 @@ impl NameServerNames {
                 tokio::time::timeout(LOOKUP_TIMEOUT, Resolver::system().resolve(name)).await.ok().and_then(Result::ok);
             let found = prefer_ipv4(found.into_iter().flatten().collect());
             let known = self.0.entry(name.clone()).or_default();
-            if !found.is_empty() && found != *known {
+            if Resolver::system().is_denied(name) {
+                if !known.is_empty() && !accepts_connections(name).await {
+                    known.clear();
+                }
+            } else if !found.is_empty() && found != *known {
                 tracing::info!(name, addresses = ?found, "the NameServers behind this name have changed");
                 *known = found;
             }
         }
     }
 
-    /// Returns the `host:port` of every NameServer. A name that has never resolved is returned unchanged, so that
+    /// Returns the `host:port` of every NameServer. A name without addresses is returned unchanged, so that
     /// registration tries it and reports it as unreachable.
     pub(super) fn addresses(&self) -> Vec<String> {
         let expand = |(name, addresses): (&String, &BTreeSet<SocketAddr>)| match addresses.is_empty() {
@@ -49,6 +54,10 @@ impl NameServerNames {
     pub(super) fn next_lookup_delay(&self, interval: Duration) -> Duration {
         if self.0.values().any(BTreeSet::is_empty) { interval.min(UNRESOLVED_INTERVAL) } else { interval }
     }
+}
+
+async fn accepts_connections(name: &str) -> bool {
+    matches!(tokio::time::timeout(LOOKUP_TIMEOUT, Stream::connect(name)).await, Ok(Ok(_)))
 }
 
 /// Drops the IPv6 addresses if there are IPv4 addresses, because a dual-stack server is listed in both families.

@@ -9,7 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use rustix::io::Errno;
 
 /// All attempts start within this time, which is half of the shortest timeout of a connection.
-const START_WINDOW: Duration = Duration::from_millis(500);
+pub(super) const START_WINDOW: Duration = Duration::from_millis(500);
 
 /// Tries `addresses` in order. The next attempt starts when one fails or has used its part of `START_WINDOW`.
 pub(super) async fn first_success<T, F>(addresses: Vec<SocketAddr>, attempt: impl Fn(SocketAddr) -> F) -> io::Result<T>
@@ -32,6 +32,12 @@ where
         }
     }
     Err(errors.into_iter().max_by_key(Evidence::of).unwrap_or_else(|| ErrorKind::AddrNotAvailable.into()))
+}
+
+/// Returns whether `error` says that nothing has accepted the connection. A blackhole route gives `InvalidInput`.
+pub(super) fn is_peer_absent(error: &io::Error) -> bool {
+    use ErrorKind::{ConnectionRefused, HostUnreachable, InvalidInput, NetworkUnreachable, TimedOut};
+    matches!(error.kind(), ConnectionRefused | HostUnreachable | NetworkUnreachable | InvalidInput | TimedOut)
 }
 
 /// What a failed attempt says about the peer. The greatest decides the error of the whole name.

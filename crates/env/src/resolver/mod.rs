@@ -4,7 +4,9 @@
 //! the answer is late or the lookup fails, the connection uses the name's last known addresses. A lookup runs on a thread
 //! of its own and outlives its caller, so a late answer serves the next attempt, and never delays the process's exit.
 //!
-//! An address may meanwhile belong to another host. Callers therefore still check whom they have reached.
+//! An address may meanwhile belong to another host. If DNS denies that a name exists and one of its ports has stopped
+//! accepting connections, that port is therefore left alone until the name resolves again. A host that is replaced between
+//! two connections goes unnoticed here, so callers still check whom they have reached (`ClusterId`).
 
 mod attempts;
 mod name;
@@ -65,6 +67,42 @@ pub struct ResolverStats {
     pub failing_names: usize,
 }
 
+/// A connection attempt in progress. A caller that times out only drops it, so that is where a silent port is noticed.
+struct Attempt<'a> {
+    name: &'a watch::Sender<Name>,
+    clock: &'a dyn Clock,
+    port: u16,
+    /// `None` once the attempt has a result.
+    started_at: Option<Duration>,
+}
+
+impl<'a> Attempt<'a> {
+    fn begin(name: &'a watch::Sender<Name>, clock: &'a dyn Clock, port: u16) -> Attempt<'a> {
+        let now = clock.monotonic();
+        name.send_modify(|name| name.on_connecting(now));
+        Attempt { name, clock, port, started_at: Some(now) }
+    }
+
+    fn end(mut self, error: Option<&io::Error>) {
+        self.started_at = None;
+        self.name.send_modify(|name| match error {
+            None => name.on_connected(self.port),
+            Some(error) if attempts::is_peer_absent(error) => name.on_port_lost(self.clock.monotonic(), self.port),
+            Some(_) => {}
+        });
+    }
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        let now = self.clock.monotonic();
+        // An attempt that is dropped sooner was not needed any more, and says nothing about the peer.
+        if self.started_at.is_some_and(|start| now >= start + attempts::START_WINDOW) {
+            self.name.send_modify(|name| name.on_port_lost(now, self.port));
+        }
+    }
+}
+
 /// What a `host:port` refers to.
 enum Target<'a> {
     Ip(SocketAddr),
@@ -100,7 +138,7 @@ impl Resolver {
     /// Only for a name that has never resolved does this wait as long as the lookup takes.
     ///
     /// # Errors
-    /// `address` is malformed, or no lookup of its name has ever succeeded.
+    /// `address` is malformed, no lookup of its name has ever succeeded, or both the name and the server are gone.
     pub async fn resolve(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
         match Target::parse(address)? {
             Target::Ip(address) => Ok(vec![address]),
@@ -124,16 +162,16 @@ impl Resolver {
         };
         let name = self.refresh(host, CONNECT_MAX_AGE)?;
         let addresses = self.addresses(&name, host, port).await?;
-        name.send_modify(|name| name.on_connecting(self.clock.monotonic()));
+        let running = Attempt::begin(&name, &*self.clock, port);
         let result = attempts::first_success(addresses, attempt).await;
-        match &result {
-            Ok(_) => name.send_modify(Name::on_connected),
-            Err(error) if name.borrow().may_have_moved(self.clock.monotonic()) => {
-                return Err(io::Error::other(format!("{error}, at the last known address of {host}")));
+        running.end(result.as_ref().err());
+        let may_have_moved = name.borrow().may_have_moved(self.clock.monotonic());
+        match result {
+            Err(error) if may_have_moved => {
+                Err(io::Error::other(format!("{error}, at the last known address of {host}")))
             }
-            Err(_) => {}
+            result => result,
         }
-        result
     }
 
     /// Looks up the name in `address` (`host:port`) in the background, unless that was done in the last few seconds. Call
@@ -149,6 +187,12 @@ impl Resolver {
     pub fn is_unresolved(&self, address: &str) -> bool {
         let Ok(Target::Name { host, .. }) = Target::parse(address) else { return false };
         self.state.lock().names.get(host).is_none_or(|name| name.borrow().addresses().is_empty())
+    }
+
+    /// Returns whether DNS has said that the name in `address` (`host:port`) does not exist, and has not resolved it since.
+    pub fn is_denied(&self, address: &str) -> bool {
+        let Ok(Target::Name { host, .. }) = Target::parse(address) else { return false };
+        self.state.lock().names.get(host).is_some_and(|name| name.borrow().is_denied())
     }
 
     /// Returns the current figures.
@@ -170,6 +214,11 @@ impl Resolver {
         let mut addresses = name.addresses().to_vec();
         if addresses.is_empty() {
             return Err(io::Error::other(format!("cannot resolve {host}: {}", name.problem().unwrap_or("no answer"))));
+        }
+        if name.is_gone(self.clock.monotonic(), port) {
+            return Err(io::Error::other(format!(
+                "the name {host} no longer exists, and its last address may belong to another host by now"
+            )));
         }
         addresses.iter_mut().for_each(|address| address.set_port(port));
         Ok(addresses)

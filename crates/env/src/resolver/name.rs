@@ -1,5 +1,6 @@
 //! What is known about one host name, and the pure decisions about it. Times are monotonic.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -19,10 +20,30 @@ const IN_USE_TIME: Duration = Duration::from_secs(60);
 /// The maximum number of addresses of a name. Further ones are ignored.
 const ADDRESSES_MAX: usize = 128;
 
+/// A port that has not failed for this long no longer counts as lost once its name resolves, because its server may have
+/// returned without being needed.
+const LOST_PORT_TIME: Duration = Duration::from_secs(30);
+
+/// The maximum number of lost ports of a name. At the limit, the one that failed longest ago is forgotten.
+const LOST_PORTS_MAX: usize = 1024;
+
+/// The texts of `EAI_NONAME` and `EAI_NODATA` in glibc and musl. The standard library reports only the text of such a code.
+/// It is not translated, because this program never sets a locale.
+const DENIALS: [&str; 4] = [
+    "Name or service not known",
+    "No address associated with hostname",
+    "Name does not resolve",
+    "Name has no usable address",
+];
+
 #[derive(Debug, Default)]
 pub(super) struct Name {
     /// The last successful answer. No failure removes it, because a DNS server in trouble may also deny that a name exists.
     addresses: Vec<SocketAddr>,
+    /// Whether DNS has said, since its last successful answer, that the name does not exist.
+    is_denied: bool,
+    /// The ports at `addresses` whose last connection attempt has failed.
+    lost_ports: BTreeMap<u16, Failures>,
     /// Set if the last lookup failed or was slow.
     problem: Option<String>,
     looking_up_since: Option<Duration>,
@@ -31,6 +52,13 @@ pub(super) struct Name {
     needed_at: Duration,
     /// The first connection attempt that was followed by neither a connection nor a successful lookup.
     unconfirmed_since: Option<Duration>,
+}
+
+/// The first and the last of consecutive failed connection attempts.
+#[derive(Debug)]
+struct Failures {
+    first: Duration,
+    last: Duration,
 }
 
 /// A change that is worth a log line.
@@ -48,6 +76,18 @@ impl Name {
 
     pub(super) fn problem(&self) -> Option<&str> {
         self.problem.as_deref()
+    }
+
+    pub(super) fn is_denied(&self) -> bool {
+        self.is_denied
+    }
+
+    /// Returns whether the server at `port` is gone, so that whoever listens at its address later may be a stranger.
+    ///
+    /// Neither sign suffices alone: DNS may deny the name of a running server, and a stopped one may return to its address.
+    /// For the first moment, further attempts are allowed, because their refusal shortens a failover.
+    pub(super) fn is_gone(&self, now: Duration, port: u16) -> bool {
+        self.is_denied && self.lost_ports.get(&port).is_some_and(|failures| now >= failures.first + MOVE_TIME_MIN)
     }
 
     pub(super) fn needed_at(&self) -> Duration {
@@ -87,12 +127,18 @@ impl Name {
         self.completed_lookups += 1;
         let mut has_moved = false;
         let problem = match answer {
-            Err(error) => Some(error.to_string()),
+            Err(error) => {
+                let problem = error.to_string();
+                self.is_denied |= DENIALS.iter().any(|denial| problem.ends_with(denial));
+                Some(problem)
+            }
             Ok(addresses) if addresses.is_empty() => Some("the name has no address".to_owned()),
             Ok(mut addresses) => {
                 addresses.truncate(ADDRESSES_MAX);
                 has_moved = !self.addresses.is_empty() && addresses.iter().all(|new| !self.addresses.contains(new));
                 self.addresses = addresses;
+                self.is_denied = false;
+                self.lost_ports.retain(|_, failures| !has_moved && now < failures.last + LOST_PORT_TIME);
                 self.unconfirmed_since = None;
                 (elapsed >= SLOW_LOOKUP).then(|| format!("the lookup took {elapsed:.1?}"))
             }
@@ -109,8 +155,18 @@ impl Name {
         self.unconfirmed_since.get_or_insert(now);
     }
 
-    pub(super) fn on_connected(&mut self) {
+    pub(super) fn on_connected(&mut self, port: u16) {
         self.unconfirmed_since = None;
+        self.lost_ports.remove(&port);
+    }
+
+    pub(super) fn on_port_lost(&mut self, now: Duration, port: u16) {
+        self.lost_ports.entry(port).or_insert(Failures { first: now, last: now }).last = now;
+        if self.lost_ports.len() > LOST_PORTS_MAX
+            && let Some((&oldest, _)) = self.lost_ports.iter().min_by_key(|(_, failures)| failures.last)
+        {
+            self.lost_ports.remove(&oldest);
+        }
     }
 
     /// Returns whether the peer may be running at an address that DNS has not been able to report.

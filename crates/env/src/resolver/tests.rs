@@ -66,6 +66,18 @@ impl Fixture {
         let refuse = |_| ready(io::Result::<()>::Err(ErrorKind::ConnectionRefused.into()));
         self.resolver.connect("peer:80", refuse).await.unwrap_err().kind()
     }
+
+    /// Lets a second pass, and completes a new lookup of `peer`.
+    async fn look_up(&self, answer: io::Result<Vec<SocketAddr>>) {
+        self.advance(SECOND);
+        self.resolver.refresh("peer", Duration::ZERO).unwrap();
+        self.answer(answer).await;
+    }
+
+    /// Returns whether a server that listens at `address` would get a connection.
+    async fn reaches(&self, address: &str) -> bool {
+        self.resolver.connect(address, |_| ready(Ok(()))).await.is_ok()
+    }
 }
 
 fn address(host: u8) -> SocketAddr {
@@ -74,6 +86,10 @@ fn address(host: u8) -> SocketAddr {
 
 fn outage() -> io::Result<Vec<SocketAddr>> {
     Err(io::Error::other("outage"))
+}
+
+fn denial() -> io::Result<Vec<SocketAddr>> {
+    Err(io::Error::other("failed to lookup address information: Name or service not known"))
 }
 
 #[tokio::test]
@@ -138,6 +154,57 @@ async fn a_refusal_proves_nothing_once_the_peer_may_have_moved() {
     fixture.advance(SECOND);
     fixture.answer(Ok(vec![address(1)])).await;
     assert_eq!(fixture.refusal().await, ErrorKind::ConnectionRefused);
+}
+
+#[tokio::test]
+async fn a_lost_port_of_a_deleted_name_is_left_alone_until_the_name_returns() {
+    let fixture = Fixture::with_known_peer().await;
+    fixture.look_up(denial()).await;
+    assert!(fixture.reaches("peer:80").await, "a running server needs no name");
+    for _ in 0..2 {
+        assert_eq!(fixture.refusal().await, ErrorKind::ConnectionRefused);
+    }
+    for answer in [denial(), outage()] {
+        fixture.look_up(answer).await;
+        assert!(!fixture.reaches("peer:80").await);
+        assert!(fixture.reaches("peer:81").await, "one broker's stop must not cut off its neighbors");
+    }
+    fixture.look_up(Ok(vec![address(1)])).await;
+    assert!(fixture.reaches("peer:80").await);
+}
+
+#[tokio::test]
+async fn a_lost_port_is_still_tried_while_dns_does_not_answer() {
+    let fixture = Fixture::with_known_peer().await;
+    fixture.refusal().await;
+    fixture.look_up(outage()).await;
+    assert!(fixture.reaches("peer:80").await);
+}
+
+#[tokio::test]
+async fn a_port_that_was_lost_long_before_its_name_is_tried() {
+    for (pause, is_tried) in [(SECOND, false), (60 * SECOND, true)] {
+        let fixture = Fixture::with_known_peer().await;
+        fixture.refusal().await;
+        fixture.advance(pause);
+        fixture.look_up(Ok(vec![address(1)])).await;
+        fixture.look_up(denial()).await;
+        assert_eq!(fixture.reaches("peer:80").await, is_tried);
+    }
+}
+
+#[tokio::test]
+async fn an_attempt_that_times_out_loses_its_port_and_a_cancelled_one_does_not() {
+    for (wait, is_tried) in [(SECOND, false), (SECOND / 100, true)] {
+        let fixture = Fixture::with_known_peer().await;
+        fixture.look_up(denial()).await;
+        let mut connecting = Box::pin(fixture.resolver.connect("peer:80", |_| pending::<io::Result<()>>()));
+        assert!(connecting.as_mut().now_or_never().is_none());
+        fixture.advance(wait);
+        drop(connecting);
+        fixture.look_up(denial()).await;
+        assert_eq!(fixture.reaches("peer:80").await, is_tried);
+    }
 }
 
 #[tokio::test(start_paused = true)]
